@@ -2,6 +2,7 @@
 
 import shutil
 import subprocess
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -45,3 +46,17 @@ def test_a_tag_that_does_not_fit_is_refused(repository, tags, arguments, message
     assert done.returncode == 1
     assert message in done.stderr
     assert not list(repository.glob("dist/*"))
+
+
+def test_unreleased_changes_do_not_have_the_version_of_a_release():
+    """Otherwise pip keeps the installed code when it is given a later commit."""
+    root = SCRIPT.parents[1]
+    version = tomllib.loads((root / "pyproject.toml").read_text())["project"]["version"]
+    sections = [
+        line for line in (root / "CHANGELOG.md").read_text().splitlines() if line[:3] == "## "
+    ]
+    if sections[0] == "## Unreleased":
+        assert version.endswith(".dev0")
+        assert f"## {version.removesuffix('.dev0')}" not in sections
+    else:
+        assert sections[0] == f"## {version}"
