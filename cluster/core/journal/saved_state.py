@@ -1,0 +1,83 @@
+"""What a journal keeps beside records: the states of the copies, and the vote on the next ring.
+
+Both are saved in the same turn as the records, so they describe exactly the records on the disk.
+docs/protocol/full-stop.md says what they are for.
+"""
+
+from collections.abc import Sequence
+from typing import Any
+
+import attrs
+
+from cluster.core.messages.copies import CopyState
+from cluster.core.values import BootId, NodeId
+
+
+@attrs.frozen
+class SavedCopies:
+    """The states of the copies of one node; bitmaps are over all partitions.
+
+    Attributes:
+        states: each state of copies in the current table, with its partitions as a bitmap. Copies
+            that have never been complete are left out.
+        synced: partitions whose copies were pulled for the target table.
+        synced_in: the earliest boot in which one of these was pulled.
+        doubt_ms: since when loaded copies that do not vote yet may lack writes; 0: they lack none.
+        epoch: of the ring that this is about. The journal has it with the ring.
+        unsynced: partitions of the target table that are not complete. It follows from the above.
+    """
+
+    states: tuple[tuple[CopyState, int], ...] = ()
+    synced: int = 0
+    synced_in: BootId = 0
+    doubt_ms: int = 0
+    epoch: int = 0
+    unsynced: int = 0
+
+    def supersedes(self) -> dict[tuple[NodeId, BootId], int]:
+        """Return the partitions whose copies supersede a node, by node and fence."""
+        found: dict[tuple[NodeId, BootId], int] = {}
+        for state, bits in self.states:
+            for pair in state.supersedes:
+                found[pair] = found.get(pair, 0) | bits
+        return dict(sorted(found.items()))
+
+    def as_row(self) -> list[Any]:
+        """Return the states as lists, numbers and bytes."""
+        states = [[state.as_row(), _packed(bits)] for state, bits in self.states]
+        return [states, _packed(self.synced), self.synced_in, self.doubt_ms]
+
+    @classmethod
+    def from_row(cls, row: Sequence[Any]) -> "SavedCopies":
+        """Read the result of `as_row`; further fields are ignored."""
+        states, synced, synced_in, doubt_ms, *_ = row
+        read = tuple((CopyState.from_row(state), _unpacked(bits)) for state, bits in states)
+        return cls(read, _unpacked(synced), synced_in, doubt_ms)
+
+
+@attrs.frozen
+class SavedState:
+    """The state of a node, apart from its records, as of the beginning of one turn.
+
+    Attributes:
+        ring: the ring that the replicator uses, as `RingSpec.as_wire` gives it; empty: none.
+        copies: the states of its copies in this ring.
+        vote: its vote on the next ring, as `RingConsensus.vote_row` gives it; empty: it does not
+            know its vote.
+        boots: how often the known boots of other nodes had changed, see `KnownBoots.changes`.
+        fences: the fences among these boots, by node.
+    """
+
+    ring: Sequence[Any] = ()
+    copies: SavedCopies = attrs.field(factory=SavedCopies)
+    vote: Sequence[Any] = ()
+    boots: int = -1
+    fences: dict[NodeId, BootId] = attrs.field(factory=dict)
+
+
+def _packed(bits: int) -> bytes:
+    return bits.to_bytes((bits.bit_length() + 7) // 8, "little")
+
+
+def _unpacked(bitmap: bytes) -> int:
+    return int.from_bytes(bitmap, "little")

@@ -1,0 +1,170 @@
+"""The copies of a node with a journal: where their records come from, and which are superseded.
+
+`voting_copies` knows which copies vote in this boot. This module knows what outlasts a boot: which
+copies are whole, in which boot they voted last, and which absent owners they supersede. It also
+holds a loaded copy back until the node has heard whether others have gone on without it.
+docs/protocol/full-stop.md has the rules.
+"""
+
+from collections.abc import Collection, Iterable
+from typing import Final
+
+from cluster.core.journal.saved_state import SavedCopies
+from cluster.core.messages.copies import NO_COPY, CopyState, DiskNews, highest_fences
+from cluster.core.replication.local_copies import Copies, begin
+from cluster.core.ring.ring import RingView
+from cluster.core.values import BootId, NodeId, quorum
+
+MAJORITY_WAIT_S: Final = 4.0
+"""How long a confirmed node waits for all other owners before a majority is enough."""
+
+
+class LoadedCopies:
+    """The lasting states of the copies of one node. Sets of partitions are bitmaps.
+
+    Attributes:
+        loaded: whole copies from the disk that have not been completed in this boot.
+        doubt_ms: since when these may lack writes, by the wall clock; 0: they lack none.
+        has_waited: whether the other owners have had their time to start.
+        lost: copies that got their votes with a possible loss, in the current ring.
+    """
+
+    def __init__(self, node_id: NodeId, boot: BootId) -> None:
+        self._node_id: Final = node_id
+        self._boot: Final = boot
+        self._view: RingView | None = None
+        self._owned = Copies()
+        self._states: dict[CopyState, int] = {}
+        self._synced = 0
+        self._synced_in = boot
+        self._lacking_at: Final[dict[NodeId, int]] = {}
+        """By peer that was heard in this boot: its copies that have never been complete."""
+        self.loaded = 0
+        self.doubt_ms = 0
+        self.has_waited = False
+        self.lost = 0
+
+    def load(self, saved: SavedCopies, doubt_ms: int) -> None:
+        """Take over the states from the disk; they belong to the current ring."""
+        self._states = {state: bits & self._owned.current for state, bits in saved.states}
+        self._synced = saved.synced & self._owned.moving
+        self._synced_in = saved.synced_in if self._synced else self._boot
+        self.loaded = self._whole | self._synced
+        self.doubt_ms = doubt_ms
+        self._forget(0)
+
+    def saved(self) -> SavedCopies:
+        """Return the states as the journal saves them."""
+        owned = self._owned
+        return SavedCopies(
+            tuple(self._states.items()),
+            self._synced,
+            self._synced_in,
+            self.doubt_ms,
+            0 if self._view is None else self._view.epoch,
+            owned.moving & ~self._synced | owned.target & ~owned.moving & ~self._whole,
+        )
+
+    def state_of(self, partition: int) -> CopyState:
+        """Return where the records of a copy in the current table come from."""
+        return next((each for each, bits in self._states.items() if bits >> partition & 1), NO_COPY)
+
+    @property
+    def _whole(self) -> int:
+        return sum(bits for state, bits in self._states.items() if state.is_whole)
+
+    @property
+    def lacking(self) -> int:
+        """The copies in the current table that have never been complete."""
+        return self._owned.current & ~sum(self._states.values())
+
+    # ------------------------------------------------------------------ changes
+
+    def enter_ring(self, view: RingView) -> None:
+        """Keep the states of the copies that `local_copies.carry_over` keeps."""
+        before, owned = self._view, self._owned
+        if before is not None and before.epoch == view.epoch:
+            return
+        self._view, self._owned = view, begin(self._node_id, view)
+        if before is None or view.table_number == before.table_number:
+            kept = owned.current
+        elif before.is_changing and view.table_number == before.epoch:
+            kept = owned.target & ~owned.moving | self._synced
+            self._set(self._synced & ~self._whole, CopyState(self._synced_in, is_whole=True))
+            for state, bits in list(self._states.items()):
+                if state.is_whole:  # synced in this boot, so these vote now
+                    self._set(bits & ~self.loaded, CopyState(self._boot, True, state.supersedes))
+        else:
+            kept = 0
+        self._synced, self._synced_in, self.lost = 0, self._boot, 0
+        self._forget(~kept)
+
+    def vote(self, partition: int, supersedes: Iterable[tuple[NodeId, BootId]]) -> None:
+        """Note that a copy has got its vote, and which nodes it supersedes by its sources."""
+        fences = highest_fences((*self.state_of(partition).supersedes, *supersedes))
+        owners = () if self._view is None else self._view.rows[partition]
+        others = tuple(
+            (node, fence)
+            for node, fence in fences.items()
+            if node in owners and node != self._node_id
+        )
+        self._set(1 << partition, CopyState(self._boot, is_whole=True, supersedes=others))
+        self._settle(1 << partition)
+
+    def sync(self, partition: int) -> None:
+        """Note that a copy was pulled for the target table."""
+        self._synced |= 1 << partition
+        self._settle(1 << partition)
+
+    def discard(self, partitions: int) -> None:
+        """Note that the records of these copies were removed, to be pulled again."""
+        for state, bits in list(self._states.items()):
+            self._set(bits & partitions, CopyState(state.voted_in))
+        self._synced &= ~partitions
+        self._settle(partitions)
+
+    def _set(self, partitions: int, state: CopyState) -> None:
+        if partitions:
+            states = ((each, bits & ~partitions) for each, bits in self._states.items())
+            self._states = {each: bits for each, bits in states if bits}
+            self._states[state] = self._states.get(state, 0) | partitions
+
+    def _forget(self, partitions: int) -> None:
+        states = ((each, bits & ~partitions) for each, bits in self._states.items())
+        self._states = {each: bits for each, bits in states if bits}
+        self._settle(partitions)
+
+    def _settle(self, partitions: int) -> None:
+        """Note that these copies are no longer as they were loaded."""
+        self.loaded &= ~partitions
+        if not self.loaded:
+            self.doubt_ms = 0
+
+    # ------------------------------------------------------------------ other owners
+
+    def hear(self, node: NodeId, news: DiskNews) -> int:
+        """Take the announcement of a peer. Returns the loaded copies that its copies supersede."""
+        if not news.is_saving:
+            self._lacking_at[node] = int.from_bytes(news.lacking, "little")
+        superseded = 0
+        for name, fence, bitmap in news.supersedes:
+            if name == self._node_id:
+                older = (bits for state, bits in self._states.items() if state.voted_in < fence)
+                superseded |= int.from_bytes(bitmap, "little") & sum(older)
+        return superseded & self.loaded
+
+    def is_held_back(self, partition: int, gone: Collection[NodeId] = ()) -> bool:
+        """Whether a loaded copy may be superseded, or out of date, for all that this node knows.
+
+        Args:
+            partition: an owned partition.
+            gone: owners that are not waited for.
+        """
+        if self._view is None or not self.loaded >> partition & 1:
+            return False
+        row, heard = self._view.table.rows[partition], self._lacking_at
+        others = [node for node in row if node != self._node_id]
+        if all(node in heard or node in gone for node in others):
+            return False
+        complete = sum(node in heard and not heard[node] >> partition & 1 for node in others)
+        return not self.has_waited or complete + (self._node_id in row) < quorum(len(row))
