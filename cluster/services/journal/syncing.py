@@ -38,7 +38,11 @@ def sync_directory(path: Path) -> None:
     Raises:
         OSError: the directory cannot be opened, or the names may not be on the medium.
     """
-    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        descriptor = os.open(path, os.O_RDONLY)
+    except PermissionError:  # a user may be allowed to create files in it, but not to list them
+        os.sync()
+        return
     try:
         sync_file(descriptor)
     except OSError as error:
