@@ -28,7 +28,7 @@ from cluster.node_options.repair import RepairOptions
 from cluster.node_options.requests import RequestOptions
 from cluster.node_options.text_file import read_text
 from cluster.node_options.watching import WatchingOptions
-from cluster.option_values import host_of, is_local, is_wildcard, port_of
+from cluster.option_values import host_of, is_local, is_wildcard, path, port_of
 from cluster.options import (
     ENVIRONMENT_PREFIX,
     LineParser,
@@ -123,6 +123,20 @@ class Config(
             )
         self.check_encryption()
         self._check_addresses()
+
+    def check_held(self, value_bytes: int) -> None:
+        """Check that frames have room for the longest value that this node has loaded.
+
+        Raises:
+            ConfigError: one line that names the least `--frame-max`.
+        """
+        least = FRAME_VALUES_MIN * value_bytes
+        if self.frame_max_bytes < least:
+            raise ConfigError(
+                f"--frame-max: {self.frame_max_bytes} bytes are too few for a value of "
+                f"{value_bytes} bytes in --data-dir; start all nodes with --frame-max {least}B or "
+                "more, and delete such values before you lower it"
+            )
 
     def _check_addresses(self) -> None:
         """Check that each port has an address of its own. Raises as `validate`."""
@@ -234,9 +248,10 @@ def load(
         file_name, place = environment.get(CONFIG_VARIABLE), CONFIG_VARIABLE
     given = written(options, flags, environment)
     if file_name is not None:
-        file_name = unquoted(file_name)
-        if not file_name:  # the file may have the options that protect the node
-            raise ConfigError(f"{place}: '' is no file path")
+        try:  # an empty name is refused: the file may have the options that protect the node
+            file_name = path(unquoted(file_name))
+        except ValueError as error:
+            raise ConfigError(f"{place}: {error}") from None
         text = read_text("--config", file_name, TOML_BYTES_MAX)
         given = options_in(text, file_name, options) | given
         on_file(file_name)

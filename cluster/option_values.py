@@ -9,6 +9,7 @@ option. Every usual spelling is accepted that has only one meaning: `64 MiB`, `5
 import enum
 import ipaddress
 import math
+import os
 import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final, TypeVar
@@ -185,10 +186,31 @@ def name(text: str) -> str:
 
 
 def path(text: str) -> str:
-    """Check the path of an existing file; in a file of options, it may be relative to that file."""
+    """Parse the path of an existing file; in a file of options, it may be relative to that file."""
     if not text or "\0" in text:
         raise ValueError(f"{text!r:.80} is no file path")
-    return text
+    expanded = with_home(text)
+    if expanded.partition("/")[0] == "~":
+        raise ValueError(f"{text!r:.80} needs a home directory; set HOME, or write the whole path")
+    check_one_meaning(text, text)
+    return expanded
+
+
+def with_home(text: str) -> str:
+    """Replace `~` or `~user` at the beginning of a path by the home directory, as a shell does."""
+    return text if "\0" in text else os.path.expanduser(text)  # noqa: PTH111 - keeps all others
+
+
+def check_one_meaning(text: str, literal: str) -> None:
+    """Refuse a path in a home directory if it also exists as written, at `literal`.
+
+    Release 0.1.0 created folders named `~`. A node that passed one over would lose its records.
+    """
+    if with_home(text) != text and os.path.lexists(literal):
+        raise ValueError(
+            f"{text!r:.80} can mean two places; write {with_home(text)} for the home directory, or "
+            f"{os.path.abspath(literal)} for what exists under this name"  # noqa: PTH100 - a text
+        )
 
 
 def shown_path(text: str) -> str:
@@ -200,7 +222,7 @@ def shown_path(text: str) -> str:
 
 
 def new_path(text: str) -> str:
-    """Check the path of a file that will be created."""
+    """Parse the path of a file that will be created."""
     return path(text)
 
 

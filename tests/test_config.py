@@ -541,3 +541,44 @@ def test_an_interval_of_0_needs_no_unit():
     assert found == [0.0, 0.0, 0.01]
     with pytest.raises(ConfigError, match="'1ms' is out of range; 10ms to 1h is allowed"):
         load(["--fsync-interval", "1ms"], {})
+
+
+@pytest.fixture
+def home(tmp_path, monkeypatch):
+    """A home directory, and another working directory."""
+    for name in ("home", "work"):
+        (tmp_path / name).mkdir()
+    monkeypatch.setenv("HOME", str(tmp_path / "home"))
+    monkeypatch.chdir(tmp_path / "work")
+    return tmp_path / "home"
+
+
+def test_a_tilde_is_the_home_directory_in_every_path_from_every_source(home):
+    paths = [each for each in options_of(Config) if each.metavar in ("FILE", "DIR")]
+    assert len(paths) >= 6
+    (home / "node.toml").write_text("".join(f'{each.key} = "~/{each.key}"\n' for each in paths))
+    for config in (
+        load([f"{each.flag}=~/{each.key}" for each in paths], {}),
+        load([], {each.variable: f"~/{each.key}" for each in paths}),
+        load(["--config=~/node.toml"], {}),
+        load([], {"HYPERCACHE_CONFIG": "~/node.toml"}),
+    ):
+        found = [getattr(config, each.field) for each in paths]
+        assert found == [str(home / each.key) for each in paths]
+    for text in ("a/~", "./~/data", "~no such user"):
+        assert load(["--data-dir", text], {}).data_dir == text
+
+
+def test_records_in_a_folder_named_tilde_are_not_passed_over(home):
+    (home / "node.toml").write_text('data_dir = "~/data"\n')
+    for folder, arguments in (
+        (home, ["--config", "~/node.toml"]),
+        (home.parent / "work", ["--data-dir", "~/data"]),
+    ):
+        (folder / "~" / "data").mkdir(parents=True)
+        assert f"{home}/data for the home directory, or {folder}/~/data for" in refusal(arguments)
+
+
+def test_a_tilde_without_a_home_directory_is_refused(monkeypatch):
+    monkeypatch.setattr("os.path.expanduser", lambda text: text)
+    assert "needs a home directory" in refusal(["--data-dir", "~/data"])

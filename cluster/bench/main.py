@@ -10,7 +10,6 @@ import json
 import sys
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from pathlib import Path
 from typing import Any, Final, TypeAlias
 
 import trio
@@ -26,7 +25,7 @@ from cluster.bench.isolation import IsolationPlan, run_isolation
 from cluster.bench.kpi import OUTAGE_S, KpiPlan, run_kpi
 from cluster.bench.load.workload import Access, Measurement
 from cluster.bench.option_costs import CompressionPlan, TlsPlan, run_compression, run_tls
-from cluster.bench.parsing import Parser, address, seconds, whole
+from cluster.bench.parsing import Parser, address, directory, seconds, whole
 from cluster.bench.report import print_findings, print_report
 from cluster.bench.resilience import PARTS, ResiliencePlan, run_resilience
 from cluster.bench.results import Results
@@ -173,7 +172,7 @@ def _add_stages(add: Callable[..., object]) -> None:
         help="measure what --data-dir costs, next to a cluster without it, and a restart with "
         f"{MEMORY_RECORDS:,} records unless said otherwise, nothing else",
     )
-    add("--log-dir", type=Path, metavar="DIR", help="keep what the nodes print and log there")
+    add("--log-dir", type=directory, metavar="DIR", help="keep what the nodes print and log there")
     add("--json", action="store_true", help="print one JSON object instead of tables")
 
 
@@ -262,7 +261,7 @@ def make_kpi_parser() -> argparse.ArgumentParser:
         metavar="SECONDS",
         help=f"how long a node is really away; what it misses are the writes of {OUTAGE_S:g} s",
     )
-    add("--log-dir", type=Path, metavar="DIR", help="keep what the nodes print and log there")
+    add("--log-dir", type=directory, metavar="DIR", help="keep what the nodes print and log there")
     add("--json", action="store_true", help="print one JSON object instead of a table")
     return parser
 

@@ -2,7 +2,10 @@
 
 import argparse
 import math
+from pathlib import Path
 from typing import Final, NoReturn
+
+from cluster.option_values import with_home
 
 EXIT_USAGE: Final = 2
 PORT_MAX: Final = 65_535
@@ -36,6 +39,11 @@ def seconds(text: str) -> float:
             f"{text!r} is no time above 0 up to {SECONDS_MAX:g} seconds"
         )
     return number
+
+
+def directory(text: str) -> Path:
+    """Parse the path of a directory."""
+    return Path(with_home(text))
 
 
 def address(text: str) -> str:

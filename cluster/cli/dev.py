@@ -33,7 +33,7 @@ from cluster.gateway.resp.parsing import check_parser
 from cluster.launch import LaunchError, LocalCluster, NodeProcess, launch_cluster
 from cluster.net.tls_files import TlsFiles
 from cluster.net.trust import ClientTrust, Trust
-from cluster.option_values import between, whole
+from cluster.option_values import between, path, whole
 from cluster.process.output import output_in_threads
 from cluster.process.own_certificate import make_certificate
 from cluster.process.signals import STOPS, receive_signals
@@ -95,11 +95,15 @@ def add_commands(commands: Commands) -> None:
     )
     dev.add_argument(
         "--keep",
+        type=checked(path),
         metavar="DIR",
         help="keep the data here for the next time (default: deleted at the end)",
     )
     dev.add_argument(
-        "--log-dir", metavar="DIR", help="keep the logs here (default: deleted at the end)"
+        "--log-dir",
+        type=checked(path),
+        metavar="DIR",
+        help="keep the logs here (default: deleted at the end)",
     )
     dev.add_argument("--restart", action="store_true", help="restart killed nodes")
     dev.add_argument(
@@ -160,14 +164,14 @@ def check_kept(directory: str | None, nodes: int) -> str | None:
     """
     if directory is None:
         return None
-    path = Path(directory).absolute()
-    before = len({segment.parent for segment in path.glob("n*/journal-*")})
+    kept = Path(directory).absolute()
+    before = len({segment.parent for segment in kept.glob("n*/journal-*")})
     if before > nodes:  # fewer are fine: the first start may have been interrupted
         raise ConfigError(
             f"--keep: {directory} has the data of {before} nodes: use --nodes {before}, or another "
             "directory"
         )
-    return str(path)
+    return str(kept)
 
 
 def _disks(directory: str | None) -> tuple[str, ...]:

@@ -25,6 +25,8 @@ from cluster.core.identity.rules import FILE_BYTES_MAX, RulesError
 from cluster.errors import ConfigError
 from cluster.gateway.identity_rules import parse_rules
 from cluster.node_options.text_file import read_text
+from cluster.option_values import new_path
+from cluster.services.journal.syncing import sync_directory, sync_file
 
 SECRET_FILE: Final = "peer.secret"  # noqa: S105 - the name of the file
 SECRET_BYTES: Final = 32
@@ -83,7 +85,7 @@ def add_commands(commands: Commands) -> None:
     )
     token.add_argument(
         "--file",
-        type=Path,
+        type=checked(lambda text: Path(new_path(text))),
         metavar="FILE",
         default=None,
         help="the --auth-file to add the entry to, created if missing (default: print the entry)",
@@ -152,6 +154,7 @@ def _add(path: Path, entry: str) -> str:
             if owned.st_uid != beside.stat().st_uid:
                 os.chown(beside, owned.st_uid, owned.st_gid)
         beside.replace(path)
+        sync_directory(path.parent)
     except OSError as error:
         raise ConfigError(f"token: cannot write {path}: {error.strerror}") from None
     return f"{said}{path}: the token was added; running nodes reload the file themselves\n"
@@ -163,3 +166,5 @@ def _write_new(path: Path, text: str) -> None:
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     with os.fdopen(descriptor, "w", encoding="utf-8") as file:
         file.write(text)
+        file.flush()
+        sync_file(descriptor)

@@ -15,6 +15,7 @@ from cluster.gateway.exposed_files import exposure
 from cluster.gateway.identity_rules import parse_rules
 from cluster.gateway.token_verifier import TokenVerifier, make_verifier
 from cluster.node_options.text_file import read_text
+from cluster.option_values import with_home
 
 
 class Identities:
@@ -87,7 +88,7 @@ class IdentityFile(Identities):
         return put_in_force
 
     def _beside(self, name: str) -> str:
-        return str(Path(self._path).parent / name)
+        return str(Path(self._path).parent / with_home(name))
 
 
 def identities_of(config: Config) -> Identities:

@@ -7,6 +7,7 @@ from typing import Protocol
 
 from cluster.errors import ConfigError
 from cluster.net.tls_files import TlsFiles, dialling_context
+from cluster.option_values import with_home
 
 
 class Trust(Protocol):
@@ -40,7 +41,7 @@ class ClientTrust:
                 )
             self._context = given
         elif isinstance(given, str | os.PathLike):
-            self._path = os.fspath(given)
+            self._path = with_home(os.fspath(given))
             self._seen = _state_of(self._path)
             self._context = self._read()
         else:

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from cluster.core.toml import TomlError, parse_toml
 from cluster.errors import ConfigError
+from cluster.option_values import check_one_meaning, with_home
 from cluster.option_values import path as path_value
 from cluster.options import Option, Written, unquoted
 
@@ -28,7 +29,7 @@ def options_in(text: str, path: str, table: Sequence[Option]) -> dict[str, Writt
     """Read the options in a file, by option key. Unknown keys are kept as they are written.
 
     Raises:
-        ConfigError: the text is no TOML, or has a key twice.
+        ConfigError: the text is no TOML, has a key twice, or a path with two meanings.
     """
     known = {each.key: each for each in table}
     plurals = {f"{each.key}s": each.key for each in table if each.repeatable}
@@ -43,7 +44,10 @@ def options_in(text: str, path: str, table: Sequence[Option]) -> dict[str, Writt
             raise ConfigError(f"{place}: is set twice, also as {found[key][1]}; remove one")
         values = value if known[key].repeatable and isinstance(value, list) else [value]
         if known[key].parse is path_value:
-            values = [_beside(path, each) if isinstance(each, str) else each for each in values]
+            try:
+                values = [_beside(path, each) if isinstance(each, str) else each for each in values]
+            except ValueError as error:
+                raise ConfigError(f"{place}: {error}") from None
         found[key] = values, place
     return found
 
@@ -79,4 +83,7 @@ def _flat(
 def _beside(path: str, text: str) -> str:
     name, there = unquoted(text), os.path.exists  # which takes any text, even one that is too long
     beside = str(Path(path).parent / name)
+    if with_home(name) != name or name.partition("/")[0] == "~":
+        check_one_meaning(name, beside)
+        return text
     return beside if name and (there(beside) or not there(name)) else text

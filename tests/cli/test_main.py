@@ -8,6 +8,7 @@ import pytest
 from cluster.cli import foreign_commands
 from cluster.cli import main as cli
 from cluster.cli.dev import pick_binds
+from cluster.cli.main import parse_line
 from cluster.errors import ConfigError
 
 NO_DURATIONS = ("-1", "soon", "nan", "inf", "1w")
@@ -162,3 +163,9 @@ def test_ports_of_a_local_cluster():
         with pytest.raises(ConfigError, match=f"port {port} is taken") as caught:
             pick_binds(1, port)
     assert "--base-port 0" in str(caught.value)
+
+
+def test_a_tilde_is_the_home_directory_for_the_folders_of_dev(monkeypatch):
+    monkeypatch.setenv("HOME", "/home/ada")
+    parsed = parse_line(["dev", "--keep=~/data", "--log-dir=~"])
+    assert (parsed.keep, parsed.log_dir) == ("/home/ada/data", "/home/ada")

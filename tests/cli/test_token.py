@@ -117,3 +117,11 @@ def test_a_token_disappears_from_the_list_of_processes():
     shown = subprocess.run(command, capture_output=True, check=True, text=True).stdout
     assert SECRET not in shown
     assert shown.strip().endswith("rest\0")
+
+
+async def test_a_tilde_is_the_home_directory_for_both_files(tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    assert await make("web", "--file=~/auth.toml") == 0
+    path = tmp_path / "auth.toml"
+    path.write_text(path.read_text().replace('"peer.secret"', '"~/peer.secret"'))
+    assert IdentityFile(str(path)).paths() == [str(path), str(tmp_path / "peer.secret")]

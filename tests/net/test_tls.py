@@ -454,3 +454,9 @@ def test_what_a_client_cannot_use_is_refused_at_once(tmp_path):
         ClientTrust(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER))
     with pytest.raises(ConfigError, match="not True"):
         ClientTrust(True)
+
+
+async def test_a_client_finds_authorities_in_its_home_directory(office, monkeypatch):
+    monkeypatch.setenv("HOME", str(Path(office.ca).parent))
+    trust = ClientTrust(f"~/{Path(office.ca).name}")
+    assert await meet(Certificates(office.files(), "none"), trust) == ("", [], [()])
