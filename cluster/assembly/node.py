@@ -100,7 +100,12 @@ class Node:
             emit_span: takes the spans of traced requests; None: tracing is off.
             certificates: encrypt HTTP; the environment's network gets them separately.
             journal: what this node has on its disk; None: it keeps its records in memory only.
+
+        Raises:
+            ConfigError: the options do not fit the journal, or the identities are invalid.
         """
+        if journal is not None and journal.ledger.loaded is not None:
+            config.check_held(journal.ledger.loaded.longest_value_bytes(config.value_max_bytes))
         rng = environment.random(f"node/{config.node_id}")
         found = None if journal is None else journal.ledger.found
         above = above if found is None else max(above, found.boot)

@@ -2,7 +2,7 @@
 
 import attrs
 
-from cluster.core.values import Level
+from cluster.core.values import VALUE_BYTES_MAX, Level
 from cluster.option_values import choice
 from cluster.options import milliseconds, option, seconds, size, switch
 
@@ -38,10 +38,14 @@ class RequestOptions:
     condition."""
 
     value_max_bytes: int = size(
-        "value-max", "1B", "64MiB", "1MiB", "largest value that clients can store"
+        "value-max",
+        "1B",
+        f"{VALUE_BYTES_MAX >> 20}MiB",
+        "1MiB",
+        "largest value that clients can store",
     )
     """Largest value in bytes, as the client encoded it. Larger ones are refused with
-    `ValueTooLarge`."""
+    `ValueTooLarge`; those that nodes hold already stay."""
 
     frame_max_bytes: int = size("frame-max", "64KiB", "256MiB", "4MiB", "largest websocket message")
     """Largest websocket message in bytes; nothing larger is ever read or allocated. At least 2 *

@@ -9,12 +9,13 @@ from actors import introspection
 from actors.testing import virtual
 from cluster.core.messages.operations import Read, ReadReply, Refused, Write, WriteReply
 from cluster.core.values import Level
-from cluster.errors import Timeout
+from cluster.errors import ConfigError, Timeout, ValueTooLarge
 from cluster.net.handshaking import dial_handshake
 from cluster.wire.client_messages import FrameHeader
 from cluster.wire.codec import Codec
 from cluster.wire.handshake import client_hello
-from tests.cluster.memory_cluster import ALL, ONE, memory_cluster
+from tests.cluster.memory_cluster import ALL, ONE, empty_cluster, memory_cluster
+from tests.cluster.test_disk import NAMES, start
 
 SMALL = {"value_max_bytes": 30_000, "frame_max_bytes": 1 << 16}
 """Options by which two values of the largest size just fit a frame."""
@@ -210,3 +211,60 @@ async def test_a_reader_that_takes_nothing_is_cut_off_and_nobody_else_suffers():
         with pytest.raises(Timeout):
             await cache.get("big", timeout=0.000_001)
         unharmed(cluster)
+
+
+LARGE = {f"key-{number}": bytes([number]) * 12_000 for number in range(6)}
+LOWERED = {"value_max_bytes": 4096}
+
+
+@virtual()
+async def test_held_values_above_a_lowered_limit_are_served_and_recovered():
+    async with empty_cluster() as cluster:
+        await start(cluster)
+        async with cluster.client() as cache:
+            await cache.set_many(LARGE, consistency=ALL)
+            await cache.add("register", LARGE["key-0"])
+        for name in NAMES:
+            await cluster.stop(name)
+        del cluster.disks["n3"]
+        await start(cluster, **LOWERED)
+        async with cluster.only("n3") as cache:
+            assert await cache.get_many(LARGE, consistency=ONE) == LARGE
+            assert await cache.get_many(LARGE, consistency=ALL) == LARGE
+            for key in ("key-0", "register"):
+                assert await cache.expire(key, 600, consistency=ALL)
+                assert await cache.touch(key, 900, consistency=ALL)
+                assert await cache.get(key, consistency=Level.LINEARIZABLE) == LARGE["key-0"]
+                await cache.delete(key, consistency=ALL)
+                assert await cache.get(key) is None
+            with pytest.raises(ValueTooLarge):
+                await cache.set("new", LARGE["key-0"])
+
+
+@virtual()
+async def test_nodes_with_different_limits_store_and_repair_the_same_values():
+    async with empty_cluster() as cluster:
+        await cluster.start("n1", seeds=NAMES, bootstrap_expect=3)
+        await start(cluster, "n2", "n3", no_hints=True, **LOWERED)
+        async with cluster.only("n1") as cache:
+            await cache.set_many(LARGE, consistency=ALL)
+            cluster.network.faults.partition("n3", ["n1", "n2"])
+            await cache.set("missed", LARGE["key-1"])
+        cluster.network.faults.clear()
+        async with cluster.only("n3", timeout=20) as cache:
+            assert await cache.get("missed", consistency=ALL) == LARGE["key-1"]
+
+
+@virtual()
+async def test_a_node_does_not_start_with_frames_too_small_for_its_values():
+    async with empty_cluster() as cluster:
+        await start(cluster, "n1", bootstrap_expect=1)
+        async with cluster.client() as cache:
+            await cache.set("large", bytes(40_000), ttl=600)
+        await cluster.stop("n1")
+        with pytest.raises(ConfigError, match="--frame-max 80000B or more"):
+            await start(cluster, "n1", **SMALL)
+        cluster.network.kill("n1")
+        await start(cluster, "n1", **SMALL | {"frame_max_bytes": 80_000})
+        async with cluster.client() as cache:
+            assert await cache.get("large") == bytes(40_000)

@@ -49,7 +49,7 @@ class Settings:
     Attributes:
         node_id: this node.
         boot: the boot of this node.
-        value_max: longest value in bytes.
+        value_max: longest new value of a client, in bytes; held values may be longer.
         requests_max: most client requests that may be pending; further ones fail as `OVERLOADED`.
         round_bytes_max: most bytes of keys and records in one round, at most half a frame. Larger
             batches are split; only a single key may exceed it.

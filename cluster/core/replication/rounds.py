@@ -276,7 +276,7 @@ class RoundHandler(ABC, Generic[RoundT]):
         """Whether records of an owner may be answered and written; if not, that is counted."""
         x = self._x
         try:
-            check_many(records, x.settings.value_max)
+            check_many(records)
         except CoreError:
             x.counters.answers_invalid += 1
             return False

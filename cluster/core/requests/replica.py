@@ -200,7 +200,7 @@ class Replica:
             CoreError: one is malformed, or has a stamp too far ahead of this node's clock; nothing
                 was merged.
         """
-        check_many(records, self._x.settings.value_max)
+        check_many(records)
         for key in keys:
             check_key(key)
         if records and self._x.clock.observe(highest_reading(records), self._x.wall_ms) is not None:
@@ -359,7 +359,7 @@ class Replica:
     ) -> int:
         """The `FailureCode` for invalid records of another node, or 0; see `write`."""
         try:
-            lowest, highest = check_many(records, self._x.settings.value_max)
+            lowest, highest = check_many(records)
         except CoreError:
             self.counters.replica_refused_invalid += 1
             return FailureCode.INVALID

@@ -34,7 +34,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from cluster.core.storage.clock import STAMP_BYTES, above, hlc_of, is_ballot
-from cluster.core.values import COUNTER_BITS, WALL_MS_MAX, CoreError, Stamp
+from cluster.core.values import COUNTER_BITS, VALUE_BYTES_MAX, WALL_MS_MAX, CoreError, Stamp
 
 TOMBSTONE: Final = 0x80
 EXPIRES: Final = 0x40
@@ -280,11 +280,17 @@ def are_plain(records: Iterable[bytes | None]) -> bool:
     return {record[FLAGS_AT] for record in records if record is not None} <= _PLAIN
 
 
-def check_many(records: Sequence[bytes], value_bytes_max: int) -> tuple[bytes, bytes]:
+def check_many(
+    records: Sequence[bytes], value_bytes_max: int = VALUE_BYTES_MAX
+) -> tuple[bytes, bytes]:
     """Checks records that came from another node, quickly if they are ordinary ones.
 
     Values without expiry differ only in length and encoding. Whether all records are such, and well
     formed, is seen without looking at each in Python.
+
+    Args:
+        records: to check.
+        value_bytes_max: longest value; `--value-max` only for new values of clients.
 
     Returns:
         The lowest and the highest record, between which all stamps are; both empty if there are no

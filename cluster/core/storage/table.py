@@ -43,6 +43,7 @@ from cluster.core.storage.record import (
     TOMBSTONE,
     expiry_marker,
     flags_of,
+    value_of,
     version,
 )
 from cluster.core.storage.retired_registers import RetiredRegisters
@@ -443,6 +444,15 @@ class RecordTable:
     def size_of(self, partition: int) -> int:
         """Number of records in a partition."""
         return len(self._partitions[partition])
+
+    def longest_value_bytes(self, above: int) -> int:
+        """Bytes of the longest value if it has more than `above`, else 0. Looks at every record."""
+        longest = above
+        for records in self._partitions:
+            if max(map(len, records.values()), default=0) > longest:
+                long = (each for each in records.values() if len(each) > longest)
+                longest = max(longest, *(len(value_of(each)) for each in long))
+        return longest if longest > above else 0
 
     def watermarks_of(self, _partition: int) -> bytes:
         """The eviction watermarks of a partition for the journal; empty if there are none."""

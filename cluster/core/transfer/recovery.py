@@ -222,7 +222,7 @@ class Recovery:
             )
         shift, by_key = partition_shift(self._table.partitions), (*page.promised, *page.given_up)
         try:
-            check_many(page.records, self._x.settings.value_max)
+            check_many(page.records)
             for key in (*page.keys, *(key for key, _ in by_key)):
                 check_key(key)
             ballots = [*page.promises, *((partition_of(key, shift), at) for key, at in by_key)]

@@ -10,6 +10,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import HybridClock, stamp
 from cluster.core.storage.memory_limit import MemoryLimit, NoRoomError
 from cluster.core.storage.table import RecordTable
+from cluster.core.values import VALUE_BYTES_MAX
 from tests.core.replication.coordination import START_MS, view_of
 
 BOOT, OTHER_BOOT = 50, 60
@@ -114,11 +115,17 @@ def test_what_is_stamped_too_far_ahead_is_refused_and_not_merged():
     assert world.replica.counters.replica_refused_skewed == 1
 
 
-@pytest.mark.parametrize(
-    "record", [b"", at(1), at(1) + b"\x08", rec.make(at(1), b"\x01" + b"x" * 101)]
-)
-def test_malformed_records_are_refused_and_not_merged(record):
+def test_records_of_other_nodes_may_be_larger_than_new_values():
     world = World(value_max=100)
+    assert not world.write({b"k": rec.make(at(1), b"\x01" + bytes(101))}).refused
+    answer = world.write({b"l": rec.make(at(1), b"\x01" + bytes(VALUE_BYTES_MAX + 1))})
+    assert answer.refused == FailureCode.INVALID
+    assert len(world.table) == 1
+
+
+@pytest.mark.parametrize("record", [b"", at(1), at(1) + b"\x08"])
+def test_malformed_records_are_refused_and_not_merged(record):
+    world = World()
     answer = world.write({b"k": value(1), b"l": record})
     assert answer.refused == FailureCode.INVALID
     assert len(world.table) == 0
