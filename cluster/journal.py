@@ -15,9 +15,11 @@ from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.record import expiry_of, is_tombstone, value_of
 from cluster.core.storage.unsaved import Portion
 from cluster.core.values import CoreError
+from cluster.option_values import with_home
 from cluster.services.journal import exports
 from cluster.services.journal.contents import head_of, states_of
 from cluster.services.journal.paged_file import PagedFile
+from cluster.services.journal.unpacking import unpacked
 
 EXIT_FAILED: Final = 1
 
@@ -33,16 +35,21 @@ def main(arguments: Sequence[str] | None = None) -> int:
     code = 0
     for name in given.files:
         try:
-            path = Path(name)
+            path = Path(with_home(name))
             data: Stored = PagedFile(path) if path.is_file() else path.read_bytes()
-            describe = described_export if exports.is_export(data) else described
-            for line in describe(data, keys=given.keys):
-                sys.stdout.write(f"{line}\n")
+            with unpacked(data, _say) as content:
+                describe = described_export if exports.is_export(content) else described
+                for line in describe(content, keys=given.keys):
+                    _say(line)
         except (OSError, CoreError) as error:
             reason = error.strerror if isinstance(error, OSError) else error
             sys.stderr.write(f"{name}: {reason}\n")
             code = EXIT_FAILED
     return code
+
+
+def _say(line: str) -> None:
+    sys.stdout.write(f"{line}\n")
 
 
 def described(segment: Stored, *, keys: bool) -> Iterator[str]:

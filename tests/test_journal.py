@@ -1,5 +1,6 @@
 """`python -m cluster.journal`, on the files of format 1."""
 
+import gzip
 from pathlib import Path
 
 from cluster.core.journal.frames import START, framed
@@ -75,3 +76,10 @@ def test_it_tells_what_an_export_holds(capsys, tmp_path):
     (tmp_path / "torn").write_bytes(EXPORT_1.read_bytes()[:-1])
     assert main([str(tmp_path / "torn")]) == 0
     assert "7 of an unknown number of keys" in capsys.readouterr().out
+
+
+def test_it_reads_a_compressed_export_in_the_home_directory(capsys, tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    (tmp_path / "backup.gz").write_bytes(gzip.compress(EXPORT_1.read_bytes()))
+    assert main(["~/backup.gz"]) == 0
+    assert "7 of 7 keys" in capsys.readouterr().out

@@ -6,7 +6,7 @@ import mmap
 import os
 import signal
 from collections.abc import Iterator
-from contextlib import AbstractAsyncContextManager, contextmanager
+from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import IO, Any, Final
@@ -20,15 +20,17 @@ from cluster.cli.key_pages import KeyPages
 from cluster.cli.output import write
 from cluster.cli.parsing import Commands, checked
 from cluster.cli.progress import Show, shown_progress
-from cluster.cli.quoting import quoted_key, unquoted
+from cluster.cli.quoting import unquoted
 from cluster.cli.retrying import retrying
 from cluster.cli.shell import Shell
 from cluster.core.journal.frames import Stored
 from cluster.core.values import CoreError
 from cluster.errors import ClusterError, ConfigError, Unavailable
 from cluster.gateway.resp.store import RecordStore
-from cluster.option_values import between, whole
+from cluster.option_values import between, path, whole
 from cluster.services.journal.exports import START, check_start
+from cluster.services.journal.syncing import sync_directory, sync_file
+from cluster.services.journal.unpacking import unpacked
 
 STREAM: Final = "-"
 """In place of a file: standard output or input."""
@@ -47,7 +49,7 @@ def add_commands(commands: Commands) -> None:
         "write all keys of the cluster into a file",
         without_level="it reads each key at QUORUM",
     )
-    export.add_argument("file", metavar="FILE", help="- is standard output")
+    export.add_argument("file", type=checked(path), metavar="FILE", help="- is standard output")
     export.add_argument("--force", action="store_true", help="replace FILE if it exists")
     export.add_argument(
         "--resume", action="store_true", help=f"continue the FILE{PARTIAL} of an interrupted export"
@@ -63,12 +65,19 @@ def add_commands(commands: Commands) -> None:
     load = commands.add(
         "import",
         _import,
-        "store the keys of an export in the cluster",
-        without_level="it writes each key at QUORUM",
+        "store the keys of an export, in place of their present values",
+        without_level="it writes each key at QUORUM, with --skip-existing at LINEARIZABLE",
     )
-    load.add_argument("file", metavar="FILE", help="- is standard input")
     load.add_argument(
-        "--skip-existing", action="store_true", help="do not overwrite keys that have a value"
+        "file",
+        type=checked(path),
+        metavar="FILE",
+        help="may be compressed with gzip; - is standard input",
+    )
+    load.add_argument(
+        "--skip-existing",
+        action="store_true",
+        help="keep the present values; keys that were deleted since the export still come back",
     )
     load.add_argument(
         "--prefix",
@@ -114,10 +123,14 @@ async def _export(shell: Shell, arguments: argparse.Namespace) -> int:
                 else:
                     partly.unlink()
                 raise
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
             partly.replace(path)
     except OSError as error:
         raise Unavailable(f"{partly} cannot be written: {error.strerror}") from error
+    try:
+        sync_directory(path.parent)
+    except OSError as error:
+        raise Unavailable(f"{path} may not survive a power cut: {error.strerror}") from error
     _tell(shell, {"keys": place.keys, "locks_left_out": exporter.leases})
     return DONE
 
@@ -184,35 +197,30 @@ async def _write_keys(
 
 async def _import(shell: Shell, arguments: argparse.Namespace) -> int:
     is_whole = arguments.from_byte == len(START)
-    with _read(shell, arguments.file) as data:
-        try:
+    try:
+        with _read(shell, arguments.file) as data:
             check_start(data)
             if not len(START) <= arguments.from_byte <= len(data):
                 raise ConfigError(f"import: --from-byte: the file has {len(data)} bytes")
             async with _connected(shell) as cache:
                 importer = Importer(
                     shell,
-                    _store(shell, cache),
-                    cache._driver.core.value_bytes_max,  # noqa: SLF001 - as in `_store`
+                    cache._driver,  # noqa: SLF001 - as in `_store`
                     prefix=arguments.prefix,
                     skip_existing=arguments.skip_existing,
                 )
                 is_interrupted = await _run_import(shell, importer, data, arguments)
-        except CoreError as error:
-            raise ConfigError(f"import: {arguments.file}: {error}") from None
+    except CoreError as error:
+        raise ConfigError(f"import: {arguments.file}: {error}") from None
     if is_interrupted:
         return INTERRUPTED
     done = importer.done
-    counts = {name: getattr(done, name) for name in ("written", "expired", "existing")}
-    _tell(shell, counts | {"too_large": len(done.too_large)})
-    if done.too_large:
-        first = quoted_key(done.too_large[0])
-        text = f"{len(done.too_large)} values are larger than --value-max of the nodes"
-        shell.output.remark(f"{text}; the first is that of {first}")
+    names = ("written", "expired", "existing", "too_large", "refused")
+    _tell(shell, {name: getattr(done, name) for name in names})
     lacking = done.lacks(from_start=is_whole)
     if lacking:
         shell.output.remark(f"{lacking}; everything else is imported")
-    return NOT_FOUND if lacking or done.too_large else DONE
+    return NOT_FOUND if lacking or done.too_large or done.refused else DONE
 
 
 async def _run_import(
@@ -228,13 +236,13 @@ async def _run_import(
                 is_interrupted = True
                 scope.cancel()
 
-    failures: list[ClusterError | CoreError] = []
+    failures: list[ClusterError] = []
     async with trio.open_nursery() as nursery:
         nursery.start_soon(watch, nursery.cancel_scope)
         with _progress(shell, "import") as show:
             try:
                 await importer.run(data, arguments.from_byte, show, retrying(shell.output.remark))
-            except (ClusterError, CoreError) as error:
+            except ClusterError as error:
                 failures.append(error)
         nursery.cancel_scope.cancel()
     if is_interrupted or failures:
@@ -249,13 +257,15 @@ async def _run_import(
 
 @contextmanager
 def _read(shell: Shell, name: str) -> Iterator[Stored]:
-    """Give the content of a file, without reading it into memory if that is possible."""
-    if name == STREAM:
-        yield shell.read_input()
-        return
+    """Give the unpacked content of a file, without reading it into memory if that is possible."""
     try:
-        with Path(name).open("rb") as file, _mapped(file) as data:
-            yield data
+        with ExitStack() as stack:
+            data: Stored
+            if name == STREAM:
+                data = shell.read_input()
+            else:
+                data = stack.enter_context(_mapped(stack.enter_context(Path(name).open("rb"))))
+            yield stack.enter_context(unpacked(data, shell.output.remark))
     except OSError as error:
         raise ConfigError(f"import: {name}: {error.strerror}") from error
 

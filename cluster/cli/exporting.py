@@ -14,6 +14,8 @@ from cluster.cli.key_pages import KEYS_PAGE, KeyPages, ListedPage
 from cluster.cli.progress import Show
 from cluster.cli.retrying import Retry
 from cluster.cli.shell import Shell
+from cluster.client._loads import LOADING_SUFFIX
+from cluster.client.lock import LOCK_SUFFIX
 from cluster.core.journal.frames import Damage, Stored
 from cluster.core.storage.record import is_lease, is_visible
 from cluster.errors import ClusterError, ConfigError
@@ -26,6 +28,8 @@ FEWER: Final = 8
 """By how much fewer keys are read together after an error: it may have been a timeout."""
 READ_BYTES: Final = 4 << 20
 """Bytes that are read together, if the next values are like the last ones."""
+LEASE_SUFFIXES: Final = (LOCK_SUFFIX, LOADING_SUFFIX)
+"""The endings of the keys that clients lease. Values of other keys may only look like leases."""
 
 
 @attrs.define
@@ -181,7 +185,7 @@ class Exporter:
                 raise record
             if record is None or not is_visible(record, wall_ms):
                 continue
-            if is_lease(record):
+            if key.endswith(LEASE_SUFFIXES) and is_lease(record):
                 self.leases += 1
             else:
                 found[key] = record

@@ -1,7 +1,10 @@
 """Export and import from one cluster into another, and what may interrupt them."""
 
 import fcntl
+import gzip
 import json
+import os
+import random
 import resource
 import signal
 import stat
@@ -14,9 +17,13 @@ from actors.testing import virtual
 from cluster.cli import exporting, importing, key_pages, retrying
 from cluster.client import Consistency
 from cluster.client.machine.operation import ReadOperation
+from cluster.core.commands.calls import body_of_calls
 from cluster.core.identity.proofs import digest_of
-from cluster.core.storage.record import body_of
+from cluster.core.storage.record import body_of, expiry_of, make
+from cluster.core.values import WALL_MS_MAX
 from cluster.errors import Timeout
+from cluster.gateway.resp.store import RecordStore
+from cluster.services.journal.exports import START, frame_of
 from tests.cli.simulated_shell import SimulatedShell
 from tests.cluster.memory_cluster import memory_cluster
 
@@ -40,12 +47,12 @@ class Pickles:
         return data
 
 
-async def bodies(cluster, *keys):
-    """Return the stored values of these keys, with their encoding."""
+async def bodies(cluster, *keys, part=body_of):
+    """Return the stored values of these keys with their encoding, or another part of records."""
     async with cluster.client() as cache:
         operation = ReadOperation(Consistency.QUORUM, cache._driver.deadline(5), list(keys))
         await cache._driver.run(operation)
-        return [None if each is None else body_of(each) for each in operation.outcomes]
+        return [None if each is None else part(each) for each in operation.outcomes]
 
 
 async def run(cluster, *arguments, stdin=b"", token=None):
@@ -298,7 +305,7 @@ async def test_values_that_are_too_large_are_named_and_all_others_stored(tmp_pat
     async with memory_cluster(1, seed=2, value_max_bytes=4096) as other:
         ran = await run(other, "import", file)
         assert (ran.code, ran.out) == (1, b"1 written, 1 too large\n")
-        assert "the first is that of large" in ran.err
+        assert "large is not restored: a value has 5000 bytes, the limit is 4096" in ran.err
 
 
 @virtual()
@@ -334,3 +341,145 @@ async def test_a_full_disk_ends_an_export_and_the_old_file_stays(tmp_path):
         assert (ran.code, ran.out) == (3, b"")
         assert "cannot be written: File too large" in ran.err
         assert file.read_bytes() == b"old"
+
+
+def export_of(*frames):
+    """Return a file with frames of these fields."""
+    data = START
+    for fields in frames:
+        data += frame_of(len(data), **fields)
+    return data
+
+
+def record_of(value):
+    return make(b"\1" * 16, b"\1" + value)
+
+
+async def execute(cache, key, *call):
+    """Execute a command of Redis."""
+
+    async def driver():
+        return cache._driver
+
+    ((answer,),) = await RecordStore(driver, 5).execute({key: body_of_calls([call], 1 << 20)})
+    return answer
+
+
+@virtual()
+@pytest.mark.parametrize("options", [(), ("--skip-existing",)])
+async def test_all_that_nodes_can_hold_is_restored(tmp_path, options):
+    file = tmp_path / "backup"
+    keys = [b"far", b"last", b"list", b"session", b"k" * 1024]
+    async with memory_cluster(1) as cluster, cluster.client() as cache:
+        await execute(cache, b"far", b"set", b"v", b"exat", b"9999999999")
+        await execute(cache, b"last", b"set", b"v", b"pxat", b"%d" % (2**63 - 1))
+        members = [b"%0100d" % number for number in range(10_000)]
+        assert await execute(cache, b"list", b"rpush", *members) == 10_000
+        await cache.add("session", "0123456789abcdef", ttl=3600)  # looks like a lock
+        await cache.set(keys[-1], bytes(1 << 20))
+        assert (await run(cluster, "export", file)).out == b"5 keys\n"
+        before = await bodies(cluster, *keys)
+    async with memory_cluster(3, seed=2) as other:
+        ran = await run(other, "import", file, *options)
+        assert (ran.code, ran.out, ran.err) == (0, b"5 written\n", "")
+        assert await bodies(other, *keys) == before
+        assert await bodies(other, *keys[:2], part=expiry_of) == [9_999_999_999_000, WALL_MS_MAX]
+
+
+@virtual()
+async def test_invalid_items_of_a_file_do_not_end_an_import():
+    good = record_of(b"v")
+    data = export_of(
+        {"keys": [b"a", b"", b"b", b"c"], "records": [good, good, b"no record", good]},
+        {"keys": [b"d"], "records": "none"},
+        {"keys": [b"e"], "records": [good]},
+        {"total": 6},
+    )
+    async with memory_cluster(1) as cluster, cluster.client() as cache:
+        ran = await run(cluster, "import", "-", stdin=data)
+        assert (ran.code, ran.out) == (1, b"3 written\n")
+        assert "3 of 6 keys are missing" in ran.err
+        assert list(await cache.get_many(list("abcde"))) == ["a", "c", "e"]
+
+
+@virtual()
+async def test_keys_that_nodes_refuse_are_named_and_all_others_stored(monkeypatch):
+    monkeypatch.setattr(importing, "NAMED_MAX", 2)
+    monkeypatch.setattr(importing, "TTL_MS_MAX", WALL_MS_MAX)  # more than nodes accept
+    far = make(b"\1" * 16, b"\1v", WALL_MS_MAX)
+    data = export_of(
+        {"keys": [b"a", b"b", b"c", b"d"], "records": [far, far, far, record_of(b"v")]},
+        {"keys": [b"e"], "records": [record_of(b"v")]},
+        {"total": 5},
+    )
+    async with memory_cluster(1) as cluster:
+        ran = await run(cluster, "import", "-", stdin=data)
+        assert (ran.code, ran.out) == (1, b"2 written, 3 refused\n")
+        assert ran.err.count("is not restored: ") == 2
+        assert "further keys that are not restored are only counted" in ran.err
+
+
+@virtual()
+async def test_skip_existing_undoes_no_write_of_the_same_moment():
+    keys = [b"count%d" % number for number in range(60)]
+    data = export_of({"keys": keys, "records": [record_of(b"1000")] * 60}, {"total": 60})
+    counts = {}
+
+    async def count(key, after_s):
+        await trio.sleep(after_s)
+        counts[key] = await cache.incr(key)
+
+    async with memory_cluster(3) as cluster, cluster.client() as cache:
+        cluster.network.faults.delay("shell", cluster.names, 0.01, 0.01)
+        async with trio.open_nursery() as nursery:
+            for number, key in enumerate(keys):
+                nursery.start_soon(count, key, number * 0.002)
+            ran = await run(cluster, "import", "-", "--skip-existing", stdin=data)
+        assert await cache.get_many(keys) == counts
+    first = list(counts.values()).count(1)
+    assert 0 < first < 60, "some counted before the import, and some after it"
+    assert ran.out == b"%d written, %d existing\n" % (60 - first, first)
+
+
+@virtual()
+async def test_a_compressed_file_gives_what_is_readable(tmp_path):
+    rng, file = random.Random(1), tmp_path / "backup.gz"
+    frames = [
+        {"keys": [b"%d" % at], "records": [record_of(rng.randbytes(9000))]} for at in range(9)
+    ]
+    data = export_of(*frames, {"total": 9})
+    packed = gzip.compress(data)
+    async with memory_cluster(1) as cluster:
+        file.write_bytes(gzip.compress(data[:5]) + gzip.compress(data[5:]))
+        for ran in (
+            await run(cluster, "import", file),
+            await run(cluster, "import", "-", stdin=packed),
+        ):
+            assert (ran.code, ran.out, ran.err) == (0, b"9 written\n", "")
+        ran = await run(cluster, "import", "-", stdin=packed[: len(packed) // 2])
+        assert (ran.code, ran.out) == (1, b"4 written\n")
+        assert "the end of the compressed data is missing" in ran.err
+        ran = await run(cluster, "import", "-", stdin=packed[:-8] + bytes(8))
+        assert (ran.code, ran.out) == (0, b"9 written\n"), "each frame has its own digest"
+        assert "the compressed data is damaged" in ran.err
+        for wrong in (gzip.compress(b""), gzip.compress(bytes(99)), packed[:2]):
+            ran = await run(cluster, "import", "-", stdin=wrong)
+            assert (ran.code, ran.out) == (2, b"")
+            assert "does not begin like" in ran.err
+
+
+@virtual()
+async def test_an_export_is_synced_before_its_rename_and_its_folder_after(tmp_path, monkeypatch):
+    synced = []
+
+    def note(descriptor):
+        names = [each.name for each in tmp_path.iterdir()]
+        synced.append((os.path.samestat(os.fstat(descriptor), tmp_path.stat()), names))
+
+    monkeypatch.delattr(fcntl, "F_FULLFSYNC", raising=False)
+    monkeypatch.setattr(os, "fsync", note)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    async with memory_cluster(1) as cluster:
+        assert (await run(cluster, "export", "~/backup")).code == 0
+        assert (await run(cluster, "import", "~/backup")).code == 0
+    assert synced == [(False, ["backup.partial"]), (True, ["backup"])]

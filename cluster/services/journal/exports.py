@@ -21,6 +21,7 @@ import attrs
 
 from cluster.core.journal.frames import (
     Damage,
+    JournalFrame,
     NewerFormatError,
     Stored,
     framed,
@@ -28,7 +29,7 @@ from cluster.core.journal.frames import (
 )
 from cluster.core.journal.replay import InvalidEntryError
 from cluster.core.storage.record import check
-from cluster.core.values import KEY_BYTES_MAX, CoreError
+from cluster.core.values import VALUE_BYTES_MAX, CoreError, check_key
 from cluster.services.journal.contents import fields_of, packed_fields
 
 PREFIX: Final = b"hypercache export "
@@ -96,7 +97,10 @@ def check_start(data: Stored) -> None:
         return
     version = int.from_bytes(start[len(PREFIX) : -1], "big")
     if not is_export(data) or start[-1:] != START[-1:] or version <= VERSION:
-        raise NotAnExportError("it does not begin like a file of hypercache export")
+        raise NotAnExportError(
+            "it does not begin like a file of hypercache export; if it is compressed other than "
+            "by gzip, unpack it first"
+        )
     raise NewerFormatError(
         f"it has format {version}, and this release reads formats up to {VERSION}: "
         "use the release that wrote it, or a later one"
@@ -104,32 +108,53 @@ def check_start(data: Stored) -> None:
 
 
 def parts_of(data: Stored, begin: int = len(START)) -> Iterator[ExportPart | Damage]:
-    """Yield the contents of the frames, and `Damage` where some are unreadable.
+    """Yield the contents of the frames, and `Damage` where some are unreadable or invalid.
+
+    A frame with invalid keys or records gives `Damage`, and then a part with all its other ones.
 
     Args:
         data: the whole file, whose start has been checked.
         begin: offset of the first frame to read.
-
-    Raises:
-        InvalidEntryError: a frame is whole, but no export writes such a one.
     """
     for found in frames_after(data, begin):
         if isinstance(found, Damage):
             yield found
             continue
-        fields = fields_of(found.content)
-        known = {name: fields[name] for name in _FIELDS if name in fields}
-        if any(type(value) is not _FIELDS[name] for name, value in known.items()):
-            raise InvalidEntryError("a field has a wrong type")
-        part = ExportPart(**known, end=found.end)
-        _check_pairs(part)
+        at, begin = begin, found.end
+        try:
+            part = _part_of(found)
+        except InvalidEntryError:
+            yield Damage(at)
+            continue
+        valid = [pair for pair in zip(part.keys, part.records, strict=True) if _is_valid(*pair)]
+        if len(valid) < len(part.keys):
+            yield Damage(at)
+            keys, records = [key for key, _ in valid], [record for _, record in valid]
+            part = attrs.evolve(part, keys=keys, records=records)
         yield part
 
 
-def _check_pairs(part: ExportPart) -> None:
+def _part_of(frame: JournalFrame) -> ExportPart:
+    """Read the fields of a frame.
+
+    Raises:
+        InvalidEntryError: no export writes such a frame.
+    """
+    fields = fields_of(frame.content)
+    known = {name: fields[name] for name in _FIELDS if name in fields}
+    if any(type(value) is not _FIELDS[name] for name, value in known.items()):
+        raise InvalidEntryError("a field has a wrong type")
+    part = ExportPart(**known, end=frame.end)
     if len(part.keys) != len(part.records):
         raise InvalidEntryError("each key has a record")
-    for key, record in zip(part.keys, part.records, strict=True):
-        if type(key) is not bytes or not 0 < len(key) <= KEY_BYTES_MAX:
-            raise InvalidEntryError(f"a key is 1 to {KEY_BYTES_MAX} bytes")
-        check(record, len(record) if type(record) is bytes else 0)
+    return part
+
+
+def _is_valid(key: bytes, record: bytes) -> bool:
+    """Whether a node can hold this key and record."""
+    try:
+        check_key(key)
+        check(record, VALUE_BYTES_MAX)
+    except CoreError:
+        return False
+    return True
