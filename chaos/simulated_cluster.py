@@ -29,7 +29,6 @@ from cluster.core.spans import EndedSpan
 from cluster.core.values import BootId
 from cluster.environment import (
     BuggifySites,
-    Environment,
     SimulatedEnvironment,
     random_stream,
 )
@@ -236,7 +235,7 @@ class SimulatedCluster:
             **options,
         )
         world = self._environment(f"{name}/{number}", host, skew_ms)
-        life = Life(self._make(config, world, above, await self._load(config, world)), host)
+        life = Life(self._make(config, world, above, await self._load(config)), host)
         self._record(life)
         self.lives[name] = life
         await self._nursery.start(self._live, name, life)
@@ -252,7 +251,7 @@ class SimulatedCluster:
             self._buggify_sites,
         )
 
-    async def _load(self, config: Config, world: Environment) -> LoadedJournal | None:
+    async def _load(self, config: Config) -> LoadedJournal | None:
         """Read a node's journal from its disk; None if it has no disk."""
         if config.data_dir is None:
             return None
@@ -262,7 +261,7 @@ class SimulatedCluster:
             cluster=config.cluster_name,
             node_id=config.node_id,
             partitions=config.virtual_nodes,
-            wall_ms=world.wall_ms(),
+            replication_factor=config.replication_factor,
             warn=logger.bind(node=config.node_id).error,
         )
 
@@ -306,18 +305,22 @@ class SimulatedCluster:
     async def _run_boots(self, life: Life, task_status: trio.TaskStatus[None]) -> None:
         """Run a node.
 
-        Start it again if its peers know a later boot, unless it has served already.
+        Start it again if it was fenced; or if its peers know a later boot, unless it has served
+        already.
         """
-        for left in reversed(range(self._boots_max)):
+        left = self._boots_max
+        while True:
             node = life.node
             try:
                 await node.run(task_status=task_status)
             except NodeFailed:
-                if node.outdated_by and node.journal is not None:
-                    await set_journal_aside(node.journal)
-                if not (node.outdated_by and left) or node.serving.is_set():
+                if not node.is_fenced:
+                    if node.outdated_by and node.journal is not None:
+                        await set_journal_aside(node.journal)
+                    left = 0 if node.serving.is_set() else left - 1
+                if not (node.outdated_by and left):
                     raise
-                journal = await self._load(node.config, node.environment)
+                journal = await self._load(node.config)
                 life.node = self._make(node.config, _simulated(node), node.outdated_by, journal)
                 self._record(life)
                 task_status = trio.TASK_STATUS_IGNORED

@@ -5,7 +5,7 @@ with websockets, signals, and the `listening` and `ready` lines. This module def
 because `python -m` loads it under another name than an import would.
 
 Exit codes: 0 after a clean shutdown, 1 if the node failed to start or while it ran, 2 for a bad
-option.
+option, 3 after a shutdown in which the disk did not take the last changes.
 """
 
 import gc
@@ -23,7 +23,6 @@ import contextlib
 import socket
 import sys
 import threading
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from typing import Final
@@ -67,6 +66,7 @@ from cluster.wire.limits import offered
 
 EXIT_FAILED: Final = 1
 EXIT_USAGE: Final = 2
+EXIT_UNSAVED: Final = 3
 
 BOOTS_MAX: Final = 3
 """Boots that one process tries until no peer knows a later one."""
@@ -100,7 +100,7 @@ async def serve(config: Config) -> int:
     Peers may know a later boot of this node, because its wall clock was ahead in its last boot.
     Then it starts again in this process, with a boot id that is later still. But if it has already
     served, the process exits: the records that the node held are lost, and whatever supervises the
-    process should notice.
+    process should notice. A node that was fenced always starts again, with its journal.
     """
     threading.Thread(target=use_huge_pages, name="huge pages", daemon=True).start()
     above = 0
@@ -127,7 +127,8 @@ async def serve(config: Config) -> int:
         emit_span = await stack.enter_async_context(
             exported(config.otlp, config.node_id, config.cluster_name)
         )
-        for left in reversed(range(BOOTS_MAX)):
+        left = BOOTS_MAX
+        while True:
             journal = None if directory is None else await _load(config, directory)
             node, failure = await _run_boot(
                 config,
@@ -145,14 +146,25 @@ async def serve(config: Config) -> int:
             if failure is None:
                 break
             above = node.outdated_by
-            if above and journal is not None:
-                await _set_aside(config, journal)
-            can_be_raised = 0 < above >> COUNTER_BITS < WALL_MS_MAX
-            if not (left and can_be_raised) or node.serving.is_set():
+            left = await _prepare_restart(config, node, failure, left)
+            if not (left and 0 < above >> COUNTER_BITS < WALL_MS_MAX):
                 raise failure
             logger.info("the node restarts itself, in a boot above {:016x}", above)
             config = attrs.evolve(config, bind=node.address)  # its address was printed already
+    if node.unsaved:
+        logger.error("{}", node.unsaved)
+        return EXIT_UNSAVED
     return 0
+
+
+async def _prepare_restart(config: Config, node: Node, failure: NodeFailed, left: int) -> int:
+    """Set an outdated journal aside after a failed boot. Returns how many boots may follow."""
+    if node.is_fenced:
+        logger.warning("{}", failure)
+        return left
+    if node.outdated_by and node.journal is not None:
+        await _set_aside(config, node.journal)
+    return 0 if node.serving.is_set() else left - 1
 
 
 async def _load(config: Config, directory: Directory) -> LoadedJournal:
@@ -164,7 +176,7 @@ async def _load(config: Config, directory: Directory) -> LoadedJournal:
             cluster=config.cluster_name,
             node_id=config.node_id,
             partitions=config.virtual_nodes,
-            wall_ms=time.time_ns() // 1_000_000,  # noqa: TID251 - never simulated
+            replication_factor=config.replication_factor,
             warn=partial(logger.error, "{}"),
         )
     except OSError as error:

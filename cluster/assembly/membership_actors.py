@@ -37,7 +37,12 @@ def members_spec(
             peer refuses this one.
         look_up: finds the machines behind a name; None: each name is one machine, as in simulation.
     """
-    register = RingConsensus(wiring.config.node_id, wiring.boot)
+    journal = wiring.journal
+    register = RingConsensus(
+        wiring.config.node_id, wiring.boot, None if journal is None else journal.vote_found
+    )
+    if journal is not None:
+        journal.vote = register.vote_row
     names = [seed for seed in wiring.config.seeds if is_name(seed)]
     seed_names = []
     if look_up is not None and names:
@@ -74,7 +79,10 @@ def is_first(config: Config) -> bool:
 
 def _ring_keeper(wiring: Wiring, register: RingConsensus) -> RingKeeper:
     config = wiring.config
-    saved = None if wiring.journal is None else wiring.journal.ring_found
+    used = None if wiring.journal is None else wiring.journal.ring_found
+    saved = max(
+        filter(None, (used, register.ring_found)), key=lambda ring: ring.epoch, default=None
+    )
     alone = is_first(config) and saved is None
     expected = 0 if alone or saved is not None else config.founders
 
@@ -94,6 +102,7 @@ def _ring_keeper(wiring: Wiring, register: RingConsensus) -> RingKeeper:
         expected=expected,
         founds_alone=alone,
         saved=saved,
+        journal=wiring.journal,
     )
 
 

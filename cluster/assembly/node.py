@@ -30,7 +30,7 @@ from cluster.assembly.replicator_actor import journal_spec, replicator_spec
 from cluster.assembly.wiring import Wiring
 from cluster.config import Config
 from cluster.core.spans import EndedSpan
-from cluster.core.values import BootId, new_boot_id
+from cluster.core.values import BootId, is_fence, new_boot_id
 from cluster.environment import Environment
 from cluster.errors import NodeFailed
 from cluster.gateway.bodies import STATE_ALIVE
@@ -202,6 +202,24 @@ class Node:
             )
             raise NodeFailed(text + self._outdated)
 
+    @property
+    def is_fenced(self) -> bool:
+        """Whether it has ended for a fence. Then it starts again, and keeps its journal."""
+        return is_fence(self.outdated_by)
+
+    @property
+    def unsaved(self) -> str:
+        """Why the disk lacks changes of a node that has ended; empty if it has all, or is none."""
+        if self.journal is None or not len(self.journal.ledger.unsaved):
+            return ""
+        ledger = self.journal.ledger
+        behind_s = self.environment.now() - ledger.saved_at
+        return (
+            f"--data-dir: the changes of the last {behind_s:.0f} s are not saved "
+            f"({ledger.failure or 'the disk does not answer'}): they are lost unless other nodes "
+            "have them"
+        )
+
     def happened(self, kind: str, text: str) -> None:
         """Record an event about this node."""
         self._wiring.happened(kind, self.config.node_id, text)
@@ -270,7 +288,7 @@ class Node:
                 members_spec(wiring, self._on_outdated, addresses_of if self._threads else None),
                 *(() if "failure_detector" in wiring.absent else (detector_spec(wiring),)),
                 *(() if self.journal is None else (self._journal_spec(self.journal),)),
-                replicator_spec(wiring, self.serving.set),
+                replicator_spec(wiring, self.serving.set, self._on_fenced),
                 repair_spec(wiring),
                 gateway_spec(wiring, gateway),
             ),
@@ -299,6 +317,9 @@ class Node:
             self.outdated_by = max(known, self.boot, self.outdated_by)
         self._outdated = reason
         self.system.stop()
+
+    def _on_fenced(self, peer: str, fence: BootId) -> None:
+        self._on_outdated(fence, f"{peer} and a majority of the owners have gone on without it")
 
     def _on_crash(self, report: CrashReport) -> None:
         at_the_door = report.path == self._wiring.actor("front_door").path

@@ -45,14 +45,17 @@ def journal_spec(
     )
 
 
-def replicator_spec(wiring: Wiring, on_serving: Callable[[], None]) -> ChildSpec:
+def replicator_spec(
+    wiring: Wiring, on_serving: Callable[[], None], on_fenced: Callable[[str, int], None]
+) -> ChildSpec:
     """Return the specification of the replicator.
 
-    `on_serving` is called once, when a quorum is reachable for every key.
+    `on_serving` is called once, when a quorum is reachable for every key. For `on_fenced`, see
+    `ReplicatorOptions`.
     """
     return ChildSpec(
         "replicator",
-        lambda: _replicator(wiring, on_serving),
+        lambda: _replicator(wiring, on_serving, on_fenced),
         mailbox=MailboxSpec(
             capacity=REPLICATOR_BATCHES,
             overflow=Overflow.REJECT,
@@ -73,7 +76,9 @@ def _hinted(wiring: Wiring) -> Collection[int]:
     return wiring.hint_ledger.partitions
 
 
-def _replicator(wiring: Wiring, on_serving: Callable[[], None]) -> Replicator:
+def _replicator(
+    wiring: Wiring, on_serving: Callable[[], None], on_fenced: Callable[[str, int], None]
+) -> Replicator:
     config = wiring.config
     settings = Settings(
         node_id=config.node_id,
@@ -96,6 +101,7 @@ def _replicator(wiring: Wiring, on_serving: Callable[[], None]) -> Replicator:
             tombstone_ttl_ms=config.tombstone_ttl_ms,
             hinted=lambda: _hinted(wiring),
             on_serving=on_serving,
+            on_fenced=on_fenced,
             known_boots=wiring.known_boots,
             journal=wiring.journal,
         ),

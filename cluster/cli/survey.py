@@ -188,9 +188,10 @@ async def _ring(shell: Shell, arguments: argparse.Namespace) -> int:
 
 
 def waiting_line(change: Mapping[str, Any]) -> str:
-    """Name the unreachable nodes that a ring change waits for, with advice; empty: none."""
-    nodes = change.get("waits_for")  # a node of an earlier release does not report it
-    return f"{waiting_text(nodes)}: {waiting_advice(nodes)}" if nodes else ""
+    """Name the nodes or disks that a ring change waits for, with advice; empty: none."""
+    # A node of an earlier release does not report them.
+    nodes, disks = change.get("waits_for", ()), change.get("waits_for_disks", ())
+    return f"{waiting_text(nodes, disks)}: {waiting_advice(nodes)}" if nodes or disks else ""
 
 
 async def _keys(shell: Shell, arguments: argparse.Namespace) -> int:

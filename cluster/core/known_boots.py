@@ -6,7 +6,9 @@ of the journal:
 
 * **Boots**: other nodes have met the boots in which the node ran. The journal lists the boots in
   which it was used. If a later one is missing there, the node has run without this journal. Several
-  boots are kept of each node: the newest one may have been met before its `Hello` came.
+  boots are kept of each node: the newest one may have been met before its `Hello` came. A boot
+  counts once the node is known to have begun it without a journal, or to have saved anything in it:
+  a journal lacks the boots in which its disk was full, and is the current one all the same.
 * **Comparisons**: an old copy of the journal may list the same boots. Owners purge a delete only
   after two comparisons with the node, at least 65 s apart, each of which found that its journal was
   at most 30 s behind (`ledger.BEHIND_S`). So a journal that ends more than `LAG_MS` before the last
@@ -18,7 +20,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from cluster.core.ring.ring_spec import MEMBERS_MAX
-from cluster.core.values import COUNTER_BITS, BootId, NodeId
+from cluster.core.values import COUNTER_BITS, BootId, NodeId, is_fence
 
 BOOTS_KEPT: Final = 8
 """Boots that are kept of each node."""
@@ -27,12 +29,16 @@ LAG_MS: Final = 33_000
 """How long before a comparison the journal of a node may end: these 30 s, and 3 s in which nothing
 has changed. With 35 s or more it could lack something that was purged."""
 
+_UNPROVEN: Final = -1
+"""Stands in place of the last comparison for a boot that a current journal may lack."""
+
 
 class KnownBoots:
     """The boots that a node knows of others, and when it compared copies with them.
 
     Attributes:
-        changes: how many boots were learned.
+        changes: how often anything was learned of boots.
+        fences: the highest fence of each node that has one; see `values.fence_above`.
         readings: the clock reading in the last frame of each node.
     """
 
@@ -41,18 +47,33 @@ class KnownBoots:
         """By node and boot, ascending: when the last comparison ended that counts for purging; 0:
         there was none."""
         self.changes = 0
+        self.fences: Final[dict[NodeId, BootId]] = {}
         self.readings: Final[dict[NodeId, int]] = {}
 
     def note(self, node: NodeId, boot: BootId) -> None:
-        """Note that a node has run in a boot. The nodes that were noted last are kept."""
+        """Note a boot of a node, or a fence. The nodes that were noted last are kept."""
         boots = self._boots.pop(node, {})
-        boots.setdefault(boot, 0)
+        if is_fence(boot):
+            self.fences[node] = max(boot, self.fences.get(node, 0))
+        else:
+            boots.setdefault(boot, _UNPROVEN)
         self._boots[node] = dict(sorted(boots.items())[-BOOTS_KEPT:])
         if len(self._boots) > MEMBERS_MAX:
             gone = next(iter(self._boots))
             del self._boots[gone]
             self.readings.pop(gone, None)
+            self.fences.pop(gone, None)
         self.changes += 1
+
+    def note_proven(self, node: NodeId, boot: BootId) -> None:
+        """Note a boot that the current journal of a node has, unless that journal began later."""
+        if self._boots.get(node, {}).get(boot, _UNPROVEN) == _UNPROVEN:
+            self.note(node, boot)
+            self._set_compared(node, boot, 0)
+
+    def latest(self, node: NodeId) -> BootId:
+        """Return the latest boot in which a node is known to have run; 0: none."""
+        return max(self._boots.get(node, ()), default=0)
 
     def note_comparison(self, node: NodeId, boot: BootId, told_ms: int = 0) -> None:
         """Note that a comparison has ended that counts for purging.
@@ -88,16 +109,18 @@ class KnownBoots:
             known
             for known, compared_ms in self._boots.get(node, {}).items()
             if journal[0] <= known < boot
+            and compared_ms != _UNPROVEN
             and (known not in journal or compared_ms - end_ms > LAG_MS)
         )
         return max(lacking, default=0)
 
     def as_rows(self) -> list[list[Any]]:
         """Return a row for each node, to be saved: its id, and its boots with their times."""
-        return [
+        rows = [
             [node, *(number for pair in boots.items() for number in pair)]
             for node, boots in self._boots.items()
         ]
+        return rows + [[node, fence, _UNPROVEN] for node, fence in self.fences.items()]
 
     def restore(self, rows: Iterable[Sequence[Any]]) -> None:
         """Take over saved rows."""

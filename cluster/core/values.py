@@ -131,7 +131,20 @@ def new_boot_id(wall_ms: int, rng: random.Random, above: BootId = 0) -> BootId:
     ms = max(wall_ms, (above >> COUNTER_BITS) + 1)
     if not 0 < ms <= WALL_MS_MAX:
         raise ValueError(f"no boot id above {above} at wall clock {wall_ms} ms")
-    return ms << COUNTER_BITS | rng.getrandbits(COUNTER_BITS)
+    return ms << COUNTER_BITS | min(rng.getrandbits(COUNTER_BITS), _FENCE - 1)
+
+
+_FENCE: Final = (1 << COUNTER_BITS) - 1
+
+
+def fence_above(boot: BootId) -> BootId:
+    """Makes a fence: a boot id in which no node runs, and which voids this and all earlier ones."""
+    return boot | _FENCE
+
+
+def is_fence(boot: BootId) -> bool:
+    """Whether a boot id is a fence; see `fence_above`."""
+    return boot & _FENCE == _FENCE
 
 
 def partition_shift(partitions: int) -> int:

@@ -141,11 +141,12 @@ def _rings(answered: Sequence[Answer]) -> Finding:
 
 
 def _change(rings: Sequence[Answer]) -> Finding:
-    """Check whether a ring change waits for an unreachable node."""
+    """Check whether a ring change waits for an unreachable node, or for a disk."""
     changes = [each.body["change"] for each in rings if each.body and each.body.get("change")]
     away = sorted({node for change in changes for node in change.get("waits_for", ())})
     texts = ", ".join(dict.fromkeys(change["text"] for change in changes))
-    wrong = f"{texts}: {waiting_text(away)}" if away else ""
+    disks = sorted({node for change in changes for node in change.get("waits_for_disks", ())})
+    wrong = f"{texts}: {waiting_text(away, disks)}" if away or disks else ""
     well = f"under way: {texts}" if texts else "none is under way"
     return judged("a change of the ring goes on", wrong, waiting_advice(away), well)
 

@@ -18,6 +18,7 @@ from cluster.config import Config
 from cluster.converter import plain
 from cluster.core.events import EventLog
 from cluster.core.identity.identity import UNRESTRICTED, Identity
+from cluster.core.journal.ledger import BEHIND_S
 from cluster.core.membership.restart import obstacles
 from cluster.core.ring.limits import PLACEMENT_VERSION
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
@@ -70,6 +71,12 @@ SYNC_WAIT_SHARE: Final = 0.8
 """Share of its timeout after which `sync` answers with the results so far."""
 TRACE_RECORDS_MAX: Final = 2000
 """Most records of a trace in one answer; the newest are kept."""
+
+
+def _trouble(disk: Mapping[str, Any], interval_s: float) -> str:
+    """Why a disk lacks changes that it should have by now; empty if it keeps up."""
+    is_slow = disk["behind_s"] > interval_s + BEHIND_S
+    return str(disk["failure"] or ("its disk is too slow" if is_slow else ""))
 
 
 class ControlApi:
@@ -248,7 +255,7 @@ class ControlApi:
 
         `keys` counts the keys that readers see; `records` also counts tombstones and expiry
         markers. `memory_bytes` is the number that `memory_max` limits; 0 there means no limit.
-        `disk` is None without `--data-dir`.
+        `disk` is None without `--data-dir`. `loss` is a `PossibleLoss`, or None.
         """
         ring = await ask(self._node, "ring_keeper", GetRing(), timeout_s)
         members = await ask(self._node, "peers", GetMembers(), timeout_s)
@@ -286,6 +293,7 @@ class ControlApi:
             "memory_bytes": held["records_bytes"] + RECORD_OVERHEAD_BYTES * held["records"],
             "memory_max": self._config.memory_max_bytes,
             "disk": await self._disk(timeout_s),
+            "loss": voting.loss and attrs.asdict(voting.loss),
             "placement": PLACEMENT_VERSION,
             "wall_ms": self._node.environment.machine_ms(),
             "uptime_s": round(self._node.environment.now() - self._started_at, 3),
@@ -384,13 +392,15 @@ class ControlApi:
         as if it had complete copies.
         """
         hints = await self._held_hints(timeout_s)
+        disk = await self._disk(timeout_s)
         found = obstacles(
             self._node.node_id,
             ring.view,
             {each.id for each in members if each.state == STATE_ALIVE},
             {peer for peer, partitions in voting.peers.items() if partitions},
             hints.targets,
-            has_disk=self._config.data_dir is not None,
+            has_disk=disk is not None,
+            disk_failure="" if disk is None else _trouble(disk, self._config.fsync_interval_s),
         )
         return "; ".join(found)
 

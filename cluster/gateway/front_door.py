@@ -456,6 +456,10 @@ class FrontDoor(Behaviour[Any]):
         """Provide the reader of a peer while its connection is served."""
         reader_context = self._reader_context
         self._note_boot(hello.id, hello.boot)
+        # Without a journal, the node shows that no earlier journal of it is current any more.
+        self._options.known_boots.note_proven(
+            hello.id, max(hello.journal_boots, default=hello.boot)
+        )
         up = PeerConnection(
             hello.id,
             hello.boot,

@@ -60,6 +60,7 @@ def _change_body(view: RingView, status: RingStatus) -> dict[str, Any]:
         "remove": list(view.removed),
         "driver": status.driver,
         "waits_for": list(status.waits_for),
+        "waits_for_disks": list(status.waits_for_disks),
         "partitions": moving.total(),
         "to_go": sum(left.values()),
         "nodes": [

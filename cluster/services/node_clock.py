@@ -55,6 +55,7 @@ class NodeClock:
         self.wall_ms: Final = self._time.wall_ms
         self.asked: Final = self._time.asked
         self.why_unsure: Final = self._time.why_unsure
+        self.is_learned: Final = self._time.is_learned
         self._offset_max_ms: Final = offset_max_ms
         self._say: Final = say
         self._is_wrong = False

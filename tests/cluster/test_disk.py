@@ -46,7 +46,7 @@ async def test_all_nodes_crash_together_and_what_was_saved_is_there():
             cluster.kill(name)
         began = trio.current_time()
         await start(cluster, bootstrap_expect=2)
-        assert trio.current_time() - began < 5
+        assert trio.current_time() - began < 7, "the ceilings are 5 s ahead"
         assert await found(cluster) == dict.fromkeys(KEYS[1:], "value")
         async with cluster.client() as cache:
             assert await cache.incr("counter", 1) == 6

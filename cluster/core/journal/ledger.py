@@ -11,6 +11,7 @@ from typing import Any, Final
 import attrs
 
 from cluster.core.journal.replay import Replay
+from cluster.core.journal.saved_state import SavedCopies, SavedState
 from cluster.core.journal.upkeep import Upkeep
 from cluster.core.known_boots import KnownBoots
 from cluster.core.ring.ring_spec import RingSpec
@@ -27,6 +28,10 @@ at the first one is on its disk at the second one, and a purged delete cannot be
 If the owner has restarted in between, it has pulled the delete again (`complete_at`).
 """
 
+CEILING_MS: Final = 5_000
+"""How far the ceiling is saved ahead of the clock. Copies that may have lost writes get their votes
+no earlier than this after a crash; locks wait for a disk that is this far behind."""
+
 
 @attrs.define(eq=False)
 class JournalLedger:
@@ -37,7 +42,6 @@ class JournalLedger:
         upkeep: the segments.
         last: number of the last segment; 0: there is none.
         last_bytes: how much of it is readable and known to be on the disk.
-        damaged: segments that are unreadable in parts, or whose states are void for that reason.
         is_incomplete: whether segments are missing, so that everything has to be saved again.
         failure: why the disk fails; empty while it works.
         found: the state read from the journal when the node started; None: there was none.
@@ -46,7 +50,16 @@ class JournalLedger:
         table: the replicator's table, once there is one.
         clock: the replicator's clock.
         ring: the ring that the replicator uses, as `RingSpec.as_wire` gives it.
-        is_recovering: returns whether any copy of this node is recovering.
+        copies: returns the states of the replicator's copies.
+        vote: returns the ring keeper's vote on the next ring; see `SavedState`.
+        next_ceiling: returns the ceiling to save now; 0 while the clock cannot be trusted.
+        saved: the state of the last turn of this boot that is on the disk.
+        ceiling: the highest ceiling on the disk; see `Moment`.
+        drops: how often copies were dropped. A turn does not count if that happens meanwhile.
+        sets_aside: whether the present segments are to be kept, since they have records that the
+            node has discarded.
+        aside: segments that are renamed in place of being deleted, with their endings.
+        set_aside_bytes: size of the files with records that were set aside.
         saved_at: when the latest turn that has saved everything began, on the node's clock.
         turn: number of the last turn in which the journal began to save what has changed.
         saved_turn: the last one that is on the disk.
@@ -58,7 +71,6 @@ class JournalLedger:
     upkeep: Upkeep = attrs.field(factory=Upkeep)
     last: int = 0
     last_bytes: int = 0
-    damaged: frozenset[int] = frozenset()
     is_incomplete: bool = False
     failure: str = ""
     found: Replay | None = None
@@ -67,7 +79,15 @@ class JournalLedger:
     table: RecordTable | None = None
     clock: HybridClock | None = None
     ring: Sequence[Any] = ()
-    is_recovering: Callable[[], bool] = lambda: True
+    copies: Callable[[], SavedCopies] = SavedCopies
+    vote: Callable[[], Sequence[Any]] = tuple
+    next_ceiling: Callable[[], int] = int
+    saved: SavedState = attrs.field(factory=SavedState)
+    ceiling: int = 0
+    drops: int = 0
+    sets_aside: bool = False
+    aside: dict[int, str] = attrs.field(factory=dict)
+    set_aside_bytes: int = 0
     saved_at: float = 0.0
     complete_at: float = 0.0
     turn: int = 0
@@ -77,6 +97,11 @@ class JournalLedger:
     def is_behind(self, now: float) -> bool:
         """Whether the disk is so far behind the memory that no owner may purge anything."""
         return now - self.saved_at > BEHIND_S or self.saved_at <= self.complete_at
+
+    def state(self) -> SavedState:
+        """Return the state that a turn saves if it begins now."""
+        boots = self.known_boots
+        return SavedState(self.ring, self.copies(), self.vote(), boots.changes, dict(boots.fences))
 
     @property
     def next_saved(self) -> int:
@@ -94,6 +119,13 @@ class JournalLedger:
             return None
         return RingSpec.from_wire(self.found.ring)
 
+    @property
+    def vote_found(self) -> Sequence[Any]:
+        """The vote on the next ring that this node cast last; empty if it does not know that."""
+        found = self.found
+        rows = found.state[1:2] if found is not None and found.is_whole else ()
+        return rows[0] if rows else ()
+
     def attach(self, table: RecordTable, clock: HybridClock) -> None:
         """Restore the state `found` to an empty table and its clock, and follow their changes.
 
@@ -103,6 +135,7 @@ class JournalLedger:
         found, loaded = self.found, self.loaded
         if found is not None and loaded is not None:
             clock.advance_to(found.clock)
+            self.ceiling = found.ceiling
             table.take_over(loaded)
             self.loaded = None
             for key, ballot in found.retired.items():

@@ -50,6 +50,7 @@ class SegmentHead:
         partitions: number of partitions of the ring.
         before_bytes: how much of the segment before was readable when this one was begun.
         boots: the earlier boots in which the journal was used, ascending.
+        is_strict: whether nothing is acknowledged in this boot before it is on the disk.
     """
 
     number: int
@@ -59,6 +60,7 @@ class SegmentHead:
     partitions: int
     before_bytes: int
     boots: Sequence[BootId] = ()
+    is_strict: bool = False
 
 
 @attrs.frozen(kw_only=True)
@@ -70,13 +72,17 @@ class Moment:
         clock: the highest clock reading that the node had issued or seen.
         ring: the ring that the node used, as `RingSpec.as_wire` gives it; empty: none, or the
             one of the frame before.
-        is_last: whether the node was recovering no copy, and everything is saved that it had
-            acknowledged or will acknowledge before the next frame. Mostly this is the last frame of
-            a boot.
+        is_last: whether everything is saved that the node had acknowledged, or will acknowledge
+            before the next frame. Mostly this is the last frame of a boot.
         known_boots: boots of other nodes, as `KnownBoots.as_rows` gives them; empty: none, or those
             of the frame before.
         goes_on: whether the next frame belongs to the same turn. A turn counts as a whole: a part
             of it could void a partition, and lack what the partition holds since.
+        began_ms: wall clock when the turn began: it has all earlier changes.
+        state: the rows of `SavedState.copies` and `SavedState.vote`; empty: those of the frame
+            before.
+        ceiling: a clock reading that the tokens of locks stay below, until the next one is on the
+            disk; 0: that of the frame before. It counts even if its turn does not.
     """
 
     wall_ms: int = 0
@@ -85,6 +91,9 @@ class Moment:
     is_last: bool = False
     known_boots: Sequence[Any] = ()
     goes_on: bool = False
+    began_ms: int = 0
+    state: Sequence[Any] = ()
+    ceiling: int = 0
 
 
 class Replay:
@@ -97,6 +106,10 @@ class Replay:
         known_boots: boots of other nodes; see `Moment`.
         wall_ms: wall clock of the last frame.
         is_closed: whether nothing that was acknowledged is missing: see `Moment.is_last`.
+        is_strict: whether the last boot acknowledged nothing before it was on the disk.
+        saved_ms: wall clock up to which all changes are there.
+        state: the last `Moment.state`; empty if the release that wrote the journal saves none.
+        ceiling: the highest `Moment.ceiling`.
         is_whole: whether no earlier state is damaged or missing.
         retired: ballots of retired registers by key.
         watermarks: eviction watermarks by partition.
@@ -113,7 +126,10 @@ class Replay:
         self.boots: list[BootId] = []
         self.known_boots: Sequence[Any] = ()
         self.wall_ms = 0
-        self.is_closed = False
+        self.is_closed = self.is_strict = False
+        self.saved_ms = 0
+        self.state: Sequence[Any] = ()
+        self.ceiling = 0
         self.is_whole = True
         self._turn: list[Portion] = []
         """States of a turn that is not complete yet."""
@@ -135,7 +151,8 @@ class Replay:
         self._turn = []
         first, *others = sorted({*self.boots, *head.boots, head.boot})
         self.boots = [first, *others[1 - BOOTS_MAX :]]
-        self.is_closed = False
+        self.is_strict = head.is_strict
+        self.is_closed = self.is_closed and head.is_strict
 
     def damaged(self) -> None:
         """Drop all states so far: later ones of the same keys may be unreadable."""
@@ -154,10 +171,12 @@ class Replay:
     def apply(self, moment: Moment, portion: Portion) -> None:
         """Take over the states of the next frame, once its turn is complete."""
         self._turn.append(portion)
+        self.ceiling = max(self.ceiling, moment.ceiling)
         if moment.goes_on:
             return
         self.wall_ms, self.is_closed = moment.wall_ms or self.wall_ms, moment.is_last
         self.clock = max(self.clock, moment.clock)
+        self.saved_ms, self.state = moment.began_ms or self.wall_ms, moment.state or self.state
         self.ring = moment.ring or self.ring
         self.known_boots = moment.known_boots or self.known_boots
         turn, self._turn = self._turn, []
@@ -194,16 +213,17 @@ class Replay:
                 if hash_of(key) >> shift != partition
             }
 
-    def restore_into(self, table: RecordTable, wall_ms: int) -> Iterator[None]:
+    def restore_into(self, table: RecordTable) -> Iterator[None]:
         """Hand the records over to an empty table; yields now and then.
 
-        Values that have expired by now are left out: only their expiry markers remain.
+        Expired values are handed over, too: the clock of a machine that has just started may be
+        wrong.
         """
         restored = 0
         for partition, records in enumerate(self._records):
             if records:
                 self._records[partition] = {}
-                table.restore(partition, records, wall_ms)
+                table.restore(partition, records)
                 restored += len(records)
             if restored >= RESTORED_AT_ONCE:
                 restored = 0

@@ -83,9 +83,19 @@ class Upkeep:
         """Whether a segment is so large that the next one should begin."""
         return self.sizes[number] >= SEGMENT_BYTES
 
-    def is_due(self, records: int, table_bytes: int, changed: int) -> bool:
-        """Whether the journal should be saved again now; see `saved_at_once`."""
-        if self.is_under_way or self.bytes <= SMALL_BYTES:
+    def is_due(
+        self, records: int, table_bytes: int, changed: int, *, is_full: bool = False
+    ) -> bool:
+        """Whether the journal should be saved again now; see `saved_at_once`.
+
+        On a disk that `is_full` it should once most keys have changed, as when they were deleted:
+        that takes little more room than the changes do, and frees all the rest.
+        """
+        if self.is_under_way:
+            return False
+        if is_full and 2 * changed > records and self.bytes > table_bytes:
+            return True
+        if self.bytes <= SMALL_BYTES:
             return False
         meanwhile = changed / saved_at_once(records, table_bytes, changed)
         to_write = table_bytes * (1 + meanwhile + changed / max(1, records))

@@ -158,6 +158,10 @@ class AgreedTime:
             return ""
         return "it has not compared its clock with that of another member yet"
 
+    def is_learned(self) -> bool:
+        """Whether the time to use rests on the clock of another member, too."""
+        return self._now() - self._learned_at <= MEMORY_S
+
     def has_majority(self) -> bool:
         """Whether a majority agrees, or did within the last `MEMORY_S`."""
         return self._now() - self._agreed_at <= MEMORY_S

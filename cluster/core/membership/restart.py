@@ -36,6 +36,7 @@ def obstacles(
     hints: Mapping[NodeId, int],
     *,
     has_disk: bool = False,
+    disk_failure: str = "",
 ) -> list[str]:
     """List in words what would be unavailable, lost or delayed without this node.
 
@@ -49,6 +50,7 @@ def obstacles(
             are.
         hints: how many hints the node keeps, by the peer that missed the writes.
         has_disk: whether the node keeps its records on a disk.
+        disk_failure: why that does not take its changes; empty if it does.
     """
     found = []
     if view is not None and view.member(node) is not None:
@@ -57,6 +59,8 @@ def obstacles(
             found = [SAVED_COPY]
         if view.is_changing and node not in view.removed:
             found.append(f"the ring is changing ({change_text(view)}), which would wait for it")
+    if disk_failure:
+        found.append(f"its last changes are not saved, and would be lost with it: {disk_failure}")
     if kept := [peer for peer, count in hints.items() if count]:
         found.append(f"it keeps hints for {_listed(kept)}")
     return found

@@ -72,6 +72,7 @@ class DiskNews:
             node.
         lacking: partitions whose copies have never been complete.
         lost: partitions that got their votes with a possible loss, during the current ring change.
+        lost_before: a clock reading that the writes stay below which may be lost in them.
         is_saving: whether it supersedes more than that, which is not on its disk yet.
         has_saved: whether its journal has a complete turn of this boot.
         holds_up_change: whether it has all copies for the target, but not on its disk yet.
@@ -80,6 +81,7 @@ class DiskNews:
     supersedes: list[tuple[str, int, bytes]] = attrs.field(factory=list)
     lacking: bytes = b""
     lost: bytes = b""
+    lost_before: int = 0
     is_saving: bool = False
     has_saved: bool = False
     holds_up_change: bool = False

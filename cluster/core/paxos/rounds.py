@@ -234,7 +234,8 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         """Ask the local copies. Recovering ones store the records, and have no vote."""
         x, acceptor = self._x, self._acceptor
         node, boot = x.settings.node_id, x.settings.boot
-        if x.routes.closed and x.routes.is_closed(round_.keys):
+        is_closed = x.routes.closed and x.routes.is_closed(round_.keys)
+        if is_closed or (round_.accepts and x.is_above_ceiling(round_.records)):
             return
         if round_.accepts and x.routes.confirmed and not x.routes.warming_of(node):
             self._accept_own(round_)

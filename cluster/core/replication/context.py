@@ -19,9 +19,10 @@ from cluster.core.messages.paxos import RegisterReply, RegisterRequest
 from cluster.core.replication.left_out import LeftOutOwners
 from cluster.core.replication.request import PendingRequest
 from cluster.core.replication.routes import Routes
-from cluster.core.storage.clock import HybridClock
+from cluster.core.storage.clock import HybridClock, hlc_of
 from cluster.core.storage.memory_limit import MemoryLimit
 from cluster.core.storage.promises import Promises
+from cluster.core.storage.record import is_lease, value_stamp_of
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import BootId, NodeId, Stamp
 
@@ -131,6 +132,7 @@ class Counters:
     register_upgrades: int = 0
     register_adoptions: int = 0
     register_upkeep_dropped: int = 0
+    locks_above_ceiling: int = 0
 
 
 @attrs.define
@@ -200,6 +202,9 @@ class CoordinatorContext:
         self.now = 0.0
         """Wall clock in milliseconds, and seconds on the node's clock, as the shell has read them
         for the current batch of mail."""
+        self.ceiling: int | None = None
+        """The ceiling on this node's disk: a clock reading that the tokens of locks must stay
+        below. None if the disk needs none, or there is no disk."""
         self.pending = 0
         """Client requests that are not answered yet."""
         self.asked_at = -inf
@@ -216,6 +221,17 @@ class CoordinatorContext:
     def is_idle(self) -> bool:
         """Whether this node has not worked for any client for `IDLE_AFTER_S`."""
         return self.now > self.asked_at + IDLE_AFTER_S
+
+    def is_above_ceiling(self, records: Iterable[bytes]) -> bool:
+        """Whether one of these records is a lock whose token could be forgotten in a power cut."""
+        ceiling = self.ceiling
+        if ceiling is None:
+            return False
+        for record in records:
+            if is_lease(record) and hlc_of(value_stamp_of(record)) > ceiling:
+                self.counters.locks_above_ceiling += 1
+                return True
+        return False
 
     def send(self, nodes: Iterable[NodeId], message: NodeRequest) -> None:
         """Queue a message for each of these nodes."""

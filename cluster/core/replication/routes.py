@@ -28,7 +28,7 @@ from cluster.core.replication.joint_quorum import JointQuorum
 from cluster.core.replication.left_out import LEFT_OUT_MS
 from cluster.core.replication.voting_copies import bits_of
 from cluster.core.ring.ring import RingView
-from cluster.core.values import BootId, Level, NodeId, hash_of, quorum
+from cluster.core.values import BootId, Level, NodeId, hash_of, is_fence, quorum
 
 _ONLY_GROUP_ONE_KEY: Final[Mapping[int, Sequence[int]]] = {0: (0,)}
 
@@ -74,6 +74,8 @@ class Routes:
         self.view: RingView | None = None
         self._reachable: dict[NodeId, BootId] = {}
         self._known_boot: dict[NodeId, BootId] = {}
+        self.fences: Final[dict[NodeId, BootId]] = {}
+        """The nodes whose latest known boot is a fence, with that fence."""
         self.known_boots = KnownBoots()
         """Takes every new boot; it is read where nodes are let in."""
         self._cache: dict[int, Route] = {}
@@ -141,6 +143,9 @@ class Routes:
         if boot <= known or node == self.node_id:
             return False
         self._known_boot[node], self._told = boot, None
+        self.fences.pop(node, None)
+        if is_fence(boot):
+            self.fences[node] = boot
         self.known_boots.note(node, boot)
         self.on_boot()
         if known != 0 and self.view is not None:

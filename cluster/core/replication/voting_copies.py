@@ -26,7 +26,8 @@ owners, W = quorum(n) and R = n - W + 1:
   has never voted, and has forgotten nothing. So a loss is possible only if W owners are recovering
   in later boots.
 * A node that had saved all its records before a clean shutdown, and has loaded them from its disk,
-  has forgotten nothing either (`remembers`).
+  has forgotten nothing either (`remembered`). Owners with disks have a third rule, by which a
+  majority of them is enough: see `transfer.majority`.
 
 Sources: Michael et al., "Recovering Shared Objects Without Stable Storage" (DISC 2017), whose crash
 vectors are the boots that travel with pulls and answers here.
@@ -61,6 +62,7 @@ from typing import Final
 
 import attrs
 
+from cluster.core.messages.copies import CopyState, DiskReport
 from cluster.core.messages.operations import Uncounted
 from cluster.core.replication.local_copies import Copies, begin, bitmap, carry_over
 from cluster.core.ring.ring import RingView
@@ -87,12 +89,16 @@ class PulledFrom:
     Attributes:
         boot: the boot in which it answered.
         warming: whether its copy was recovering at any moment of the pull.
-        remembers: whether it recovers its copies though it has forgotten nothing.
+        remembers: whether it recovers its copy though it has forgotten nothing.
+        copy: where the records of its copy come from; None if it has no journal.
+        disk: the state of its journal when the pull began; None if it has none.
     """
 
     boot: BootId
     warming: bool
     remembers: bool = False
+    copy: CopyState | None = None
+    disk: DiskReport | None = None
 
 
 def sources_needed(owners: int) -> int:
@@ -142,8 +148,8 @@ class VotingCopies:
         self.confirmed = True
         """Whether this node has confirmed the ring since it started; until then none of its copies
         votes."""
-        self.remembers = False
-        """Whether the copies were loaded from a disk, and lack no write that was acknowledged."""
+        self.remembered = 0
+        """The copies from a disk that lack no write that they have acknowledged, as a bitmap."""
         self.lost = 0
         """How many copies were completed although some of their records may be lost."""
         self._view: RingView | None = None
@@ -154,6 +160,11 @@ class VotingCopies:
     def owned(self) -> int:
         """How many partitions this node owns."""
         return self._copies.current.bit_count()
+
+    @property
+    def copies(self) -> Copies:
+        """The partitions that this node holds, and which of them are incomplete."""
+        return self._copies
 
     @property
     def unsynced_count(self) -> int:
@@ -190,6 +201,7 @@ class VotingCopies:
         else:
             copies, dropped = carry_over(self._node_id, view, before, self._copies)
         self._set(copies)
+        self.remembered &= ~dropped
         self.refusing_bits = copies.target & ~copies.current
         if view.removed:
             alone = (each for each in bits_of(self.refusing_bits) if not self._sources(each))
@@ -265,22 +277,31 @@ class VotingCopies:
         self.lost += how is VotingRule.LOSS
         return how
 
+    def give_vote(self, partition: int) -> None:
+        """Let a recovering copy vote."""
+        self._set(attrs.evolve(self._copies, warming=self._copies.warming & ~(1 << partition)))
+
+    def pull_again(self, partitions: int) -> None:
+        """Note that records of these copies, which do not vote, were removed."""
+        copies = self._copies
+        self.remembered &= ~partitions
+        self._set(attrs.evolve(copies, unpulled=copies.unpulled | partitions & copies.moving))
+
     def _complete_copy(
         self, partition: int, others: list[NodeId], valid: Mapping[NodeId, PulledFrom]
     ) -> VotingRule | None:
-        copies = self._copies
-        if not copies.warming >> partition & 1:
+        if not self._copies.warming >> partition & 1:
             return None
-        gone = self._lost_sources.intersection(others) - valid.keys()
+        gone = self.lost_sources.intersection(others) - valid.keys()
         if not is_enough(len(others), valid.values(), len(gone)):
             return None
-        self._set(attrs.evolve(copies, warming=copies.warming & ~(1 << partition)))
+        self.give_vote(partition)
         if sum(not each.warming for each in valid.values()) >= sources_needed(len(others) + 1):
             return VotingRule.QUORUM
         forgetful = {
             node: said.boot for node, said in valid.items() if said.warming and not said.remembers
         }
-        if not self.remembers:
+        if not self.remembered >> partition & 1:
             forgetful[self._node_id] = self._boot
         forgot = len(gone) + sum(
             self._founding.get(node) != boot for node, boot in forgetful.items()
@@ -308,7 +329,7 @@ class VotingCopies:
         return [node for node in self._view.table.rows[partition] if node not in without]
 
     @property
-    def _lost_sources(self) -> frozenset[NodeId]:
+    def lost_sources(self) -> frozenset[NodeId]:
         """Members that are not waited for, whatever is lost with them."""
         view = self._view
         return frozenset(view.removed) if view is not None and view.loss else frozenset()

@@ -7,13 +7,14 @@ made up or due to a wrong clock, would exclude the node everywhere if each node 
 passed it on.
 
 Therefore a second-hand boot is believed only up to `BOOT_SLACK_MS` and the clock offset ahead of
-this node's wall clock. The boot that a node reports of itself needs no such check: the node runs in
-it, and its connection is rejected if a later boot of it was met before. **A message that names a
-boot which is not believed does not count either**: an answer is ignored, a page is not merged, and
-a report of recovering partitions is not confirmed, so that its sender names the boot again. It
-would be wrong to count the answer and ignore the boot: the boot may void another ack of the same
-round, and no guarantee may depend on clocks. So messages that name this boot do not count until the
-named node itself has reported it or a later one, or the clock has come near it.
+this node's clock, or of the boot that its journal names. The boot that a node reports of itself
+needs no such check: the node runs in it, and its connection is rejected if a later boot of it was
+met before. **A message that names a boot which is not believed does not count either**: an answer
+is ignored, a page is not merged, and a report of recovering partitions is not confirmed, so that
+its sender names the boot again. It would be wrong to count the answer and ignore the boot: the boot
+may void another ack of the same round, and no guarantee may depend on clocks. So messages that name
+this boot do not count until the named node itself has reported it or a later one, or the clock has
+come near it.
 
 The boot of a node that is neither known nor a ring member is believed only while fewer than
 `MEMBERS_MAX` nodes are known.
@@ -25,7 +26,7 @@ from typing import Final
 from cluster.core.membership.peer_directory import BOOT_SLACK_MS
 from cluster.core.replication.context import CoordinatorContext
 from cluster.core.ring.ring_spec import MEMBERS_MAX
-from cluster.core.values import COUNTER_BITS, BootId, NodeId
+from cluster.core.values import COUNTER_BITS, BootId, NodeId, is_fence
 
 
 class BootGossip:
@@ -37,6 +38,8 @@ class BootGossip:
         """Use `learn` to take over a boot that is believed."""
         self._x: Final = context
         self._learn: Final = learn
+        self.on_fenced: Callable[[NodeId, BootId], None] = lambda *_: None
+        """Called with a peer that names a fence above the boot of this node, and that fence."""
 
     def learn_from(self, sender: NodeId, boots: Sequence[tuple[NodeId, BootId]]) -> bool:
         """Take over the boots that a peer names, as far as they are believed.
@@ -46,6 +49,8 @@ class BootGossip:
         """
         is_all = True
         for node, boot in boots:
+            if is_fence(boot) and node == self._x.settings.node_id and boot > self._x.settings.boot:
+                self.on_fenced(sender, boot)
             if self._is_believed(sender, node, boot):
                 self._learn(node, boot)
             else:
@@ -57,7 +62,8 @@ class BootGossip:
         x, routes = self._x, self._x.routes
         if node in {sender, routes.node_id} or boot <= routes.known_boot(node):
             return True
-        if (boot >> COUNTER_BITS) - x.wall_ms > x.clock.offset_max_ms + BOOT_SLACK_MS:
+        reached = max(x.clock.read(x.wall_ms), routes.known_boots.latest(node))
+        if (boot - reached) >> COUNTER_BITS > x.clock.offset_max_ms + BOOT_SLACK_MS:
             return False
         view = routes.view
         is_member = view is not None and view.member(node) is not None

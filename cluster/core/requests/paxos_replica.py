@@ -55,7 +55,7 @@ class PaxosReplica:
         )
         if refused:
             return RegisterAccepted(message.round_id, self._boot, [], refused)
-        if replica.is_write_refused(keys):
+        if replica.is_write_refused(keys) or self._x.is_above_ceiling(records):
             return None
         uncounted = replica.non_voting_in(keys)
         if uncounted and not replica.answers(keys):

@@ -5,7 +5,8 @@ for a while, it is the reachable member with the lowest id. Two drivers do no ha
 that they propose has to be decided, see `ring_consensus`.
 
 The driver finishes the change when every target member has reported, in its current boot, that it
-has all its copies. It cancels the change when a joining node has been unreachable for `AWAY_S`.
+has all its copies, also on its disk if it has one. It cancels the change when a joining node has
+been unreachable for `AWAY_S`.
 """
 
 from typing import Final
@@ -18,6 +19,9 @@ from cluster.core.values import BootId, NodeId
 
 AWAY_S: Final = 10.0
 """Seconds that a node is unreachable before the others do without it: a restart is shorter."""
+
+SAVING_S: Final = 2.0
+"""Seconds that a target member may take to save its copies before people are told of its disk."""
 
 NOT_REPORTED: Final = -1
 """Stands for the number of missing partitions of a member that has not reported it."""
@@ -42,11 +46,13 @@ class ChangeDriver:
         """The node that was asked for the change; empty if unknown."""
         self._began_at = 0.0
         self._told: Final[dict[NodeId, tuple[BootId, int]]] = {}
+        self._saving_since: Final[dict[NodeId, float]] = {}
 
     def enter(self, ring: RingSpec, asked: NodeId, now: float) -> None:
         """Adopt a ring; `asked` is the node that was asked for the change that begins with it."""
         if self._ring is None or ring.epoch != self._ring.epoch:
             self._told.clear()
+            self._saving_since.clear()
             self._began_at = now
             self.asked = asked
         self._ring = ring
@@ -64,6 +70,18 @@ class ChangeDriver:
         """Note how many partitions a target member still has to pull."""
         if self._ring is not None and epoch == self._ring.epoch:
             self._told[node] = (boot, unsynced)
+
+    def note_saving(self, node: NodeId, now: float, *, is_saving: bool) -> None:
+        """Note whether a target member has all its copies, but not on its disk."""
+        if is_saving:
+            self._saving_since.setdefault(node, now)
+        else:
+            self._saving_since.pop(node, None)
+
+    def waits_for_disks(self, now: float) -> tuple[NodeId, ...]:
+        """The reachable target members whose disks hold up the change."""
+        slow = (node for node, since in self._saving_since.items() if now - since >= SAVING_S)
+        return tuple(sorted(filter(self._is_there, slow)))
 
     def unsynced(self) -> dict[NodeId, int]:
         """Partitions that each target member still has to pull, as reported in its current boot.

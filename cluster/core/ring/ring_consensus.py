@@ -15,12 +15,15 @@ The votes of a member's earlier boots no longer count as soon as its restart is 
 reports its votes to a restarted node knows of the restart, and names it in all later answers. So a
 majority never rests on a vote that its member has forgotten.
 
+A member with a journal reports a vote, and counts its own, only once that is on its disk. So it
+knows its votes after a restart, and a majority that includes itself is enough to read from.
+
 This module reads no clock and sends nothing: `questions` lists the questions to send and their
 receivers, and the caller repeats them until none is left.
 """
 
-from collections.abc import Iterable
-from typing import Final, TypeAlias
+from collections.abc import Iterable, Sequence
+from typing import Any, Final, TypeAlias
 
 import attrs
 
@@ -82,6 +85,13 @@ def latest(votes: Iterable[Vote]) -> Vote:
     return last.promise(max((vote.promised for vote in found), default=b""))
 
 
+def _read_row(row: Sequence[Any]) -> tuple[RingSpec, Vote]:
+    """Read the result of `RingConsensus.vote_row`; further fields are ignored."""
+    ring, promised, ballot, accepted, *_ = row
+    vote = Vote(promised, ballot, RingSpec.from_wire(accepted) if accepted else None)
+    return RingSpec.from_wire(ring), vote
+
+
 @attrs.frozen
 class ReportedVote:
     """The vote that a node has reported in one of its boots."""
@@ -109,8 +119,21 @@ class RingConsensus:
     It must live as long as the node: a vote that is forgotten may be cast twice.
     """
 
-    def __init__(self, own: NodeId, boot: BootId) -> None:
-        """Start without a ring."""
+    def __init__(self, own: NodeId, boot: BootId, saved: Sequence[Any] | None = None) -> None:
+        """Start without a ring.
+
+        Args:
+            own: id of this node.
+            boot: its boot.
+            saved: the `vote_row` on its disk; None if it has no journal.
+
+        Raises:
+            InvalidRingError: No release saves such a vote.
+        """
+        self._has_journal: Final = saved is not None
+        self._found: Final = _read_row(saved) if saved else None
+        self._saved = Vote()
+        """The vote that is on the disk, or was read from other members."""
         self._own: Final = own
         self._boot: Final = boot
         self.ring: RingSpec | None = None
@@ -142,6 +165,10 @@ class RingConsensus:
         self.ring = ring
         self.confirmed = self.has_read = self.confirmed or founded
         self.vote, self.proposal = Vote(), None
+        if self._found is not None and self._found[0].digest == ring.digest:
+            self.vote = self._found[1]
+            self.highest = max(self.highest, self.vote.promised)
+        self._saved = self.vote
         self.reported_votes.clear()
         self.boots = {node: self.boots[node] for node in self._everyone() if node in self.boots}
         self._go_on()
@@ -158,6 +185,50 @@ class RingConsensus:
         """
         self.confirmed = self.has_read = False
         self.proposal = None
+
+    # ------------------------------------------------------------------ the disk
+
+    @property
+    def ring_found(self) -> RingSpec | None:
+        """The ring that the vote on the disk was about when this node started."""
+        return None if self._found is None else self._found[0]
+
+    @property
+    def _saves_votes(self) -> bool:
+        """Whether the journal has all votes of this node from now on."""
+        return self._has_journal and (self.confirmed or self._found is not None)
+
+    @property
+    def _reported(self) -> Vote:
+        """The vote that may be counted."""
+        return self._saved if self._saves_votes else self.vote
+
+    @property
+    def is_saving(self) -> bool:
+        """Whether a vote waits for the disk."""
+        return self._reported != self.vote
+
+    def vote_row(self) -> Sequence[Any]:
+        """Return the ring and this node's vote on the next one; empty if it may lack a vote."""
+        if self.ring is None or not self._saves_votes:
+            return ()
+        vote = self.vote
+        accepted = () if vote.ring is None else vote.ring.as_wire()
+        return self.ring.as_wire(), vote.promised, vote.ballot, accepted
+
+    def note_saved(self, row: Sequence[Any]) -> None:
+        """Note that a `vote_row` is on the disk."""
+        if row and self.ring is not None:
+            ring, vote = _read_row(row)
+            if ring.digest == self.ring.digest:
+                self._saved = latest((self._saved, vote))
+                self._go_on()
+
+    def unsaved_members(self) -> list[NodeId]:
+        """The members that have answered the proposal, and have not saved their promise yet."""
+        ballot = b"" if self.proposal is None else self.proposal.ballot
+        told = self.reported_votes.items()
+        return sorted(node for node, each in told if each.votes and each.vote.promised < ballot)
 
     # ------------------------------------------------------------------ members and majorities
 
@@ -196,7 +267,7 @@ class RingConsensus:
 
         Returns:
             None if the question is about another ring, or if it asks to accept a ring and this node
-            has no vote.
+            has no vote, or has yet to save it.
 
         Raises:
             InvalidRingError: The question is invalid.
@@ -211,10 +282,11 @@ class RingConsensus:
         if isinstance(question, RingPrepare):
             if self.votes:
                 self.vote = self.vote.promise(ballot)
-            vote = self.vote
+            vote = self._reported
+            knows = self.votes or (self._found is not None and self._own in self._members())
             accepted = [] if vote.ring is None else list(vote.ring.as_wire())
             return RingPromise(
-                *(ring.epoch, ring.digest, boot, self._boot, self.votes),
+                *(ring.epoch, ring.digest, boot, self._boot, knows),
                 *(vote.promised, vote.ballot, accepted, boots),
             )
         wanted = self._next_ring(question.ring)
@@ -222,6 +294,8 @@ class RingConsensus:
             return None
         self.vote = self.vote.accept(ballot, wanted)
         against = self.vote.promised if self.vote.promised > ballot else b""
+        if not against and self._reported.ballot != ballot:
+            return None
         return RingAccepted(ring.epoch, ring.digest, self._boot, ballot, against, boots)
 
     def _next_ring(self, wire: list[object]) -> RingSpec:
@@ -338,13 +412,14 @@ class RingConsensus:
         if proposal.ring is None:
             if self.votes:
                 self.vote = self.vote.promise(proposal.ballot)
-                self.reported_votes[self._own] = ReportedVote(self._boot, True, self.vote)
+                self.reported_votes[self._own] = ReportedVote(self._boot, True, self._reported)
             promises = self._promises(proposal)
             if len(promises) < quorum(len(self._members())):
                 return
             proposal.ring = latest(promises.values()).ring or proposal.wanted
         if self.votes and proposal.ballot >= self.vote.promised:
             self.vote = self.vote.accept(proposal.ballot, proposal.ring)
+        if self.votes and self._reported.ballot == proposal.ballot:
             proposal.accepted[self._own] = self._boot
 
     def _promises(self, proposal: RingProposal) -> dict[NodeId, Vote]:
@@ -361,7 +436,8 @@ class RingConsensus:
         If too many members have forgotten their votes, all other nodes are asked as well, and the
         remaining votes have to suffice. But all these nodes may have restarted, and have been told
         an outdated ring. So the node first waits until a later ring would have reached it
-        (`has_waited`).
+        (`has_waited`). It waits as long before it counts the vote on its own disk, which may be an
+        old copy that no other node has refused yet.
         """
         if self.ring is None:
             return
@@ -372,11 +448,14 @@ class RingConsensus:
             if each != self._own and each in self.reported_votes
         ]
         votes = [told.vote for told in others if told.votes]
-        is_enough = len(votes) > len(members) - quorum(len(members))
+        knows_own = self._found is not None and self.has_waited and self._own in members
+        is_enough = len(votes) + knows_own > len(members) - quorum(len(members))
         is_all = self.reported_votes.keys() >= set(self._everyone()) - {self._own}
         if not is_enough and not (is_all and self.has_waited):
             return
-        self.vote, self.has_read = latest(votes), True
+        self.vote, self.has_read = latest([self.vote, *votes]), True
+        if self._found is None:
+            self._saved = self.vote
         if self.vote.ring is None:
             self.confirmed = True
         else:

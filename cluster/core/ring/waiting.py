@@ -1,17 +1,24 @@
-"""Texts for people about a ring change that waits for unreachable nodes."""
+"""Texts for people about a ring change that waits for unreachable nodes, or for disks."""
 
 from collections.abc import Sequence
+from typing import Final
 
 from cluster.core.values import NodeId
 
+DISK_ADVICE: Final = "free space on the disk of --data-dir, or repair it"
 
-def waiting_text(nodes: Sequence[NodeId]) -> str:
-    """Name the nodes that the change waits for."""
-    return f"waits for {', '.join(nodes)}, which cannot be reached"
+
+def waiting_text(nodes: Sequence[NodeId], disks: Sequence[NodeId] = ()) -> str:
+    """Name the unreachable nodes that the change waits for, or else those with such disks."""
+    if nodes:
+        return f"waits for {', '.join(nodes)}, which cannot be reached"
+    return f"waits for the disk of {', '.join(disks)} to take the copies"
 
 
 def waiting_advice(nodes: Sequence[NodeId]) -> str:
-    """Say what to do about these nodes."""
+    """Say what to do about these unreachable nodes; if there are none, about the disks."""
+    if not nodes:
+        return f"{DISK_ADVICE}, or cancel the ring change (hypercache cancel)"
     them = "it" if len(nodes) == 1 else "them"
     return (
         f"start {them} again, or cancel the ring change (hypercache cancel) and then replace or "

@@ -341,13 +341,12 @@ class RecordTable:
         lost = self._merge_many([keys[at] for at in others], [tombstone] * len(others), marks)
         return [(others[at], stamp) for at, stamp in lost]
 
-    def restore(self, partition: int, records: dict[bytes, bytes], wall_ms: int) -> None:
+    def restore(self, partition: int, records: dict[bytes, bytes]) -> None:
         """Takes over the records of an empty partition as they were before a restart.
 
         Args:
             partition: the partition.
             records: its records by key, not used by the caller any more.
-            wall_ms: the wall clock; values that have expired by then are dropped.
         """
         assert not self._partitions[partition], "nothing is merged"
         self._partitions[partition] = records
@@ -358,9 +357,6 @@ class RecordTable:
             for record in held:
                 if record[FLAGS_AT] >= EXPIRES:
                     self._count_in(partition, record)
-            wall = wall_ms.to_bytes(EXPIRY_BYTES, "big")
-            if self._sweep_at[partition] <= wall:
-                self._sweep(partition, wall)
         self.digests.rebuild(partition)
 
     def take_over(self, other: "RecordTable") -> None:

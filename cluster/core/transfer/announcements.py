@@ -12,6 +12,7 @@ from typing import Final
 import attrs
 
 from cluster.core.backoff import ExponentialBackoff
+from cluster.core.messages.copies import DiskNews
 from cluster.core.transfer.source import WarmBits, WarmBitsHeard, bitmap_of
 from cluster.core.values import BootId, NodeId
 
@@ -55,6 +56,7 @@ class Announcements:
         self.bits = 0
         """The partitions that are recovering, as a bitmap, in the latest version."""
         self._unsynced = self._epoch = 0
+        self._disk: DiskNews | None = None
         self._boots: list[tuple[NodeId, BootId]] = []
         self._peers: dict[NodeId, _ToldPeer] = {}
         self.behind: Final[dict[NodeId, _ToldPeer]] = {}
@@ -77,7 +79,12 @@ class Announcements:
         self.behind.pop(node, None)
 
     def update(
-        self, bits: int, boots: list[tuple[NodeId, BootId]], unsynced: int = 0, epoch: int = 0
+        self,
+        bits: int,
+        boots: list[tuple[NodeId, BootId]],
+        unsynced: int = 0,
+        epoch: int = 0,
+        disk: DiskNews | None = None,
     ) -> None:
         """Set the state of this node. If it has changed, it will be sent to all peers.
 
@@ -87,22 +94,19 @@ class Announcements:
             unsynced: the partitions of the target that are not synced, as a bitmap.
             epoch: epoch of the ring while it is changing, else 0. Each new epoch is sent, even if
                 nothing is missing.
+            disk: the state of its journal; None if it has none.
         """
-        if (bits, boots, unsynced, epoch) == (
-            self.bits,
-            self._boots,
-            self._unsynced,
-            self._epoch,
-        ):
+        is_same = (bits, boots, epoch, disk) == (self.bits, self._boots, self._epoch, self._disk)
+        if is_same and unsynced == self._unsynced:
             return
         self._version += 1
         if boots != self._boots:
             self._boots_version = self._version
         is_progress = bool(unsynced and self._unsynced)
-        if not is_progress or (bits, boots, epoch) != (self.bits, self._boots, self._epoch):
+        if not is_progress or not is_same:
             self._pressing = self._version
         self.bits, self._boots = bits, boots
-        self._unsynced, self._epoch = unsynced, epoch
+        self._unsynced, self._epoch, self._disk = unsynced, epoch, disk
         for node, peer in self._peers.items():
             if peer.is_up:
                 self.behind[node] = peer
@@ -132,7 +136,8 @@ class Announcements:
 
     def _message(self) -> WarmBits:
         bits, unsynced = bitmap_of(self.bits), bitmap_of(self._unsynced)
-        return WarmBits(self._version, bits, self._boots, unsynced, self._epoch)
+        disk = [] if self._disk is None else [self._disk]
+        return WarmBits(self._version, bits, self._boots, unsynced, self._epoch, disk)
 
     def on_heard(self, node: NodeId, boot: BootId, message: WarmBitsHeard) -> None:
         """Note that a peer has confirmed a version."""

@@ -23,10 +23,9 @@ class LoadedCopies:
     """The lasting states of the copies of one node. Sets of partitions are bitmaps.
 
     Attributes:
-        loaded: whole copies from the disk that have not been completed in this boot.
+        loaded: copies from the disk that have not been completed in this boot.
         doubt_ms: since when these may lack writes, by the wall clock; 0: they lack none.
         has_waited: whether the other owners have had their time to start.
-        lost: copies that got their votes with a possible loss, in the current ring.
     """
 
     def __init__(self, node_id: NodeId, boot: BootId) -> None:
@@ -42,14 +41,13 @@ class LoadedCopies:
         self.loaded = 0
         self.doubt_ms = 0
         self.has_waited = False
-        self.lost = 0
 
     def load(self, saved: SavedCopies, doubt_ms: int) -> None:
         """Take over the states from the disk; they belong to the current ring."""
         self._states = {state: bits & self._owned.current for state, bits in saved.states}
         self._synced = saved.synced & self._owned.moving
         self._synced_in = saved.synced_in if self._synced else self._boot
-        self.loaded = self._whole | self._synced
+        self.loaded = self._owned.held
         self.doubt_ms = doubt_ms
         self._forget(0)
 
@@ -96,7 +94,7 @@ class LoadedCopies:
                     self._set(bits & ~self.loaded, CopyState(self._boot, True, state.supersedes))
         else:
             kept = 0
-        self._synced, self._synced_in, self.lost = 0, self._boot, 0
+        self._synced, self._synced_in = 0, self._boot
         self._forget(~kept)
 
     def vote(self, partition: int, supersedes: Iterable[tuple[NodeId, BootId]]) -> None:

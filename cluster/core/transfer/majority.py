@@ -54,6 +54,28 @@ class Wait:
     to_fence: tuple[tuple[NodeId, BootId], ...] = ()
 
 
+@attrs.frozen
+class PossibleLoss:
+    """Acknowledged writes that may be lost. Times are milliseconds of the wall clock.
+
+    Attributes:
+        partitions: how many partitions of this node are affected.
+        from_ms: writes from before this time are there; 0: writes of any age may be lost.
+        until_ms: writes from after this time are there.
+    """
+
+    partitions: int
+    from_ms: int
+    until_ms: int
+
+    def __add__(self, other: "PossibleLoss") -> "PossibleLoss":
+        return PossibleLoss(
+            self.partitions + other.partitions,
+            min(self.from_ms, other.from_ms),
+            max(self.until_ms, other.until_ms),
+        )
+
+
 def decide(present: Mapping[NodeId, PresentOwner], absent: Collection[NodeId]) -> Vote | Wait:
     """Decide about one copy; `present` and `absent` together are the owners of its partition."""
     needed = quorum(len(present) + len(absent))

@@ -25,6 +25,7 @@ from typing import Final
 import attrs
 
 from cluster.core.backoff import ExponentialBackoff
+from cluster.core.messages.copies import CopyState
 from cluster.core.replication.voting_copies import PulledFrom, is_enough
 from cluster.core.ring.ring import RingView
 from cluster.core.transfer.local_digests import ROOTS_AHEAD, LocalDigests
@@ -36,7 +37,7 @@ from cluster.core.transfer.source import (
     TransferReply,
     is_set,
 )
-from cluster.core.values import BootId, NodeId
+from cluster.core.values import BootId, NodeId, is_fence
 
 ASKED_MAX: Final = 256
 """Most partitions named in one request. If all of them are the same here, one page completes
@@ -75,7 +76,8 @@ REFUSED: Final = ExponentialBackoff(0.02, 1.0)
 have no connection back yet), or if it refused."""
 
 LOOK_AGAIN_S: Final = 1.0
-"""How long to wait before asking a recovering source again whether it has recovered."""
+"""How long to wait before asking a source again whose answer was not enough: it may have recovered
+by now, or have saved a fence."""
 
 
 @attrs.define
@@ -116,6 +118,8 @@ class _Source:
     boot: BootId = 0
     is_up: bool = False
     line: dict[int, None] = attrs.field(factory=dict)
+    withheld: dict[int, None] = attrs.field(factory=dict)
+    """Partitions that it may not give yet."""
     begun: _Begun | None = None
     asked: TransferRead | None = None
     page: TransferReply | None = None
@@ -144,6 +148,7 @@ class Pulls:
         page_bytes: int = PAGE_BYTES_MAX,
         sources_max: int = SOURCES_MAX,
         pace: MovePace | None = None,
+        has_journal: bool = False,
     ) -> None:
         """Start with nothing to pull.
 
@@ -153,7 +158,9 @@ class Pulls:
             page_bytes: most bytes of a page.
             sources_max: how many owners are asked at the same time.
             pace: pace of copies for the target owners; None for the default.
+            has_journal: whether a majority of the owners may be enough; see `majority`.
         """
+        self._has_journal: Final = has_journal
         self._node_id: Final = node_id
         self._new_id: Final = new_id
         self._page_bytes: Final = page_bytes
@@ -184,6 +191,8 @@ class Pulls:
         moves: Sequence[int] = (),
         held: Iterable[int] = (),
         now: float = 0.0,
+        *,
+        from_start: bool = False,
     ) -> list[Pulled]:
         """Set the partitions to pull from their other owners; all others are dropped.
 
@@ -193,11 +202,12 @@ class Pulls:
             moves: further ones for the target owners, which are not urgent.
             held: those of both that are mostly here already. Their digests are looked up first.
             now: seconds on the node's clock.
+            from_start: whether nothing counts that was pulled so far, as in a new ring.
 
         Returns:
             The partitions that have no other owner to be pulled from.
         """
-        is_new = view.epoch != self._epoch
+        is_new = from_start or view.epoch != self._epoch
         if is_new:
             self._begin_anew(view)
             self._own = LocalDigests(held)
@@ -238,6 +248,7 @@ class Pulls:
         for source in self._sources.values():
             source.asked = source.page = source.begun = None
             source.due_at, source.failures = 0.0, 0
+            source.withheld.clear()
 
     def stop_pulling(self, partitions: Iterable[int]) -> None:
         """Stop pulling partitions whose copies are complete."""
@@ -290,7 +301,7 @@ class Pulls:
 
     def requests(self, now: float) -> list[tuple[NodeId, TransferRead]]:
         """Return the requests to send now, each with its source."""
-        self._ask_the_warming_again(now)
+        self._ask_again(now)
         busy = self._busy
         found: list[tuple[NodeId, TransferRead]] = []
         for source in self._sources.values():
@@ -372,28 +383,40 @@ class Pulls:
             bytes_max, asked_max = min(bytes_max, self._gentle_bytes), min(asked_max, GENTLE_ASKED)
         wanted = [*first, *islice(rest, asked_max - len(first))]
         roots, sums = self._own.named(wanted)
-        return TransferRead(self._new_id(), wanted, roots, after, bytes_max, removals, sums)
+        return TransferRead(
+            self._new_id(), wanted, roots, after, bytes_max, removals, sums, may_withhold=True
+        )
 
     @property
     def _gentle_bytes(self) -> int:
         counters = self.counters
         return max(GENTLE_BYTES, GENTLE_KEYS * counters.bytes // max(1, counters.keys))
 
-    def _ask_the_warming_again(self, now: float) -> None:
-        """Queue partitions again that a source sent while it was itself recovering them.
-
-        It may have recovered by now, and then its answer counts for more.
-        """
+    def _ask_again(self, now: float) -> None:
+        """Queue partitions again that a source has withheld, or whose answer may change."""
         for node, source in self._sources.items():
             if source.line or source.asked is not None or not source.is_up:
                 self._look_again.pop(node, None)
                 continue
-            stale = [p for p, heard in self._heard.items() if node in heard and heard[node].warming]
+            stale = [
+                partition
+                for partition, heard in self._heard.items()
+                if partition in source.withheld
+                or (node in heard and (heard[node].warming or self._may_do_without(partition)))
+            ]
             if not stale:
                 self._look_again.pop(node, None)
             elif now >= self._look_again.setdefault(node, now + LOOK_AGAIN_S):
                 del self._look_again[node]
                 source.line.update(dict.fromkeys(stale))
+                source.withheld.clear()
+
+    def _may_do_without(self, partition: int) -> bool:
+        """Whether a copy may get its vote without an owner that is unreachable or fenced."""
+        if not self._has_journal or partition in self._moves:
+            return False
+        sources = map(self._source, self._others[partition])
+        return any(not each.is_up or is_fence(each.boot) for each in sources)
 
     @property
     def wake_at(self) -> float | None:
@@ -500,6 +523,11 @@ class Pulls:
             source.reach = 2 + sum(not root for root in asked.roots[: page.done] or [0] * page.done)
         if page.boot < source.boot:
             return []  # it has restarted while its page was merged
+        if page.withheld:
+            for partition in asked.partitions[: page.done]:
+                source.line.pop(partition, None)
+                source.withheld[partition] = None
+            return []
         ended = [self._heard_of(source, at, asked, page) for at in range(page.done)]
         source.begun = None
         if page.after or (page.done == 0 and page.keys):
@@ -520,10 +548,14 @@ class Pulls:
     ) -> PulledFrom:
         """Return a source's answer about a partition, from this page and those before it."""
         warming = is_set(page.warming, at)
-        begun = source.begun
+        begun, disk = source.begun, next(iter(page.disk), None)
+        copy = CopyState.from_row(page.copies[at]) if at < len(page.copies) else None
         if at == 0 and begun is not None and begun.partition == asked.partitions[0]:
-            warming = warming or begun.heard.warming
-        return PulledFrom(page.boot, warming, page.remembers)
+            warming, disk = warming or begun.heard.warming, begun.heard.disk
+            copy = begun.heard.copy if copy is not None and copy.is_whole else copy
+        if copy is None or disk is None:
+            return PulledFrom(page.boot, warming, page.remembers)
+        return PulledFrom(page.boot, warming, copy.is_whole and not disk.doubt_ms, copy, disk)
 
     def _heard_of(
         self, source: _Source, at: int, asked: TransferRead, page: TransferReply
@@ -537,9 +569,9 @@ class Pulls:
         heard = self._heard[partition]
         heard[source.node] = self._pulled_from(source, at, asked, page)
         gone = len(self._removed.intersection(others) - heard.keys()) if self._removed else 0
-        if not is_enough(len(others), heard.values(), gone):
-            return None
-        return Pulled(partition, dict(heard))
+        if is_enough(len(others), heard.values(), gone) or self._may_do_without(partition):
+            return Pulled(partition, dict(heard))
+        return None
 
 
 def _asked_after(page: TransferReply) -> int:

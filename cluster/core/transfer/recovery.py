@@ -3,7 +3,8 @@
 This is the part that runs next to the record table. It merges pulled pages, lets copies vote at a
 moment at which it knows all boots, drops copies that do not count under the current ring, sends
 pages to other owners, and keeps peers informed. `pulls`, elsewhere in the node, decides what to
-pull from which owner. `voting_copies` explains why all this is enough.
+pull from which owner. `voting_copies` explains why all this is enough, and
+`disk_recovery` adds the rules of nodes with a journal.
 
 Invariant: routes, replica, watermarks and announcements agree with `VotingCopies` about the
 partitions of this node.
@@ -11,19 +12,25 @@ partitions of this node.
 
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
+from itertools import takewhile
 from typing import Final
 
 import attrs
 
+from cluster.core.journal.ledger import JournalLedger
+from cluster.core.messages.copies import NO_COPY, DiskReport
+from cluster.core.messages.operations import FailureCode
 from cluster.core.paxos.acceptor import check_promise
 from cluster.core.replication.voting_copies import PulledFrom, VotingCopies, VotingRule, bits_of
 from cluster.core.requests.coordinator import Coordinator
 from cluster.core.ring.ring import RingView
-from cluster.core.storage.clock import ballot, highest_reading, is_ballot
+from cluster.core.storage.clock import ballot, highest_reading, hlc_of, is_ballot
 from cluster.core.storage.evicting_table import EvictingTable
 from cluster.core.storage.record import check_many
 from cluster.core.storage.watermarks import highest_of
 from cluster.core.transfer.announcements import Announcements
+from cluster.core.transfer.disk_recovery import DiskRecovery, present_owner
+from cluster.core.transfer.majority import PossibleLoss, PresentOwner, doubt_since_ms, superseded_by
 from cluster.core.transfer.source import (
     ROOTS_LOOKED_MAX,
     TransferRead,
@@ -58,6 +65,8 @@ class RecoveryCounters:
     warm_bits_told: int = 0
     warm_bits_refused: int = 0
     copies_dropped: int = 0
+    copies_superseded: int = 0
+    copies_without_all_owners: int = 0
 
 
 @attrs.frozen
@@ -79,7 +88,9 @@ class PullVerdict:
 class Recovery:
     """The copies of one node."""
 
-    def __init__(self, voting: VotingCopies, coordinator: Coordinator) -> None:
+    def __init__(
+        self, voting: VotingCopies, coordinator: Coordinator, journal: JournalLedger | None = None
+    ) -> None:
         self._x: Final = coordinator.context
         settings, table = self._x.settings, self._x.table
         self._table: Final = table
@@ -120,6 +131,12 @@ class Recovery:
         self._came: dict[NodeId, tuple[int, set[bytes]]] = {}
         """By owner: the partition of which it has sent a part, and the keys in that part."""
         self.counters: Final = RecoveryCounters()
+        self.disk: Final = None if journal is None else DiskRecovery(journal, voting, coordinator)
+        self._view: RingView | None = None
+        self.attempt = 0
+        """How often copies were discarded; pulls from before that do not count."""
+        self.loss: PossibleLoss | None = None
+        """The writes that may be lost, until the caller resets it."""
 
     # ------------------------------------------------------------------ own partitions
 
@@ -135,11 +152,13 @@ class Recovery:
         astray: list[tuple[bytes, bytes]] = []
         if was_founder and not self._is_founder:
             astray = [each for at in dropped for each in self._table.partition(at).items()]
+        before, self._view = self._view, view
+        if self.disk is not None:
+            self.disk.enter_ring(view, before, dropped)
         for partition in dropped:
             self._table.drop(partition)
             self._restored &= ~(1 << partition)
         if dropped:
-            self._voting.remembers = False
             self._coordinator.acceptor.drop(frozenset(dropped))
             self.counters.copies_dropped += len(dropped)
         if is_new:
@@ -149,22 +168,49 @@ class Recovery:
         self._tell_routes()
         self._forward_stray_writes(view, astray)
 
-    def restored(self, *, is_whole: bool, remembers: bool) -> None:
+    def restored(self, *, is_whole: bool) -> None:
         """Note that the table was restored from a disk, and that the ring is the one it belongs to.
 
         Args:
             is_whole: whether nothing on the disk was damaged.
-            remembers: whether it lacks no write that was acknowledged.
         """
         self._is_journalled = True
         for partition in range(self._table.partitions):
             # A turn of the journal may be later than its ring, and have parts of other copies.
             if self._table.size_of(partition) and not self._voting.is_own(partition):
                 self._table.drop(partition)
-        self._voting.remembers = remembers
+        if self.disk is not None:
+            self.disk.load()
         self._restored = self._voting.recovering_bits if is_whole else 0
         if self._watermarks is not None:
             self._watermarks.lacking &= ~self._restored
+
+    def _discard(self, partitions: int, *, keep_from: int | None = None) -> None:
+        """Remove the records of copies that do not vote, and pull these again from the start.
+
+        Args:
+            partitions: the copies, as a bitmap.
+            keep_from: a clock reading from which on records are kept, and promises with them. None:
+                nothing is kept, and the journal is set aside.
+        """
+        assert self.disk is not None, "other nodes have no records from an earlier boot"
+        table, listed = self._table, list(bits_of(partitions))
+        self.disk.note_dropped(listed, sets_aside=keep_from is None)
+        for partition in listed:
+            records = table.partition(partition)
+            table.drop(partition)
+            if keep_from is not None:
+                kept = {key: each for key, each in records.items() if hlc_of(each) >= keep_from}
+                table.apply_many(list(kept), list(kept.values()))
+        self.disk.copies.discard(partitions)
+        self._voting.pull_again(partitions)
+        self.counters.copies_superseded += len(listed)
+        self.attempt += 1
+        self._restored &= ~partitions
+        self._came.clear()
+        if self._watermarks is not None:
+            self._watermarks.lacking |= partitions
+        self._tell_routes()
 
     def _forward_stray_writes(self, view: RingView, astray: Sequence[tuple[bytes, bytes]]) -> None:
         """Give the owners the records taken while this node ran as a separate cluster.
@@ -290,11 +336,10 @@ class Recovery:
         voting = self._voting
         lost: list[int] = []
         has_changed = False
+        report = DiskReport() if self.disk is None else self.disk.report()
         for partition, heard in pulled:
-            how = voting.try_complete(partition, heard, self._routes.is_current)
+            how = self._complete(partition, heard, report)
             has_changed = has_changed or how is not None
-            if self._is_journalled and how in {VotingRule.EVERYONE, VotingRule.LOSS}:
-                self._refuse_earlier_ballots(partition)
             if how is VotingRule.LOSS:
                 lost.append(partition)
         if has_changed:
@@ -304,6 +349,62 @@ class Recovery:
             self._came.clear()
         whole = [partition for partition, _ in pulled if not left >> partition & 1]
         return PullVerdict(whole, lost, self._routes.boots())
+
+    def _complete(
+        self, partition: int, heard: Mapping[NodeId, PulledFrom], report: DiskReport
+    ) -> VotingRule | None:
+        """Judge one copy; see `VotingCopies.try_complete`."""
+        voting, is_current = self._voting, self._routes.is_current
+        if self._view is None or not voting.confirmed:
+            return None
+        valid = {node: each for node, each in heard.items() if is_current(node, each.boot)}
+        if self.disk is not None:
+            return self._complete_with_disk(self.disk, partition, valid, report)
+        how = voting.try_complete(partition, valid, is_current)
+        if how is VotingRule.LOSS:
+            own = PresentOwner(False, NO_COPY, report)
+            self._note_loss(partition, [*map(present_owner, valid.values()), own])
+        return how
+
+    def _complete_with_disk(
+        self,
+        disk: DiskRecovery,
+        partition: int,
+        valid: Mapping[NodeId, PulledFrom],
+        report: DiskReport,
+    ) -> VotingRule | None:
+        """Judge one copy of a node with a journal, for which a majority may be enough."""
+        voting, is_current = self._voting, self._routes.is_current
+        before, present = voting.copies, disk.present(partition, valid, report)
+        is_recovering = before.warming >> partition & 1
+        if is_recovering and not disk.may_vote(partition, present):
+            return None
+        how = voting.try_complete(partition, valid, is_current)
+        supersedes = [*superseded_by(present.values()).items()]
+        if voting.recovering_bits >> partition & 1:
+            verdict = disk.by_majority(partition, present)
+            if verdict is not None:
+                voting.give_vote(partition)
+                self.counters.copies_without_all_owners += 1
+                how, supersedes = verdict[0], [*supersedes, *verdict[1]]
+        if (before.warming & ~voting.recovering_bits) >> partition & 1:
+            disk.copies.vote(partition, supersedes)
+        if (before.unpulled & ~voting.copies.unpulled) >> partition & 1:
+            disk.copies.sync(partition)
+        ceiling = max(each.disk.ceiling for each in present.values())
+        if how is VotingRule.LOSS:
+            self._x.clock.advance_to(ceiling)
+            self._note_loss(partition, [*present.values()])
+            disk.note_loss(partition)
+        if how in {VotingRule.EVERYONE, VotingRule.LOSS} and (self._is_journalled or ceiling):
+            self._refuse_earlier_ballots(partition)
+        return how
+
+    def _note_loss(self, partition: int, present: Sequence[PresentOwner]) -> None:
+        assert self._view is not None, "partitions are of a ring"
+        from_ms = doubt_since_ms(present, len(self._view.table.rows[partition]))
+        loss = PossibleLoss(1, min(from_ms, self._x.wall_ms), max(from_ms, self._x.wall_ms))
+        self.loss = loss if self.loss is None else self.loss + loss
 
     def _refuse_earlier_ballots(self, partition: int) -> None:
         """Promise a ballot with the current time for all registers of a partition.
@@ -332,7 +433,7 @@ class Recovery:
 
     def read(self, message: TransferRead, *, same_ring: bool) -> TransferReply:
         """Answer a request for a page. Learn the boot of the requesting node before."""
-        reply = self._source.answer(message, same_ring=same_ring, is_idle=self._x.is_idle)
+        reply = self._page(message, same_ring=same_ring)
         if reply.refused:
             self.counters.transfer_refused += 1
         else:
@@ -341,7 +442,29 @@ class Recovery:
             self.counters.transfer_partitions_same = self._source.same
         return reply
 
+    def _page(self, message: TransferRead, *, same_ring: bool) -> TransferReply:
+        """Make a page. It ends before the first loaded copy that may not be given yet."""
+        source, disk, asked = self._source, self.disk, message.partitions
+        if disk is None or not same_ring or not asked:
+            return source.answer(message, same_ring=same_ring, is_idle=self._x.is_idle)
+        if any(disk.copies.loaded >> each & 1 for each in asked):
+            held_back = len(list(takewhile(disk.is_held_back, asked)))
+            if not disk.may_give_loaded or (held_back and not message.may_withhold):
+                return source.refuse(message, FailureCode.WARMING)
+            if held_back:
+                return source.withhold(message, held_back)
+            given = list(takewhile(lambda each: not disk.is_held_back(each), asked))
+            message = attrs.evolve(message, partitions=given, roots=message.roots[: len(given)])
+        page = source.answer(message, same_ring=same_ring, is_idle=self._x.is_idle)
+        copies = [disk.copies.state_of(each).as_row() for each in asked[: page.done + 1]]
+        return page if page.refused else attrs.evolve(page, copies=copies, disk=[disk.report()])
+
     # ------------------------------------------------------------------ news
+
+    @property
+    def unsynced(self) -> int:
+        """The partitions of the target that are incomplete, in memory or on the disk."""
+        return self._voting.unsynced | (0 if self.disk is None else self.disk.unsaved_for_target)
 
     def unheard_boots(self, node: NodeId) -> list[tuple[NodeId, BootId]]:
         """Return the boots that an answer to this peer must carry; none if it is `informed`."""
@@ -381,7 +504,22 @@ class Recovery:
         if (boot, message.version) > self._heard_bits.get(sender, (0, 0)):
             self._heard_bits[sender] = (boot, message.version)
             self._coordinator.set_warming(sender, int.from_bytes(message.warming, "little"))
+            if self.disk is not None:
+                self._on_disk_news(self.disk, sender, boot, message)
         return [WarmBitsHeard(message.version)] if is_believed else []
+
+    def _on_disk_news(
+        self, disk: DiskRecovery, sender: NodeId, boot: BootId, message: WarmBits
+    ) -> None:
+        """Discard the records that a peer has gone on without."""
+        news = next(iter(message.disk), None)
+        if superseded := disk.hear(sender, boot, news) & self._voting.recovering_bits:
+            self._discard(superseded)
+        is_about_change = self._target and message.epoch == self._target
+        if news is not None and news.lost and is_about_change:
+            outdated = disk.outdated_for_target(sender, boot, news)
+            if outdated:
+                self._discard(outdated, keep_from=news.lost_before)
 
     def is_latest(self, sender: NodeId, boot: BootId, message: WarmBits) -> bool:
         """Whether no later message of this peer has arrived before this one."""
@@ -397,10 +535,15 @@ class Recovery:
         news = self._announcements
         if not self._is_looked_at:
             self._is_looked_at = True
-            voting = self._voting
-            news.update(voting.recovering_bits, self._routes.boots(), voting.unsynced, self._target)
+            bits = self._voting.recovering_bits
+            disk = None if self.disk is None else self.disk.news()
+            news.update(bits, self._routes.boots(), self.unsynced, self._target, disk)
             self.informed = news.informed()
         self.has_news = bool(news.behind)
+
+    def on_saved(self) -> None:
+        """Note that the journal has saved another state."""
+        self._change()
 
     def _change(self) -> None:
         """Note that boots, members, local copies, or what peers know of them may have changed."""

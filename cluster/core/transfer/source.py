@@ -35,6 +35,7 @@ from typing import Final
 
 import attrs
 
+from cluster.core.messages.copies import CopyRow, DiskNews, DiskReport
 from cluster.core.messages.operations import FailureCode
 from cluster.core.replication.context import ITEM_BYTES
 from cluster.core.replication.voting_copies import VotingCopies
@@ -69,6 +70,7 @@ class TransferRead:
         removals: the `removals` of the page that ended with `after`.
         sums: for the first of the partitions, the `sums_of` the requesting node's copy; empty where
             they are not known.
+        may_withhold: whether the requesting node understands `TransferReply.withheld`.
     """
 
     request_id: int
@@ -78,6 +80,7 @@ class TransferRead:
     bytes_max: int
     removals: int = 0
     sums: list[bytes] = attrs.field(factory=list)
+    may_withhold: bool = False
 
 
 @attrs.frozen
@@ -113,6 +116,11 @@ class TransferReply:
             notice more requests.
         remembers: whether the source recovers its copies though it has forgotten nothing, see
             `VotingCopies`.
+        withheld: whether the `done` partitions were left out, and have to be requested again later;
+            see `LoadedCopies.is_held_back`.
+        copies: for the partitions that the page is about, the `CopyState` at the source; empty if
+            that has no journal.
+        disk: the state of its journal as one item; empty if it has none.
     """
 
     request_id: int
@@ -132,6 +140,9 @@ class TransferReply:
     given_up: list[tuple[bytes, bytes]] = attrs.field(factory=list)
     is_idle: bool = False
     remembers: bool = False
+    withheld: bool = False
+    copies: list[CopyRow] = attrs.field(factory=list)
+    disk: list[DiskReport] = attrs.field(factory=list)
 
 
 @attrs.frozen
@@ -147,6 +158,7 @@ class WarmBits:
             which it still lacks something.
         epoch: epoch of the ring that is changing; 0 if none is. The message names it since it may
             leave after a later ring was adopted, for which nothing has been pulled yet.
+        disk: the state of the sender's journal as one item; empty if it has none.
     """
 
     version: int
@@ -154,6 +166,7 @@ class WarmBits:
     boots: list[tuple[str, int]]
     unsynced: bytes = b""
     epoch: int = 0
+    disk: list[DiskNews] = attrs.field(factory=list)
 
 
 @attrs.frozen
@@ -208,12 +221,12 @@ class TransferSource:
         """Answer another owner with a page. Learn the boot of that owner before."""
         partitions = message.partitions
         if not same_ring:
-            return self._refuse(message, FailureCode.NOT_OWNER)
+            return self.refuse(message, FailureCode.NOT_OWNER)
         own = all(map(self._voting.is_own, partitions))
         if not own or not 0 < len(partitions) <= PARTITIONS_MAX:
-            return self._refuse(message, FailureCode.INVALID)
+            return self.refuse(message, FailureCode.INVALID)
         if message.roots and len(message.roots) != len(partitions):
-            return self._refuse(message, FailureCode.INVALID)
+            return self.refuse(message, FailureCode.INVALID)
         page = _Page(min(message.bytes_max, self._bytes_max))
         done, after = self._fill(page, message)
         table = self._table
@@ -222,7 +235,7 @@ class TransferSource:
             request_id=message.request_id,
             boot=self._boot,
             done=done,
-            remembers=self._voting.remembers,
+            remembers=all(self._voting.remembered >> each & 1 for each in seen),
             warming=_bitmap([self._voting.is_non_voting(each) for each in seen]),
             keys=page.keys,
             records=page.records,
@@ -278,7 +291,15 @@ class TransferSource:
             page.given_up += given_up
         return len(message.partitions), b""
 
-    def _refuse(self, message: TransferRead, code: FailureCode) -> TransferReply:
+    def withhold(self, message: TransferRead, count: int) -> TransferReply:
+        """Answer that this many partitions, from the first on, have to be requested again later."""
+        boots = self._boots()
+        return TransferReply(
+            message.request_id, self._boot, count, b"", [], [], b"", boots, withheld=True
+        )
+
+    def refuse(self, message: TransferRead, code: FailureCode) -> TransferReply:
+        """Answer with a refusal."""
         self.refused += 1
         return TransferReply(message.request_id, self._boot, 0, b"", [], [], b"", [], code)
 

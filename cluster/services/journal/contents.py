@@ -11,6 +11,7 @@ import attrs
 import msgpack
 
 from cluster.core.journal.replay import InvalidEntryError, Moment, SegmentHead
+from cluster.core.journal.saved_state import SavedCopies
 from cluster.core.storage.unsaved import Portion
 
 T = TypeVar("T")
@@ -40,7 +41,11 @@ def head_of(content: bytes) -> SegmentHead:
     boots = fields.get("boots", [])
     if type(boots) is not list or {*map(type, boots)} - {int}:
         raise InvalidEntryError("boots are numbers")
-    return SegmentHead(**{name: fields[name] for name in _HEAD}, boots=boots)
+    return SegmentHead(
+        **{name: fields[name] for name in _HEAD},
+        boots=boots,
+        is_strict=fields.get("is_strict") is True,
+    )
 
 
 def packed(moment: Moment, portion: Portion) -> bytes:
@@ -72,6 +77,11 @@ def states_of(content: bytes) -> tuple[Moment, Portion]:
         raise InvalidEntryError("keys and records are bytes")
     for name in _PAIRS:
         lists[name] = [tuple(each) for each in lists[name]]
+    if "state" in told:
+        try:
+            SavedCopies.from_row(told["state"][0])
+        except (LookupError, TypeError, ValueError):
+            raise InvalidEntryError("the states of copies are rows of four fields") from None
     return Moment(**told), Portion(**lists)
 
 

@@ -18,11 +18,19 @@ import trio
 from cluster.core.journal.frames import Stored
 from cluster.errors import ConfigError
 from cluster.services.journal.paged_file import PagedFile
+from cluster.services.journal.syncing import sync_directory, sync_file
 
 T = TypeVar("T")
 
 LOCK: Final = "lock"
+OLD: Final = ".old"
+"""The ending of files with records that were set aside."""
 _SEGMENT: Final = re.compile(r"journal-([0-9]{10})")
+
+
+def old_ending(boot: int) -> str:
+    """Return the ending that all segments of one journal get when it is set aside."""
+    return f"{boot:016x}{OLD}"
 
 
 class JournalFiles(Protocol):
@@ -43,6 +51,12 @@ class JournalFiles(Protocol):
     async def sync(self, number: int) -> None:
         """Return once all of a segment is on the disk."""
 
+    async def truncate(self, number: int, size: int) -> None:
+        """Cut a segment off after this many bytes."""
+
+    async def set_aside_bytes(self) -> int:
+        """Return the size of all files that end with `OLD`."""
+
     async def delete(self, number: int) -> None:
         """Delete a segment; returns once that is on the disk."""
 
@@ -61,7 +75,10 @@ class Directory:
         """Create the directory if there is none, and lock it."""
         self._path: Final = Path(path)
         try:
+            missing = [each for each in (self._path, *self._path.parents) if not each.exists()]
             self._path.mkdir(parents=True, exist_ok=True)
+            for each in missing:
+                sync_directory(each.parent)
             self._lock: Final = os.open(self._path / LOCK, os.O_RDWR | os.O_CREAT, 0o600)
         except FileExistsError:
             raise ConfigError(f"--data-dir: {path} is a file, not a directory") from None
@@ -86,9 +103,23 @@ class Directory:
         return await _in_thread(self._sizes)
 
     def _sizes(self) -> list[tuple[int, int]]:
-        with os.scandir(self._path) as entries:
-            found = [(_SEGMENT.fullmatch(each.name), each.stat().st_size) for each in entries]
+        found = ((_SEGMENT.fullmatch(name), size) for name, size in self._files())
         return sorted((int(match[1]), size) for match, size in found if match is not None)
+
+    def _files(self) -> Iterator[tuple[str, int]]:
+        """Yield the names and sizes of the journal's files; links that lead nowhere are none."""
+        for path in self._path.iterdir():
+            if _SEGMENT.match(path.name):
+                with contextlib.suppress(FileNotFoundError):
+                    yield path.name, path.stat().st_size
+
+    async def set_aside_bytes(self) -> int:
+        """See `JournalFiles`."""
+        return await _in_thread(lambda: sum(n for name, n in self._files() if name.endswith(OLD)))
+
+    async def truncate(self, number: int, size: int) -> None:
+        """See `JournalFiles`."""
+        await _in_thread(partial(os.truncate, self._at(number), size))
 
     async def read(self, number: int) -> Stored:
         """See `JournalFiles`."""
@@ -115,10 +146,10 @@ class Directory:
 
     def _sync(self, path: Path) -> None:
         with _opened(path, os.O_RDONLY) as file:
-            os.fsync(file)
+            sync_file(file)
 
     def _sync_names(self) -> None:
-        self._sync(self._path)
+        sync_directory(self._path)
 
     async def delete(self, number: int) -> None:
         """See `JournalFiles`."""

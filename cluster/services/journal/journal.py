@@ -4,7 +4,8 @@ Twice in each `--fsync-interval` it saves the keys that have changed since the l
 waits for that: the disk is only touched in a thread, and the table is read in portions between two
 messages of other actors. Of a key that has changed often, only the last state is saved. So a slow
 disk delays the journal, and never the node. If the disk fails, the same keys are saved again later,
-in a new segment.
+in a new segment, and the room that the failed turn took is given back. Ring keeper and replicator
+ask for a turn at once when a vote or a report waits for the disk.
 
 With an interval of 0, the replicator holds its replies until everything that they reveal is on the
 disk. Then the journal saves whenever it is asked to, and one turn serves all waiting replies. If
@@ -14,8 +15,9 @@ The rules are in `core.journal`: the files in `frames`, their meaning in `replay
 `upkeep`. The state that it shares with the replicator is in the ledger, which outlives this actor.
 """
 
+import errno
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any, Final
 
 import attrs
@@ -24,19 +26,21 @@ import trio
 from actors import Behaviour, Context
 from cluster.core.backoff import ExponentialBackoff
 from cluster.core.journal.frames import START, framed
-from cluster.core.journal.ledger import JournalLedger
+from cluster.core.journal.ledger import CEILING_MS, JournalLedger
 from cluster.core.journal.replay import Moment, SegmentHead
+from cluster.core.journal.saved_state import SavedState
 from cluster.core.journal.upkeep import saved_at_once
 from cluster.core.storage.unsaved import Portion
+from cluster.core.values import COUNTER_BITS
 from cluster.services.journal.contents import packed, packed_head
-from cluster.services.journal.files import JournalFiles
+from cluster.services.journal.files import JournalFiles, old_ending
 from cluster.services.messages.journal import ChangesSaved, GetJournal, JournalStatus
 from cluster.services.node_context import NodeContext
 
 WRITTEN_AT_ONCE: Final = 1 << 20
 """Bytes that are handed to the disk together."""
 
-AGAIN: Final = ExponentialBackoff(1.0, 10.0)
+AGAIN: Final = ExponentialBackoff(0.5, 2.0)
 """Pauses before the journal tries again after its disk has failed."""
 
 
@@ -54,6 +58,15 @@ BOOTS_SAVED_S: Final = 15.0
 
 STRICT_PAUSE_S: Final = 0.5
 """How often changes are saved that no reply waits for, with an interval of 0."""
+
+LOOK_S: Final = 0.5
+"""Longest pause between two checks whether the ceiling has to be raised."""
+
+TIMER_SLACK_S: Final = 0.001
+"""A turn that is due within this time begins now."""
+
+RAISED_BY: Final = CEILING_MS * 6 // 10 << COUNTER_BITS
+"""A ceiling that is higher by this much is worth a write of its own."""
 
 _TURN: Final = _Turn()
 _GOES_ON: Final = Moment(goes_on=True)
@@ -90,8 +103,10 @@ class Journal(Behaviour[Any]):
         self._files: Final = options.files
         self._saving: Final = trio.Lock()
         self._is_strict: Final = ledger.is_strict
-        self._is_turning = False
-        self._written_at = self._boots_saved_at = -math.inf
+        self._is_turning = self._is_asked = False
+        self._due_at = 0.0
+        """When the next turn is due, on the node's clock."""
+        self._written_at = self._boots_saved_at = self._listed_at = -math.inf
         self._end_ms = 0 if ledger.found is None else ledger.found.end_ms
         """The wall clock of the last frame. It never goes back, see `known_boots`."""
         self._was_last = False
@@ -100,11 +115,14 @@ class Journal(Behaviour[Any]):
         """The segment that is written; 0: the next turn begins one."""
         self._is_sealed = False
         """Whether a synced frame records that everything before it had been synced."""
-        self._ring: Sequence[Any] = ()
-        """The ring that was saved last."""
-        self._known_boots = -1
-        """How many boots of other nodes had been learned when they were saved last in this segment;
-        -1: they were not."""
+        self._in_segment = SavedState()
+        """The state that was saved last in this segment."""
+        self._before_bytes: int | None = None
+        """`SegmentHead.before_bytes` of the last segment, if this actor has begun it and nothing in
+        it counts yet; else None."""
+        self._head_bytes = 0
+        self._is_full = False
+        """Whether the last turn failed for lack of room."""
         self._failures = 0
         registry = node.registry
         registry.gauge(
@@ -118,6 +136,10 @@ class Journal(Behaviour[Any]):
         registry.gauge(
             "hypercache_dist_journal_damaged", "1 if the journal was damaged at the start."
         ).follow(lambda: int(is_damaged))
+        registry.gauge(
+            "hypercache_dist_journal_set_aside_bytes",
+            "Size of the files with records that were set aside.",
+        ).follow(lambda: ledger.set_aside_bytes)
         self._written: Final = registry.counter(
             "hypercache_dist_journal_written_bytes_total", "Bytes written to the journal."
         ).labels()
@@ -137,27 +159,42 @@ class Journal(Behaviour[Any]):
             await self._files.sync(self._number)
         except OSError as error:
             self._on_failure(error)
+        self._plan_turn()
         self._wait(ctx)
 
-    def _wait(self, ctx: Context[Any]) -> None:
+    def _plan_turn(self) -> None:
         pause_s = AGAIN.pause_s(self._failures - 1) if self._failures else 0.0
-        interval_s = self._options.interval_s / 2 or STRICT_PAUSE_S
-        ctx.set_timer("turn", max(pause_s, interval_s), _TURN)
+        pause_s = pause_s or self._options.interval_s / 2 or STRICT_PAUSE_S
+        self._due_at = self._node.environment.now() + pause_s
+
+    def _wait(self, ctx: Context[Any]) -> None:
+        ctx.set_timer("turn", min(LOOK_S, max(0.0, self._due_at - ctx.now())), _TURN)
 
     def receive(self, ctx: Context[Any], message: Any) -> None:
         """Begin a turn, which runs beside the mailbox, unless one is under way."""
+        ledger = self._ledger
         if isinstance(message, GetJournal):
-            ledger = self._ledger
-            ctx.reply(JournalStatus(self._behind_s(), ledger.upkeep.bytes, ledger.failure))
-        elif not self._is_turning:
+            size = ledger.upkeep.bytes
+            ctx.reply(JournalStatus(self._behind_s(), size, ledger.failure, ledger.set_aside_bytes))
+            return
+        if message is not _TURN and not self._failures:
+            self._is_asked = True
+        if not self._is_turning:
             self._is_turning = True
             ctx.start_task(self._turn, ctx)
 
     async def _turn(self, ctx: Context[Any]) -> None:
         ledger = self._ledger
-        await self._save(is_last=False)
-        while self._is_strict and ledger.next_saved > ledger.saved_turn and not ledger.failure:
+        if ctx.now() + TIMER_SLACK_S < self._due_at and not self._is_asked:
+            await self._raise_ceiling()
+        else:
+            self._is_asked = True
+        while self._is_asked:
+            self._is_asked = False
             await self._save(is_last=False)
+            self._plan_turn()
+            is_awaited = self._is_strict and ledger.next_saved > ledger.saved_turn
+            self._is_asked = (self._is_asked or is_awaited) and not ledger.failure
         self._is_turning = False
         self._wait(ctx)
 
@@ -165,6 +202,25 @@ class Journal(Behaviour[Any]):
         """Save the rest: the replicator has ended."""
         ctx.cancel_timer("turn")
         await self._save(is_last=True)
+
+    async def _raise_ceiling(self) -> None:
+        """Save a higher ceiling between two turns that are far apart, if it is time."""
+        ledger = self._ledger
+        async with self._saving:
+            ceiling = ledger.next_ceiling()
+            if self._failures or not self._number or ceiling < ledger.ceiling + RAISED_BY:
+                return
+            try:
+                await self._commit([packed(Moment(goes_on=True, ceiling=ceiling), Portion())])
+            except OSError as error:
+                await self._give_up(error)
+                self._plan_turn()
+                return
+            ledger.ceiling = ceiling
+            self._tell("replicator")
+
+    def _tell(self, actor: str) -> None:
+        self._node.actor(actor).tell_control(ChangesSaved(self._ledger.saved_turn))
 
     # ------------------------------------------------------------------ one turn
 
@@ -174,25 +230,31 @@ class Journal(Behaviour[Any]):
         async with self._saving:
             if ledger.table is None:
                 return  # the replicator has not started
-            began_at = self._node.environment.now()
+            before, ceiling = ledger.saved, ledger.ceiling
             try:
-                await self._plan()
-                ledger.unsaved.begin()
-                ledger.turn += 1
-                await self._write(is_last=is_last)
+                while True:
+                    await self._plan()
+                    began_at = self._node.environment.now()
+                    ledger.unsaved.begin()
+                    ledger.turn += 1
+                    if await self._write(is_last=is_last):
+                        break
+                    ledger.unsaved.failed()
             except OSError as error:
                 ledger.unsaved.failed()
-                self._on_failure(error)
+                await self._give_up(error)
                 return
             except BaseException:
                 ledger.unsaved.failed()
-                self._number = 0
+                self._number, self._before_bytes = 0, None  # a thread may still write to it
                 raise
             ledger.unsaved.saved()
-            ledger.saved_at, ledger.is_incomplete = began_at, False
-            ledger.saved_turn = ledger.turn
-            if self._is_strict and not is_last:
-                self._node.actor("replicator").tell_control(ChangesSaved(ledger.turn))
+            ledger.saved_at, ledger.saved_turn = began_at, ledger.turn
+            if not is_last:
+                if self._is_strict or (before, ceiling) != (ledger.saved, ledger.ceiling):
+                    self._tell("replicator")
+                if before.vote != ledger.saved.vote:
+                    self._tell("ring_keeper")
             self._on_success()
             await self._delete()
 
@@ -207,28 +269,38 @@ class Journal(Behaviour[Any]):
         assert table is not None, "there is something to save"
         if self._number and upkeep.is_full(self._number):
             self._number = 0
-        held, changed = table.statistics(), len(ledger.unsaved)
-        is_due = upkeep.is_due(held.records, held.bytes, changed)
-        if is_due or (ledger.damaged and not upkeep.is_under_way):
-            self._number = 0
-            upkeep.begin(ledger.last + 1)
         if not self._number:
             there = {number for number, _ in await self._files.sizes()}
             ledger.is_incomplete = ledger.is_incomplete or not there.issuperset(upkeep.sizes)
+        held, changed = table.statistics(), len(ledger.unsaved)
+        if upkeep.is_due(held.records, held.bytes, changed, is_full=self._is_full):
+            self._number = 0
+            upkeep.begin(self._next_number)
+        if ledger.sets_aside:
+            ledger.sets_aside, ledger.is_incomplete = False, True
+            old = (number for number in upkeep.sizes if number < self._next_number)
+            ledger.aside = dict.fromkeys(old, old_ending(self._node.boot)) | ledger.aside
         if ledger.is_incomplete:
+            ledger.is_incomplete = False
             ledger.unsaved.note_partitions(range(table.partitions))
         if ledger.unsaved.partitions == table.partitions:
             self._number = 0
-            upkeep.begin(ledger.last + 1, done=table.partitions)
+            upkeep.begin(self._next_number, done=table.partitions)
         again = saved_at_once(held.records, held.bytes, changed)
         ledger.unsaved.note_partitions(upkeep.next_partitions(table, again))
 
-    async def _write(self, *, is_last: bool) -> None:
+    async def _write(self, *, is_last: bool) -> bool:
+        """Write the turn that has just begun.
+
+        Returns:
+            False if it does not count, since copies were dropped while it was written: its state
+            would call them whole.
+        """
         ledger, table = self._ledger, self._ledger.table
         assert table is not None, "there is something to save"
         waiting: list[bytes] = []
         size, is_empty = 0, True
-        ring, boots = ledger.ring, ledger.known_boots.changes  # the states are not older
+        state, drops, began_ms = ledger.state(), ledger.drops, self._node.environment.wall_ms()
         for portion in ledger.unsaved.portions(table):
             is_empty = False
             waiting.append(packed(_GOES_ON, portion))
@@ -237,34 +309,45 @@ class Journal(Behaviour[Any]):
                 await self._append(waiting)
                 waiting, size = [], 0
             await trio.lowlevel.checkpoint()
-        is_last = (is_last or self._is_strict) and not ledger.is_recovering()
-        is_same = (ring, boots, is_last) == (self._ring, self._known_boots, self._was_last)
-        now = self._node.environment.now()
-        if is_empty and self._is_sealed and is_same and now < self._written_at + SIGN_S:
-            return
+        if ledger.drops != drops:
+            return False
+        is_last = (is_last or self._is_strict) and not state.copies.doubt_ms
+        ceiling, now = ledger.next_ceiling(), self._node.environment.now()
+        is_same = self._number and (state, is_last) == (self._in_segment, self._was_last)
+        is_recent = now < self._written_at + SIGN_S and ceiling < ledger.ceiling + RAISED_BY
+        if is_empty and self._is_sealed and is_same and is_recent:
+            return True
         self._written_at = now
-        waiting.append(packed(self._moment(ring, is_last=is_last), Portion()))
-        await self._append(waiting)
-        await self._files.sync(self._number)
-        ledger.last_bytes = ledger.upkeep.sizes[self._number]
-        self._is_sealed, self._ring, self._known_boots = is_empty, ring, boots
-        self._was_last = is_last
+        moment = self._moment(state, began_ms, ceiling, is_last=is_last)
+        await self._commit([*waiting, packed(moment, Portion())])
+        ledger.saved, ledger.ceiling = state, moment.ceiling
+        self._is_sealed, self._in_segment, self._was_last = is_empty, state, is_last
+        return True
 
-    def _moment(self, ring: Sequence[Any], *, is_last: bool) -> Moment:
-        """Return the contents of the last frame of a turn: times, the ring, and new boots."""
-        ledger = self._ledger
+    def _moment(self, state: SavedState, began_ms: int, ceiling: int, *, is_last: bool) -> Moment:
+        """Return the contents of the last frame of a turn; parts that are saved are left out."""
+        ledger, before = self._ledger, self._in_segment if self._number else SavedState()
         now = self._node.environment.now()
         self._end_ms = max(self._end_ms, self._node.environment.wall_ms())
-        is_known = self._number and ledger.known_boots.changes == self._known_boots
-        if not is_known or now >= self._boots_saved_at + BOOTS_SAVED_S:
-            self._boots_saved_at, is_known = now, False
+        is_known = state.boots == before.boots and now < self._boots_saved_at + BOOTS_SAVED_S
+        if not is_known:
+            self._boots_saved_at = now
         return Moment(
             wall_ms=self._end_ms,
             clock=0 if ledger.clock is None else ledger.clock.last,
-            ring=ring,
+            ring=state.ring,
             is_last=is_last,
             known_boots=() if is_known else ledger.known_boots.as_rows(),
+            began_ms=began_ms,
+            state=() if state == before else (state.copies.as_row(), state.vote),
+            ceiling=max(ceiling, ledger.ceiling),
         )
+
+    async def _commit(self, contents: list[bytes]) -> None:
+        """Write frames, and wait until the whole segment is on the disk."""
+        await self._append(contents)
+        await self._files.sync(self._number)
+        self._ledger.last_bytes, self._before_bytes = self._ledger.upkeep.sizes[self._number], None
 
     async def _append(self, contents: list[bytes]) -> None:
         """Write frames to the current segment, or to a new one."""
@@ -276,43 +359,65 @@ class Journal(Behaviour[Any]):
         ledger.upkeep.sizes[self._number] += len(data)
         self._written.value += len(data)
 
+    @property
+    def _next_number(self) -> int:
+        """The segment to begin next. The last one is begun again if nothing in it counts."""
+        return self._ledger.last + (self._before_bytes is None)
+
     async def _begin_segment(self) -> None:
         ledger = self._ledger
         head = SegmentHead(
-            number=ledger.last + 1,
+            number=self._next_number,
             cluster=self._options.cluster,
             node_id=self._node.node_id,
             boot=self._node.boot,
             partitions=self._options.partitions,
-            before_bytes=ledger.last_bytes,
+            before_bytes=ledger.last_bytes if self._before_bytes is None else self._before_bytes,
             boots=() if ledger.found is None else ledger.found.boots,
+            is_strict=self._is_strict,
         )
         content = START + framed(packed_head(head), 0)
         await self._files.create(head.number, content)
         self._number = ledger.last = head.number
-        self._known_boots, self._was_last = -1, False
-        ledger.last_bytes = 0
-        ledger.upkeep.sizes[head.number] = len(content)
+        self._in_segment, self._was_last = SavedState(), False
+        ledger.last_bytes, self._before_bytes = 0, head.before_bytes
+        ledger.upkeep.sizes[head.number] = self._head_bytes = len(content)
 
     async def _delete(self) -> None:
         """Delete the segments whose states have all been saved again, the oldest first."""
         ledger = self._ledger
         assert ledger.table is not None, "there is something to save"
-        for number in ledger.upkeep.obsolete(ledger.table.partitions):
-            try:
-                if number in ledger.damaged:
-                    await self._files.set_aside(number, "damaged")
+        has_old = ledger.set_aside_bytes or ledger.aside
+        try:
+            for number in ledger.upkeep.obsolete(ledger.table.partitions):
+                if number in ledger.aside:
+                    await self._files.set_aside(number, ledger.aside.pop(number))
                 else:
                     await self._files.delete(number)
-            except OSError as error:
-                self._on_failure(error)
-                return
-            ledger.upkeep.deleted(number)
-            ledger.damaged -= {number}
+                ledger.upkeep.deleted(number)
+                self._listed_at = -math.inf
+            if has_old and self._node.environment.now() >= self._listed_at + SIGN_S:
+                self._listed_at = self._node.environment.now()
+                ledger.set_aside_bytes = await self._files.set_aside_bytes()
+        except OSError as error:
+            self._on_failure(error)
+
+    async def _give_up(self, error: OSError) -> None:
+        """End the segment after a failure, and give back the room of all that does not count."""
+        ledger, number = self._ledger, self._number
+        self._on_failure(error)
+        if number:
+            size = ledger.last_bytes or self._head_bytes
+            try:
+                await self._files.truncate(number, size)
+            except OSError:
+                return  # it fails as before; the next segment says how much of this one counts
+            ledger.upkeep.sizes[number] = size
 
     def _on_failure(self, error: OSError) -> None:
         self._number = 0  # how much of the last segment is on the disk is unknown
         self._failures += 1
+        self._is_full = error.errno in {errno.ENOSPC, errno.EDQUOT}
         self._failed.value += 1
         self._ledger.failure = reason = error.strerror or str(error)
         text = (
@@ -330,7 +435,7 @@ class Journal(Behaviour[Any]):
 
     def _on_success(self) -> None:
         if self._failures:
-            self._failures, self._ledger.failure = 0, ""
+            self._failures, self._ledger.failure, self._is_full = 0, "", False
             text = "--data-dir: the disk works again, and everything is saved"
             self._node.log("info", text)
             self._node.happened("journal", self._node.node_id, text)

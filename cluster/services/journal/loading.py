@@ -17,11 +17,12 @@ from cluster.core.journal.frames import (
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.journal.replay import InvalidEntryError, Replay, SegmentHead
 from cluster.core.journal.upkeep import Upkeep
+from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.storage.table import RecordTable
 from cluster.core.storage.unsaved import Unsaved
 from cluster.errors import ConfigError
 from cluster.services.journal.contents import head_of, states_of
-from cluster.services.journal.files import JournalFiles
+from cluster.services.journal.files import JournalFiles, old_ending
 
 FRAMES_AT_ONCE: Final = 16
 """Frames that are replayed before other tasks run: a few milliseconds of work."""
@@ -54,7 +55,7 @@ async def load_journal(
     cluster: str,
     node_id: str,
     partitions: int,
-    wall_ms: int,
+    replication_factor: int,
     warn: Callable[[str], object],
 ) -> LoadedJournal:
     """Read all segments of a node's journal.
@@ -64,7 +65,7 @@ async def load_journal(
         cluster: name of the cluster of this node.
         node_id: id of this node.
         partitions: number of partitions of its ring.
-        wall_ms: the wall clock; values that have expired by then are not loaded.
+        replication_factor: number of owners of a partition in its ring.
         warn: called with a line about damaged segments.
 
     Raises:
@@ -73,6 +74,7 @@ async def load_journal(
     """
     sizes = await files.sizes()
     ledger = JournalLedger(Unsaved(partitions), Upkeep(sizes))
+    ledger.set_aside_bytes = await files.set_aside_bytes()
     if not sizes:
         return LoadedJournal(ledger, files)
     replay, damaged = Replay(partitions), set[int]()
@@ -91,6 +93,10 @@ async def load_journal(
     # disk: a power cut must not undo it.
     await files.sync(ledger.last)
     replay.end(sizes[0][0])
+    if segment.head is None and not replay.is_strict:
+        replay.is_closed = False  # the node may have served while its disk took nothing
+    ledger.found = replay
+    _check_ring(ledger.ring_found, replication_factor)
     ledger.is_incomplete = not damaged and not replay.is_whole
     if ledger.is_incomplete:
         warn(
@@ -98,14 +104,15 @@ async def load_journal(
             "was in them"
         )
     if damaged:
-        ledger.damaged = frozenset(damaged)
+        ledger.aside = dict.fromkeys(damaged, "damaged")
+        ledger.is_incomplete = True
         warn(
             f"--data-dir: segment {max(damaged)} of the journal is damaged or missing: what was "
             "saved before is not used, since newer values and deletes may be lost with it; the "
             "other owners send it again. The files are kept with the ending .damaged"
         )
-    ledger.found, ledger.loaded = replay, RecordTable(partitions)
-    for _ in replay.restore_into(ledger.loaded, wall_ms):
+    ledger.loaded = RecordTable(partitions)
+    for _ in replay.restore_into(ledger.loaded):
         await trio.lowlevel.checkpoint()
     ledger.known_boots.restore(replay.known_boots)
     return LoadedJournal(ledger, files)
@@ -123,7 +130,7 @@ async def set_journal_aside(journal: LoadedJournal) -> None:
     found = journal.ledger.found
     boot = 0 if found is None else found.boot
     for number, _ in await journal.files.sizes():
-        await journal.files.set_aside(number, f"{boot:016x}.old")
+        await journal.files.set_aside(number, old_ending(boot))
 
 
 async def _read(files: JournalFiles, number: int) -> _Segment:
@@ -154,6 +161,19 @@ def _check(head: SegmentHead, cluster: str, node_id: str, partitions: int) -> No
         raise ConfigError(
             f"--data-dir: it was written with --virtual-nodes {head.partitions}, not {partitions}; "
             "a cluster keeps the number that it began with"
+        )
+
+
+def _check_ring(ring: RingSpec | None, replication_factor: int) -> None:
+    """Refuse a journal whose ring this node could not use.
+
+    Raises:
+        ConfigError: it has such a ring.
+    """
+    if ring is not None and ring.replication_factor != replication_factor:
+        raise ConfigError(
+            f"--data-dir: it was written with --replication-factor {ring.replication_factor}, not "
+            f"{replication_factor}; a cluster keeps the number that it began with"
         )
 
 

@@ -1,4 +1,8 @@
-"""A simulated disk for one journal: loses unsynced data in a crash, can be slow, full or lost."""
+"""A simulated disk for one journal: can be slow, full or lost, and lose power at any instant.
+
+A power cut keeps what was synced, and nothing else for certain: other bytes may be missing, zero or
+wrong, in any order, and a name that was just created, renamed or deleted may be as it was before.
+"""
 
 import errno
 import os
@@ -9,43 +13,60 @@ from typing import Final
 import attrs
 import trio
 
+from cluster.services.journal.files import OLD
+
 
 @attrs.define
 class _File:
     data: bytearray
     synced: int = 0
 
+    def after_crash(self, rng: random.Random) -> "_File":
+        data = self.data[: rng.choice((self.synced, rng.randint(self.synced, len(self.data))))]
+        if rng.random() < 0.5:  # noqa: PLR2004 - a share
+            data = self.data[:]
+            start, end = sorted(rng.randint(self.synced, len(data)) for _ in range(2))
+            data[start:end] = rng.choice((bytes, rng.randbytes))(end - start)
+        return _File(data, len(data))
+
 
 class MemoryFiles:
     """The segments of one journal in memory.
 
     Attributes:
-        delay_s: how long each access takes.
-        failure: error number of each access, such as `errno.ENOSPC`; 0: none fails.
+        latency_s: how long each access takes while the disk is well.
+        delay_s: how much longer it takes now.
+        failure: error number of each access; 0: none fails. With `errno.ENOSPC`, only writes do.
         crashes: how many crashes it has been through.
         deleted: numbers of deleted segments, in order.
+        aside: the segments that were set aside, by number and ending.
     """
 
-    def __init__(self, crashes: int = 0) -> None:
+    def __init__(self, crashes: int = 0, latency_s: float = 0.0) -> None:
         """Start empty."""
         self.crashes: Final = crashes
+        self.latency_s: Final = latency_s
         self._files: Final[dict[int, _File]] = {}
-        self.aside: Final[dict[int, bytes]] = {}
+        self._before: Final[dict[int, _File | None]] = {}
+        """Names that have changed and are not synced, with the files that they had; None: none."""
+        self.aside: Final[dict[tuple[int, str], bytes]] = {}
         self.deleted: Final[list[int]] = []
         self.delay_s = 0.0
         self.failure = 0
         self._faults: Final[list[tuple[float, int]]] = []
+        self._changed = trio.Event()
 
     def after_crash(self, rng: random.Random) -> "MemoryFiles":
-        """Return the disk as the next boot finds it.
+        """Return the disk as the next boot finds it, without its faults.
 
-        Only a random part of the unsynced data is left. Later writes of the crashed node do not
-        change the returned disk.
+        Later writes of the crashed node do not change the returned disk.
         """
-        disk = MemoryFiles(self.crashes + 1)
-        for number, file in self._files.items():
-            left = rng.randint(file.synced, len(file.data))
-            disk._files[number] = _File(file.data[:left], left)
+        disk = MemoryFiles(self.crashes + 1, self.latency_s)
+        forgotten = {name: file for name, file in self._before.items() if rng.getrandbits(1)}
+        for number, file in {**self._files, **forgotten}.items():
+            if file is not None:
+                disk._files[number] = file.after_crash(rng)
+        disk.aside.update(self.aside)
         return disk
 
     def damage(self, number: int, at: int) -> None:
@@ -71,25 +92,45 @@ class MemoryFiles:
     def _look_at_faults(self) -> None:
         self.delay_s = max((delay_s for delay_s, _ in self._faults), default=0.0)
         self.failure = next((failure for _, failure in self._faults[::-1] if failure), 0)
+        self._changed.set()
+        self._changed = trio.Event()
 
     def lose(self) -> None:
         """Lose all segments, as if the disk were replaced."""
         self._files.clear()
+        self._before.clear()
 
     def _file(self, number: int) -> _File:
         if number not in self._files:
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
         return self._files[number]
 
-    async def _wait(self) -> None:
-        await trio.sleep(self.delay_s)
-        if self.failure:
+    async def _wait(self, *, needs_room: bool = False) -> None:
+        """Take the time of one access, which ends early if its fault does."""
+        began = trio.current_time()
+        await trio.sleep(self.latency_s)
+        while trio.current_time() < began + self.delay_s:
+            with trio.move_on_at(began + self.delay_s):
+                await self._changed.wait()
+        if self.failure and (needs_room or self.failure != errno.ENOSPC):
             raise OSError(self.failure, os.strerror(self.failure))
+
+    async def _name(self, number: int, file: _File | None) -> None:
+        """Give a name to a file, or to none, and sync the directory."""
+        self._before.setdefault(number, self._files.pop(number, None))
+        if file is not None:
+            self._files[number] = file
+        await self._wait(needs_room=file is not None)
+        self._before.clear()
 
     async def sizes(self) -> list[tuple[int, int]]:
         """See `JournalFiles`."""
         await self._wait()
         return sorted((number, len(file.data)) for number, file in self._files.items())
+
+    async def set_aside_bytes(self) -> int:
+        """See `JournalFiles`."""
+        return sum(len(data) for (_, ending), data in self.aside.items() if ending.endswith(OLD))
 
     async def read(self, number: int) -> bytes:
         """See `JournalFiles`."""
@@ -98,14 +139,21 @@ class MemoryFiles:
     async def create(self, number: int, content: bytes) -> None:
         """See `JournalFiles`."""
         await self._wait()
-        self._files[number] = _File(bytearray(content))
+        await self._name(number, _File(bytearray(b"" if self.failure else content)))
 
     async def append(self, number: int, content: bytes) -> None:
         """See `JournalFiles`."""
-        if self.failure == errno.ENOSPC:
-            self._file(number).data += content[: len(content) // 2]
         await self._wait()
-        self._file(number).data += content
+        self._file(number).data += content[: len(content) // 2] if self.failure else content
+        if self.failure:
+            raise OSError(self.failure, os.strerror(self.failure))
+
+    async def truncate(self, number: int, size: int) -> None:
+        """See `JournalFiles`."""
+        await self._wait()
+        file = self._file(number)
+        del file.data[size:]
+        file.synced = min(file.synced, size)
 
     async def sync(self, number: int) -> None:
         """See `JournalFiles`."""
@@ -116,11 +164,11 @@ class MemoryFiles:
     async def delete(self, number: int) -> None:
         """See `JournalFiles`."""
         await self._wait()
-        self._files.pop(number, None)
+        await self._name(number, None)
         self.deleted.append(number)
 
-    async def set_aside(self, number: int, _: str) -> None:
+    async def set_aside(self, number: int, why: str) -> None:
         """See `JournalFiles`."""
         await self._wait()
-        self.aside[number] = bytes(self._file(number).data)
-        del self._files[number]
+        self.aside[number, why] = bytes(self._file(number).data)
+        await self._name(number, None)

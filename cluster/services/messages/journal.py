@@ -1,4 +1,4 @@
-"""Messages to the journal, and between it and the replicator with `--fsync-interval 0`."""
+"""Messages to the journal, and from it to the actors that wait for the disk."""
 
 import attrs
 
@@ -13,11 +13,13 @@ class JournalStatus:
         behind_s: age of the oldest change that may not be on it.
         bytes: size of the journal.
         failure: why the disk fails; empty while it works.
+        set_aside_bytes: size of the files with records that were set aside.
     """
 
     behind_s: float
     bytes: int
     failure: str
+    set_aside_bytes: int = 0
 
 
 @attrs.frozen
@@ -27,11 +29,11 @@ class GetJournal(Request[JournalStatus]):
 
 @attrs.frozen
 class SaveNow:
-    """Asks the journal to save what has changed, since replies wait for it."""
+    """Asks the journal to save what has changed, since replies or votes wait for it."""
 
 
 @attrs.frozen
 class ChangesSaved:
-    """Tells the replicator that a turn of the journal is on the disk; see `JournalLedger.turn`."""
+    """Tells replicator and ring keeper that a turn is on the disk; see `JournalLedger.turn`."""
 
     turn: int

@@ -26,12 +26,14 @@ class PullPartitions:
         partitions: partitions to recover.
         moves: partitions to pull for the target ring.
         held: those of `moves` whose records are mostly here already.
+        attempt: rises when copies were discarded, so that earlier pulls no longer count.
     """
 
     view: RingView
     partitions: tuple[int, ...]
     moves: tuple[int, ...] = ()
     held: tuple[int, ...] = ()
+    attempt: int = 0
 
 
 @attrs.frozen
@@ -106,6 +108,7 @@ class PartitionsPulled:
     reply_to: "Ref[Any]"
     pulled: tuple[Pulled, ...]
     epoch: int
+    attempt: int = 0
 
 
 @attrs.frozen

@@ -15,6 +15,7 @@ from cluster.core.messages.operations import (
     Settled,
 )
 from cluster.core.sampling.slow_requests import SlowRequest
+from cluster.core.transfer.majority import PossibleLoss
 from cluster.wire.client_messages import FrameHeader
 
 # --------------------------------------------------------------------------- frames
@@ -317,12 +318,19 @@ class RecoveryStatus:
         owned: partitions that this node owns.
         peers: number of recovering partitions by node, as last reported.
         without_quorum: partitions whose keys cannot be used at `QUORUM` now.
+        loss: the writes that may be lost; None: there are none, or that was acknowledged.
     """
 
     warming: int
     owned: int
     peers: dict[str, int]
     without_quorum: int = 0
+    loss: PossibleLoss | None = None
+
+
+@attrs.frozen
+class AcknowledgeLoss(Request[PossibleLoss | None]):
+    """Asks `replicator` to stop reporting a possible loss; the answer is that loss, if any."""
 
 
 @attrs.frozen

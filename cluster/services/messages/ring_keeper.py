@@ -87,6 +87,8 @@ class TargetProgress:
     node_id: str
     boot: int
     unsynced: int
+    waits_for_disk: bool = False
+    """Whether it has all of them, but not on its disk."""
 
 
 @attrs.frozen
@@ -111,6 +113,8 @@ class RingStatus:
     obstacle: str = ""
     """Why there will be no ring without an operator's help, and what to do. Empty if there is a
     ring, or if this node knows no such reason."""
+    waits_for_disks: tuple[str, ...] = ()
+    """Ids of target members whose disks have to take their copies before the change can end."""
 
 
 @attrs.frozen

@@ -3,20 +3,24 @@
 The rebalancer requests merges of pages, and verdicts on pulled partitions. Other nodes request
 pages, and report which of their copies are recovering. Reports to peers are sent when they are due.
 The ring keeper is told how many partitions each node still lacks for the target ring. The records
-of dropped copies are removed in slices.
+of dropped copies are removed in slices. The journal is asked to save whatever peers wait for.
 """
 
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from actors import Context, Ref
-from cluster.core.journal.ledger import JournalLedger
+from cluster.core.journal.ledger import CEILING_MS, JournalLedger
+from cluster.core.journal.saved_state import SavedState
 from cluster.core.replication.availability import partitions_without_quorum
 from cluster.core.replication.voting_copies import VotingCopies
 from cluster.core.requests.coordinator import Coordinator
 from cluster.core.ring.ring import RingView
+from cluster.core.transfer.loaded_copies import MAJORITY_WAIT_S
 from cluster.core.transfer.recovery import Recovery
 from cluster.core.transfer.source import TransferRead, WarmBits, WarmBitsHeard
+from cluster.core.values import COUNTER_BITS
+from cluster.services.messages.journal import SaveNow
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.rebalancer import (
     LookUpRoots,
@@ -28,7 +32,12 @@ from cluster.services.messages.rebalancer import (
     RootsFound,
     SubscribeToPulls,
 )
-from cluster.services.messages.replicator import GetRecovery, PeerBatch, RecoveryStatus
+from cluster.services.messages.replicator import (
+    AcknowledgeLoss,
+    GetRecovery,
+    PeerBatch,
+    RecoveryStatus,
+)
 from cluster.services.messages.ring_keeper import TargetProgress
 from cluster.services.node_context import NodeContext
 from cluster.services.replicator.mail import PeerMail
@@ -53,6 +62,14 @@ _COUNTERS: Final = {
         "copies_dropped",
         "Partitions whose copy was dropped because other nodes own them.",
     ),
+    "copies_without_all_owners": (
+        "copies_without_all_owners",
+        "Copies that got their votes from a majority of disks, while other owners were absent.",
+    ),
+    "copies_superseded": (
+        "copies_superseded",
+        "Copies that were discarded and pulled again, since other owners had gone on without them.",
+    ),
 }
 
 
@@ -62,6 +79,10 @@ class _News:
 
 class _FreeDropped:
     """Time to remove some records of dropped copies."""
+
+
+class _WaitOver:
+    """The other owners have had their time to start."""
 
 
 _NEWS: Final = _News()
@@ -89,11 +110,12 @@ class CopyRecovery:
             mail: sends messages to peers.
             partitions: number of partitions of the ring.
             on_change: called when the partitions that may vote have changed, here or at a peer.
-            journal: is told when copies are complete; None: there is none.
+            journal: saves the states of the copies; None: there is none.
         """
         self._journal: Final = journal
         self.voting: Final = VotingCopies(coordinator.routes.node_id, partitions)
-        self.recovery: Final = Recovery(self.voting, coordinator)
+        self.recovery: Final = Recovery(self.voting, coordinator, journal)
+        self._node: Final = node
         self._coordinator: Final = coordinator
         self._environment: Final = node.environment
         self._mail: Final = mail
@@ -115,6 +137,23 @@ class CopyRecovery:
             "hypercache_dist_possible_data_loss_total",
             "Partitions of this node that vote again although writes may be lost.",
         ).labels()
+        node.registry.gauge(
+            "hypercache_dist_possible_data_loss_from_timestamp_seconds",
+            "Writes from before this time are not lost; 0: there is no loss, or it has no bound.",
+        ).follow(lambda: self.recovery.loss.from_ms / 1000 if self.recovery.loss else 0)
+        node.registry.gauge(
+            "hypercache_dist_possible_data_loss_until_timestamp_seconds",
+            "Writes up to this time may be lost; 0: there is no loss, or it was acknowledged.",
+        ).follow(lambda: self.recovery.loss.until_ms / 1000 if self.recovery.loss else 0)
+        self._is_waiting = False
+        """Whether the wait for the other owners has begun."""
+        self._saved = SavedState()
+        """The state of the journal that peers and ring keeper were told of."""
+        self._to_save: object = None
+        """The state for which the journal was last asked to save now."""
+        if journal is not None and not journal.is_strict:
+            journal.next_ceiling = self._next_ceiling
+            coordinator.context.ceiling = journal.ceiling
         self._view: RingView | None = None
         self._keeper: Final = node.actor("ring_keeper")
         self._progress: Final[dict[str, TargetProgress]] = {}
@@ -133,7 +172,74 @@ class CopyRecovery:
             LookUpRoots: self._on_look_up,
             PartitionsPulled: self._on_pulled,
             GetRecovery: self._on_get_warmth,
+            AcknowledgeLoss: self._on_acknowledge,
+            _WaitOver: self._on_wait_over,
         }
+
+    # ------------------------------------------------------------------ the disk
+
+    @property
+    def is_clock_trusted(self) -> bool:
+        """Whether values may expire for good, and the ceiling may rise, by the wall clock.
+
+        The clock of a machine that has just started may be wrong. It is compared with those of the
+        other members when they connect, which is before copies are pulled from them.
+        """
+        if self._journal is None or self._environment.is_learned():
+            return True
+        view = self._view
+        return view is not None and (len(view.members) == 1 or not self.voting.recovering_bits)
+
+    def _next_ceiling(self) -> int:
+        if not self.is_clock_trusted:
+            return 0
+        clock = self._coordinator.context.clock
+        return clock.read(self._environment.wall_ms()) + (CEILING_MS << COUNTER_BITS)
+
+    def on_saved(self) -> None:
+        """Pass on what the journal has saved, if that is more than records."""
+        journal, x = self._journal, self._coordinator.context
+        assert journal is not None, "else nothing is saved"
+        if x.ceiling is not None:
+            x.ceiling = journal.ceiling
+        if journal.saved != self._saved:
+            self._saved = journal.saved
+            self.recovery.on_saved()
+            self._tell_progress()
+
+    def _save_soon(self) -> None:
+        """Ask the journal for a turn if the ring, boots or complete copies are news to it."""
+        journal, disk, voting = self._journal, self.recovery.disk, self.voting
+        if journal is None or disk is None:
+            return
+        state = (
+            *(journal.ring, journal.known_boots.changes, self.recovery.attempt),
+            *(not voting.recovering_bits, not voting.unsynced, disk.copies.saved().supersedes()),
+        )
+        if state != self._to_save:
+            self._to_save = state
+            self._node.actor("journal").tell_control(SaveNow())
+
+    def _on_wait_over(self, _ctx: Context[Any], _: _WaitOver) -> None:
+        assert self.recovery.disk is not None, "only such nodes wait"
+        self.recovery.disk.copies.has_waited = True
+
+    def _on_acknowledge(self, ctx: Context[Any], _: AcknowledgeLoss) -> None:
+        loss, self.recovery.loss = self.recovery.loss, None
+        ctx.reply(loss)
+
+    def _log_fences(self) -> None:
+        disk = self.recovery.disk
+        while disk is not None and disk.fenced:
+            node = disk.fenced.pop()
+            text = (
+                f"{node} has not started again with the others: a majority of the owners goes on "
+                "without it, and it pulls its copies from them when it returns"
+            )
+            self._node.log("warning", text, peer=node)
+            self._node.happened("loss", node, text)
+
+    # ------------------------------------------------------------------ the ring
 
     def enter_ring(
         self, ctx: Context[Any], view: RingView, founding: Mapping[str, int], *, confirmed: bool
@@ -141,6 +247,9 @@ class CopyRecovery:
         """Work by this ring; for `confirmed`, see `RingChanged`."""
         self.recovery.enter_ring(view, founding, confirmed=confirmed)
         self._view = view
+        if confirmed and self._journal is not None and not self._is_waiting:
+            self._is_waiting = True
+            ctx.set_timer("wait for owners", MAJORITY_WAIT_S, _WaitOver())
         self._tell_puller(ctx)
         for said in self._progress.values():
             if said.epoch == view.epoch:
@@ -163,8 +272,11 @@ class CopyRecovery:
         """Tell the ring keeper how many target partitions this node lacks, if any are planned."""
         view, settings = self._view, self._coordinator.context.settings
         if view is not None and view.is_changing and self.voting.confirmed:
-            to_go = self.voting.unsynced_count
-            self._note(TargetProgress(view.epoch, settings.node_id, settings.boot, to_go))
+            to_go = self.recovery.unsynced.bit_count()
+            is_saving = bool(to_go) and not self.voting.unsynced
+            self._note(
+                TargetProgress(view.epoch, settings.node_id, settings.boot, to_go, is_saving)
+            )
 
     def _note(self, said: TargetProgress) -> None:
         if self._progress.get(said.node_id) != said:
@@ -177,8 +289,9 @@ class CopyRecovery:
 
     def _tell_puller(self, ctx: Context[Any]) -> None:
         if self._puller is not None and self._view is not None:
-            wanted = map(tuple, self.recovery.wanted())
-            self._puller.tell_control(PullPartitions(self._view, *wanted), cause=ctx.message_id)
+            partitions, moves, held = map(tuple, self.recovery.wanted())
+            pull = PullPartitions(self._view, partitions, moves, held, self.recovery.attempt)
+            self._puller.tell_control(pull, cause=ctx.message_id)
 
     # ------------------------------------------------------------------ pages and verdicts
 
@@ -200,12 +313,17 @@ class CopyRecovery:
         message.reply_to.tell_control(answer, cause=ctx.message_id)
 
     def _on_pulled(self, ctx: Context[Any], message: PartitionsPulled) -> None:
-        if self._view is None or message.epoch != self._view.epoch:
+        if self._view is None or (message.epoch, message.attempt) != (
+            self._view.epoch,
+            self.recovery.attempt,
+        ):
             return  # the rebalancer has been told which partitions to pull now
         pulled = [(each.partition, each.heard) for each in message.pulled]
+        before = self.voting.copies
         done = self.recovery.try_complete(pulled)
-        if self._journal is not None:
+        if self._journal is not None and self.voting.copies != before:
             self._journal.complete_at = ctx.now()
+        self._log_fences()
         self._lost.value += len(done.lost)
         answer = PartitionsJudged(tuple(done.whole), tuple(done.lost), tuple(done.boots))
         message.reply_to.tell_control(answer, cause=ctx.message_id)
@@ -216,7 +334,11 @@ class CopyRecovery:
         voting = self.voting
         ctx.reply(
             RecoveryStatus(
-                voting.recovering_count, voting.owned, self._peers(), self._without_quorum()
+                voting.recovering_count,
+                voting.owned,
+                self._peers(),
+                self._without_quorum(),
+                self.recovery.loss,
             )
         )
 
@@ -237,27 +359,45 @@ class CopyRecovery:
 
     # ------------------------------------------------------------------ peers
 
-    def on_peer(self, batch: PeerBatch, message: Any, *, same_ring: bool) -> list[Any]:
+    def on_peer(
+        self, ctx: Context[Any], batch: PeerBatch, message: Any, *, same_ring: bool
+    ) -> list[Any]:
         """Handle a message of a peer. Returns the answers."""
         recovery, sender, boot = self.recovery, batch.sender, batch.boot
         if isinstance(message, TransferRead):
+            self._save_soon()  # loaded copies are given only after that
             return [recovery.read(message, same_ring=same_ring)]
         if isinstance(message, WarmBits):
             if message.epoch and self._view is not None and message.epoch == self._view.epoch:
                 recovery.accept_writes(sender)
+            attempt = recovery.attempt
             heard = recovery.on_bits(sender, boot, message)
+            if recovery.attempt != attempt:
+                self._on_discarded(ctx, sender)
             if message.epoch and recovery.is_latest(sender, boot, message):
                 left = int.from_bytes(message.unsynced, "little").bit_count()
-                self._note(TargetProgress(message.epoch, sender, boot, left))
+                is_saving = any(each.holds_up_change for each in message.disk)
+                self._note(TargetProgress(message.epoch, sender, boot, left, is_saving))
             self._on_change()
             return [*heard]
         recovery.on_heard(sender, boot, message)
         return []
 
+    def _on_discarded(self, ctx: Context[Any], peer: str) -> None:
+        text = (
+            f"{peer} has gone on without the last writes of this node: its copies of these "
+            "partitions are pulled again, so that those writes do not come back"
+        )
+        self._node.log("warning", text, peer=peer)
+        self._tell_puller(ctx)
+        self._tell_progress()
+        self._free_dropped(ctx)
+
     def settled(self, ctx: Context[Any]) -> None:
         """Send new reports to peers, now or when they are due; called if there are any."""
         recovery = self.recovery
         recovery.update_announcements()
+        self._save_soon()
         wake_at = recovery.wake_at
         if wake_at is None or (self._wake_at is not None and self._wake_at <= wake_at):
             return

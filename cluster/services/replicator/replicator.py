@@ -144,8 +144,7 @@ class Replicator(Behaviour[Any]):
         )
         self._recovery: Final = self._recovering.recovery
         voting = self._recovering.voting
-        if self._journal is not None:
-            self._journal.is_recovering = lambda: bool(voting.recovering_bits)
+        self._coordinator.boot_gossip.on_fenced = options.on_fenced
         self._digests: Final = DigestAnswers(node, self._x, self._mail, voting, options)
         self._replica: Final = Replica(self._x, voting, tombstone_ttl_ms=options.tombstone_ttl_ms)
         self._direct: Final = DirectOwner(self._x, self._replica)
@@ -214,10 +213,7 @@ class Replicator(Behaviour[Any]):
         if journal is not None and journal.found is not None and ring is not None:
             view = RingView.of(ring)
             self.receive(ctx, RingChanged(view, (), confirmed=False))
-            found = journal.found
-            self._recovery.restored(
-                is_whole=found.is_whole, remembers=found.is_closed and found.is_whole
-            )
+            self._recovery.restored(is_whole=journal.found.is_whole)
             self.settled(ctx)
         self._node.actor("ring_keeper").tell_control(Republish(ctx.ref))
 
@@ -268,9 +264,9 @@ class Replicator(Behaviour[Any]):
             mail.send(node, Outgoing(header, some))
 
     def _on_saved(self, _ctx: Context[Any], message: ChangesSaved) -> None:
-        """Send the replies that waited for the disk."""
-        assert self._held is not None, "else the journal tells nothing"
-        for batch in self._held.release(message.turn):
+        """Send the replies and reports that waited for the disk."""
+        self._recovering.on_saved()
+        for batch in () if self._held is None else self._held.release(message.turn):
             header = self._mail.header()
             for node, answers in batch.answers.items():
                 self._mail.send(node, Outgoing(header, answers))
@@ -317,10 +313,12 @@ class Replicator(Behaviour[Any]):
             self._weigh_clock(batch, is_refused=refused is not None)
         coordinator = self._coordinator
         coordinator.learn_boot(batch.sender, batch.boot)
+        # A fenced node may have writes that the other owners have gone on without.
+        messages = () if batch.sender in self._x.routes.fences else batch.messages
         same_ring = batch.header.digest == self._mail.ring_digest
         if not same_ring or batch.sender in self._other_rings:
             self._on_other_ring(ctx, batch, same_ring=same_ring)
-        for message in batch.messages:
+        for message in messages:
             if isinstance(message, _REPLIES):
                 coordinator.on_reply(batch.sender, message)
                 continue
@@ -328,7 +326,7 @@ class Replicator(Behaviour[Any]):
                 self._serve_mender(ctx, batch, message, same_ring=same_ring)
                 continue
             if type(message) in RECOVERY_MESSAGES:
-                told = self._recovering.on_peer(batch, message, same_ring=same_ring)
+                told = self._recovering.on_peer(ctx, batch, message, same_ring=same_ring)
                 for each in told:
                     self._mail.answer(batch.sender, each)
                 continue
@@ -462,6 +460,9 @@ class Replicator(Behaviour[Any]):
 
     def _on_expire(self, ctx: Context[Any], _: _Expire) -> None:
         """Remove some expired values, and plan the next slice, unless no record expires."""
+        if not self._recovering.is_clock_trusted:
+            ctx.set_timer("expire", EXPIRE_INTERVAL_S, _EXPIRE)
+            return
         wall_ms = self._x.wall_ms
         self._memory.expired(self._table.expire(wall_ms, EXPIRE_SLICE))
         due_ms = self._table.next_sweep_ms()

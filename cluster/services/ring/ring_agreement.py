@@ -13,13 +13,16 @@ import attrs
 
 from actors import Context, Reply
 from cluster.core.backoff import RetryDelays
+from cluster.core.journal.ledger import JournalLedger
 from cluster.core.ring.change_driver import ChangeDriver
 from cluster.core.ring.decisions import begin, cancel
 from cluster.core.ring.messages import RingAccept, RingPrepare
 from cluster.core.ring.ring_consensus import Ballot, RingConsensus
 from cluster.core.ring.ring_propagation import RingPropagation
 from cluster.core.ring.ring_spec import RingSpec
+from cluster.core.ring.waiting import DISK_ADVICE
 from cluster.core.values import CoreError, NodeId, quorum
+from cluster.services.messages.journal import SaveNow
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import PeerDown, PeerUp
 from cluster.services.messages.ring_keeper import (
@@ -71,6 +74,7 @@ class RingAgreement:
         node: NodeContext,
         register: RingConsensus,
         adopt: Callable[[Context[Any], RingSpec, NodeId], None],
+        journal: JournalLedger | None = None,
     ) -> None:
         """Start without a ring.
 
@@ -80,7 +84,13 @@ class RingAgreement:
             adopt: called with a ring that was decided; has to call `enter`. The last argument is
                 the id of this node if the ring begins a change that this node was asked for, or
                 else empty.
+            journal: saves the votes; None: this node has no disk.
         """
+        self._journal: Final = journal
+        self._unanswered: dict[NodeId, VoteHeard] = {}
+        """By node: its last question, while the answer waits for the disk."""
+        self._vote_to_save: Any = ()
+        """The last vote for which the journal was asked to save now."""
         self._node: Final = node
         self.register: Final = register
         self._adopt: Final = adopt
@@ -183,8 +193,19 @@ class RingAgreement:
             answer = register.answer(message.sender, message.boot, said)
             if answer is not None and register.ring is not None:
                 self._send(register.ring, [message.sender], answer)
+            if register.is_saving:
+                self._unanswered[message.sender] = message
         else:
             register.on_answer(message.sender, said)
+        self._go_on(ctx)
+
+    def on_saved(self, ctx: Context[Any]) -> None:
+        """Answer the questions whose answers have waited for the disk."""
+        assert self._journal is not None, "else nothing is saved"
+        self.register.note_saved(self._journal.saved.vote)
+        waiting, self._unanswered = self._unanswered, {}
+        for message in waiting.values():
+            self.on_vote(ctx, message)
         self._go_on(ctx)
 
     def on_startup_wait_over(self, ctx: Context[Any]) -> None:
@@ -198,6 +219,9 @@ class RingAgreement:
         for up in self._links.values():
             if not up.changes_ring and not register.has_read:
                 register.note_old_release(up.node_id, up.boot)
+        if self._journal is not None and (row := register.vote_row()) != self._vote_to_save:
+            self._vote_to_save = row
+            self._node.actor("journal").tell_control(SaveNow())
         decided = register.decided
         if decided is not None and self._are_ready(ctx):
             wish = self._pending_change
@@ -256,11 +280,12 @@ class RingAgreement:
         self._is_timed = False
         register = self.register
         if self._pending_change is not None and ctx.now() >= self._pending_change.until:
+            unsaved = ", ".join(register.unsaved_members())
             register.abandon()
-            self._answer_change(
-                f"fewer than a majority of the members have answered within {DECIDE_S:g} s; "
-                "it may still be decided"
-            )
+            why = f"fewer than a majority of the members have answered within {DECIDE_S:g} s"
+            if unsaved:
+                why += f", as {unsaved} could not save a vote: {DISK_ADVICE}"
+            self._answer_change(f"{why}; it may still be decided")
         if register.is_preempted and register.decided is None:
             register.retry()
         if register.question == self._asked:
@@ -283,6 +308,7 @@ class RingAgreement:
     def on_progress(self, ctx: Context[Any], message: TargetProgress) -> None:
         """Note how many partitions a target member still lacks."""
         self.change_driver.progress(message.epoch, message.node_id, message.boot, message.unsynced)
+        self.change_driver.note_saving(message.node_id, ctx.now(), is_saving=message.waits_for_disk)
         if not message.unsynced:
             self._drive(ctx)
 
@@ -319,6 +345,11 @@ class RingAgreement:
                 return (
                     f"the plan is for epoch {message.epoch}, but the ring has epoch {ring.epoch}: "
                     "plan again"
+                )
+            if self._journal is not None and self._journal.failure:
+                return (
+                    f"the disk of {self._node.node_id} cannot take the change "
+                    f"({self._journal.failure}): {DISK_ADVICE}, or ask another node"
                 )
             earlier = [
                 node

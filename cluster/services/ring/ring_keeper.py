@@ -11,6 +11,7 @@ from typing import Any, Final
 import attrs
 
 from actors import Behaviour, Context
+from cluster.core.journal.ledger import JournalLedger
 from cluster.core.membership.peer_directory import MemberEntry
 from cluster.core.ring.messages import RingAccept
 from cluster.core.ring.ring import RingView
@@ -20,6 +21,7 @@ from cluster.core.ring.ring_tracker import RingOutput, RingTracker
 from cluster.core.values import CoreError
 from cluster.services.background_work import run_in_slices
 from cluster.services.messages.front_door import Bound
+from cluster.services.messages.journal import ChangesSaved
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp, SendTo
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import (
@@ -115,6 +117,7 @@ class RingKeeper(Behaviour[Any]):
         expected: int,
         founds_alone: bool = False,
         saved: RingSpec | None = None,
+        journal: JournalLedger | None = None,
     ) -> None:
         """Start without a ring.
 
@@ -127,6 +130,7 @@ class RingKeeper(Behaviour[Any]):
                 this one in time: other nodes may know a first node without seeds from an earlier
                 boot.
             saved: the ring that this node used in its last boot, from its disk; None: unknown.
+            journal: saves this node's votes; None: it has no disk.
         """
         self._saved: Final = saved
         self._node: Final = node
@@ -149,7 +153,7 @@ class RingKeeper(Behaviour[Any]):
             "hypercache_dist_rings_refused_total", "Malformed rings received."
         ).labels()
         self._state: RingTracker | None = None
-        self._agreement: Final = RingAgreement(node, register, self._adopt)
+        self._agreement: Final = RingAgreement(node, register, self._adopt, journal)
         self._placing: Final[dict[int, dict[tuple[type, str], Any]]] = {}
         """By digest of a large ring whose owners are being computed: the messages that wait for
         that, the last one of each type and sender."""
@@ -219,7 +223,7 @@ class RingKeeper(Behaviour[Any]):
     def _begin(self, ctx: Context[Any], address: str) -> RingTracker:
         self._state = state = self._make_state(address)
         if self._saved is not None:
-            # Before any other one. The replicator has computed its owners already.
+            # Before any other one. Mostly the replicator has computed its owners already.
             self._do(ctx, state.learn(self._node.node_id, self._saved), "")
         self._do(ctx, state.start(), "")
         ctx.set_timer("waiting", WAITING_S, _StillWaiting())
@@ -245,6 +249,7 @@ class RingKeeper(Behaviour[Any]):
             change_driver.driver(ctx.now()),
             change_driver.waits_for(),
             self._why_none(state),
+            change_driver.waits_for_disks(ctx.now()),
         )
 
     def _why_none(self, state: RingTracker) -> str:
@@ -306,6 +311,8 @@ class RingKeeper(Behaviour[Any]):
             deciding.wait_end(ctx.take_reply())
         elif isinstance(message, AskAgain):
             deciding.on_ask_again(ctx)
+        elif isinstance(message, ChangesSaved):
+            deciding.on_saved(ctx)
 
     def _on_ring(self, ctx: Context[Any], state: RingTracker, message: RingHeard) -> None:
         try:

@@ -102,7 +102,9 @@ class Rebalancer(Behaviour[Any]):
             page_bytes=BUGGIFIED_PAGE_BYTES if is_short else options.page_bytes,
             sources_max=options.sources_max,
             pace=MovePace(options.bytes_per_s or 0, yields=options.bytes_per_s is not None),
+            has_journal="journal" not in node.absent,
         )
+        self._attempt = 0
         self._header = FrameHeader(0, 0, 0)
         self._links: dict[str, Ref[Any]] = {}
         self._merging: dict[int, str] = {}
@@ -159,6 +161,9 @@ class Rebalancer(Behaviour[Any]):
 
     def _on_pull_these(self, ctx: Context[Any], message: PullPartitions) -> None:
         view, is_idle = message.view, not self._pulls.unpulled_count
+        from_start, self._attempt = message.attempt != self._attempt, message.attempt
+        if from_start:
+            self._merging.clear()
         if view.epoch != self._header.epoch:
             self._merging.clear()
             if message.moves and not self._moves:
@@ -169,7 +174,9 @@ class Rebalancer(Behaviour[Any]):
                 )
         self._header = FrameHeader(0, view.epoch, view.digest)
         moves = message.moves if self._moves else ()
-        pulled = self._pulls.set_wanted(view, message.partitions, moves, message.held, ctx.now())
+        pulled = self._pulls.set_wanted(
+            view, message.partitions, moves, message.held, ctx.now(), from_start=from_start
+        )
         if is_idle and self._pulls.unpulled_count:
             self._total, self._began_at = self._pulls.unpulled_count, ctx.now()
         self._report(ctx, pulled)
@@ -178,7 +185,7 @@ class Rebalancer(Behaviour[Any]):
         for start in range(0, len(pulled), JUDGED_AT_ONCE):
             # On the control lane: if a report were lost, its partitions would stay recovering.
             some = tuple(pulled[start : start + JUDGED_AT_ONCE])
-            message = PartitionsPulled(ctx.ref, some, self._header.epoch)
+            message = PartitionsPulled(ctx.ref, some, self._header.epoch, self._attempt)
             self._node.actor("replicator").tell_control(message, cause=ctx.message_id)
 
     def _on_judged(self, ctx: Context[Any], message: PartitionsJudged) -> None:

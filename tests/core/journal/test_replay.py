@@ -29,7 +29,7 @@ def replayed(segments):
         for moment, portion in segments[number]:
             replay.apply(moment, portion)
     table = RecordTable(PARTITIONS)
-    assert list(replay.restore_into(table, 0)) == []
+    assert list(replay.restore_into(table)) == []
     return {key: table.get(key) for key in KEYS if table.get(key)}, replay.retired
 
 

@@ -330,17 +330,16 @@ def test_restored_records_are_like_merged_ones():
     records = {b"key %d" % number: kinds[number % len(kinds)] for number in range(100)}
     merged, restored, taken = RecordTable(256), RecordTable(256), RecordTable(256)
     merged.apply_many([*records], [*records.values()])
-    merged.expire(10, 1000)
     for partition in range(256):
         keys = merged.partition(partition)
-        restored.restore(partition, {key: records[key] for key in keys}, 10)
+        restored.restore(partition, {key: records[key] for key in keys})
     taken.take_over(restored)
     assert merged.tombstones
     for table in (restored, taken):
         assert table.statistics() == merged.statistics()
         assert table.held_bytes == merged.held_bytes
         assert table.gone_registers == merged.gone_registers
-        assert table.next_sweep_ms() == 20
+        assert table.next_sweep_ms() == 10
         assert table.get_many([*records]) == merged.get_many([*records])
         assert table.digests.roots(range(256)) == merged.digests.roots(range(256))
         assert table.digests.tombstones == merged.digests.tombstones

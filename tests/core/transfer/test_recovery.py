@@ -276,7 +276,7 @@ def test_acceptors_that_restarted_together_refuse_ballots_from_before(has_disk, 
     recovery, acceptor = world.recovery, world.coordinator.acceptor
     recovery.enter_ring(view_of(3), {})
     if has_disk:
-        recovery.restored(is_whole=True, remembers=False)
+        recovery.restored(is_whole=True)
     partition = partition_of(KEY, view_of(3).shift)
     heard = {name: PulledFrom(world.boot, warming=others_recover) for name in ("n2", "n3")}
     assert recovery.try_complete([(partition, heard)]).whole == [partition]
@@ -291,9 +291,9 @@ def test_digests_of_copies_from_a_disk_are_looked_up_before_others_are_asked():
     world.recovery.enter_ring(view_of(3), {})
     everything = list(range(PARTITIONS))
     assert world.recovery.wanted() == (everything, [], [])
-    world.recovery.restored(is_whole=True, remembers=False)
+    world.recovery.restored(is_whole=True)
     assert world.recovery.wanted() == (everything, [], everything)
-    world.recovery.restored(is_whole=False, remembers=False)
+    world.recovery.restored(is_whole=False)
     assert world.recovery.wanted() == (everything, [], [])
 
 
@@ -303,7 +303,7 @@ def test_records_on_a_disk_of_partitions_that_the_ring_gives_to_others_are_dropp
     keys = [b"%d" % number for number in range(200)]
     table.apply_many(keys, [make(bytes(15) + b"\x01", b"\x01value")] * len(keys))
     world.recovery.enter_ring(view, {})
-    world.recovery.restored(is_whole=True, remembers=True)
+    world.recovery.restored(is_whole=True)
     own = [key for key in keys if "n1" in view.rows[partition_of(key, view.shift)]]
     assert 0 < len(own) < len(keys)
     assert [key for key in keys if table.get(key) is not None] == own

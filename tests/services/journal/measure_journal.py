@@ -65,7 +65,7 @@ def main(records):
         directory = Directory(path)
         timed("save them", partial(trio.run, save, table, directory))
         who = {"cluster": "c", "node_id": "n", "partitions": PARTITIONS}
-        load = partial(load_journal, directory, **who, wall_ms=0, warn=print)
+        load = partial(load_journal, directory, **who, replication_factor=3, warn=print)
         timed("load them", partial(trio.run, load))
         directory.close()
 

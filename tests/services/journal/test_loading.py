@@ -44,14 +44,14 @@ def segment(first, *portions, is_last=False):
     return data
 
 
-async def load(files, node_id="n1", cluster="default", partitions=PARTITIONS, wall_ms=0):
+async def load(files, node_id="n1", cluster="default", partitions=PARTITIONS, replication_factor=3):
     told = []
     loaded = await load_journal(
         files,
         cluster=cluster,
         node_id=node_id,
         partitions=partitions,
-        wall_ms=wall_ms,
+        replication_factor=replication_factor,
         warn=told.append,
     )
     return loaded.ledger, told
@@ -83,7 +83,7 @@ def example():
 async def test_files_of_format_1_open_for_ever():
     """The first release with a journal has written these files. Never replace them."""
     files = await written(*(path.read_bytes() for path in sorted(FORMAT_1.iterdir())))
-    ledger, told = await load(files, wall_ms=2_000)
+    ledger, told = await load(files)
     found = ledger.found
     assert told == []
     assert (found.boots, found.clock, found.wall_ms) == (

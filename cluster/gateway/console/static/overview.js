@@ -87,7 +87,8 @@ function unbroken(text) {
 /** A ring change as it moves. */
 export function changeProgress(change) {
   const done = change.partitions - change.to_go;
-  const waits = change.waits_for.length ? ` It waits for ${change.waits_for.join(", ")}, which cannot be reached.` : "";
+  const waits = change.waits_for.length ? ` It waits for ${change.waits_for.join(", ")}, which cannot be reached.`
+    : change.waits_for_disks?.length ? ` It waits for the disk of ${change.waits_for_disks.join(", ")}.` : "";
   const bar = element("progress", { max: change.partitions || 1, value: done, "aria-label": "Copies that are complete" });
   return [
     element("h2", {}, `The ring changes: ${change.text}`),

@@ -1,0 +1,242 @@
+"""The part of recovery that only nodes with a journal have.
+
+It applies `loaded_copies` and `majority` to the node: it tells pulling owners and peers about the
+journal, fences absent owners, keeps copies without a vote until the ceilings have passed, and finds
+the copies to discard. `recovery` calls it, and changes the table. docs/protocol/full-stop.md has
+the rules.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from cluster.core.journal.ledger import CEILING_MS, JournalLedger
+from cluster.core.journal.saved_state import SavedCopies
+from cluster.core.messages.copies import NO_COPY, CopyState, DiskNews, DiskReport
+from cluster.core.replication.local_copies import bitmap
+from cluster.core.replication.voting_copies import PulledFrom, VotingCopies, VotingRule, bits_of
+from cluster.core.requests.coordinator import Coordinator
+from cluster.core.ring.ring import RingView
+from cluster.core.transfer.loaded_copies import LoadedCopies
+from cluster.core.transfer.majority import (
+    PresentOwner,
+    Wait,
+    decide,
+    may_have_forgotten,
+    superseded_by,
+)
+from cluster.core.transfer.source import bitmap_of
+from cluster.core.values import COUNTER_BITS, BootId, NodeId, fence_above, quorum
+
+CEILING_WAIT_MS: Final = CEILING_MS + 4_000
+"""Longest wait for a ceiling. One that is further ahead shows that the clock was set back."""
+
+
+def present_owner(heard: PulledFrom) -> PresentOwner:
+    """Return a source as `majority` sees it; one without a journal has no more than its vote."""
+    if heard.copy is None or heard.disk is None:
+        copy = CopyState(heard.boot, is_whole=True) if heard.remembers else NO_COPY
+        copy = copy if heard.warming else CopyState(heard.boot, is_whole=True)
+        return PresentOwner(not heard.warming, copy, DiskReport())
+    return PresentOwner(not heard.warming, heard.copy, heard.disk)
+
+
+class DiskRecovery:
+    """See the module. Sets of partitions are bitmaps.
+
+    Attributes:
+        copies: the lasting states of the copies.
+        fenced: the nodes that were fenced here and are not logged yet.
+    """
+
+    def __init__(
+        self, ledger: JournalLedger, voting: VotingCopies, coordinator: Coordinator
+    ) -> None:
+        self._x: Final = coordinator.context
+        self._own: Final = self._x.settings.node_id
+        self._ledger: Final = ledger
+        self._voting: Final = voting
+        self._coordinator: Final = coordinator
+        self._routes: Final = coordinator.routes
+        self.copies: Final = LoadedCopies(self._own, self._x.settings.boot)
+        self.fenced: Final[list[NodeId]] = []
+        self._ceiling = 0
+        """The ceiling that was loaded from the disk."""
+        self._lost = self._lost_before = 0
+        """See `DiskNews.lost` and `DiskNews.lost_before`."""
+        self._lost_at: Final[dict[NodeId, tuple[BootId, int]]] = {}
+        """By current owner: its boot, and the `lost` that it has announced in this ring."""
+        self._has_set_aside = False
+        ledger.copies = self.copies.saved
+
+    # ------------------------------------------------------------------ start and ring
+
+    def load(self) -> None:
+        """Take over the states of the copies from the journal, once its ring was entered."""
+        found, boots = self._ledger.found, self._routes.known_boots
+        assert found is not None, "it has named the ring"
+        saved = SavedCopies()
+        if found.is_whole and found.state:
+            saved = SavedCopies.from_row(found.state[0])
+        elif found.is_whole and found.is_closed:  # written by a release that saves no states
+            saved = SavedCopies(((CopyState(found.boot, True), self._voting.copies.current),))
+        doubt_ms = saved.doubt_ms or (0 if found.is_closed else max(1, found.saved_ms))
+        self.copies.load(saved, doubt_ms)
+        self._ceiling = found.ceiling
+        if not doubt_ms:
+            self._voting.remembered = sum(bits for each, bits in saved.states if each.is_whole)
+        for node, fence in list(boots.fences.items()):
+            if fence > boots.latest(node):
+                self._coordinator.learn_boot(node, fence)
+
+    def enter_ring(self, view: RingView, before: RingView | None, dropped: Sequence[int]) -> None:
+        """Follow a ring; call it before the `dropped` copies are removed from the table."""
+        if before is not None and before.epoch != view.epoch:
+            self._lost = self._lost_before = 0
+            self._lost_at.clear()
+            # A finished change has brought the copies to the disks of the new owners, if this node
+            # was a source. If it has missed the change, it cannot know that.
+            was_source = before.is_changing and not (before.loss and self._own in before.removed)
+            is_known = view.table_number == before.table_number or (
+                was_source and view.table_number == before.epoch
+            )
+            self.note_dropped(dropped, sets_aside=not is_known)
+        self.copies.enter_ring(view)
+
+    def note_dropped(self, partitions: Sequence[int], *, sets_aside: bool) -> None:
+        """Tell the journal that copies are about to be dropped, and whether to keep its files."""
+        self._ledger.drops += bool(partitions)
+        if sets_aside and not self._has_set_aside and any(map(self._x.table.size_of, partitions)):
+            self._has_set_aside = self._ledger.sets_aside = True
+
+    # ------------------------------------------------------------------ what others are told
+
+    def report(self) -> DiskReport:
+        """Return the state of the journal, for an owner that pulls from this node."""
+        routes, doubt_ms = self._routes, self.copies.doubt_ms
+        members = () if routes.view is None else routes.view.members
+        absent = [
+            (node, routes.known_boots.latest(node), self._ledger.saved.fences.get(node, 0))
+            for node in (each.id for each in members)
+            if node != self._own and not self._is_present(node)
+        ]
+        return DiskReport(doubt_ms, self._ceiling if doubt_ms else 0, absent)
+
+    def _is_present(self, node: NodeId) -> bool:
+        return self._routes.is_reachable(node) and node not in self._routes.fences
+
+    @property
+    def may_give_loaded(self) -> bool:
+        """Whether the node is confirmed, and has saved the boots of its peers if its disk works."""
+        ledger = self._ledger
+        is_saved = ledger.saved.boots == ledger.known_boots.changes or bool(ledger.failure)
+        return self._voting.confirmed and is_saved
+
+    def is_held_back(self, partition: int) -> bool:
+        """Whether a copy may not be given to other owners yet; see `LoadedCopies.is_held_back`."""
+        return self.copies.is_held_back(partition, self._voting.lost_sources)
+
+    @property
+    def unsaved_for_target(self) -> int:
+        """The partitions of the target table that are not complete on the disk."""
+        view, saved = self._routes.view, self._ledger.saved.copies
+        if view is None or not view.is_changing:
+            return 0
+        return saved.unsynced if saved.epoch == view.epoch else self._voting.copies.target
+
+    def news(self) -> DiskNews:
+        """Return the announcement about the journal."""
+        saved = self._ledger.saved
+        supersedes = saved.copies.supersedes()
+        return DiskNews(
+            supersedes=[(*pair, bitmap_of(bits)) for pair, bits in supersedes.items()],
+            lacking=bitmap_of(self.copies.lacking),
+            lost=bitmap_of(self._lost),
+            lost_before=self._lost_before,
+            is_saving=self.copies.saved().supersedes() != supersedes,
+            has_saved=saved.boots >= 0,
+            holds_up_change=bool(self.unsaved_for_target) and not self._voting.unsynced,
+        )
+
+    # ------------------------------------------------------------------ what others announce
+
+    def hear(self, node: NodeId, boot: BootId, news: DiskNews | None) -> int:
+        """Take the announcement of a peer. Returns the copies that it supersedes."""
+        if news is not None and news.has_saved:
+            self._routes.known_boots.note_proven(node, boot)
+        # A node without a journal has no copy that outlasts its boot, and supersedes none.
+        lacking = bitmap_of(self._routes.warming_of(node))
+        return self.copies.hear(node, news or DiskNews(lacking=lacking))
+
+    def outdated_for_target(self, node: NodeId, boot: BootId, news: DiskNews) -> int:
+        """Return the copies for the target that may have writes which a current owner has lost.
+
+        A copy that was reported as complete is spared unless that owner stays: the change may be
+        finished already, and then no other copy might be left.
+        """
+        view, copies = self._routes.view, self._voting.copies
+        assert view is not None, "the announcement is about its epoch"
+        lost = int.from_bytes(news.lost, "little") & copies.target & ~copies.current
+        known_boot, known = self._lost_at.get(node, (0, 0))
+        self._lost_at[node] = boot, lost
+        outdated = (
+            each
+            for each in bits_of(lost & ~known if boot == known_boot else lost)
+            if copies.unpulled >> each & 1 or node in view.owner_sets[view.groups[each]][1]
+        )
+        return bitmap(outdated, len(view.rows))
+
+    # ------------------------------------------------------------------ votes
+
+    def present(
+        self, partition: int, heard: Mapping[NodeId, PulledFrom], report: DiskReport
+    ) -> dict[NodeId, PresentOwner]:
+        """Return this node, whose `report` is given, and the owners that a copy was pulled from."""
+        present = {node: present_owner(each) for node, each in heard.items()}
+        present[self._own] = PresentOwner(False, self.copies.state_of(partition), report)
+        return present
+
+    def may_vote(self, partition: int, present: Mapping[NodeId, PresentOwner]) -> bool:
+        """Whether nothing on a disk keeps a copy from getting its vote, whatever the rule."""
+        own = present[self._own].copy
+        is_loaded = self.copies.loaded >> partition & 1
+        if is_loaded and 0 < own.voted_in < superseded_by(present.values()).get(self._own, 0):
+            return False  # it is discarded once that is announced
+        assert self._routes.view is not None, "partitions are of a ring"
+        owners = len(self._routes.view.table.rows[partition])
+        doubtful = [each for each in present.values() if may_have_forgotten(each)]
+        if len(doubtful) + owners - len(present) < quorum(owners):
+            return True
+        ceiling = max((each.disk.ceiling for each in doubtful), default=0)
+        ahead_ms = (ceiling >> COUNTER_BITS) - self._x.wall_ms
+        return owners == 1 or not 0 <= ahead_ms <= CEILING_WAIT_MS
+
+    def by_majority(
+        self, partition: int, present: Mapping[NodeId, PresentOwner]
+    ) -> tuple[VotingRule, Sequence[tuple[NodeId, BootId]]] | None:
+        """Decide about a copy without its absent owners, and fence these if that is needed.
+
+        Returns:
+            The rule by which it may vote, and the nodes that it supersedes then. None: it may not.
+        """
+        assert self._routes.view is not None, "partitions are of a ring"
+        if not self.copies.has_waited:
+            return None
+        there = {n: each for n, each in present.items() if n == self._own or self._is_present(n)}
+        absent = [node for node in self._routes.view.table.rows[partition] if node not in there]
+        verdict = decide(there, absent)
+        if not isinstance(verdict, Wait):
+            return VotingRule.LOSS if verdict.is_lossy else VotingRule.EVERYONE, verdict.supersedes
+        for node, boot in verdict.to_fence:
+            if self._routes.fences.get(node, 0) <= boot:
+                self.fenced.append(node)
+                fence = fence_above(max(boot, self._x.clock.read(self._x.wall_ms)))
+                self._coordinator.learn_boot(node, fence)
+        return None
+
+    def note_loss(self, partition: int) -> None:
+        """Note that a copy has got its vote with a possible loss."""
+        if self._routes.view is not None and self._routes.view.is_changing:
+            self._lost |= 1 << partition
+            clock = self._x.clock
+            before = clock.read(self._x.wall_ms) - (clock.offset_max_ms << COUNTER_BITS)
+            self._lost_before = self._lost_before or before
