@@ -2,10 +2,11 @@
 
 A network fault concerns frames from some hosts to others. Patterns of names are resolved when the
 fault begins, and again for each host that joins while it lasts. Faults of a node end when its
-process ends, except for the error of its clock, which belongs to the machine.
+process ends, except for those of the machine: the error of its clock, and a slow or full disk.
 """
 
 import errno
+import math
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -13,10 +14,11 @@ import attrs
 import trio
 
 from chaos.names import EVERYONE, Names, NotPossible, ScenarioError, Selection
-from chaos.world_base import PAUSED, UP, DiskFault, Stop, WorldBase
+from chaos.world_base import CRASHED, PAUSED, STOPPED, UP, DiskFault, Stop, WorldBase
 from cluster.net.fault_rules import FaultRule
 
 MS: Final = 0.001
+WRONG_CLOCK_MS: Final = 7_200_000
 _NOBODY: Final = frozenset(("nobody",))
 """Placeholder for both ends of a rule template."""
 
@@ -101,6 +103,7 @@ class Faults(WorldBase):
         self._handles: Final[dict[FaultHandle, int]] = {}
         self._network_faults: Final[dict[FaultHandle, NetworkFault]] = {}
         self._skews: Final[dict[str, int]] = {}
+        self._wrong_ms: Final[dict[str, int]] = {}
         self.clock_error_ms = 0
         """The largest error of any wall clock so far, in milliseconds."""
 
@@ -204,7 +207,7 @@ class Faults(WorldBase):
         if self.states[node] == UP:
             self._pause(node)
             self._to_state(node, PAUSED)
-        return self._handle(f"pause {node}", lambda: self._unpause(node), node)
+        return self._stalling(f"pause {node}", lambda: self._unpause(node), node)
 
     def resume(self, node: str) -> None:
         """End every pause of this node."""
@@ -222,7 +225,7 @@ class Faults(WorldBase):
         """Let a node run for only one millisecond in every `ms`, like an overloaded machine."""
         _positive("lag", ms)
         self.node(node, UP, PAUSED)
-        return self._handle(f"lag {node} by {ms:g} ms", self._lag(node, ms), node)
+        return self._stalling(f"lag {node} by {ms:g} ms", self._lag(node, ms), node)
 
     def skew(self, node: str, ms: int) -> FaultHandle:
         """Set how far a node's wall clock is ahead.
@@ -257,6 +260,10 @@ class Faults(WorldBase):
         _positive("slow_disk", ms)
         return self._on_disk(node, f"slow disk of {node}, {ms:g} ms", DiskFault(delay_s=ms * MS))
 
+    def hang_disk(self, node: str) -> FaultHandle:
+        """Let no access to the disk of a node end until the fault does."""
+        return self._on_disk(node, f"the disk of {node} hangs", DiskFault(delay_s=math.inf))
+
     def full_disk(self, node: str) -> FaultHandle:
         """Let the disk of a node take nothing more."""
         return self._on_disk(node, f"full disk of {node}", DiskFault(error=errno.ENOSPC))
@@ -268,7 +275,35 @@ class Faults(WorldBase):
 
     def _on_disk(self, node: str, text: str, fault: DiskFault) -> FaultHandle:
         self.node(node, UP, PAUSED)
-        return self._handle(text, self._break_disk(node, fault), node)
+        end = self._break_disk(node, fault)
+        return self._stalling(text, end, node, outlives=not fault.is_lost)
+
+    def _stalling(self, text: str, end: Stop, node: str, *, outlives: bool = False) -> FaultHandle:
+        """Return the handle of a fault that keeps a node from saving."""
+        end_stall = self._note_stall(node)
+
+        def both() -> None:
+            end_stall()
+            end()
+
+        return self._handle(text, both, node, outlives=outlives)
+
+    def move_clocks(self, ms: int) -> None:
+        """Move the wall clocks of all nodes for good."""
+        for node in self.nodes if ms else ():
+            self.jump(node, ms)
+
+    def boot_with_wrong_clock(self, node: str) -> None:
+        """Set the clock of a node that is down two hours ahead, as before a time service has run.
+
+        The checkers make no allowance for it: the clocks of the other nodes are right.
+        """
+        self.node(node, CRASHED, STOPPED)
+        self._wrong_ms[node] = WRONG_CLOCK_MS
+        self.event("fault", f"the clock of {node} is two hours ahead", node)
+
+    def _skew_of(self, node: str) -> int:
+        return self._skews.get(node, 0) + self._wrong_ms.get(node, 0)
 
     def _clock(self, node: str, text: str, ms: int) -> FaultHandle:
         self.node(node)
@@ -276,8 +311,8 @@ class Faults(WorldBase):
         def move(by_ms: int) -> None:
             self._skews[node] = self._skews.get(node, 0) + by_ms
             self.clock_error_ms = max(self.clock_error_ms, abs(self._skews[node]))
-            if node in self.living():
-                self._set_skew(node, self._skews[node])
+            if self.states[node] in (UP, PAUSED):
+                self._set_skew(node, self._skew_of(node))
 
         move(ms)
         return self._handle(text, lambda: move(-ms), node, outlives=True)

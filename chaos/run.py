@@ -101,6 +101,7 @@ class Run:
         flows: the frames around the violations, and the last ones.
         members: (when, node, state) for every change of a node's state.
         counters: sums of the counters of all nodes, at the end.
+        majority_crashes: how often a majority of some owners had crashed with their disks.
         duration_s: seconds of the run, virtual if simulated.
         digest: a hash of everything that happened; equal for equal seeds. Empty if not simulated.
         command: the command that repeats the run.
@@ -119,6 +120,7 @@ class Run:
     flows: tuple[Flow, ...] = ()
     members: tuple[tuple[float, str, str], ...] = ()
     counters: dict[str, float] = attrs.field(factory=dict)
+    majority_crashes: int = 0
     duration_s: float = 0.0
     digest: str = ""
     command: str = ""

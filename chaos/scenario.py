@@ -31,7 +31,7 @@ from chaos.names import ScenarioError
 from chaos.run import Run, Verdict, verdict_of
 from chaos.run_files import is_worth_keeping, keep
 from chaos.settling import Settling
-from chaos.simulated import SimulatedWorld, checked_options, crash_text
+from chaos.simulated import DISK_LATENCY_S, SimulatedWorld, checked_options, crash_text
 from chaos.simulated_cluster import SimulatedCluster
 from chaos.violation import NO_CRASH, Violation
 from chaos.watch import Stuck, counters_of, replicator_counters
@@ -235,6 +235,7 @@ class ScenarioStage:
             events=tuple(world.events),
             members=tuple(world.members),
             duration_s=ended_s,
+            majority_crashes=world.majority_crashes,
         )
 
 
@@ -310,6 +311,7 @@ class _SimulatedStage(ScenarioStage):
             on_crash=self._actor_crashed,
             on_end=self._node_ended,
         )
+        cluster.disk_latency_s = DISK_LATENCY_S
         await cluster.found(self._nodes, **options)
         self.world = world = SimulatedWorld(self._seed, cluster, nursery, options)
         world.found(self._early)

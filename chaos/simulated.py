@@ -15,7 +15,9 @@ import attrs
 import trio
 
 from actors import AskError, CrashReport, NoSuchActor
+from chaos.checkers.power_cuts import Doubt
 from chaos.faults import MS, NetworkFault
+from chaos.forgetting import Forgetting
 from chaos.gauges import FRAMES, REPAIR_COUNTERS, REPAIRED
 from chaos.names import EVERYONE, NotPossible, ScenarioError, Selection
 from chaos.simulated_cluster import ASK_TIMEOUT_S, POLL_S, Life, SimulatedCluster
@@ -28,21 +30,27 @@ from chaos.watch import (
     unreachable,
 )
 from chaos.world import World
-from chaos.world_base import UNREACHABLE, UP, DiskFault, Stop
+from chaos.world_base import CRASHED, STOPPED, UNREACHABLE, UP, DiskFault, Stop
 from cluster.client import Cache
 from cluster.client.entry import Stamp
 from cluster.config import Config
 from cluster.core.storage import record as records
 from cluster.core.storage.clock import STAMP_BYTES
+from cluster.core.values import quorum
 from cluster.environment import SimulatedEnvironment
 from cluster.errors import InternalError, NodeFailed
 from cluster.net.fault_rules import FaultRule
 from cluster.options import Option, options_of
+from cluster.services.journal.memory_files import MemoryFiles
 from cluster.services.messages.replicator import GetRecord
 
 NODES_MAX: Final = 50
 UNITS: Final = {"_ms": "ms", "_s": "s", "_bytes": "B", "_rate": "B"}
 """The unit of an option's value, by the suffix of its field's name."""
+DISK_LATENCY_S: Final = 0.02
+"""Longest access to a disk that is well. The journal keeps its interval with that."""
+LOSSES: Final = "hypercache_dist_possible_data_loss_total"
+WITHOUT_ALL: Final = "hypercache_dist_copies_without_all_owners_total"
 TURN_S: Final = 0.001
 """How long a slow node or actor runs between two suspensions, in seconds."""
 
@@ -121,6 +129,11 @@ class SimulatedWorld(World):
         self.may_evict = bool(options.get("memory_max_bytes"))
         self.has_disks = options.get("data_dir") is not None
         self.sync_interval_s = options.get("sync_interval_s", self.sync_interval_s)
+        defaults = Config()
+        self._interval_s: Final = options.get("fsync_interval_s", defaults.fsync_interval_s)
+        self._copies: Final = options.get("replication_factor", defaults.replication_factor)
+        self._forgetting: Final = Forgetting(self._interval_s)
+        self._disk_copies: Final[dict[str, MemoryFiles]] = {}
         self._unreachable: set[str] = set()
         self._stuck: Final = StuckWatch(trio.lowlevel.current_task())
         self.spawn(self._watch)
@@ -136,16 +149,24 @@ class SimulatedWorld(World):
         self.product_failed(node, crash_text(report))
 
     def node_ended(self, node: str, error: Exception) -> None:
-        """Report a node that ended without a fault, and clean up after it."""
+        """Report a node that ended without a fault, and clean up after it.
+
+        With `--fsync-interval 0` a node has to end when its disk fails. That counts as a crash.
+        """
         self.cluster.bury(node)
         self._forget(node)
-        self.node_failed(node, str(error))
+        if not self._interval_s and str(error).endswith("a node stops when its disk fails"):
+            self._to_state(node, CRASHED)
+            self.event("node", f"{node} ends: {error}", node)
+            self._forgetting.ended(node, self.now_s(), self._majority, is_clean=False)
+        else:
+            self.node_failed(node, str(error))
         self._end_faults_of(node)
 
     async def recovering(self) -> list[str]:
         """Return the nodes that have not been ready since their last start, without asking them."""
         lives = self.cluster.lives
-        return [n for n in self.living() if n in lives and not lives[n].node.serving.is_set()]
+        return [n for n in self.living() if n not in lives or not lives[n].node.serving.is_set()]
 
     async def _watch(self) -> None:
         while True:
@@ -153,6 +174,8 @@ class SimulatedWorld(World):
             await self.take_samples()
             await self.take_evictions()
             await self._look_at_members()
+            for node in {*self.living()}.difference(await self.recovering()):
+                self._forgetting.recovered(node, self.now_s())
             self._stuck.look(self.now_s(), len(self.history.operations), len(self.events))
 
     async def _look_at_members(self) -> None:
@@ -331,17 +354,80 @@ class SimulatedWorld(World):
             return super()._break_disk(node, fault)
         if fault.is_lost:
             disk.lose()
-        return disk.break_down(fault.delay_s, fault.error)
+            self._forgetting.lost_disk(node, self.now_s(), self._majority)
+        return self.cluster.break_disk(node, fault.delay_s, fault.error)
+
+    # ------------------------------------------------------------------ disks
+
+    def replace_disk(self, node: str) -> None:
+        """Give a node that is down an empty disk."""
+        self._put_in_disk(node, None, f"{node} gets an empty disk")
+
+    def copy_disk(self, node: str) -> None:
+        """Make a copy of the disk of a node as it is now, for `restore_disk`."""
+        if self.node(node) not in self.cluster.disks:
+            super().copy_disk(node)
+        self._disk_copies[node] = self.cluster.copy_of_disk(node)
+
+    def restore_disk(self, node: str) -> None:
+        """Give a node that is down the last copy of its disk; an empty disk if there is none."""
+        self._put_in_disk(node, self._disk_copies.pop(node, None), f"{node} gets an old disk")
+
+    def _put_in_disk(self, node: str, disk: MemoryFiles | None, text: str) -> None:
+        if self.node(node, CRASHED, STOPPED) not in self.cluster.disks:
+            super().replace_disk(node)
+        self.cluster.set_disk(node, disk)
+        self.event("fault", text, node)
+        self._forgetting.lost_disk(node, self.now_s(), self._majority)
+
+    async def disk_works(self, node: str) -> None:
+        """Wait until a node could start: with `--fsync-interval 0` it ends while its disk fails."""
+        while not self._interval_s and self.cluster.disks[node].failure:  # noqa: ASYNC110 - virtual
+            await trio.sleep(POLL_S)
+
+    def _note_stall(self, node: str) -> Stop:
+        stall = self._forgetting.stall(node, self.now_s())
+
+        def end() -> None:
+            stall.until_s = min(stall.until_s, self.now_s())
+
+        return end
+
+    @property
+    def _majority(self) -> int:
+        """The fewest nodes that have been a majority of the owners of a key."""
+        members = min((len(each.after) for each in self.planned), default=self._founders)
+        return quorum(min(self._copies, self._founders, members))
+
+    @property
+    def majority_crashes(self) -> int:
+        """How often a majority of some owners has crashed with their disks."""
+        return len(self._forgetting.crashes)
+
+    def doubts(self) -> list[Doubt]:
+        """Return the spans in which writes may be lost, as far as nodes have reported a loss."""
+        lives = (*self.cluster.past, *self.cluster.lives.values())
+        doubts = []
+        for crash in self._forgetting.crashes:
+            later = [life for life in lives if life.ended_s > crash.at_s]
+            if any(life.total(LOSSES) for life in later):
+                were_all_back = not any(life.total(WITHOUT_ALL) for life in later)
+                doubts.append(self._forgetting.doubt(crash, were_all_back=were_all_back))
+        return doubts
 
     # ------------------------------------------------------------------ lives
 
     async def _crash(self, node: str) -> None:
+        if self.has_disks:
+            self._forgetting.ended(node, self.now_s(), self._majority, is_clean=False)
         self.cluster.kill(node)
         self._forget(node)
         await trio.lowlevel.checkpoint()
 
     async def _stop_node(self, node: str) -> None:
         await self.cluster.stop(node)
+        if self.has_disks:
+            self._forgetting.ended(node, self.now_s(), self._majority, is_clean=True)
         self._forget(node)
 
     async def _restart(self, node: str) -> None:
@@ -352,7 +438,7 @@ class SimulatedWorld(World):
 
     async def _start(self, node: str, **options: Any) -> None:
         seeds = tuple(name for name in self.nodes if name != node)
-        skew_ms = self._skews.get(node, 0)
+        skew_ms = self._skew_of(node)
         options = self._options | options
         await self.cluster.start(node, seeds=seeds, skew_ms=skew_ms, **options)
 

@@ -8,6 +8,7 @@ happens when, and checkers what must hold.
 """
 
 import hashlib
+import math
 from collections import deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
@@ -69,7 +70,9 @@ class Life:
 
     Attributes:
         node: the node of the latest boot.
+        earlier: the nodes of its earlier boots.
         host: the host it runs on; its address is `host:7946`.
+        ended_s: when it ended, in virtual seconds.
         scope: the scope of all its tasks.
         ended: set once none of its tasks runs any more.
         failure: what ended it, if it was not stopped or killed.
@@ -81,9 +84,11 @@ class Life:
 
     node: Node
     host: str
+    ended_s: float = math.inf
     scope: trio.CancelScope = attrs.field(factory=trio.CancelScope)
     ended: trio.Event = attrs.field(factory=trio.Event)
     failure: Exception | None = None
+    earlier: list[Node] = attrs.field(factory=list)
     is_wanted: bool = True
     is_killed: bool = False
     counters: dict[str, float] = attrs.field(factory=dict)
@@ -117,6 +122,14 @@ class Life:
         assert cell.current is not None, f"{actor} does not run"
         cell.current.crash(error or RuntimeError("planted"))
 
+    def total(self, name: str) -> float:
+        """Return the sum of a metric without labels over all boots; 0 where there is none."""
+        families = (
+            each for node in (*self.earlier, self.node) for each in node.registry.families()
+        )
+        series = (one for each in families if each.name == name for one in each.series.values())
+        return sum(one.value for one in series if not isinstance(one, Histogram))
+
     def counter(self, name: str, **labels: str) -> float:
         """Return the sum over all series of a metric that have these labels."""
         family = next(each for each in self.node.registry.families() if each.name == name)
@@ -126,6 +139,14 @@ class Life:
             if labels.items() <= dict(zip(family.label_names, values, strict=True)).items():
                 total += series.value
         return total
+
+
+@attrs.frozen
+class _DiskFault:
+    delay_s: float
+    failure: int
+    ends: list[Callable[[], None]]
+    """The functions that end it, one for each disk that the node has had since."""
 
 
 class SimulatedCluster:
@@ -172,6 +193,9 @@ class SimulatedCluster:
         self.frames: Final[deque[Carried]] = deque(maxlen=FRAMES_KEPT if keep_frames else 0)
         self.disks: Final[dict[str, MemoryFiles]] = {}
         """The simulated disks, by node id, of nodes that were started with any `data_dir`."""
+        self._disk_faults: Final[dict[str, list[_DiskFault]]] = {}
+        self.disk_latency_s = 0.0
+        """Longest time that an access to a disk takes; each new disk draws its own."""
         self.emit_span: Callable[[EndedSpan], None] | None = None
         """Takes the spans of nodes that are started from then on; None: they emit none."""
         self._carried = hashlib.blake2b()
@@ -255,7 +279,7 @@ class SimulatedCluster:
         """Read a node's journal from its disk; None if it has no disk."""
         if config.data_dir is None:
             return None
-        disk = self.disks.setdefault(config.node_id, MemoryFiles())
+        disk = self.disks.get(config.node_id) or self.set_disk(config.node_id)
         return await load_journal(
             disk,
             cluster=config.cluster_name,
@@ -300,6 +324,7 @@ class SimulatedCluster:
                 life.failure = error
         if life.is_wanted and self._on_end is not None:
             self._on_end(name, life.failure or NodeFailed("it stopped, and nobody had asked it to"))
+        life.ended_s = self.clock.current_time()
         life.ended.set()
 
     async def _run_boots(self, life: Life, task_status: trio.TaskStatus[None]) -> None:
@@ -321,6 +346,7 @@ class SimulatedCluster:
                 if not (node.outdated_by and left):
                     raise
                 journal = await self._load(node.config)
+                life.earlier.append(node)
                 life.node = self._make(node.config, _simulated(node), node.outdated_by, journal)
                 self._record(life)
                 task_status = trio.TASK_STATUS_IGNORED
@@ -340,12 +366,37 @@ class SimulatedCluster:
         self.past.append(life)
         life.fence()
         self.network.kill(life.host)
-        disk = self.disks.get(name)
-        if disk is not None:
+        if name in self.disks:
             # The cleanup of this life must not reach the disk of the next one.
-            self.disks[name] = disk.after_crash(random_stream(self.seed, f"{name}/{disk.crashes}"))
+            self.set_disk(name, self.copy_of_disk(name))
         life.scope.cancel("killed")
         return life
+
+    def copy_of_disk(self, name: str) -> MemoryFiles:
+        """Return the disk of a node as it would be after a power cut now."""
+        disk = self.disks[name]
+        return disk.after_crash(random_stream(self.seed, f"{name}/{disk.crashes}"))
+
+    def set_disk(self, name: str, disk: MemoryFiles | None = None) -> MemoryFiles:
+        """Give a node this disk, or an empty one, with the faults of `break_disk`."""
+        latency_s = self.disk_latency_s * random_stream(self.seed, f"{name}/disk").random() ** 2
+        self.disks[name] = disk = disk or MemoryFiles(latency_s=latency_s)
+        for fault in self._disk_faults.get(name, ()):
+            fault.ends.append(disk.break_down(fault.delay_s, fault.failure))
+        return disk
+
+    def break_disk(self, name: str, delay_s: float, failure: int) -> Callable[[], None]:
+        """Break the disk of a node, across its crashes; see `MemoryFiles.break_down`."""
+        fault = _DiskFault(delay_s, failure, [self.disks[name].break_down(delay_s, failure)])
+        faults = self._disk_faults.setdefault(name, [])
+        faults.append(fault)
+
+        def end() -> None:
+            while fault.ends:
+                fault.ends.pop()()
+            faults[:] = [each for each in faults if each is not fault]
+
+        return end
 
     async def stop(self, name: str) -> Life:
         """End a node as SIGTERM does, and wait until it has ended."""

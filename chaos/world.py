@@ -101,26 +101,47 @@ class World(Faults, Changes, Settling):
             self.event_over(self._down.pop(node))
         self.event_over(number)
 
-    async def outage(self, *, down_s: float = 0.5) -> None:
-        """End all nodes together, as a power cut does, and start them again with their disks.
+    async def power_cut(self, *nodes: str) -> list[str]:
+        """Crash these nodes, or all, in the same instant; return those that ran.
 
-        Clients are cut off during the outage. Before it, all acknowledged writes reach the disks.
-        Ring changes that begin meanwhile may be forgotten.
+        Nothing is waited for. What their disks have not synced is lost, or torn.
         """
-        apart = self.partition("c*", "n*")
-        for node in self.nodes:
-            self.resume(node)
-        changes = len(self.planned)
-        await self.saved()
-        ended = self.up()
-        for node in ended:
-            await self.crash(node)
+        await self.confirmed()
+        named = [self.node(node) for node in nodes or self.nodes]
+        self.event("node", f"power cut of {', '.join(nodes) or 'all nodes'}", *nodes)
+        ended = []
+        for node in named:
+            if self.states[node] in (UP, PAUSED):
+                await self.crash(node)
+                ended.append(node)
+        return ended
+
+    async def outage(self, *, down_s: float = 0.5) -> None:
+        """Cut all nodes from power, and start them again with their disks after `down_s`."""
+        if not self.has_disks:
+            raise NotPossible("these nodes keep nothing on a disk")
+        ended = await self.power_cut()
         await self.sleep(down_s)
         for node in ended:
             if self.states[node] == CRASHED:
                 await self.restart(node)
-        del self.planned[changes:]
-        apart.stop()
+
+    def replace_disk(self, node: str) -> None:
+        """Give a node that is down an empty disk."""
+        raise NotPossible(f"node {self.node(node)} has no simulated disk")
+
+    def copy_disk(self, node: str) -> None:
+        """Make a copy of the disk of a node as it is now, for `restore_disk`."""
+        raise NotPossible(f"node {self.node(node)} has no simulated disk")
+
+    def restore_disk(self, node: str) -> None:
+        """Give a node that is down the last copy of its disk; an empty disk if there is none."""
+        raise NotPossible(f"node {self.node(node)} has no simulated disk")
+
+    async def disk_works(self, node: str) -> None:
+        """Wait until a node could start: with `--fsync-interval 0` it ends while its disk fails."""
+        self.node(node)
+        await self.confirmed()
 
     async def add_node(self, node: str = "") -> str:
         """Start another node and return its name; it owns nothing until the ring changes.
@@ -143,8 +164,8 @@ class World(Faults, Changes, Settling):
     def _is_up(self, node: str) -> None:
         if self.states[node] == STARTING:  # it may have failed during its start
             self._to_state(node, UP)
-            if self._skews.get(node):
-                self._set_skew(node, self._skews[node])
+            if node in self._skews or self._skew_of(node):
+                self._set_skew(node, self._skew_of(node))
 
     async def status(self, node: str) -> Any:
         """Return a node's answer to the topic `status`: identity, ring, readiness, clock, sizes."""
@@ -182,7 +203,13 @@ class World(Faults, Changes, Settling):
         evictions = self.evictions.operations
         restarts_s = sorted([*self._restarts_s(), *self._dropped_s])
         self.found(
-            check_history(so_far, clock_error_s=error_s, evictions=evictions, restarts_s=restarts_s)
+            check_history(
+                so_far,
+                clock_error_s=error_s,
+                evictions=evictions,
+                restarts_s=restarts_s,
+                doubts=self.doubts(),
+            )
         )
         if self.at_rest is not None:
             self.found(shares.check(self.planned, self.at_rest))

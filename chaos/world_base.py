@@ -14,6 +14,7 @@ import attrs
 import trio
 
 from chaos.checkers.bounds import GaugeSample
+from chaos.checkers.power_cuts import Doubt
 from chaos.checkers.shares import AtRest, Planned
 from chaos.client import Client, Recorder
 from chaos.evictions import Evictions
@@ -303,6 +304,20 @@ class WorldBase(abc.ABC):
             NotPossible: it has none, or none that can be broken.
         """
         raise NotPossible(f"node {node} has no simulated disk: {fault}")
+
+    def _note_stall(self, node: str) -> Stop:
+        """Note that a node cannot save anything until the returned function is called."""
+        self.node(node)
+        return lambda: None
+
+    @property
+    def majority_crashes(self) -> int:
+        """How often a majority of some owners has crashed with their disks."""
+        return 0
+
+    def doubts(self) -> list[Doubt]:
+        """Return the spans in which writes may be lost, since a majority crashed with its disks."""
+        return []
 
     async def copy_of(self, node: str, key: str) -> str | None:
         """Return the version of a node's own copy of a key as text; None if it has none."""

@@ -25,6 +25,7 @@ from chaos.checkers import (
     linearizability,
     monotonic,
     near,
+    power_cuts,
     regularity,
     resurrection,
     sessions,
@@ -32,6 +33,7 @@ from chaos.checkers import (
 )
 from chaos.checkers.as_sets_and_deletes import plain
 from chaos.checkers.key_history import CLOCK_ERROR_S, KeyHistory, histories
+from chaos.checkers.power_cuts import Doubt
 from chaos.evictions import with_evictions
 from chaos.history import History, Operation, check_unique_values
 from chaos.violation import Violation
@@ -51,6 +53,7 @@ def check_history(
     clock_error_s: float = CLOCK_ERROR_S,
     evictions: Iterable[Operation] = (),
     restarts_s: Sequence[float] = (),
+    doubts: Sequence[Doubt] = (),
 ) -> list[Violation]:
     """Check everything that is promised about what clients see.
 
@@ -61,6 +64,8 @@ def check_history(
         evictions: evictions of the nodes, as operations (see `chaos.evictions`).
         restarts_s: when nodes were restarted empty, in order: records that only one owner had may
             be lost then.
+        doubts: the spans before crashes of a majority in which acknowledged writes may be lost, in
+            the order of their ends; see `power_cuts`.
 
     Returns:
         The first violation of each property for each key, in order of time.
@@ -73,7 +78,7 @@ def check_history(
     originals = {one.number: one for one in operations}
     blamed: set[tuple[str, float]] = set()
     first: dict[tuple[str, str], Violation] = {}
-    for violation in _found(operations, clock_error_s, restarts_s):
+    for violation in _found_despite(doubts, operations, clock_error_s, restarts_s):
         place = (violation.key, violation.at_s)
         if place in blamed and not violation.undecided:
             continue
@@ -92,6 +97,28 @@ def _with_originals(violation: Violation, originals: Mapping[int, Operation]) ->
     """
     some = tuple(originals[one.number] if one.number else one for one in violation.operations)
     return attrs.evolve(violation, operations=some)
+
+
+def _found_despite(
+    doubts: Sequence[Doubt],
+    operations: Sequence[Operation],
+    clock_error_s: float,
+    restarts_s: Sequence[float],
+) -> Iterator[Violation]:
+    """Yield all violations that the loss of writes in doubt does not explain."""
+    if not doubts:
+        yield from _found(operations, clock_error_s, restarts_s)
+        return
+
+    def judge(some: Sequence[Operation]) -> list[Violation]:
+        return list(_found(some, clock_error_s, restarts_s))
+
+    by_key: dict[str, list[Operation]] = {}
+    for one in operations:
+        by_key.setdefault(one.key, []).append(one)
+    for some in by_key.values():
+        yield from power_cuts.check(some, doubts, judge)
+    yield from fencing.check(power_cuts.with_lasting_stamps(operations, doubts))
 
 
 def _found(

@@ -54,7 +54,12 @@ SITES: Final = (
 
 SITE_RATE: Final = 0.25
 KIND_RATE: Final = 0.35
-LIKELY: Final = {"skew": 0.5, "client_prefers_no_owner": 0.5, "client_asks_owners": 0.5}
+LIKELY: Final = {
+    "skew": 0.5,
+    "client_prefers_no_owner": 0.5,
+    "client_asks_owners": 0.5,
+    "bad_disks": 0.15,
+}
 """Probabilities of kinds and sites that are on more often than others.
 
 `skew` needs `client_prefers_no_owner`: a node whose clock is behind gives too low stamps only to
@@ -83,13 +88,16 @@ MIXED_LEVELS: Final = (
     ("ONE+QUORUM+ALL+LINEARIZABLE",),
 )
 
-STRICT_SHARE: Final = 0.4
+STRICT_SHARE: Final = 0.3
 """The fraction of plans with disks in which nodes acknowledge only what is synced.
 
-In these plans all nodes may crash at any moment, and a node ends when its disk fails.
+In these plans no write may be lost, and a node ends when its disk fails.
 """
 
-BREAKS_A_DISK: Final = ("full_disk", "lose_disk")
+NEEDS_DISKS: Final = frozenset(("outage", "bad_disks"))
+"""Kinds of faults that give all nodes of their plans disks."""
+
+OUTAGES_MAX: Final = 2
 
 NODES: Final = (3, 3, 4, 5, 5, 6)
 OUTCAST_RATE: Final = 0.5
@@ -122,15 +130,15 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS) -> Plan:
     on = on or (rng.choice(list(kinds)),)
     if "ring" in on:
         options["rebalance_rate"] = _pace(random_stream(seed, "plan/pace"))
-    if "outage" in on:
-        options["data_dir"] = "disk"
+    victim = ""
+    if has_disks := not NEEDS_DISKS.isdisjoint(on):
+        disks = random_stream(seed, "plan/disk")
+        options["data_dir"], victim = "disk", disks.choice(names)
+        if disks.random() < STRICT_SHARE:
+            options["fsync_interval_s"] = 0.0
     moments = [rng.uniform(FIRST_S, LAST_S - 2.0) for _ in range(rng.choice(MOMENTS))]
-    # After an outage, a copy needs all its other owners.
-    steps = _steps(seed, on, names, moments, 0 if "outage" in on else spare)
-    if "outage" in on and random_stream(seed, "plan/disk").random() < STRICT_SHARE:
-        options["fsync_interval_s"] = 0.0
-        steps = _numbered_steps(step for step in steps if step.method not in BREAKS_A_DISK)
-    lost = [str(step.subjects[0]) for step in steps if step.method in ENDS_A_NODE and not step.undo]
+    steps = _steps(seed, on, names, moments, spare, victim)
+    lost = list(dict.fromkeys(filter(None, (step.ends_for_good for step in steps))))
     outcast = None
     if rng.random() < OUTCAST_RATE and len(lost) < spare:
         node = rng.choice([name for name in names if name not in lost])
@@ -148,6 +156,7 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS) -> Plan:
                 or _mixed(random_stream(seed, "plan/mixed"))
             )
             + _near(random_stream(seed, "plan/leases"))
+            + (_cold(random_stream(seed, "plan/cold")) if has_disks else [])
         ),
         steps=steps,
         sites=tuple(site for site in SITES if sites.random() < LIKELY.get(site, SITE_RATE)),
@@ -281,6 +290,21 @@ def _near(rng: random.Random) -> list[dict[str, Any]]:
     return [load]
 
 
+def _cold(rng: random.Random) -> list[dict[str, Any]]:
+    """Draw clients whose keys are rarely written again, so that a lost write stays visible."""
+    load = {
+        "clients": 2,
+        "keys": 60,
+        "key_prefix": "cold",
+        "rate": 15,
+        "mix": {"get": 1, "set": 4, "delete": 1, "set_ttl": 1},
+        "levels": (rng.choice(("QUORUM", "QUORUM", "QUORUM+LINEARIZABLE")),),
+        "ttl_s": (1800.0, 3600.0),
+        "mixed": True,
+    }
+    return [load]
+
+
 def _touched(rng: random.Random, load: Mapping[str, Any]) -> list[dict[str, Any]]:
     """Draw clients whose keys expire soon, and others that touch these keys to prolong them."""
     keys = {"key_prefix": "t", "keys": rng.choice((10, 20)), "clients": 2}
@@ -304,7 +328,12 @@ def _ends(rng: random.Random) -> dict[str, int]:
 
 
 def _steps(
-    seed: int, on: Sequence[str], names: tuple[str, ...], moments: Sequence[float], spare: int
+    seed: int,
+    on: Sequence[str],
+    names: tuple[str, ...],
+    moments: Sequence[float],
+    spare: int,
+    victim: str,
 ) -> tuple[PlanStep, ...]:
     """Return the steps of all kinds in order of time. At most `spare` nodes end for good."""
     steps: list[PlanStep] = []
@@ -312,8 +341,8 @@ def _steps(
     skewed: list[object] = []
     for kind in on:
         rng = random_stream(seed, f"plan/kind/{kind}")
-        scene = Scene(rng=rng, names=names)
-        for _ in range(rng.randint(1, OCCURRENCES_MAX)):
+        scene = Scene(rng=rng, names=names, victim=victim)
+        for _ in range(rng.randint(1, OUTAGES_MAX if kind == "outage" else OCCURRENCES_MAX)):
             at_s = rng.choice(moments) + rng.gauss(0.0, SPREAD_S)
             for draft in KINDS[kind](scene):
                 node = next(iter(draft.subjects), "")

@@ -5,6 +5,7 @@ explains it. A run with too few successful operations during the faults proves n
 quiet to count, unless it failed.
 """
 
+import math
 import time
 from pathlib import Path
 from typing import Final
@@ -15,7 +16,7 @@ from chaos.history import OperationOutcome
 from chaos.run import Run, Verdict, verdict_of
 from chaos.scenario import run_simulated
 from chaos.swarm.plan import SAFETY_S, Plan
-from chaos.swarm.play import scenario_of
+from chaos.swarm.play import CORE_WORKS, scenario_of
 from chaos.violation import DURABILITY, PROPERTIES, Violation
 from cluster.environment import BuggifySites
 
@@ -142,12 +143,12 @@ def judge(played: Played) -> RunResult:
 def _losses(played: Played) -> list[Violation]:
     """Return a violation if nodes report a possible data loss that the plan does not explain.
 
-    A plan takes the memory of a minority at once, so no node has a reason to report a loss. After
-    an outage all have one, since the writes of the last moments before it may be missing.
+    Nodes have a reason only if a majority of some owners has crashed with writes that were not on
+    their disks yet.
     """
     run = played.run
     lost = run.counters.get(LOSSES, 0)
-    if not lost or "outage" in played.plan.kinds:
+    if not lost or run.majority_crashes:
         return []
     text = f"nodes count {lost:g} partitions that may have lost data, though a majority remembered"
     return [Violation(DURABILITY, text, at_s=run.duration_s)]
@@ -161,5 +162,7 @@ def _done_under_faults(run: Run) -> int:
     operations = run.history.operations
     if not operations:
         return 0
-    end_s = operations[0].invoke_s + SAFETY_S
+    end_s = next((each.at_s for each in run.events if each.text == CORE_WORKS), math.inf)
+    if not run.majority_crashes:  # else the first phase goes on until the nodes are back
+        end_s = operations[0].invoke_s + SAFETY_S
     return sum(each.outcome is OperationOutcome.OK and each.invoke_s < end_s for each in operations)

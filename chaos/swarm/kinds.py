@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import attrs
 
+from chaos.swarm.outage import EMPTY, LATE, NEVER, OLD
 from chaos.swarm.plan import ENDS_A_NODE, PlanStep
 
 SKEW_MS_MAX: Final = 250
@@ -40,10 +41,13 @@ class Scene:
     Attributes:
         rng: the stream of this kind.
         names: all nodes.
+        victim: the only node that may lose its disk, or stay away after a power cut. So a majority
+            of the owners of each key keeps its disks.
     """
 
     rng: random.Random
     names: tuple[str, ...]
+    victim: str = ""
 
     def node(self) -> str:
         """Draw a node."""
@@ -216,11 +220,11 @@ def _skew(scene: Scene) -> list[PlanStep]:
 
 def _crash(scene: Scene) -> list[PlanStep]:
     """End a node for good; `draw` limits how often."""
-    return [PlanStep(method="crash", subjects=(scene.node(),))]
+    return [PlanStep(method="crash", subjects=(scene.victim or scene.node(),))]
 
 
 def _memory_loss(scene: Scene) -> list[PlanStep]:
-    """End a node and restart it empty, often just after another one was cut off."""
+    """End a node and restart it, often just after another one was cut off."""
     method = scene.rng.choice(("crash", "crash", "stop_node"))
     node, other = scene.rng.sample(scene.names, 2)
     away_s = scene.span(1.0, 5.0)
@@ -288,23 +292,54 @@ def _ending(scene: Scene, victim: str, at_s: float) -> PlanStep:
 
 
 def _outage(scene: Scene) -> list[PlanStep]:
-    """End all nodes together; `draw` gives them disks. Often one of these is bad at that time.
+    """Cut all nodes, or a majority, from power; `draw` gives them disks. See `outage`.
 
-    Only the disk of the last node may be full or lost, so the others have all that it acknowledged.
+    Often disks are bad at that time, and often a ring change begins just before.
     """
-    outage = PlanStep(method="outage", subjects=(), options={"down_s": scene.span(0.0, 3.0)})
-    method = scene.rng.choice(("", "slow_disk", "full_disk", "lose_disk"))
-    if not method:
-        return [outage]
-    is_slow = method == "slow_disk"
-    bad = PlanStep(
-        method=method,
-        subjects=(scene.node() if is_slow else scene.names[-1],),
-        options={"ms": scene.whole(1, 200)} if is_slow else {},
-        at_s=-scene.span(0.0, 4.0),
-        for_s=scene.span(0.2, 6.0),
-    )
-    return [bad, outage]
+    rng, names = scene.rng, scene.names
+    options: dict[str, Any] = {"down_s": scene.span(0.0, 3.0), "apart_s": scene.span(0.0, 2.0)}
+    steps, nodes = list[PlanStep](), tuple[str, ...]()
+    if rng.random() < 0.25:  # noqa: PLR2004 - a share
+        options["again_s"] = scene.span(0.0, 7.0)
+    clocks = rng.choice(("", "", "", "", "moved", "moved", "ahead"))
+    if clocks == "moved":
+        options["clocks_ms"] = rng.choice((-60_000, -60_000, -3_000, 60_000))
+    elif clocks == "ahead":
+        options["ahead"] = scene.node()
+    if fate := rng.choice(("", "", "", LATE, LATE, NEVER, EMPTY, OLD)):
+        options |= {"victim": scene.victim, "fate": fate}
+    elif not clocks and rng.random() < 0.5:  # noqa: PLR2004 - a share
+        nodes = tuple(sorted(rng.sample(names, rng.randint(2, len(names) - 1))))
+    if fate == OLD:
+        steps.append(PlanStep(method="copy_disk", subjects=(scene.victim,), at_s=-scene.span()))
+    if rng.random() < 0.4:  # noqa: PLR2004 - a share
+        steps += _bad_disks(scene)
+    if rng.random() < 0.4:  # noqa: PLR2004 - a share
+        newcomer = f"n{len(names) + 1}"
+        subjects = rng.choice((("join", newcomer), ("replace", scene.node(), newcomer)))
+        if len(names) > 3 and rng.getrandbits(1):  # noqa: PLR2004 - three members stay
+            subjects = ("leave", scene.node())
+        else:
+            steps.append(PlanStep(method="add_node", subjects=(newcomer,), at_s=-2.5))
+        steps.append(PlanStep(method="change", subjects=subjects, at_s=-scene.span(0.0, 1.5)))
+    return [*steps, PlanStep(method="outage", subjects=nodes, options=options)]
+
+
+def _bad_disks(scene: Scene) -> list[PlanStep]:
+    """Let some disks be slow, hang or be full, or the victim's be lost; `draw` adds disks."""
+    method = scene.rng.choice(("slow_disk", "hang_disk", "full_disk", "full_disk", "lose_disk"))
+    nodes = scene.rng.sample(scene.names, scene.rng.choice((1, 1, 2, len(scene.names))))
+    at_s, for_s = -scene.span(0.0, 5.0), scene.span(0.5, 9.0)
+    return [
+        PlanStep(
+            method=method,
+            subjects=(node,),
+            options={"ms": scene.whole(20, 800)} if method == "slow_disk" else {},
+            at_s=at_s,
+            for_s=for_s,
+        )
+        for node in ((scene.victim,) if method == "lose_disk" else nodes)
+    ]
 
 
 KINDS: Final[Mapping[str, Callable[[Scene], list[PlanStep]]]] = {
@@ -331,14 +366,15 @@ KINDS: Final[Mapping[str, Callable[[Scene], list[PlanStep]]]] = {
     "ring": _ring,
     "duplicate_requests": _duplicate_requests,
     "outage": _outage,
+    "bad_disks": _bad_disks,
 }
 """Functions that draw a fault, by kind, in the order in which they are called."""
 
-OFF: Final = frozenset({"duplicate_requests", "outage"})
+OFF: Final = frozenset({"duplicate_requests"})
 """Kinds that are drawn only on demand.
 
 The product is known to fail with `duplicate_requests`: the second copy of a request may be refused
-as if it were the only one. `outage` gives all nodes disks, which changes what a seed plays.
+as if it were the only one.
 """
 
 DEFAULT_KINDS: Final = tuple(name for name in KINDS if name not in OFF)

@@ -43,7 +43,7 @@ class PlanStep:
         number: its name in the plan.
         at_s: when, in seconds after the first phase began.
         for_s: after how many seconds it is undone; None: never, or it ends by itself.
-        method: a method of `chaos.world.World`.
+        method: a method of `chaos.world.World`; `outage` takes the options of `outage.Outage`.
         subjects: positional arguments: names of nodes or clients, or collections of them.
         options: keyword arguments.
         undo: the method that undoes it, called with the first subject; empty: the handle's `stop`.
@@ -61,6 +61,13 @@ class PlanStep:
     def end_s(self) -> float:
         """When it is undone: at the latest at the end of the first phase."""
         return SAFETY_S if self.for_s is None else min(SAFETY_S, self.at_s + self.for_s)
+
+    @property
+    def ends_for_good(self) -> str:
+        """The node that it ends for good; empty: none."""
+        if self.method in ENDS_A_NODE and self.for_s is None:
+            return str(self.subjects[0])
+        return str(self.options["victim"]) if self.options.get("fate") == "never" else ""
 
     def __str__(self) -> str:
         subjects = [
@@ -156,11 +163,7 @@ class Plan:
     @property
     def lost(self) -> list[str]:
         """The nodes that end for good."""
-        return [
-            str(step.subjects[0])
-            for step in self.steps
-            if step.method in ENDS_A_NODE and step.for_s is None
-        ]
+        return list(dict.fromkeys(filter(None, (step.ends_for_good for step in self.steps))))
 
     def select(self, selection: PlanSelection) -> "Plan":
         """Return this plan with only these parts.

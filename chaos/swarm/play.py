@@ -10,15 +10,22 @@ that is being shrunk must stay playable whatever is missing. A step is also skip
 destroy more memory than the copies survive: at most a minority of the copies of a key may be lost,
 or recovering, at once (`_may_forget`). So no acknowledged write may ever be lost, and no node may
 report a loss.
+
+With disks, any number of nodes may crash, and a power cut waits for nothing (`outage`). The first
+phase goes on until its nodes are back. The world knows which writes may be lost then.
 """
 
 import inspect
+from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from typing import Final
+
+import trio
 
 from chaos.faults import FaultHandle
 from chaos.names import NotPossible, UnknownName
 from chaos.scenario import Scenario
+from chaos.swarm.outage import BACK_S, NEVER, Outage, play_outage, take_locks
 from chaos.swarm.plan import (
     DEMAND_S,
     ENDS_A_NODE,
@@ -35,7 +42,7 @@ from chaos.violation import LIVENESS, Violation
 from chaos.workload import Client
 from chaos.world import World
 from chaos.world_base import CRASHED, FAILED, PAUSED, STOPPED, UP
-from cluster.environment import BuggifySites
+from cluster.environment import BuggifySites, random_stream
 from cluster.errors import ClusterError
 
 DEMAND_TIMEOUT_S: Final = 1.0
@@ -49,7 +56,13 @@ DEMAND_KEYS: Final = 20
 No load uses them. A write or read of the loads' keys would repair them before they are checked.
 """
 
+CORE_WORKS: Final = "the core must work"
+AFTER_OUTAGE_S: Final = 1.0
+"""Seconds for which clients go on once the nodes are back."""
+
+OUTAGE: Final = "outage"
 RESTART: Final = "restart"
+BREAKS_A_DISK: Final = ("full_disk", "lose_disk")
 CHANGE: Final = "change"
 CHANGE_TRIED_S: Final = 4.0
 """Seconds for which a ring change is tried again, since it is refused while another one is under
@@ -81,8 +94,12 @@ async def _safety(world: World, plan: Plan) -> None:
         for load in plan.loads:
             await stack.enter_async_context(world.workload(**load.options))
         steps = _Steps(world, plan)
-        await steps.run()
-        await steps.end()
+        async with trio.open_nursery() as nursery:
+            if world.has_disks:
+                nursery.start_soon(take_locks, world)
+            await steps.run()
+            await steps.end()
+            nursery.cancel_scope.cancel()
 
 
 class _Steps:
@@ -96,6 +113,16 @@ class _Steps:
         """Nodes that may not exist yet when a step names them."""
         self._handles: Final[dict[int, FaultHandle]] = {}
         self._to_restart: Final[dict[int, str]] = {}
+        self._is_strict: Final = plan.options.get("fsync_interval_s") == 0
+        self._beside = 0
+        """How many outages, shutdowns and restarts are under way beside the other steps."""
+        self._outages: Final = trio.Lock()
+        self._stopping: Final[list[str]] = []
+        self._has_ended = False
+        self._held_back = ""
+        """The node whose return the outage under way decides."""
+        self._gone: Final[set[str]] = set()
+        """Nodes that have ended for good."""
 
     async def run(self) -> None:
         """Begin and undo each step at its time, until the phase ends."""
@@ -116,10 +143,64 @@ class _Steps:
         """Undo the remaining steps, except those that last for good."""
         for step in self._plan.steps:
             await self._undo(step)
+        self._has_ended = True
+        world = self._world
+        if world.has_disks:
+            for node in world.nodes:  # those that have ended for their disks
+                self._start_beside(self._restart, node)
+            was_down = False
+            while self._beside:
+                await world.sleep(DEMAND_PAUSE_S)
+                was_down = was_down or self._outages.locked()
+            await world.sleep(AFTER_OUTAGE_S if was_down else 0.0)
+
+    def _start_beside(self, function: Callable[..., Awaitable[None]], *arguments: object) -> None:
+        """Run something that may wait for a disk, so that the next steps need not."""
+
+        async def run() -> None:
+            try:
+                await function(*arguments)
+            finally:
+                self._beside -= 1
+
+        self._beside += 1
+        self._world.spawn(run)
+
+    async def _restart(self, node: str) -> None:
+        """Start a node with a disk again, unless an outage does, or it has ended for good."""
+        world = self._world
+        await world.disk_works(node)
+        is_held = node in self._gone or node == self._held_back
+        if world.states[node] in (CRASHED, STOPPED) and not is_held and node not in self._stopping:
+            await world.restart(node)
+
+    async def _outage(self, step: PlanStep) -> None:
+        """Play a power cut; one that strikes during another one's return only cuts the power."""
+        world, outage = self._world, Outage(**step.options)
+        # Beside a node that is away, a minority that restarts has to wait for it.
+        nodes = () if self._plan.lost or self._held_back else tuple(map(str, step.subjects))
+        rng = random_stream(self._plan.seed, f"outage/{step.number}")
+        if self._outages.locked():
+            outage = Outage(down_s=outage.down_s, apart_s=outage.apart_s)
+            await play_outage(world, nodes, outage, rng, lambda: self._has_ended)
+            return
+        async with self._outages:
+            self._held_back = outage.victim
+            if outage.fate == NEVER and world.states[outage.victim] in (UP, PAUSED):
+                self._gone.add(outage.victim)
+            await play_outage(world, nodes, outage, rng, lambda: self._has_ended)
+            self._held_back = ""
+        if outage.victim:
+            await self._restart(outage.victim)
 
     async def _may_forget(self, step: PlanStep) -> bool:
-        """Whether, after this step, at most a minority of a key's copies has lost its memory."""
+        """Whether, after this step, at most a minority of a key's copies has lost its memory.
+
+        With disks any number may end, if all come back.
+        """
         world, factor = self._world, int(self._plan.options["replication_factor"])
+        if world.has_disks and not self._plan.lost and not self._held_back:
+            return True
         gone = [n for n, state in world.states.items() if state in (CRASHED, STOPPED, FAILED)]
         missing = {*gone, *await world.recovering(), str(step.subjects[0])}
         return len(missing) <= (min(factor, self._plan.nodes) - 1) // 2
@@ -133,20 +214,36 @@ class _Steps:
             self._world.event("phase", f"step {step.number} is left out: {error}")
 
     async def _begin(self, step: PlanStep) -> None:
-        method = getattr(self._world, step.method)
         if step.method == CHANGE:
             self._world.spawn(self._change, step)
-            return
-        if step.method in ENDS_A_NODE and not await self._may_forget(step):
+        elif step.method == OUTAGE:
+            self._start_beside(self._outage, step)
+        elif step.method in ENDS_A_NODE and not await self._may_forget(step):
             self._world.event("phase", f"step {step.number} is left out: too few would remember")
-            return
+        elif step.method == "stop_node" and self._world.has_disks:
+            self._start_beside(self._stop, step)
+        else:
+            await self._call(step)
+
+    async def _stop(self, step: PlanStep) -> None:
+        """Shut a node with a disk down, and start it again if its time has passed meanwhile."""
+        began_s, node = self._world.now_s(), str(step.subjects[0])
+        self._stopping.append(node)
+        await self._call(step)
+        self._stopping.remove(node)
+        if self._has_ended or self._world.now_s() >= began_s + step.end_s - step.at_s:
+            await self._undo(step)
+
+    async def _call(self, step: PlanStep) -> None:
+        method = getattr(self._world, step.method)
         try:
             result = method(*step.subjects, **step.options)
             if inspect.isawaitable(result):
                 await result
+                self._gone.update(filter(None, [step.ends_for_good]))
                 if step.undo == RESTART:
                     self._to_restart[step.number] = str(step.subjects[0])
-            else:
+            elif result is not None:
                 self._handles[step.number] = result
         except UnknownName as error:
             if not self._newcomers.intersection(step.subjects):
@@ -160,7 +257,11 @@ class _Steps:
         if handle is not None:
             handle.stop()
         node = self._to_restart.pop(step.number, "")
-        if node and self._world.states[node] in (CRASHED, STOPPED):
+        if handle is not None and step.method in BREAKS_A_DISK and self._is_strict:
+            node = str(step.subjects[0])  # it has ended for its disk
+        if node and self._world.has_disks:
+            self._start_beside(self._restart, node)
+        elif node and self._world.states[node] in (CRASHED, STOPPED):
             await self._world.restart(node)
 
 
@@ -169,7 +270,7 @@ async def _liveness(world: World, plan: Plan) -> None:
     world.heal()
     await _recovered(world)
     _break(world, plan.outcast)
-    world.event("phase", "the core must work")
+    world.event("phase", CORE_WORKS)
     await world.sleep(GRACE_S)
     until_s = world.now_s() + DEMAND_S
     connecting = world.client(level="QUORUM", timeout_s=DEMAND_TIMEOUT_S, patience_s=DEMAND_S)
@@ -197,10 +298,11 @@ async def _end_changes(world: World) -> None:
 
 async def _recovered(world: World) -> None:
     """Wait until no node is recovering, so that the outcast has no copy that another node needs."""
-    until_s = world.now_s() + RECOVERY_S
+    within_s = BACK_S if world.has_disks else RECOVERY_S
+    until_s = world.now_s() + within_s
     while recovering := await world.recovering():
         if world.now_s() >= until_s:
-            text = f"{', '.join(recovering)} did not recover in {RECOVERY_S:g} s without faults"
+            text = f"{', '.join(recovering)} did not recover in {within_s:g} s without faults"
             world.found([Violation(LIVENESS, text, at_s=world.now_s(), nodes=tuple(recovering))])
             return
         await world.sleep(DEMAND_PAUSE_S)

@@ -277,9 +277,10 @@ class VotingCopies:
         self.lost += how is VotingRule.LOSS
         return how
 
-    def give_vote(self, partition: int) -> None:
-        """Let a recovering copy vote."""
-        self._set(attrs.evolve(self._copies, warming=self._copies.warming & ~(1 << partition)))
+    def set_votes(self, partitions: int, *, votes: bool) -> None:
+        """Let the copies in a bitmap vote, or keep them recovering."""
+        warming = self._copies.warming & ~partitions | (0 if votes else partitions)
+        self._set(attrs.evolve(self._copies, warming=warming))
 
     def pull_again(self, partitions: int) -> None:
         """Note that records of these copies, which do not vote, were removed."""
@@ -295,7 +296,7 @@ class VotingCopies:
         gone = self.lost_sources.intersection(others) - valid.keys()
         if not is_enough(len(others), valid.values(), len(gone)):
             return None
-        self.give_vote(partition)
+        self.set_votes(1 << partition, votes=True)
         if sum(not each.warming for each in valid.values()) >= sources_needed(len(others) + 1):
             return VotingRule.QUORUM
         forgetful = {

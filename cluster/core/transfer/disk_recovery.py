@@ -30,6 +30,9 @@ from cluster.core.values import COUNTER_BITS, BootId, NodeId, fence_above, quoru
 CEILING_WAIT_MS: Final = CEILING_MS + 4_000
 """Longest wait for a ceiling. One that is further ahead shows that the clock was set back."""
 
+SAVING_S: Final = 1.0
+"""Longest time for which a request for a page waits for the disk."""
+
 
 def present_owner(heard: PulledFrom) -> PresentOwner:
     """Return a source as `majority` sees it; one without a journal has no more than its vote."""
@@ -66,6 +69,12 @@ class DiskRecovery:
         self._lost_at: Final[dict[NodeId, tuple[BootId, int]]] = {}
         """By current owner: its boot, and the `lost` that it has announced in this ring."""
         self._has_set_aside = False
+        self._heard_in: Final[dict[NodeId, BootId]] = {}
+        """By peer: the boot of its last announcement."""
+        self._saving_since: float | None = None
+        """Since when requests for pages wait for the known boots to be saved."""
+        self._unsaved_votes = 0
+        """Complete copies that get their votes once the disk says which owners they supersede."""
         ledger.copies = self.copies.saved
 
     # ------------------------------------------------------------------ start and ring
@@ -91,7 +100,7 @@ class DiskRecovery:
     def enter_ring(self, view: RingView, before: RingView | None, dropped: Sequence[int]) -> None:
         """Follow a ring; call it before the `dropped` copies are removed from the table."""
         if before is not None and before.epoch != view.epoch:
-            self._lost = self._lost_before = 0
+            self._lost = self._lost_before = self._unsaved_votes = 0
             self._lost_at.clear()
             # A finished change has brought the copies to the disks of the new owners, if this node
             # was a source. If it has missed the change, it cannot know that.
@@ -124,12 +133,27 @@ class DiskRecovery:
     def _is_present(self, node: NodeId) -> bool:
         return self._routes.is_reachable(node) and node not in self._routes.fences
 
-    @property
-    def may_give_loaded(self) -> bool:
-        """Whether the node is confirmed, and has saved the boots of its peers if its disk works."""
-        ledger = self._ledger
-        is_saved = ledger.saved.boots == ledger.known_boots.changes or bool(ledger.failure)
-        return self._voting.confirmed and is_saved
+    def may_give(self, partitions: Sequence[int]) -> bool:
+        """Whether the node may answer a request for a page now.
+
+        It saves the boot of the asking node first, so that a later fence is above that boot. A disk
+        that fails or hangs holds up no recovery. Loaded copies wait until the node is confirmed.
+        """
+        ledger, now = self._ledger, self._x.now
+        if ledger.saved.boots == ledger.known_boots.changes:
+            self._saving_since = None
+        elif self._saving_since is None:
+            self._saving_since = now
+        if (
+            not ledger.failure
+            and self._saving_since is not None
+            and now < self._saving_since + SAVING_S
+        ):
+            return False
+        for node, boot in self._heard_in.items():
+            if not self._routes.is_current(node, boot):
+                self.copies.forget_peer(node)
+        return self._voting.confirmed or not any(self.copies.loaded >> p & 1 for p in partitions)
 
     def is_held_back(self, partition: int) -> bool:
         """Whether a copy may not be given to other owners yet; see `LoadedCopies.is_held_back`."""
@@ -161,6 +185,7 @@ class DiskRecovery:
 
     def hear(self, node: NodeId, boot: BootId, news: DiskNews | None) -> int:
         """Take the announcement of a peer. Returns the copies that it supersedes."""
+        self._heard_in[node] = boot
         if news is not None and news.has_saved:
             self._routes.known_boots.note_proven(node, boot)
         # A node without a journal has no copy that outlasts its boot, and supersedes none.
@@ -197,9 +222,8 @@ class DiskRecovery:
 
     def may_vote(self, partition: int, present: Mapping[NodeId, PresentOwner]) -> bool:
         """Whether nothing on a disk keeps a copy from getting its vote, whatever the rule."""
-        own = present[self._own].copy
-        is_loaded = self.copies.loaded >> partition & 1
-        if is_loaded and 0 < own.voted_in < superseded_by(present.values()).get(self._own, 0):
+        fence = superseded_by(present.values()).get(self._own)
+        if fence is not None and self.copies.superseded_at(fence) >> partition & 1:
             return False  # it is discarded once that is announced
         assert self._routes.view is not None, "partitions are of a ring"
         owners = len(self._routes.view.table.rows[partition])
@@ -232,6 +256,35 @@ class DiskRecovery:
                 fence = fence_above(max(boot, self._x.clock.read(self._x.wall_ms)))
                 self._coordinator.learn_boot(node, fence)
         return None
+
+    def note_vote(self, partition: int, supersedes: Sequence[tuple[NodeId, BootId]]) -> None:
+        """Note that a copy is complete. If it leaves an absent owner behind, it votes once saved.
+
+        Otherwise another crash could forget that, after clients have seen the copy.
+        """
+        before = self.copies.state_of(partition).supersedes
+        self.copies.vote(partition, supersedes)
+        added = set(self.copies.state_of(partition).supersedes).difference(before)
+        if not all(self._is_present(node) for node, _ in added):
+            self._unsaved_votes |= 1 << partition
+            self._voting.set_votes(1 << partition, votes=False)
+
+    @property
+    def unsaved_votes(self) -> int:
+        """Complete copies that wait for the disk before they vote."""
+        return self._unsaved_votes
+
+    def give_saved_votes(self) -> bool:
+        """Let the copies vote whose states are on the disk by now. Returns whether there are any."""
+        boot = self._x.settings.boot
+        saved = sum(
+            bits for each, bits in self._ledger.saved.copies.states if each.voted_in == boot
+        )
+        voting = self._unsaved_votes & saved
+        if voting:
+            self._unsaved_votes &= ~voting
+            self._voting.set_votes(voting, votes=True)
+        return bool(voting)
 
     def note_loss(self, partition: int) -> None:
         """Note that a copy has got its vote with a possible loss."""

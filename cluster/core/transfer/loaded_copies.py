@@ -60,7 +60,7 @@ class LoadedCopies:
             self._synced_in,
             self.doubt_ms,
             0 if self._view is None else self._view.epoch,
-            owned.moving & ~self._synced | owned.target & ~owned.moving & ~self._whole,
+            owned.moving & ~self._synced | owned.target & ~owned.moving & ~self.whole,
         )
 
     def state_of(self, partition: int) -> CopyState:
@@ -68,7 +68,8 @@ class LoadedCopies:
         return next((each for each, bits in self._states.items() if bits >> partition & 1), NO_COPY)
 
     @property
-    def _whole(self) -> int:
+    def whole(self) -> int:
+        """The whole copies in the current table."""
         return sum(bits for state, bits in self._states.items() if state.is_whole)
 
     @property
@@ -88,7 +89,7 @@ class LoadedCopies:
             kept = owned.current
         elif before.is_changing and view.table_number == before.epoch:
             kept = owned.target & ~owned.moving | self._synced
-            self._set(self._synced & ~self._whole, CopyState(self._synced_in, is_whole=True))
+            self._set(self._synced & ~self.whole, CopyState(self._synced_in, is_whole=True))
             for state, bits in list(self._states.items()):
                 if state.is_whole:  # synced in this boot, so these vote now
                     self._set(bits & ~self.loaded, CopyState(self._boot, True, state.supersedes))
@@ -147,9 +148,23 @@ class LoadedCopies:
         superseded = 0
         for name, fence, bitmap in news.supersedes:
             if name == self._node_id:
-                older = (bits for state, bits in self._states.items() if state.voted_in < fence)
-                superseded |= int.from_bytes(bitmap, "little") & sum(older)
-        return superseded & self.loaded
+                superseded |= int.from_bytes(bitmap, "little") & self.superseded_at(fence)
+        return superseded
+
+    def superseded_at(self, fence: BootId) -> int:
+        """Return the loaded copies that a fence of this node would supersede.
+
+        Only whole copies that have voted since are spared. Others have taken writes without a vote,
+        in boots that no journal names.
+        """
+        since = (
+            bits for each, bits in self._states.items() if each.is_whole and each.voted_in > fence
+        )
+        return self.loaded & ~sum(since)
+
+    def forget_peer(self, node: NodeId) -> None:
+        """Note that a peer has restarted since it was heard."""
+        self._lacking_at.pop(node, None)
 
     def is_held_back(self, partition: int, gone: Collection[NodeId] = ()) -> bool:
         """Whether a loaded copy may be superseded, or out of date, for all that this node knows.

@@ -191,11 +191,12 @@ class Recovery:
         Args:
             partitions: the copies, as a bitmap.
             keep_from: a clock reading from which on records are kept, and promises with them. None:
-                nothing is kept, and the journal is set aside.
+                nothing is kept.
         """
         assert self.disk is not None, "other nodes have no records from an earlier boot"
         table, listed = self._table, list(bits_of(partitions))
-        self.disk.note_dropped(listed, sets_aside=keep_from is None)
+        is_whole = bool(partitions & self.disk.copies.whole)
+        self.disk.note_dropped(listed, sets_aside=is_whole)
         for partition in listed:
             records = table.partition(partition)
             table.drop(partition)
@@ -377,18 +378,20 @@ class Recovery:
         voting, is_current = self._voting, self._routes.is_current
         before, present = voting.copies, disk.present(partition, valid, report)
         is_recovering = before.warming >> partition & 1
-        if is_recovering and not disk.may_vote(partition, present):
+        if disk.unsaved_votes >> partition & 1 or (
+            is_recovering and not disk.may_vote(partition, present)
+        ):
             return None
         how = voting.try_complete(partition, valid, is_current)
         supersedes = [*superseded_by(present.values()).items()]
         if voting.recovering_bits >> partition & 1:
             verdict = disk.by_majority(partition, present)
             if verdict is not None:
-                voting.give_vote(partition)
+                voting.set_votes(1 << partition, votes=True)
                 self.counters.copies_without_all_owners += 1
                 how, supersedes = verdict[0], [*supersedes, *verdict[1]]
         if (before.warming & ~voting.recovering_bits) >> partition & 1:
-            disk.copies.vote(partition, supersedes)
+            disk.note_vote(partition, supersedes)
         if (before.unpulled & ~voting.copies.unpulled) >> partition & 1:
             disk.copies.sync(partition)
         ceiling = max(each.disk.ceiling for each in present.values())
@@ -447,9 +450,11 @@ class Recovery:
         source, disk, asked = self._source, self.disk, message.partitions
         if disk is None or not same_ring or not asked:
             return source.answer(message, same_ring=same_ring, is_idle=self._x.is_idle)
-        if any(disk.copies.loaded >> each & 1 for each in asked):
+        if not disk.may_give(asked):
+            return source.refuse(message, FailureCode.WARMING)
+        if disk.copies.loaded:
             held_back = len(list(takewhile(disk.is_held_back, asked)))
-            if not disk.may_give_loaded or (held_back and not message.may_withhold):
+            if held_back and not message.may_withhold:
                 return source.refuse(message, FailureCode.WARMING)
             if held_back:
                 return source.withhold(message, held_back)
@@ -543,6 +548,8 @@ class Recovery:
 
     def on_saved(self) -> None:
         """Note that the journal has saved another state."""
+        if self.disk is not None and self.disk.give_saved_votes():
+            self._tell_routes()
         self._change()
 
     def _change(self) -> None:

@@ -196,7 +196,7 @@ class CopyRecovery:
         clock = self._coordinator.context.clock
         return clock.read(self._environment.wall_ms()) + (CEILING_MS << COUNTER_BITS)
 
-    def on_saved(self) -> None:
+    def on_saved(self, ctx: Context[Any]) -> None:
         """Pass on what the journal has saved, if that is more than records."""
         journal, x = self._journal, self._coordinator.context
         assert journal is not None, "else nothing is saved"
@@ -204,8 +204,12 @@ class CopyRecovery:
             x.ceiling = journal.ceiling
         if journal.saved != self._saved:
             self._saved = journal.saved
+            before = self.voting.recovering_bits
             self.recovery.on_saved()
+            if self.voting.recovering_bits != before:
+                self._tell_puller(ctx)
             self._tell_progress()
+            self._on_change()
 
     def _save_soon(self) -> None:
         """Ask the journal for a turn if the ring, boots or complete copies are news to it."""
@@ -365,7 +369,7 @@ class CopyRecovery:
         """Handle a message of a peer. Returns the answers."""
         recovery, sender, boot = self.recovery, batch.sender, batch.boot
         if isinstance(message, TransferRead):
-            self._save_soon()  # loaded copies are given only after that
+            self._save_soon()  # pages are given only after that
             return [recovery.read(message, same_ring=same_ring)]
         if isinstance(message, WarmBits):
             if message.epoch and self._view is not None and message.epoch == self._view.epoch:

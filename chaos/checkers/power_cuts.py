@@ -1,0 +1,172 @@
+"""Power cuts: judges a history in which the last writes before some moments may be lost.
+
+A `Doubt` is a span of time that ends when a majority of owners has crashed. Each key may go back to
+a state that it had within the span, and to no other. So of the writes that were acknowledged within
+the span, the first ones stay, in the order of their versions. The others **never happened**: no
+later operation may see them, however much later a disk that has them returns. The history of a key
+holds if it does for some choice of the writes that stay.
+
+Operations within the span are judged before anything is taken out of it. All other operations are
+judged as always.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final
+
+import attrs
+
+from chaos.checkers.levels import ONE_OWNER, share_of
+from chaos.history import LIFE, Action, Operation, OperationOutcome
+from chaos.violation import Violation
+
+Judge = Callable[[Sequence[Operation]], list[Violation]]
+
+CHOICES_MAX: Final = 400
+"""Most choices that are tried for one key. If none of them holds, the first one is reported."""
+
+
+@attrs.frozen
+class Doubt:
+    """Writes that were acknowledged in this span may be lost; seconds since the start of the run.
+
+    Attributes:
+        from_s: writes that were acknowledged before are on enough disks.
+        until_s: when the last node of the majority crashed.
+        is_late: whether a disk was behind by more than its interval. Then later writes may get
+            stamps below those of lost ones, if clocks were set back. Tokens of locks never do.
+    """
+
+    from_s: float
+    until_s: float
+    is_late: bool = False
+
+    def covers(self, one: Operation) -> bool:
+        """Whether an operation was under way within the span."""
+        return one.complete_s > self.from_s and one.invoke_s < self.until_s
+
+
+def check(
+    operations: Sequence[Operation], doubts: Sequence[Doubt], judge: Judge
+) -> list[Violation]:
+    """Judge the operations of one key, with these doubts in the order of their ends."""
+    return _Search(judge).first_fault(operations, _joined(operations, doubts))
+
+
+def _joined(operations: Sequence[Operation], doubts: Sequence[Doubt]) -> list[Doubt]:
+    """Join doubts between whose ends no operation on the key has succeeded."""
+    joined: list[Doubt] = []
+    for doubt in doubts:
+        if joined and not any(
+            joined[-1].until_s < one.complete_s <= doubt.until_s and _is_ok(one)
+            for one in operations
+        ):
+            joined[-1] = Doubt(min(joined[-1].from_s, doubt.from_s), doubt.until_s)
+        else:
+            joined.append(doubt)
+    return [doubt for doubt in joined if any(map(doubt.covers, operations))]
+
+
+class _Search:
+    """Tries the choices of one doubt after the other, the likeliest first."""
+
+    def __init__(self, judge: Judge) -> None:
+        self._judge: Final = judge
+        self._left = CHOICES_MAX
+
+    def first_fault(self, some: Sequence[Operation], doubts: Sequence[Doubt]) -> list[Violation]:
+        """Return the violations of the likeliest choice; none if any choice holds."""
+        self._left -= 1
+        if not doubts:
+            return self._judge(some)
+        doubt, *later = doubts
+        before = [_as_of(one, doubt.until_s) for one in some if one.invoke_s < doubt.until_s]
+        if found := self._judge(before):
+            return found
+        first: list[Violation] = []
+        for choice in _choices(some, doubt):
+            found = self.first_fault(choice, later)
+            if not found:
+                return []
+            if not first or found[0].at_s > first[0].at_s:
+                first = found
+            if self._left <= 0:
+                break
+        return first
+
+
+def _choices(some: Sequence[Operation], doubt: Doubt) -> Iterator[list[Operation]]:
+    """Yield the operations without those that never happened, for each state of the key."""
+    ended = [one for one in some if doubt.covers(one) and one.complete_s <= doubt.until_s]
+    writes = [one for one in ended if one.is_write and _is_ok(one)]
+    if all(one.stamp for one in writes):
+        writes.sort(key=lambda one: one.stamp)
+    else:
+        writes.sort(key=lambda one: one.complete_s)
+    likeliest = _likeliest(some, writes, doubt)
+    for count in sorted(range(len(writes) + 1), key=lambda each: abs(each - likeliest)):
+        lost = {one.number for one in writes[count:]}
+        values = {one.value for one in writes[count:]} - {None}
+        ends = any(one.action is Action.DELETE for one in writes[count:])
+        choice = []
+        for one in some:
+            if doubt.covers(one):
+                if one.number not in lost:
+                    choice += _kept(one, doubt)
+            elif not (_is_alone(one) and (one.value in values or (ends and one.value is None))):
+                choice.append(one)
+        yield choice
+
+
+def _kept(one: Operation, doubt: Doubt) -> list[Operation]:
+    """Return what is still known of an operation within the span that is not a lost write."""
+    if one.action in LIFE and _is_ok(one):
+        return [_unknown(one)]
+    if not one.is_write:
+        return []  # it may have seen a lost write
+    return [_as_of(one, doubt.until_s) if _is_ok(one) else one]
+
+
+def _likeliest(some: Sequence[Operation], writes: Sequence[Operation], doubt: Doubt) -> int:
+    """Guess how many of the writes stay, by the first operation after the span that shows it."""
+    counts = {one.value: at for at, one in enumerate(writes, 1) if one.value is not None}
+    for one in some:
+        if one.invoke_s > doubt.until_s and _is_ok(one) and not _is_alone(one):
+            if one.action is Action.INCR:
+                return counts.get(str(int(one.value or 0) - one.amount), 0)
+            seen = one.value if one.action is Action.GET else one.applied and one.expected
+            return counts.get(seen, 0) if isinstance(seen, str) else len(writes)
+    return len(writes)
+
+
+def _as_of(one: Operation, at_s: float) -> Operation:
+    """Return an operation as it was known at this time."""
+    return one if one.complete_s <= at_s or not _is_ok(one) else _unknown(one)
+
+
+def _unknown(one: Operation) -> Operation:
+    is_answer = one.action in (Action.GET, Action.INCR)
+    return attrs.evolve(
+        one,
+        outcome=OperationOutcome.UNKNOWN,
+        value=None if is_answer else one.value,
+        stamp="",
+        found=None,
+        applied=None,
+    )
+
+
+def _is_ok(one: Operation) -> bool:
+    return one.outcome is OperationOutcome.OK
+
+
+def _is_alone(one: Operation) -> bool:
+    """Whether a read may have been answered by one owner, or from the memory of its client."""
+    return one.action is Action.GET and (bool(one.near_s) or share_of(one) == ONE_OWNER)
+
+
+def with_lasting_stamps(
+    operations: Sequence[Operation], doubts: Sequence[Doubt]
+) -> list[Operation]:
+    """Return the operations whose stamps later ones have to exceed, lost or not."""
+    late = [doubt for doubt in doubts if doubt.is_late]
+    return [one for one in operations if not any(doubt.covers(one) for doubt in late)]

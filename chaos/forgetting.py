@@ -1,0 +1,107 @@
+"""Which acknowledged writes may be lost in a world with disks, by the promise of docs/disk.md.
+
+A node forgets the writes of the last interval when it crashes, and all writes since its disk fell
+behind. It forgets everything if it loses its disk. A write may be lost only if a majority of its
+owners has forgotten it or stays away. This follows from the faults of the world alone, whatever the
+nodes have really saved. Times are seconds since the start of the run.
+"""
+
+import math
+from typing import Final
+
+import attrs
+
+from chaos.checkers.power_cuts import Doubt
+
+CATCH_UP_S: Final = 2.5
+"""How long a journal may take to catch up once its disk works again: its longest pause between two
+attempts, and a turn."""
+
+
+@attrs.define
+class Stall:
+    """A time in which a node cannot save: its disk is slow or fails, or the node does not run."""
+
+    from_s: float
+    until_s: float = math.inf
+
+
+@attrs.frozen
+class MajorityCrash:
+    """A moment at which a majority of some owners had forgotten writes, and not recovered yet.
+
+    Attributes:
+        at_s: the moment.
+        from_s: since when a majority of them has forgotten the same writes.
+        alone_from_s: since when one of them has. That is enough if another owner stays away.
+    """
+
+    at_s: float
+    from_s: float
+    alone_from_s: float
+
+
+class Forgetting:
+    """The writes that each node has forgotten; see the module."""
+
+    def __init__(self, interval_s: float) -> None:
+        """Start with nodes that have this `--fsync-interval`."""
+        self._interval_s: Final = interval_s
+        self._stalls: Final[dict[str, list[Stall]]] = {}
+        self._forgotten: Final[dict[str, list[tuple[float, float]]]] = {}
+        """By node that has not recovered since: the spans whose writes it has forgotten."""
+        self._recovered_s: Final[dict[str, float]] = {}
+        self.crashes: Final[list[MajorityCrash]] = []
+
+    def stall(self, node: str, now_s: float) -> Stall:
+        """Note that a node cannot save from now on; set `until_s` when it can."""
+        stall = Stall(now_s)
+        self._stalls.setdefault(node, []).append(stall)
+        return stall
+
+    def recovered(self, node: str, now_s: float) -> None:
+        """Note that a node has all its copies."""
+        self._recovered_s.setdefault(node, now_s)
+
+    def _saved_s(self, node: str, now_s: float) -> float:
+        """Return up to when the disk of a node has to have its writes."""
+        saved_s = now_s - self._interval_s
+        for stall in sorted(self._stalls.get(node, ()), key=lambda each: -each.until_s):
+            if stall.until_s + CATCH_UP_S > saved_s:
+                saved_s = min(saved_s, stall.from_s - self._interval_s)
+        return saved_s
+
+    def ended(self, node: str, now_s: float, majority: int, *, is_clean: bool) -> None:
+        """Note that a node has crashed, or was shut down."""
+        is_stalled = any(each.until_s > now_s for each in self._stalls.get(node, ()))
+        forgets = self._interval_s and (is_stalled or not is_clean)
+        self._forget(node, self._saved_s(node, now_s) if forgets else now_s, now_s, majority)
+
+    def lost_disk(self, node: str, now_s: float, majority: int) -> None:
+        """Note that a node has lost its disk, or got an old copy of it."""
+        self._forget(node, -math.inf, now_s, majority)
+
+    def _forget(self, node: str, from_s: float, now_s: float, majority: int) -> None:
+        for each, recovered_s in self._recovered_s.items():
+            if self._saved_s(each, now_s) > recovered_s:
+                self._forgotten.pop(each, None)
+        self._recovered_s.pop(node, None)
+        self._forgotten.setdefault(node, []).append((from_s, now_s))
+        spans = [span for some in self._forgotten.values() for span in some if span[0] < span[1]]
+        if len(self._forgotten) < majority or not spans:
+            return
+        shared = (start for start, _ in spans if self._count(start) >= majority)
+        alone = (start for start, _ in spans if math.isfinite(start))
+        from_s = min(shared, default=now_s)
+        self.crashes.append(MajorityCrash(now_s, from_s, min((from_s, *alone))))
+
+    def _count(self, at_s: float) -> int:
+        """Return how many nodes have forgotten the writes just after this time."""
+        return sum(
+            any(start <= at_s < end for start, end in spans) for spans in self._forgotten.values()
+        )
+
+    def doubt(self, crash: MajorityCrash, *, were_all_back: bool) -> Doubt:
+        """Return the writes that a crash may have cost."""
+        from_s = crash.from_s if were_all_back else crash.alone_from_s
+        return Doubt(from_s, crash.at_s, crash.alone_from_s < crash.at_s - 2 * self._interval_s)
