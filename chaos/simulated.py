@@ -233,7 +233,8 @@ class SimulatedWorld(World):
             held = await replicator.ask(GetRecord(key.encode()), timeout_s=ASK_TIMEOUT_S)
         except AskError as error:
             raise InternalError(f"{node} does not tell its record of {key}: {error}") from error
-        if held is None or records.is_expired(held, life.node.environment.wall_ms()):
+        wall_ms = life.node.environment.wall_ms() - self._wrong_ms.get(node, 0)
+        if held is None or records.is_expired(held, wall_ms):
             return None
         kind = " deleted" if records.is_tombstone(held) else ""
         expiry_ms = records.expiry_of(held)

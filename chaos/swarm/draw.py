@@ -99,6 +99,9 @@ NEEDS_DISKS: Final = frozenset(("outage", "bad_disks"))
 
 OUTAGES_MAX: Final = 2
 
+DISK_LOAD_SHARE: Final = 0.4
+"""Part of their usual rate at which clients work in plans with disks, which last longer."""
+
 NODES: Final = (3, 3, 4, 5, 5, 6)
 OUTCAST_RATE: Final = 0.5
 OCCURRENCES_MAX: Final = 3
@@ -144,20 +147,20 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS) -> Plan:
         node = rng.choice([name for name in names if name not in lost])
         outcast = Outcast(node=node, how=rng.choice(("isolate", "pause")))
     sites = random_stream(seed, "plan/sites")
+    loads = _loads(random_stream(seed, "plan/loads"))
+    loads += _atomic(random_stream(seed, "plan/atomic")) or _mixed(
+        random_stream(seed, "plan/mixed")
+    )
+    loads += _near(random_stream(seed, "plan/leases"))
+    if has_disks:
+        loads = [load | {"rate": round(load["rate"] * DISK_LOAD_SHARE)} for load in loads]
+        loads += _cold(random_stream(seed, "plan/cold"))
     return Plan(
         seed=seed,
         nodes=nodes,
         options=options,
         kinds=on,
-        loads=_numbered(
-            _loads(random_stream(seed, "plan/loads"))
-            + (
-                _atomic(random_stream(seed, "plan/atomic"))
-                or _mixed(random_stream(seed, "plan/mixed"))
-            )
-            + _near(random_stream(seed, "plan/leases"))
-            + (_cold(random_stream(seed, "plan/cold")) if has_disks else [])
-        ),
+        loads=_numbered(loads),
         steps=steps,
         sites=tuple(site for site in SITES if sites.random() < LIKELY.get(site, SITE_RATE)),
         outcast=outcast,

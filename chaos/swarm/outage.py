@@ -30,7 +30,7 @@ READ_BACK_S: Final = 2.0
 """The keys that were written within this time before a cut are read after it."""
 
 READ_BACK_MAX: Final = 30
-LOCK_PAUSE_S: Final = 0.15
+LOCK_PAUSE_S: Final = 0.25
 
 
 @attrs.frozen(kw_only=True)

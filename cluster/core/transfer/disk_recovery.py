@@ -275,7 +275,7 @@ class DiskRecovery:
         return self._unsaved_votes
 
     def give_saved_votes(self) -> bool:
-        """Let the copies vote whose states are on the disk by now. Returns whether there are any."""
+        """Let the copies vote whose states are saved by now. Returns whether there are any."""
         boot = self._x.settings.boot
         saved = sum(
             bits for each, bits in self._ledger.saved.copies.states if each.voted_in == boot
