@@ -91,7 +91,8 @@ class Forgetting:
         if len(self._forgotten) < majority or not spans:
             return
         shared = (start for start, _ in spans if self._count(start) >= majority)
-        alone = (start for start, _ in spans if math.isfinite(start))
+        earliest = (min(some)[0] for some in self._forgotten.values())
+        alone = filter(math.isfinite, earliest)  # a node without its disk is not relied on
         from_s = min(shared, default=now_s)
         self.crashes.append(MajorityCrash(now_s, from_s, min((from_s, *alone))))
 

@@ -122,21 +122,18 @@ def test_what_an_isolated_node_alone_had_counts_as_lost_as_soon_as_others_replac
     play(scenario)
 
 
-def test_a_change_that_no_disk_had_before_an_outage_may_be_forgotten():
+@pytest.mark.parametrize("after_s", [0.0, 0.02, 0.3])
+def test_a_change_that_was_acknowledged_outlasts_a_power_cut(after_s):
     async def scenario(world):
         await world.add_node()
         await world.sleep(1)
-        saved = world.saved
-
-        async def change_once_all_is_saved():
-            await saved()
-            await world.change("join", "n4")
-
-        world.saved = change_once_all_is_saved
+        await world.change("join", "n4")
+        await world.sleep(after_s)
         await world.outage()
+        await world.changed()
         await world.settle(idle_s=0)
         world.check_all()
-        assert await epoch(world) == 1
+        assert await epoch(world) == 3
 
     run = play(scenario, options={"data_dir": "disk"})
     assert run.verdict is Verdict.HELD, run.violations

@@ -49,6 +49,7 @@ class JournalLedger:
         known_boots: the boots of other nodes.
         table: the replicator's table, once there is one.
         clock: the replicator's clock.
+        is_open: whether the replicator has taken over all that was found, so that turns may begin.
         ring: the ring that the replicator uses, as `RingSpec.as_wire` gives it.
         copies: returns the states of the replicator's copies.
         vote: returns the ring keeper's vote on the next ring; see `SavedState`.
@@ -78,6 +79,7 @@ class JournalLedger:
     known_boots: KnownBoots = attrs.field(factory=KnownBoots)
     table: RecordTable | None = None
     clock: HybridClock | None = None
+    is_open: bool = False
     ring: Sequence[Any] = ()
     copies: Callable[[], SavedCopies] = SavedCopies
     vote: Callable[[], Sequence[Any]] = tuple

@@ -210,11 +210,12 @@ class RingConsensus:
 
     def vote_row(self) -> Sequence[Any]:
         """Return the ring and this node's vote on the next one; empty if it may lack a vote."""
-        if self.ring is None or not self._saves_votes:
+        known = self._found if self.ring is None else (self.ring, self.vote)
+        if known is None or not self._saves_votes:
             return ()
-        vote = self.vote
+        ring, vote = known
         accepted = () if vote.ring is None else vote.ring.as_wire()
-        return self.ring.as_wire(), vote.promised, vote.ballot, accepted
+        return ring.as_wire(), vote.promised, vote.ballot, accepted
 
     def note_saved(self, row: Sequence[Any]) -> None:
         """Note that a `vote_row` is on the disk."""

@@ -228,8 +228,8 @@ class Journal(Behaviour[Any]):
         """Save what has changed. If the disk fails, it is saved in a later turn."""
         ledger = self._ledger
         async with self._saving:
-            if ledger.table is None:
-                return  # the replicator has not started
+            if not ledger.is_open:
+                return
             before, ceiling = ledger.saved, ledger.ceiling
             try:
                 while True:

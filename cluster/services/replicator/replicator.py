@@ -215,6 +215,8 @@ class Replicator(Behaviour[Any]):
             self.receive(ctx, RingChanged(view, (), confirmed=False))
             self._recovery.restored(is_whole=journal.found.is_whole)
             self.settled(ctx)
+        if journal is not None:
+            journal.is_open = True
         self._node.actor("ring_keeper").tell_control(Republish(ctx.ref))
 
     def receive(self, ctx: Context[Any], message: Any) -> None:

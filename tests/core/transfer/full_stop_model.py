@@ -8,7 +8,6 @@ Records are numbers that are never overwritten. Coordinators are owners. Ring ch
 clocks are left out. Real boots are even, fences are odd.
 """
 
-import copy
 import enum
 import functools
 import itertools
@@ -61,11 +60,11 @@ class Bug(enum.Enum):
     VOTE_BEFORE_SAVE = enum.auto()
     """A copy votes before the disk says which owners it supersedes."""
     UNSAVED_BOOT_COUNTS = enum.auto()
-    """News, and pages of voting copies, count before their sender has saved the receiver's boot."""
-    OLD_FENCE_TAKEN_OVER = enum.auto()
-    """A copy begins to supersede an absent owner by a fence below a known boot of that owner."""
+    """A voting copy gives pages before its node has saved the boot of the asking one."""
+    PAGES_NOT_CHECKED = enum.auto()
+    """A loaded copy votes although a page says that it is superseded."""
     PARTIAL_COPIES_KEPT = enum.auto()
-    """A copy that is not whole is neither held back nor discarded."""
+    """A copy that is not whole is never discarded."""
 
 
 class BrokenPromiseError(AssertionError):
@@ -121,8 +120,9 @@ class Node:
         self.copies = LoadedCopies(name, boot)
         self.copies.enter_ring(view)
         self.copies.load(disk.copies, disk.copies.doubt_ms or int(not disk.is_clean))
+        self.copies.loaded &= 1  # the other partitions are not played
         self.is_complete = self.votes = False
-        self.discarded_at = 0
+        self.heard_in: Boots = {}
         self.arriving: dict[str, Page] = {}
         self.pulled: dict[str, Page] = {}
         self.operation: Operation | None = None
@@ -324,18 +324,13 @@ class Model:
         if node.latest(sender) != source.boot:
             return
         saved = source.disk.copies
-        is_known = source.disk.boots.get(receiver) == node.boot
         news = DiskNews(
             [(*pair, b"\1") for pair in saved.supersedes()],
             lacking=bytes([not saved.states]),
-            is_saving=source.is_saving or not (is_known or Bug.UNSAVED_BOOT_COUNTS in self.bugs),
+            is_saving=source.is_saving,
         )
-        is_superseded = bool(node.copies.hear(sender, news))
-        fence = dict(saved.supersedes().keys()).get(receiver, 0)
-        if self._is_partial(node):
-            is_superseded = fence > max(node.discarded_at, node.copies.state_of(0).voted_in)
-        if is_superseded and Bug.NO_DISCARD not in self.bugs:
-            node.discarded_at = fence
+        node.heard_in[sender] = source.boot
+        if node.copies.hear(sender, news) and self._may_discard(node):
             self._discard(node)
 
     def _discard(self, node: Node) -> None:
@@ -348,18 +343,18 @@ class Model:
             if self.promises[write].keepers and not is_kept:
                 raise BrokenPromiseError(f"discarded: the last copy of {write}")
 
-    def _is_partial(self, node: Node) -> bool:
-        return not node.copies.state_of(0).is_whole and Bug.PARTIAL_COPIES_KEPT not in self.bugs
+    def _may_discard(self, node: Node) -> bool:
+        is_kept = Bug.PARTIAL_COPIES_KEPT in self.bugs and not node.copies.whole
+        return not is_kept and Bug.NO_DISCARD not in self.bugs
 
     def wait(self, name: str) -> None:
         self.nodes[name].copies.has_waited = True
 
     def _is_held_back(self, node: Node) -> bool:
-        copies = node.copies
-        if self._is_partial(node):
-            copies = copy.copy(copies)
-            copies.loaded = 1
-        return Bug.NO_HOLDING_BACK not in self.bugs and copies.is_held_back(0)
+        for name, boot in node.heard_in.items():
+            if node.latest(name) > boot:
+                node.copies.forget_peer(name)
+        return Bug.NO_HOLDING_BACK not in self.bugs and node.copies.is_held_back(0)
 
     def _is_absent(self, node: Node, other: str) -> bool:
         return not self._reaches(node.name, other) or node.is_fenced(other)
@@ -400,9 +395,13 @@ class Model:
     def vote(self, name: str, later: int) -> None:
         """Give a copy its vote if it may have one, or fence the absent owners."""
         node = self.up.get(name)
-        if node is None or node.is_complete or self._is_held_back(node):
+        if node is None or node.is_complete:
             return
         pulled = {n: page.owner for n, page in node.pulled.items() if node.latest(n) == page.boot}
+        fence = superseded_by(pulled.values()).get(name)
+        is_checked = Bug.PAGES_NOT_CHECKED not in self.bugs and self._may_discard(node)
+        if fence and is_checked and node.copies.superseded_at(fence):
+            return
         present = {**pulled, name: self._report(node)}
         absent = [each for each in self.names if each not in present]
         outcome: Vote | Wait
@@ -411,7 +410,7 @@ class Model:
         elif not absent:
             outcome = Vote(sum(map(may_have_forgotten, present.values())) >= self.needed)
         elif node.copies.has_waited and all(self._is_absent(node, each) for each in absent):
-            outcome = self._decide(node, present, absent)
+            outcome = self._decide(present, absent)
         else:
             return
         if isinstance(outcome, Wait):
@@ -429,7 +428,7 @@ class Model:
         node.votes = Bug.VOTE_BEFORE_SAVE in self.bugs or not node.is_saving
 
     def _decide(
-        self, node: Node, present: dict[str, PresentOwner], absent: list[str]
+        self, present: dict[str, PresentOwner], absent: list[str]
     ) -> Vote | Wait:
         """Call `decide`; a planted bug changes what it is told, or its result."""
         for name, each in present.items():
@@ -439,14 +438,6 @@ class Model:
             if Bug.MINORITY_FENCES in self.bugs and each.votes:
                 present[name] = PresentOwner(False, each.copy, attrs.evolve(each.disk, doubt_ms=0))
         outcome = decide(present, absent)
-        if outcome == Vote() and Bug.OLD_FENCE_TAKEN_OVER not in self.bugs:
-            own, offered = dict(node.copies.state_of(0).supersedes), superseded_by(present.values())
-            if any(own.get(n, 0) < offered.get(n, 0) < node.boots.get(n, 0) for n in absent):
-                in_doubt = {
-                    name: attrs.evolve(each, disk=attrs.evolve(each.disk, doubt_ms=1))
-                    for name, each in present.items()
-                }
-                outcome = decide(in_doubt, absent)
         if Bug.NO_FENCE in self.bugs and isinstance(outcome, Wait) and outcome.to_fence:
             return Vote(True, tuple((each, boot + 1) for each, boot in outcome.to_fence))
         return outcome

@@ -52,15 +52,8 @@ RETURNS = {
             f"merge C B; vote C 1; {ONLY_C_HAS_IT}; {WITHOUT_C}; start C 1; {ALL_MEET}"
         ),
     ),
-    "news from before the fence": (
-        Bug.UNSAVED_BOOT_COUNTS,
-        (
-            f"{ONLY_C_HAS_IT}; start AB 1; start C 3; announce A C; announce B C; {WITHOUT_C};"
-            "split ABC; pull C A; pull C B; merge C A; merge C B; vote C 1; get CA"
-        ),
-    ),
     "news between two votes": (
-        Bug.OLD_FENCE_TAKEN_OVER,
+        Bug.PAGES_NOT_CHECKED,
         (
             f"put CA; save C; stop B; crash AC; {A_FENCES_C}; save A;"
             "start C 3; announce C B; save B; announce B C; wait C; split AB; recover AB; get AB;"
@@ -130,10 +123,9 @@ def test_one_restart_beside_a_partition_fences_only_with_a_planted_bug():
 @pytest.mark.parametrize(
     ("bug", "seed", "promise"),
     [
-        (Bug.EMPTY_COPIES_COUNT, 240, "lost"),
-        (Bug.NO_FENCE, 73, "unreported"),
+        (Bug.EMPTY_COPIES_COUNT, 80, "lost"),
         (Bug.NO_FENCE, 99, "discarded"),
-        (Bug.VOTE_BEFORE_SAVE, 77, "returned"),
+        (Bug.VOTE_BEFORE_SAVE, 1182, "returned"),
     ],
 )
 def test_random_runs_find_planted_bugs(bug, seed, promise):

@@ -60,5 +60,6 @@ def test_the_doubt_is_saved_until_all_loaded_copies_vote():
     copies = loaded()
     copies.vote(0, ())
     assert copies.saved().doubt_ms == 5
-    copies.vote(1, ())
+    for partition in range(1, 256):
+        copies.vote(partition, ())
     assert copies.saved().doubt_ms == 0

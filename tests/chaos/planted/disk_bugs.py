@@ -1,0 +1,94 @@
+"""Known bugs of nodes with disks, planted one at a time; see `bugs`."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from unittest.mock import PropertyMock, patch
+
+from cluster.core.known_boots import KnownBoots
+from cluster.core.ring.ring_consensus import RingConsensus
+from cluster.core.transfer.disk_recovery import DiskRecovery
+from cluster.core.transfer.loaded_copies import LoadedCopies
+from cluster.services.journal.memory_files import MemoryFiles
+from cluster.services.replicator.copy_recovery import CopyRecovery
+
+
+def _always(value):
+    return PropertyMock(return_value=value)
+
+
+@contextmanager
+def changes_wait_for_no_disk() -> Iterator[None]:
+    """Votes on the ring, and reports of complete copies, count while they are in memory only."""
+    with (
+        patch.object(RingConsensus, "_reported", property(lambda register: register.vote)),
+        patch.object(DiskRecovery, "unsaved_for_target", _always(0)),
+    ):
+        yield
+
+
+@contextmanager
+def no_ceiling() -> Iterator[None]:
+    """After a crash, clocks continue from the last reading that was saved."""
+    load = DiskRecovery.load
+
+    def without(recovery):
+        recovery._ledger.found.ceiling = 0
+        load(recovery)
+
+    with patch.object(DiskRecovery, "load", without):
+        yield
+
+
+@contextmanager
+def everyone_has_to_be_back() -> Iterator[None]:
+    """A restarted node does not know its votes on the ring, so it waits for all other nodes."""
+    with patch.object(RingConsensus, "vote_row", lambda _: ()):
+        yield
+
+
+@contextmanager
+def one_clock_expires_values() -> Iterator[None]:
+    """A node drops expired values before it has compared its clock with others."""
+    with patch.object(CopyRecovery, "is_clock_trusted", _always(True)):
+        yield
+
+
+@contextmanager
+def late_disks_keep_their_writes() -> Iterator[None]:
+    """A node that returns keeps the writes that the others have gone on without."""
+    with patch.object(LoadedCopies, "superseded_at", lambda *_: 0):
+        yield
+
+
+@contextmanager
+def loaded_copies_are_given_at_once() -> Iterator[None]:
+    """A node gives pages from its disk before it has heard whether that is out of date."""
+    with (
+        patch.object(DiskRecovery, "may_give", lambda *_: True),
+        patch.object(LoadedCopies, "is_held_back", lambda *_: False),
+    ):
+        yield
+
+
+@contextmanager
+def every_boot_has_to_be_saved() -> Iterator[None]:
+    """A journal counts as out of date if its disk was full for a whole boot."""
+    note = KnownBoots.note
+
+    def proven(boots, node, boot):
+        note(boots, node, boot)
+        boots._set_compared(node, boot, 0)
+
+    with patch.object(KnownBoots, "note", proven):
+        yield
+
+
+@contextmanager
+def nothing_is_synced() -> Iterator[None]:
+    """The journal writes its files, and leaves it to the system when they reach the disk."""
+
+    async def sync(disk, _number):
+        await disk._wait()
+
+    with patch.object(MemoryFiles, "sync", sync):
+        yield
