@@ -118,9 +118,10 @@ class AgreedTime:
 
         A clock of 0 comes from a release that does not send its clock.
         """
-        self._is_compared = True
         now = self._now()
         doubt_ms = (now - sent_at) * 500
+        if not their_ms or abs(their_ms - self._machine_ms()) <= 2 * doubt_ms + self._offset_max_ms:
+            self._is_compared = True  # a reading that is too inexact to use shows this much
         if not their_ms or doubt_ms > DOUBT_SHARE_MAX * self._offset_max_ms:
             return
         seen = _Seen(their_ms - sent_at * 1000 - doubt_ms, doubt_ms, now)
@@ -150,9 +151,11 @@ class AgreedTime:
         return int(agreed_ms)
 
     def why_unsure(self) -> str:
-        """Return why this node should not stamp new writes yet; empty if it may.
+        """Return why this node should not use its clock for requests yet; empty if it may.
 
-        If there are other ring members, one of them must have had the chance to send its clock.
+        If there are other ring members, it must know the clock of one, or another node's clock must
+        be near its own. A single stamp from a clock that is hours ahead would make all later stamps
+        of this node as high, and other nodes refuse those.
         """
         if self._is_compared or self._members <= self._alone:
             return ""
@@ -184,6 +187,7 @@ class AgreedTime:
         ]
         if not bases_ms:
             return
+        self._is_compared = True
         own_ms = self._own_ms()
         if self._alone <= self._members:
             bases_ms.append(own_ms)

@@ -44,9 +44,6 @@ TRIED_MAX: Final = 4
 """Most stamps under which a client has tried a write before a coordinator continues it."""
 
 _KINDS: Final = frozenset(AtomicKind)
-_TIMED: Final = frozenset((Write, Delete, Expire, Atomic))
-"""Requests that get a stamp or an expiry by this node's clock alone. A touch is not one of them: it
-only prolongs."""
 _ENCODINGS: Final = frozenset(bytes((n,)) for n in range(rec.BYTES, rec.CUSTOM + 1))
 
 
@@ -61,9 +58,9 @@ def refusal(x: CoordinatorContext, request: ClientRequest) -> Refused | None:
         counters.requests_unavailable += 1
         text = f"{x.settings.node_id} has no ring yet; hypercache status says what it waits for"
         return Refused(request.request_id, FailureCode.UNAVAILABLE, text, RETRY_AFTER_MS)
-    if type(request) in _TIMED and (doubt := x.settings.clock_doubt()):
+    if doubt := x.settings.clock_doubt():
         counters.requests_unavailable += 1
-        text = f"{x.settings.node_id} takes no writes: {doubt}; ask another node"
+        text = f"{x.settings.node_id} takes no requests: {doubt}; ask another node"
         return Refused(request.request_id, FailureCode.UNAVAILABLE, text, RETRY_AFTER_MS)
     if x.pending >= x.settings.requests_max:
         counters.requests_overloaded += 1

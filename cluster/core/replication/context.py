@@ -65,7 +65,7 @@ class Settings:
         repair_keys: most keys in one batch of such repairs.
         registers_together: fewest keys of one request that are written as one if they need no
             prepare, see `paxos.one_round_writes`.
-        clock_doubt: says why this node should not stamp new writes yet; empty: it may.
+        clock_doubt: says why this node should not use its clock yet; empty: it may.
     """
 
     node_id: NodeId

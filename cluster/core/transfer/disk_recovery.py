@@ -19,7 +19,7 @@ from cluster.core.ring.ring import RingView
 from cluster.core.transfer.loaded_copies import LoadedCopies
 from cluster.core.transfer.majority import (
     PresentOwner,
-    Wait,
+    MustWait,
     decide,
     may_have_forgotten,
     superseded_by,
@@ -221,7 +221,9 @@ class DiskRecovery:
         return present
 
     def may_vote(self, partition: int, present: Mapping[NodeId, PresentOwner]) -> bool:
-        """Whether nothing on a disk keeps a copy from getting its vote, whatever the rule."""
+        """Whether the clock and the disks let a copy get its vote, whatever the rule."""
+        if self._x.settings.clock_doubt():
+            return False  # fences, and the ballots that it would refuse, are readings of the clock
         fence = superseded_by(present.values()).get(self._own)
         if fence is not None and self.copies.superseded_at(fence) >> partition & 1:
             return False  # it is discarded once that is announced
@@ -248,7 +250,7 @@ class DiskRecovery:
         there = {n: each for n, each in present.items() if n == self._own or self._is_present(n)}
         absent = [node for node in self._routes.view.table.rows[partition] if node not in there]
         verdict = decide(there, absent)
-        if not isinstance(verdict, Wait):
+        if not isinstance(verdict, MustWait):
             return VotingRule.LOSS if verdict.is_lossy else VotingRule.EVERYONE, verdict.supersedes
         for node, boot in verdict.to_fence:
             if self._routes.fences.get(node, 0) <= boot:

@@ -31,7 +31,7 @@ class PresentOwner:
 
 
 @attrs.frozen
-class Vote:
+class MayVote:
     """The copy may vote.
 
     Attributes:
@@ -44,7 +44,7 @@ class Vote:
 
 
 @attrs.frozen
-class Wait:
+class MustWait:
     """The copy may not vote yet.
 
     Attributes:
@@ -76,7 +76,7 @@ class PossibleLoss:
         )
 
 
-def decide(present: Mapping[NodeId, PresentOwner], absent: Collection[NodeId]) -> Vote | Wait:
+def decide(present: Mapping[NodeId, PresentOwner], absent: Collection[NodeId]) -> MayVote | MustWait:
     """Decide about one copy; `present` and `absent` together are the owners of its partition."""
     needed = quorum(len(present) + len(absent))
     superseded = superseded_by(present.values())
@@ -84,22 +84,22 @@ def decide(present: Mapping[NodeId, PresentOwner], absent: Collection[NodeId]) -
         node for node, each in present.items() if 0 < each.copy.voted_in < superseded.get(node, 0)
     }
     if sum(each.copy.is_whole or node in covered for node, each in present.items()) < needed:
-        return Wait()
+        return MustWait()
     boots, fences = dict[NodeId, BootId](), dict[NodeId, BootId]()
     for node in absent:
         rows = [row for each in present.values() for row in each.disk.absent if row[0] == node]
         if len(rows) < len(present):
-            return Wait()  # one of the present owners reaches it
+            return MustWait()  # one of the present owners reaches it
         boots[node], fences[node] = max(row[1] for row in rows), min(row[2] for row in rows)
     voters = [node for node in absent if superseded.get(node, 0) <= boots[node]]
     forgetful = sum(may_have_forgotten(each) for n, each in present.items() if n not in covered)
     if len(voters) + forgetful < needed:
-        return Vote()
+        return MayVote()
     if sum(not each.votes for each in present.values()) < needed:
-        return Wait()
+        return MustWait()
     if unfenced := tuple((node, boots[node]) for node in voters if fences[node] <= boots[node]):
-        return Wait(unfenced)
-    return Vote(is_lossy=True, supersedes=tuple((node, fences[node]) for node in voters))
+        return MustWait(unfenced)
+    return MayVote(is_lossy=True, supersedes=tuple((node, fences[node]) for node in voters))
 
 
 def superseded_by(owners: Collection[PresentOwner]) -> dict[NodeId, BootId]:

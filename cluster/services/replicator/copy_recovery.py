@@ -187,8 +187,9 @@ class CopyRecovery:
         """
         if self._journal is None or self._environment.is_learned():
             return True
-        view = self._view
-        return view is not None and (len(view.members) == 1 or not self.voting.recovering_bits)
+        if self._view is None or self._environment.why_unsure():
+            return False
+        return len(self._view.members) == 1 or not self.voting.recovering_bits
 
     def _next_ceiling(self) -> int:
         if not self.is_clock_trusted:

@@ -281,14 +281,17 @@ class Replicator(Behaviour[Any]):
         x, session_id = self._x, batch.session_id
         if not self._reply_routes.heard(session_id, batch.connection, batch.reply_to):
             return  # the connection has ended: an answer would not arrive
-        self._clock.observe_client(batch.header.clock, x.wall_ms)
+        # A wall clock that is far ahead would believe the readings that clients have from it.
+        is_sure = x.routes.view is not None and not x.settings.clock_doubt()
+        if is_sure:
+            self._clock.observe_client(batch.header.clock, x.wall_ms)
         chains = [
             chain_of(session_id, request.request_id)
             for request in batch.requests
             if not isinstance(request, UNANSWERED)
         ]
         ctx.notes("ClientRequest", chains, message_id=None, cause=ctx.message_id)
-        same_ring = batch.header.digest == self._mail.ring_digest
+        same_ring = is_sure and batch.header.digest == self._mail.ring_digest
         requests: list[ClientRequest | Settled] = []
         unanswered = 0
         for request in batch.requests:

@@ -10,6 +10,7 @@ from cluster.core.transfer.disk_recovery import DiskRecovery
 from cluster.core.transfer.loaded_copies import LoadedCopies
 from cluster.services.journal.memory_files import MemoryFiles
 from cluster.services.replicator.copy_recovery import CopyRecovery
+from cluster.services.ring.ring_agreement import RingAgreement
 
 
 def _always(value):
@@ -19,7 +20,14 @@ def _always(value):
 @contextmanager
 def changes_wait_for_no_disk() -> Iterator[None]:
     """Votes on the ring, and reports of complete copies, count while they are in memory only."""
+    refusal = RingAgreement._refusal
+
+    def blind(agreement, *arguments):
+        with patch.object(agreement, "_journal", None):
+            return refusal(agreement, *arguments)
+
     with (
+        patch.object(RingAgreement, "_refusal", blind),
         patch.object(RingConsensus, "_reported", property(lambda register: register.vote)),
         patch.object(DiskRecovery, "unsaved_for_target", _always(0)),
     ):

@@ -25,8 +25,8 @@ from cluster.core.ring.ring_spec import RingMember
 from cluster.core.transfer.loaded_copies import LoadedCopies
 from cluster.core.transfer.majority import (
     PresentOwner,
-    Vote,
-    Wait,
+    MayVote,
+    MustWait,
     decide,
     may_have_forgotten,
     superseded_by,
@@ -404,16 +404,16 @@ class Model:
             return
         present = {**pulled, name: self._report(node)}
         absent = [each for each in self.names if each not in present]
-        outcome: Vote | Wait
+        outcome: MayVote | MustWait
         if sum(each.votes for each in pulled.values()) >= sources_needed(len(self.names)):
-            outcome = Vote()
+            outcome = MayVote()
         elif not absent:
-            outcome = Vote(sum(map(may_have_forgotten, present.values())) >= self.needed)
+            outcome = MayVote(sum(map(may_have_forgotten, present.values())) >= self.needed)
         elif node.copies.has_waited and all(self._is_absent(node, each) for each in absent):
             outcome = self._decide(present, absent)
         else:
             return
-        if isinstance(outcome, Wait):
+        if isinstance(outcome, MustWait):
             for each, boot in outcome.to_fence:
                 if self.faults not in (Faults.CRASHES, Faults.LOST_DISKS):
                     raise BrokenPromiseError(f"fenced: {each} without need")
@@ -429,7 +429,7 @@ class Model:
 
     def _decide(
         self, present: dict[str, PresentOwner], absent: list[str]
-    ) -> Vote | Wait:
+    ) -> MayVote | MustWait:
         """Call `decide`; a planted bug changes what it is told, or its result."""
         for name, each in present.items():
             if Bug.EMPTY_COPIES_COUNT in self.bugs:
@@ -438,8 +438,8 @@ class Model:
             if Bug.MINORITY_FENCES in self.bugs and each.votes:
                 present[name] = PresentOwner(False, each.copy, attrs.evolve(each.disk, doubt_ms=0))
         outcome = decide(present, absent)
-        if Bug.NO_FENCE in self.bugs and isinstance(outcome, Wait) and outcome.to_fence:
-            return Vote(True, tuple((each, boot + 1) for each, boot in outcome.to_fence))
+        if Bug.NO_FENCE in self.bugs and isinstance(outcome, MustWait) and outcome.to_fence:
+            return MayVote(True, tuple((each, boot + 1) for each, boot in outcome.to_fence))
         return outcome
 
     def settle(self, side: str) -> None:
