@@ -42,6 +42,8 @@ TERMINATE_GRACE_S: Final = 30.0
 POLL_INTERVAL_S: Final = 0.02
 """How often to read the output of a starting node; there is no polling once it is ready."""
 TAIL_LINES: Final = 20
+EXIT_UNSAVED: Final = 3
+"""The exit code of a node after a shutdown in which its disk did not take the last changes."""
 GUARD_SCRIPT: Final = Path(__file__).with_name("launch_guard.py")
 
 
@@ -85,6 +87,11 @@ class NodeProcess:
     def running(self) -> bool:
         """Whether the process exists."""
         return self._process is not None and self._process.poll() is None
+
+    @property
+    def has_unsaved_changes(self) -> bool:
+        """Whether it was shut down, and its disk did not take the last changes."""
+        return self._process is not None and self._process.poll() == EXIT_UNSAVED
 
     @property
     def _started(self) -> trio.Process:

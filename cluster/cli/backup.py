@@ -1,4 +1,7 @@
-"""`hypercache export` and `import`: all keys of a cluster in one file, and back."""
+"""`hypercache export` and `import`: all keys of a cluster in one file, and back.
+
+`hypercache restore` does the same with the records that nodes have set aside.
+"""
 
 import argparse
 import fcntl
@@ -11,8 +14,10 @@ from functools import partial
 from pathlib import Path
 from typing import IO, Any, Final
 
+import attrs
 import trio
 
+from cluster.cli.asking import first_answer
 from cluster.cli.exits import DONE, INTERRUPTED, NOT_FOUND
 from cluster.cli.exporting import Exporter, Place, place_in
 from cluster.cli.importing import Importer
@@ -21,6 +26,7 @@ from cluster.cli.output import write
 from cluster.cli.parsing import Commands, checked
 from cluster.cli.progress import Show, shown_progress
 from cluster.cli.quoting import unquoted
+from cluster.cli.restoring import SetAsideRecords, parts_with, read_set_aside
 from cluster.cli.retrying import retrying
 from cluster.cli.shell import Shell
 from cluster.core.journal.frames import Stored
@@ -94,6 +100,33 @@ def add_commands(commands: Commands) -> None:
         help="continue an interrupted import at the place that it named",
     )
 
+    restore = commands.add(
+        "restore",
+        _restore,
+        "add the keys that the cluster lacks from records that nodes have set aside (.old files)",
+        without_level="it writes each key at LINEARIZABLE",
+    )
+    restore.add_argument(
+        "directories",
+        type=checked(path),
+        metavar="DIR",
+        nargs="+",
+        help="a --data-dir, or a copy of its .old files; of several, the newest state counts",
+    )
+    restore.add_argument(
+        "--to-file",
+        type=checked(path),
+        metavar="FILE",
+        help="write the keys into a new export instead, and leave the cluster alone",
+    )
+    restore.add_argument(
+        "--prefix",
+        type=unquoted,
+        metavar="TEXT",
+        default=b"",
+        help="only keys that begin with this text",
+    )
+
 
 # ------------------------------------------------------------------ export
 
@@ -106,23 +139,29 @@ async def _export(shell: Shell, arguments: argparse.Namespace) -> int:
             raise ConfigError("export: a terminal cannot show this; name a FILE, or use a pipe")
         await _write_keys(shell, arguments, shell.output.data, Place())
         return DONE
-    path = _new_file(arguments.file, replace=arguments.force)
+    with _written(_new_file(arguments.file, replace=arguments.force)) as (file, partly):
+        place = _place(file, arguments) if arguments.resume else Place()
+        file.truncate(place.end)
+        file.seek(place.end)
+        try:
+            exporter = await _write_keys(shell, arguments, file, place)
+        except ClusterError:
+            if place.keys:
+                shell.output.remark(f"{place.keys} keys are in {partly}; continue with --resume")
+            else:
+                partly.unlink()
+            raise
+    _tell(shell, {"keys": place.keys, "locks_left_out": exporter.leases})
+    return DONE
+
+
+@contextmanager
+def _written(path: Path) -> Iterator[tuple[IO[bytes], Path]]:
+    """Give a partial file and its path; after the block, it is on the disk under its true name."""
     partly = path.with_name(path.name + PARTIAL)
     try:
         with _locked(partly) as file:
-            place = _place(file, arguments) if arguments.resume else Place()
-            file.truncate(place.end)
-            file.seek(place.end)
-            try:
-                exporter = await _write_keys(shell, arguments, file, place)
-            except ClusterError:
-                if place.keys:
-                    shell.output.remark(
-                        f"{place.keys} keys are in {partly}; continue with --resume"
-                    )
-                else:
-                    partly.unlink()
-                raise
+            yield file, partly
             sync_file(file.fileno())
             partly.replace(path)
     except OSError as error:
@@ -131,8 +170,6 @@ async def _export(shell: Shell, arguments: argparse.Namespace) -> int:
         sync_directory(path.parent)
     except OSError as error:
         raise Unavailable(f"{path} may not survive a power cut: {error.strerror}") from error
-    _tell(shell, {"keys": place.keys, "locks_left_out": exporter.leases})
-    return DONE
 
 
 def _new_file(name: str, *, replace: bool) -> Path:
@@ -215,8 +252,7 @@ async def _import(shell: Shell, arguments: argparse.Namespace) -> int:
     if is_interrupted:
         return INTERRUPTED
     done = importer.done
-    names = ("written", "expired", "existing", "too_large", "refused")
-    _tell(shell, {name: getattr(done, name) for name in names})
+    _tell(shell, done.counts())
     lacking = done.lacks(from_start=is_whole)
     if lacking:
         shell.output.remark(f"{lacking}; everything else is imported")
@@ -282,7 +318,62 @@ def _mapped(file: IO[bytes]) -> Iterator[Stored]:
         yield data
 
 
-# ------------------------------------------------------------------ both
+# ------------------------------------------------------------------ restore
+
+
+async def _restore(shell: Shell, arguments: argparse.Namespace) -> int:
+    name = arguments.to_file
+    if name is not None and (name == STREAM or await trio.Path(name).exists()):
+        raise ConfigError(f"restore: --to-file needs the name of a new file, not {name}")
+    found = await read_set_aside(arguments.directories, arguments.prefix)
+    if not shell.output.as_json:
+        for line in found.lines():
+            shell.output.line(line)
+    if name is None:
+        counts = await _add_missing(shell, found)
+    else:
+        with _written(Path(name)) as (file, _):
+            file.truncate()
+            counts = found.export(partial(write, file), int(shell.wall_s() * 1000))
+    counts["locks_left_out"] = found.locks
+    _tell(shell, counts, journals=[attrs.asdict(each) for each in found.journals])
+    is_whole = all(each.is_whole for each in found.journals)
+    return (
+        DONE if is_whole and not (counts.get("too_large") or counts.get("refused")) else NOT_FOUND
+    )
+
+
+async def _add_missing(shell: Shell, found: SetAsideRecords) -> dict[str, int]:
+    """Store the records whose keys have no value in the cluster; returns the counts."""
+    _, status = await first_answer(shell, "status", {})
+    if found.cluster not in {"", status["cluster"]}:
+        raise ConfigError(
+            f"restore: the records are of cluster {found.cluster}, and this is "
+            f"{status['cluster']}: name another --target, or move them with --to-file"
+        )
+    async with _connected(shell) as cache:
+        importer = Importer(shell, cache._driver, skip_existing=True)  # noqa: SLF001 - as in `_store`
+        left, retry = len(found.records), retrying(shell.output.remark)
+        try:
+            with _progress(shell, "restore") as show:
+                for part in parts_with(found.records.items()):
+                    await importer.write(part, retry)
+                    left -= len(part.keys)
+                    show(len(found.records), left, "")
+        except ClusterError:
+            shell.output.remark(
+                f"{importer.done.written} keys were added; run it again for the rest"
+            )
+            raise
+        finally:
+            if importer.done.written:
+                shell.output.remark(
+                    "keys that were deleted after the records were set aside may have come back"
+                )
+    return importer.done.counts()
+
+
+# ------------------------------------------------------------------ all
 
 
 def _connected(shell: Shell) -> AbstractAsyncContextManager[Any]:
@@ -310,10 +401,10 @@ def _progress(shell: Shell, what: str) -> Iterator[Show]:
         yield show
 
 
-def _tell(shell: Shell, counts: dict[str, int]) -> None:
-    """Print how many keys there were."""
+def _tell(shell: Shell, counts: dict[str, int], **details: Any) -> None:
+    """Print how many keys there were; JSON also gets the details."""
     if shell.output.as_json:
-        shell.output.json(counts)
+        shell.output.json(counts | details)
     else:
         parts = (f"{count} {name.replace('_', ' ')}" for name, count in counts.items() if count)
         shell.output.line(", ".join(parts) or "0 keys")

@@ -30,7 +30,7 @@ from cluster.client.control_link import ask_node
 from cluster.config import load
 from cluster.errors import ClusterError, ConfigError
 from cluster.gateway.resp.parsing import check_parser
-from cluster.launch import LaunchError, LocalCluster, NodeProcess, launch_cluster
+from cluster.launch import EXIT_UNSAVED, LaunchError, LocalCluster, NodeProcess, launch_cluster
 from cluster.net.tls_files import TlsFiles
 from cluster.net.trust import ClientTrust, Trust
 from cluster.option_values import between, path, whole
@@ -45,6 +45,9 @@ HTTP_OFFSET: Final = 1000
 """How much higher the HTTP port of a node is than its websocket port."""
 RESP_OFFSET: Final = 2000
 """How much higher the port for Redis clients is than a node's websocket port."""
+UNSAVED: Final = (
+    "the disk did not take the last changes; they are lost unless other nodes have them"
+)
 RESTART_PAUSE_S: Final = 1.0
 """Time before a killed node is started again, so that the others and people notice."""
 REFRESH_S: Final = 1.0
@@ -126,6 +129,7 @@ async def run(arguments: argparse.Namespace) -> int:
     kept = check_kept(arguments.keep, arguments.nodes)
     log_dir = None if arguments.log_dir is None else Path(arguments.log_dir)
     code = DONE
+    nodes: Sequence[NodeProcess] = ()
     with (
         output_in_threads(),
         tempfile.TemporaryDirectory(prefix="hypercache-tls-") as directory,
@@ -147,12 +151,16 @@ async def run(arguments: argparse.Namespace) -> int:
                     own_options=[("--resp", address) for address in resp],
                 )
                 async with launched as local:
+                    nodes = local.nodes
                     _introduce(local, files, kept)
                     await _watch(local, options, files, restarts=arguments.restart)
             except ClusterError as error:
                 sys.stderr.write(f"hypercache: {error}\n")
                 code = UNAVAILABLE
             nursery.cancel_scope.cancel()
+        if unsaved := ", ".join(node.id for node in nodes if node.has_unsaved_changes):
+            sys.stderr.write(f"hypercache: {unsaved}: {UNSAVED}\n")
+            code = UNAVAILABLE
     return code
 
 
@@ -342,10 +350,9 @@ async def attend(
         node: the node.
         options: the options that all nodes have in common.
         say: prints a line.
-        restarts: whether to start the node again after a crash; after a clean shutdown it stays
-            down.
+        restarts: whether to start the node again after a crash; after a shutdown it stays down.
     """
-    while (code := await node.wait()) and restarts:
+    while (code := await node.wait()) not in {0, EXIT_UNSAVED} and restarts:
         say(f"node {node.id} has ended with exit code {code}, and is started again")
         await trio.sleep(RESTART_PAUSE_S)
         try:
@@ -354,6 +361,8 @@ async def attend(
             say(str(error))
             break
     node.free_ports()  # so that the node can be restarted there
+    if code == EXIT_UNSAVED:
+        say(f"node {node.id}: {UNSAVED}")
     say(
         f"node {node.id} has ended with exit code {code}; to start it again, in another terminal: "
         f"{start_line(node, options)}"

@@ -1,6 +1,7 @@
 """`hypercache doctor`: asks every node, compares the answers, and reports problems with advice.
 
 It asks the questions. The checks are pure functions of the answers, see `cluster.diagnosis`.
+`hypercache acknowledge-loss` ends the one finding that no repair can end.
 """
 
 import argparse
@@ -8,19 +9,25 @@ import argparse
 import attrs
 import trio
 
-from cluster.cli.asking import EACH_BY_ITSELF, Question, ask_all, members_of
+from cluster.cli.asking import EACH_BY_ITSELF, Question, ask_all, find_members, members_of
 from cluster.cli.exits import DONE, NOT_FOUND, UNAVAILABLE
 from cluster.cli.parsing import Commands
 from cluster.cli.shell import Shell
-from cluster.diagnosis.answers import SurveyedMember
+from cluster.diagnosis.answers import Answer, SurveyedMember, span_text
 from cluster.diagnosis.checks import diagnose
 from cluster.diagnosis.findings import WORDS, Survey
 
 
 def add_commands(commands: Commands) -> None:
-    """Add the command."""
+    """Add the commands."""
     commands.add(
         "doctor", _doctor, "check a cluster and say what to do", without_level=EACH_BY_ITSELF
+    )
+    commands.add(
+        "acknowledge-loss",
+        _acknowledge_loss,
+        "end the finding and the alert that writes may be lost, on all members",
+        without_level=EACH_BY_ITSELF,
     )
 
 
@@ -35,6 +42,30 @@ async def _doctor(shell: Shell, _: argparse.Namespace) -> int:
     if not any(answer.body for answer in survey.statuses):
         return UNAVAILABLE
     return DONE if all(each.ok for each in findings) else NOT_FOUND
+
+
+async def _acknowledge_loss(shell: Shell, _: argparse.Namespace) -> int:
+    asked = await ask_all(shell, await find_members(shell), "acknowledge_loss")
+    answers = [each for each in asked if each.body is not None or each.member.is_owner]
+    if shell.output.as_json:
+        rows = [each.body or {"node": each.member.id, "error": each.error} for each in answers]
+        shell.output.json({"nodes": rows})
+    else:
+        shell.output.table(
+            ["node", "outcome"], [(each.member.id, _outcome(each)) for each in answers]
+        )
+    return DONE if all(each.body for each in answers) else UNAVAILABLE
+
+
+def _outcome(answer: Answer) -> str:
+    if answer.body is not None:
+        loss = answer.body["loss"]
+        return (
+            f"acknowledged: writes {span_text([loss])} may be lost" if loss else "reports no loss"
+        )
+    if "unknown topic" in answer.error:
+        return "runs an earlier release, which reports a loss until it restarts"
+    return answer.member.silence(answer.error)
 
 
 async def take_survey(shell: Shell) -> Survey:

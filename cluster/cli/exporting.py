@@ -32,6 +32,11 @@ LEASE_SUFFIXES: Final = (LOCK_SUFFIX, LOADING_SUFFIX)
 """The endings of the keys that clients lease. Values of other keys may only look like leases."""
 
 
+def is_lock(key: bytes, record: bytes) -> bool:
+    """Whether a record is a lease of a client, whose holder is gone when it would be restored."""
+    return key.endswith(LEASE_SUFFIXES) and is_lease(record)
+
+
 @attrs.define
 class Place:
     """How far an export has come.
@@ -185,7 +190,7 @@ class Exporter:
                 raise record
             if record is None or not is_visible(record, wall_ms):
                 continue
-            if key.endswith(LEASE_SUFFIXES) and is_lease(record):
+            if is_lock(key, record):
                 self.leases += 1
             else:
                 found[key] = record

@@ -20,7 +20,7 @@ _SAME: Final = {
     "incr KEY AMOUNT": "incrby incrbyfloat increment",
     "decr KEY AMOUNT": "decrby decrement",
     "export FILE": "backup dump save bgsave",
-    "import FILE": "restore load",
+    "import FILE": "load",
     "node": "start run serve server",
     "drain NODE": "stop shutdown",
     "plan join NODE": "join meet",

@@ -72,6 +72,11 @@ class Imported:
     read: int = 0
     end: int = 0
 
+    def counts(self) -> dict[str, int]:
+        """Return the numbers of keys by what has become of them."""
+        names = ("written", "expired", "existing", "too_large", "refused")
+        return {name: getattr(self, name) for name in names}
+
     def lacks(self, *, from_start: bool) -> str:
         """Return what is missing in the file; empty: nothing.
 
@@ -131,14 +136,14 @@ class Importer:
                 done.damaged += 1
                 continue
             if part.keys:
-                await self._write(part, retry)
+                await self.write(part, retry)
                 done.read += len(part.keys)
             if part.total is not None:
                 done.total = part.total
             done.end = part.end
             show(len(data), len(data) - part.end, "")
 
-    async def _write(self, part: ExportPart, retry: Retry) -> None:
+    async def write(self, part: ExportPart, retry: Retry) -> None:
         """Store the keys of one part that are wanted, fit and have not expired."""
         wall_ms, value_max = self._wall_ms(), self._driver.core.value_bytes_max
         for key, record in zip(part.keys, part.records, strict=True):

@@ -45,14 +45,14 @@ MODULES: Final[Mapping[str, Sequence[str]]] = {
         ),
     ),
     "survey": ("status", "ring", "keys"),
-    "doctor": ("doctor",),
+    "doctor": ("doctor", "acknowledge-loss"),
     "top": ("top",),
     "activity": ("clients", "hot-keys", "large-keys", "slow-requests"),
     "sync": ("sync",),
     "drain": ("drain",),
     "plan": ("plan", "cancel"),
     "token": ("token",),
-    "backup": ("export", "import"),
+    "backup": ("export", "import", "restore"),
 }
 """The modules of this package that declare commands, with their commands."""
 
@@ -160,7 +160,7 @@ def _shared_parser() -> LineParser:
 def _help() -> str:
     rows = [(name, f"{text} (python -m {module})") for name, (module, text) in PROGRAMS.items()]
     rows += [(each.name, each.text) for each in _declared(MODULES).values()]
-    commands = "".join(f"    {name:<13} {text}\n" for name, text in rows)
+    commands = "".join(f"    {name:<16} {text}\n" for name, text in rows)
     return (
         "HyperCache: a replicated in-memory key-value store.\n\n"
         f"{_shared_parser().format_help()}\n"

@@ -1,6 +1,7 @@
 """Answers of the members of a cluster to control topics."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
 from typing import Any, Final
 
 import attrs
@@ -58,3 +59,15 @@ def memory_of(status: Mapping[str, Any]) -> int:
 def ring_text(ring: Mapping[str, Any], digits: int = 16) -> str:
     """Return epoch and digest of a ring as text."""
     return f"{ring['epoch']}/{ring['digest'][:digits]}" if ring["digest"] else "none yet"
+
+
+def time_text(wall_ms: int) -> str:
+    """Return a wall clock reading as date and time in UTC, rounded down to seconds."""
+    return f"{datetime.fromtimestamp(wall_ms // 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
+
+
+def span_text(losses: Sequence[Mapping[str, int]]) -> str:
+    """Return the span of time that covers the `loss` of each of some nodes, in whole seconds."""
+    from_ms = min(each["from_ms"] for each in losses)
+    until = time_text(max(each["until_ms"] for each in losses) + 999)
+    return f"from {time_text(from_ms)} to {until}" if from_ms else f"at any time up to {until}"

@@ -9,7 +9,7 @@ from typing import Final
 
 from cluster.client.ring_answer import copies_per_key
 from cluster.core.values import quorum
-from cluster.diagnosis.answers import Answer, memory_of
+from cluster.diagnosis.answers import Answer, memory_of, span_text
 from cluster.diagnosis.findings import Finding, Survey, judged, named
 from cluster.diagnosis.node_answers import DAY_S, NodeAnswers, age_text
 from cluster.option_values import size_text
@@ -37,7 +37,9 @@ def check_data(survey: Survey) -> Iterator[Finding]:
     yield _quorums(nodes, ring_advice(survey))
     yield _losses(nodes)
     yield _memory(nodes)
-    yield from _disks([each for each in nodes if each.metric("journal_bytes")])
+    if any(each.has_disk for each in nodes):
+        yield _disks(nodes)
+        yield _set_aside(nodes)
     yield _certificates(nodes)
     yield _ownership(nodes)
 
@@ -56,8 +58,14 @@ def ring_advice(survey: Survey) -> str:
     )
     if is_missing or not all(map(lacks_ring, survey.statuses)):
         return "start the nodes that are missing, or correct --seed of those that wait"
+    has_disks = any(each.body.get("disk") for each in survey.statuses)
+    mount = (
+        "if the cluster had data, mount the volumes of --data-dir, and restart all nodes; else "
+        if has_disks
+        else ""
+    )
     return (
-        "start all nodes again with --bootstrap-expect and their exact number "
+        f"{mount}start all nodes again with --bootstrap-expect and their exact number "
         f"({known} are known here); see docs/outage.md"
     )
 
@@ -85,6 +93,8 @@ def _quorums(nodes: Sequence[NodeAnswers], founding: str) -> Finding:
             f"start {names} again, on other machines if need be, with the same --node-id"
             f"{'; --consistency ONE reads what is left' if any(map(_has_copies, nodes)) else ''}"
         )
+        if all(each.has_disk for each in nodes if _is_owner(each)):
+            advice = _advice_with_disks(node, nodes, advice)
     seen = "no key can" if part == 1 else f"{what} cannot"
     wrong = (
         f"{seen} be read or written at QUORUM: {node.id} finds no majority of owners that have "
@@ -93,9 +103,26 @@ def _quorums(nodes: Sequence[NodeAnswers], founding: str) -> Finding:
     return judged(check, wrong, advice)
 
 
+def _advice_with_disks(node: NodeAnswers, nodes: Sequence[NodeAnswers], starting: str) -> str:
+    """Add to the advice about absent owners that a majority with disks serves without them."""
+    copies = copies_per_key(node.ring)
+    if copies - len(node.away) < quorum(copies):
+        return f"{starting}; a majority of the owners of each key is enough, with their --data-dir"
+    if any(map(_has_copies, nodes)):  # this was no full stop
+        return starting
+    return (
+        "wait: a majority of the owners serves by itself some seconds after it has loaded its "
+        f"disks; if it does not, one of these is empty, old or damaged: {starting}"
+    )
+
+
+def _is_owner(node: NodeAnswers) -> bool:
+    return node.status.get("role") != "coordinator"
+
+
 def _has_copies(node: NodeAnswers) -> bool:
     """Whether a node owns keys, and recovers none of them."""
-    return node.status.get("role") != "coordinator" and not node.status.get("warming")
+    return _is_owner(node) and not node.status.get("warming")
 
 
 def _without_quorum(node: NodeAnswers) -> tuple[float, str]:
@@ -111,21 +138,46 @@ def _without_quorum(node: NodeAnswers) -> tuple[float, str]:
 
 
 def _losses(nodes: Sequence[NodeAnswers]) -> Finding:
-    """Check whether writes may be lost, since too many owners of a key restarted at once."""
+    """Check whether writes may be lost, since too many owners of a key restarted at once.
+
+    Nodes of earlier releases only count the partitions, and take no acknowledgement.
+    """
     check = "no writes were lost"
-    lost = [(each, count) for each in nodes if (count := each.metric("possible_data_loss_total"))]
+    spans = [(each, loss) for each in nodes if (loss := each.status.get("loss"))]
+    counts = [
+        (each, count)
+        for each in nodes
+        if "loss" not in each.status and (count := each.metric("possible_data_loss_total"))
+    ]
+    lost = [*((each, loss["partitions"]) for each, loss in spans), *counts]
     if not lost:
         return judged(check, "", "", "as far as the nodes know")
     part = max(count / max(count, each.partitions) for each, count in lost)
-    names = named((f"{each.id} {age_text(each.uptime_s)} ago" for each, _ in lost), ", ")
-    return judged(
-        check,
-        f"writes to {_share(part)} may be lost for good: too many of their owners had restarted at "
-        f"once when these nodes started: {names}",
-        "find out why they ended together, and write again what can be written again; nothing "
-        "else brings it back",
-        is_warning=all(each.uptime_s > LOSS_TOLD_S for each, _ in lost),
-    )
+    ages_s = [(each.status["wall_ms"] - loss["until_ms"]) / 1000 for each, loss in spans]
+    ages_s += [each.uptime_s for each, _ in counts]
+    seen = []
+    advice = "find out why they ended together, and write again what can be written again; "
+    if spans:
+        seen.append(
+            f"if they were made {span_text([loss for _, loss in spans])}: too many of their owners "
+            f"had restarted at once, according to {named((each.id for each, _ in spans), ', ')}"
+        )
+        advice += (
+            "the disks have all earlier writes, so import no backup"
+            if not counts and all(loss["from_ms"] for _, loss in spans)
+            else "import --skip-existing adds the missing keys of a backup, and deleted ones too"
+        )
+        advice += " (docs/alerts/HyperCacheDataLoss.md); then run hypercache acknowledge-loss"
+    else:
+        advice += "nothing else brings it back"
+    if counts:
+        names = named((f"{each.id} {age_text(each.uptime_s)} ago" for each, _ in counts), ", ")
+        seen.append(
+            "for good: too many of their owners had restarted at once when these nodes started: "
+            f"{names}"
+        )
+    wrong = "; ".join(f"writes to {_share(part)} may be lost {each}" for each in seen)
+    return judged(check, wrong, advice, is_warning=min(ages_s) > LOSS_TOLD_S)
 
 
 def _memory(nodes: Sequence[NodeAnswers]) -> Finding:
@@ -167,10 +219,8 @@ def _evicted_share(nodes: Sequence[NodeAnswers]) -> float:
     return float(evicted / max(1.0, held / max(1, copies) + evicted))
 
 
-def _disks(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
-    """Check the disks of the nodes that have any."""
-    if not nodes:
-        return
+def _disks(nodes: Sequence[NodeAnswers]) -> Finding:
+    """Check that all owners have a disk, and that these work."""
     behind = {each.id: each.metric("journal_behind_seconds") for each in nodes}
     failures = {each.id: (each.status.get("disk") or {}).get("failure") for each in nodes}
     seen = [
@@ -179,18 +229,45 @@ def _disks(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
         for node, seconds in behind.items()
         if seconds > BEHIND_S or failures[node]
     ]
-    advice = ["free space on the disk of --data-dir, or replace it; the node then saves everything"]
-    damaged = [each.id for each in nodes if each.metric("journal_damaged")]
-    if damaged:
-        advice = advice if seen else []
-        advice.append("look for faults of the disk; files that end with .damaged can be deleted")
+    advice = []
+    if seen:
+        advice.append(
+            "free space on the disk of --data-dir, or replace it "
+            "(docs/alerts/HyperCacheDiskBehind.md); the running node then saves everything"
+        )
+    if damaged := [each.id for each in nodes if each.metric("journal_damaged")]:
         seen.append(f"the journal of {named(damaged, ', ')} was damaged when it was loaded")
-    yield judged(
+        advice.append(
+            "look for faults of the disk; keep the files that end with .damaged until you know "
+            "that no keys are missing"
+        )
+    if without := [each.id for each in nodes if _is_owner(each) and not each.has_disk]:
+        seen.append(
+            f"there is no --data-dir on {named(without, ', ')}, so writes may be lost when all "
+            "nodes stop"
+        )
+        advice.append("restart the nodes that lack it with --data-dir, one at a time")
+    return judged(
         "disks keep what nodes hold",
         named(seen),
         "; ".join(advice),
         "with --data-dir",
         is_warning=not any(seconds > BEHIND_S for seconds in behind.values()),
+    )
+
+
+def _set_aside(nodes: Sequence[NodeAnswers]) -> Finding:
+    """Check for journals that nodes have set aside: they may have the only copies of keys."""
+    sizes = {each.id: (each.status.get("disk") or {}).get("set_aside_bytes") for each in nodes}
+    names = named((f"{node} ({size_text(size)})" for node, size in sizes.items() if size), ", ")
+    return judged(
+        "no records are set aside",
+        names and f"records that the cluster may lack were set aside in .old files on {names}",
+        "if keys are missing, hypercache restore DIR adds them from the --data-dir of these nodes, "
+        "and deleted ones too; if none are, delete the .old files "
+        "(docs/disk.md#records-that-were-set-aside)",
+        "as far as the nodes know",
+        is_warning=True,
     )
 
 
@@ -218,7 +295,7 @@ def _certificates(nodes: Sequence[NodeAnswers]) -> Finding:
 
 def _ownership(nodes: Sequence[NodeAnswers]) -> Finding:
     """Check for nodes that own nothing: on purpose, or since they restarted with another id."""
-    idle = [each.id for each in nodes if each.status.get("role") == "coordinator"]
+    idle = [each.id for each in nodes if not _is_owner(each)]
     return judged(
         "every node owns keys",
         f"{named(idle, ', ')} owns nothing, and only passes requests on" if idle else "",

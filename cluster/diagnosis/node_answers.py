@@ -71,6 +71,11 @@ class NodeAnswers:
         return sum(each["primaries"] for each in self.ring.get("nodes", ()))
 
     @property
+    def has_disk(self) -> bool:
+        """Whether it was started with `--data-dir`."""
+        return bool(self.status.get("disk") or self.metric("journal_bytes"))
+
+    @property
     def away(self) -> list[str]:
         """The owners of keys that the node cannot reach."""
         owners = {each["id"] for each in self.ring.get("nodes", ()) if each["copies"]}

@@ -55,6 +55,7 @@ from cluster.services.messages.hint_queue import GetHints, HintStatus, WaitDrain
 from cluster.services.messages.journal import GetJournal
 from cluster.services.messages.peers import GetMembers, GetUnreachable, Members, UnreachableAddress
 from cluster.services.messages.replicator import (
+    AcknowledgeLoss,
     GetRecovery,
     GetReplicatorStatistics,
     RecoveryStatus,
@@ -217,6 +218,7 @@ class ControlApi:
             "config": (self._configuration,),
             "sync": (self._sync,),
             "drain": (self._drain.answer, "force"),
+            "acknowledge_loss": (self._acknowledge_loss,),
             "hints": (self._hints,),
             "hints_drained": (self._hints_drained, "node"),
             "actors": (self._actors,),
@@ -332,6 +334,11 @@ class ControlApi:
         request = SyncNow(timeout_s * SYNC_WAIT_SHARE)
         rows = await ask(self._node, "anti_entropy", request, timeout_s)
         return {"node": self._node.node_id, "peers": [attrs.asdict(row) for row in rows]}
+
+    async def _acknowledge_loss(self, _: Arguments, timeout_s: float) -> Any:
+        """Stop reporting the writes that may be lost. `loss` is as it was in `status`."""
+        loss = await ask(self._node, "replicator", AcknowledgeLoss(), timeout_s)
+        return {"node": self._node.node_id, "loss": loss and attrs.asdict(loss)}
 
     async def _hints(self, _: Arguments, timeout_s: float) -> Any:
         """The hints that this node keeps for peers that missed writes."""

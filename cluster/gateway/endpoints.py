@@ -221,6 +221,13 @@ ENDPOINTS: Final = (
         method="POST",
     ),
     Endpoint(
+        "/dist/acknowledge_loss",
+        "Ends this node's report that writes may be lost, and answers with their span of time.",
+        "acknowledge_loss",
+        failures=(400, 403, 413),
+        method="POST",
+    ),
+    Endpoint(
         "/dist/plan",
         "The effects of a ring change: copies that move, and the load of each node.",
         "plan",

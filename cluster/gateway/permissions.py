@@ -102,6 +102,7 @@ TOPICS: Final[Mapping[str, Permission]] = {
     "plan": _needs(ADMIN),
     "sync": _needs(ADMIN, changes=True),
     "drain": _needs(ADMIN, changes=True),
+    "acknowledge_loss": _needs(ADMIN, changes=True),
     "change": _needs(ADMIN, changes=True),
     "cancel": _needs(ADMIN, changes=True),
     "faults": _needs(ADMIN, changes=True),

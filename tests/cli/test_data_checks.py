@@ -11,6 +11,7 @@ from tests.cli.test_survey import RING, status, three_nodes
 
 DAY_S = 24 * 3600
 MIB = 1 << 20
+DISK = {"bytes": 1, "behind_s": 0.4, "failure": ""}
 
 
 def seen_by(node, states="alive alive alive", metrics=(), **fields):
@@ -99,20 +100,92 @@ def test_a_possible_loss_is_wrong_for_a_day():
     assert (word, seen.endswith("n3 3 days ago")) == ("LOOK", True)
 
 
+def with_fields(asked, **by_node):
+    """Return a survey in which nodes report further fields of their status."""
+    statuses = [
+        attrs.evolve(each, body=each.body | by_node.get(each.member.id, {}))
+        for each in asked.statuses
+    ]
+    return attrs.evolve(asked, statuses=statuses)
+
+
+def on_disks(node, states="alive alive alive", metrics=(), **fields):
+    """As `seen_by`, but all nodes have a disk."""
+    others = {each.id: {"disk": DISK} for each in NODES if each.id != node}
+    return with_fields(seen_by(node, states, metrics, **{"disk": DISK} | fields), **others)
+
+
+def test_a_possible_loss_names_its_span_until_it_is_acknowledged():
+    lost = [("possible_data_loss_total", 171)]
+    loss = {"partitions": 171, "from_ms": 900_700, "until_ms": 960_000}
+    asked = seen_by("n3", metrics=lost, loss=loss, uptime_s=3 * DAY_S)
+    later = {"loss": loss | {"from_ms": 901_500, "until_ms": 961_200}}
+    [(word, seen, advice)] = found(with_fields(asked, n1=later))
+    assert word == "WRONG"
+    assert seen.startswith(
+        "writes to 33 % of the keys may be lost if they were made from 1970-01-01 00:15:00 UTC to "
+        "1970-01-01 00:16:02 UTC"
+    )
+    assert seen.endswith("n1, n3")
+    assert "import no backup" in advice
+    assert advice.endswith("hypercache acknowledge-loss")
+    [(_, seen, advice)] = found(with_fields(asked, n1={"loss": loss | {"from_ms": 0}}))
+    assert "made at any time up to 1970-01-01 00:16:00 UTC" in seen
+    assert "import --skip-existing" in advice
+    assert found(with_fields(asked, n3={"wall_ms": 2000 * DAY_S}))[0][0] == "LOOK"
+    assert found(with_fields(asked, n3={"loss": None})) == []
+    [(_, seen, _)] = found(with_fields(seen_by("n3", metrics=lost), n1=later))
+    assert "00:16:02 UTC" in seen
+    assert seen.endswith("n3 12 s ago"), "it runs an earlier release"
+
+
+def test_owners_without_a_disk_are_named_if_others_have_one():
+    asked = seen_by("n1", disk=DISK)
+    [(word, seen, _)] = found(asked)
+    assert (word, seen.startswith("there is no --data-dir on n2, n3, so")) == ("LOOK", True)
+    [(_, seen, _), _] = found(with_fields(asked, n3={"role": "coordinator"}))
+    assert seen.startswith("there is no --data-dir on n2, so")
+
+
+def test_records_that_were_set_aside():
+    [(word, seen, advice)] = found(on_disks("n2", disk=DISK | {"set_aside_bytes": 3 * MIB}))
+    assert (word, seen.endswith("in .old files on n2 (3.0 MiB)")) == ("LOOK", True)
+    assert "hypercache restore DIR" in advice
+
+
+def test_after_a_full_stop_a_majority_with_disks_needs_no_other_owner():
+    def advice(states):
+        asked = on_disks("n1", states, partitions_without_quorum=512)
+        ring = RING | {"nodes": [each | {"copies": 513} for each in RING["nodes"]]}
+        asked = attrs.evolve(asked, rings=[Answer(each, ring) for each in NODES])
+        return found(with_fields(asked, **{each.id: {"warming": 512} for each in NODES}))[0][2]
+
+    assert advice("alive alive dead").startswith("wait: a majority of the owners serves by itself")
+    assert advice("alive dead dead").startswith("start n2, n3 again")
+    assert "a majority of the owners of each key is enough" in advice("alive dead dead")
+
+
+def test_nodes_with_disks_and_no_ring_may_lack_their_volumes():
+    nothing = {"epoch": 0, "digest": "", "phase": "none"}
+    statuses = [Answer(each, status(each.id, ring=nothing, disk=DISK)) for each in NODES]
+    [(_, _, advice)] = found(survey(statuses=statuses))
+    assert advice.startswith("if the cluster had data, mount the volumes")
+
+
 def test_disks():
     disk = [("journal_bytes", 1), ("journal_behind_seconds", 0.4)]
-    assert found(seen_by("n2", metrics=disk)) == []
-    [(word, seen, advice)] = found(seen_by("n2", metrics=[*disk, ("journal_damaged", 1)]))
+    assert found(on_disks("n2", metrics=disk)) == []
+    [(word, seen, advice)] = found(on_disks("n2", metrics=[*disk, ("journal_damaged", 1)]))
     assert (word, seen) == ("LOOK", "the journal of n2 was damaged when it was loaded")
     assert advice.startswith("look for faults of the disk")
     slow = [("journal_bytes", 1), ("journal_behind_seconds", 200)]
-    [(word, seen, _)] = found(seen_by("n2", metrics=slow))
+    [(word, seen, _)] = found(on_disks("n2", metrics=slow))
     assert (word, seen) == (
         "WRONG",
         "n2 has not saved its changes for 3 min, as its disk is too slow",
     )
     full = {"failure": "No space left on device"}
-    [(word, seen, advice)] = found(seen_by("n2", metrics=disk, disk=full))
+    [(word, seen, advice)] = found(on_disks("n2", metrics=disk, disk=full))
     assert advice.startswith("free space on the disk")
     assert (word, seen) == (
         "LOOK",

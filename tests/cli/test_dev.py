@@ -8,6 +8,7 @@ from cluster.cli.dev import attend, check_kept, check_options, start_line
 from cluster.cli.main import parse_line
 from cluster.errors import ConfigError
 from cluster.launch import NodeProcess
+from cluster.node import EXIT_UNSAVED
 
 
 def test_a_node_that_is_started_again_by_hand_gets_the_same_options_and_its_own_directory():
@@ -91,3 +92,10 @@ async def test_a_killed_node_is_started_again_if_asked_until_it_stops_cleanly(
     assert node.starts == starts
     assert "to start it again, in another terminal" in said[-1]
     assert len(said) == starts
+
+
+async def test_a_node_that_was_stopped_with_unsaved_changes_stays_down(autojump_clock):
+    node, said = Node(EXIT_UNSAVED, 0), []
+    await attend(node, (), said.append, restarts=True)
+    assert node.starts == 1
+    assert said[0].startswith("node n1: the disk did not take the last changes")

@@ -22,6 +22,8 @@ HEALTHY = {
     "partitions_without_quorum": "0",
     'operations_total{op="get",level="QUORUM",outcome="ok"}': "0+6000",
     "possible_data_loss_total": "0",
+    "possible_data_loss_from_timestamp_seconds": "0",
+    "possible_data_loss_until_timestamp_seconds": "0",
     "full_refusals_total": "0",
     "ring_conflicts_total": "0",
     "journal_behind_seconds": "1",
@@ -58,7 +60,15 @@ FAULTS = {
         10,
         CLUSTER,
     ),
-    "HyperCacheDataLoss": ({"possible_data_loss_total": "12"}, 1, ONE_NODE),
+    "HyperCacheDataLoss": (
+        {
+            "possible_data_loss_total": "12",
+            "possible_data_loss_from_timestamp_seconds": "60",
+            "possible_data_loss_until_timestamp_seconds": "90",
+        },
+        1,
+        ONE_NODE,
+    ),
     "HyperCacheWritesRefused": ({"full_refusals_total": "0+60"}, 10, CLUSTER),
     "HyperCacheNodeDown": ({"up": "0"}, 5, ONE_NODE),
     "HyperCacheRingConflict": ({"ring_conflicts_total": "0+2"}, 3, ONE_NODE),
@@ -86,6 +96,14 @@ FAULTS = {
 }
 """By alert: the series that differ at the first node, after how many minutes the alert fires, and
 the labels that say where, besides the job."""
+
+EXPANDED = {
+    "HyperCacheDataLoss": {
+        "description": "Writes may be lost if they were made from 1970-01-01 00:01:00 +0000 UTC "
+        "to 1970-01-01 00:01:30 +0000 UTC"
+    }
+}
+"""By alert: the annotations that are templates, as they read during its fault."""
 
 
 def job_of(alert):
@@ -122,7 +140,8 @@ def play(rules, faults, minutes, step):
         if name in faults:
             _, after, where = faults[name]
             labels = rule["labels"] | where | {"job": job_of(name)}
-            fired = [{"exp_labels": labels, "exp_annotations": rule["annotations"]}]
+            annotations = rule["annotations"] | EXPANDED.get(name, {})
+            fired = [{"exp_labels": labels, "exp_annotations": annotations}]
             checks.append((after, name, fired))
         checks += [(-step, name, []), (minutes, name, fired)]
     clusters = {"": {}} | {name: fault for name, (fault, _, _) in faults.items()}

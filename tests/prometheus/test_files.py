@@ -82,3 +82,13 @@ def test_the_page_about_lost_writes_finds_the_line_of_the_log():
     rebalancer = DEPLOY.parents[1] / "cluster/services/transfer/rebalancer.py"
     [line] = re.findall(r'f"(possible .*) in \{len\(lost\)', rebalancer.read_text())
     assert word in line
+
+
+def test_no_page_advises_an_import_that_replaces_newer_values():
+    advice = [
+        line
+        for page in PAGES.glob("*.md")
+        for line in re.findall(r"hypercache import .*", page.read_text())
+    ]
+    assert advice
+    assert [line for line in advice if "--skip-existing" not in line] == []

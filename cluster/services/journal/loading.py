@@ -42,7 +42,9 @@ class LoadedJournal:
 
 
 @attrs.frozen
-class _Segment:
+class Segment:
+    """A file of a journal, with its first frame."""
+
     number: int
     data: Stored
     head: SegmentHead | None
@@ -83,7 +85,7 @@ async def load_journal(
         following = await _read(files, sizes[place + 1][0]) if place + 1 < len(sizes) else None
         if segment.head is not None:
             _check(segment.head, cluster, node_id, partitions)
-        is_damaged, end = await _replay(segment, following, replay)
+        is_damaged, end = await replay_segment(segment, following, replay)
         ledger.last, ledger.last_bytes = segment.number, end
         if is_damaged:
             damaged.update(number for number, _ in sizes[: place + 1])
@@ -133,8 +135,12 @@ async def set_journal_aside(journal: LoadedJournal) -> None:
         await journal.files.set_aside(number, old_ending(boot))
 
 
-async def _read(files: JournalFiles, number: int) -> _Segment:
-    data = await files.read(number)
+async def _read(files: JournalFiles, number: int) -> Segment:
+    return segment_of(number, await files.read(number))
+
+
+def segment_of(number: int, data: Stored) -> Segment:
+    """Read the first frame of a segment; raises `ConfigError` if a later release has written it."""
     try:
         first = next(frames_in(data), None)
         head = head_of(first.content) if isinstance(first, JournalFrame) else None
@@ -142,7 +148,7 @@ async def _read(files: JournalFiles, number: int) -> _Segment:
         raise ConfigError(f"--data-dir: segment {number} of the journal: {error}") from None
     except (NotASegmentError, InvalidEntryError):
         head = None
-    return _Segment(number, data, head if head is None or head.number == number else None)
+    return Segment(number, data, head if head is None or head.number == number else None)
 
 
 def _check(head: SegmentHead, cluster: str, node_id: str, partitions: int) -> None:
@@ -177,8 +183,8 @@ def _check_ring(ring: RingSpec | None, replication_factor: int) -> None:
         )
 
 
-async def _replay(
-    segment: _Segment, following: _Segment | None, replay: Replay
+async def replay_segment(
+    segment: Segment, following: Segment | None, replay: Replay
 ) -> tuple[bool, int]:
     """Apply a segment. Returns whether anything is damaged, and where the readable part ends."""
     known = None if following is None or following.head is None else following.head.before_bytes

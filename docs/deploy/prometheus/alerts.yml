@@ -26,14 +26,28 @@ groups:
           runbook: docs/alerts/HyperCacheRequestsFail.md
 
       - alert: HyperCacheDataLoss
-        # For a day after each loss: nothing resets the counter but a restart of the node.
+        # For a day after each loss, or until `hypercache acknowledge-loss`. The second half is for
+        # nodes of earlier releases, which have only the counter.
         expr: |
-          hypercache_dist_possible_data_loss_total > 0
+          (hypercache_dist_possible_data_loss_until_timestamp_seconds > 0
+            unless hypercache_dist_possible_data_loss_until_timestamp_seconds
+              == hypercache_dist_possible_data_loss_until_timestamp_seconds offset 1d)
+          or (hypercache_dist_possible_data_loss_total > 0
             unless hypercache_dist_possible_data_loss_total
               == hypercache_dist_possible_data_loss_total offset 1d
+            unless hypercache_dist_possible_data_loss_until_timestamp_seconds)
         labels: {severity: critical}
         annotations:
           summary: Writes may be lost, because too many owners of a key restarted at once
+          description: >-
+            {{ with printf "hypercache_dist_possible_data_loss_from_timestamp_seconds{job=%q,instance=%q}"
+            $labels.job $labels.instance | query -}}
+            Writes may be lost if they were made
+            {{ with . | first | value }}from {{ humanizeTimestamp . }} to{{ else }}at any time up to{{ end }}
+            {{ humanizeTimestamp $value }}
+            {{- else -}}
+            Writes may be lost if they were made before this node started
+            {{- end }}
           runbook: docs/alerts/HyperCacheDataLoss.md
 
       - alert: HyperCacheWritesRefused

@@ -1,0 +1,118 @@
+"""Reads the journals that nodes have set aside, and merges their records.
+
+It takes no lock and changes nothing, so the nodes may run meanwhile. Unlike a node that starts, it
+also uses the states before damage: they may be the only ones that are left.
+"""
+
+import re
+from collections.abc import Iterable, Iterator
+from itertools import groupby
+from pathlib import Path
+from typing import Final
+
+import attrs
+
+from cluster.core.journal.replay import Moment, Replay
+from cluster.core.storage.record import ENCODING_MASK, flags_of
+from cluster.core.storage.unsaved import Portion
+from cluster.services.journal.files import OLD
+from cluster.services.journal.loading import replay_segment, segment_of
+from cluster.services.journal.paged_file import PagedFile
+
+_NAME: Final = re.compile(r"journal-([0-9]{10})\.([0-9a-f]{16})" + re.escape(OLD))
+
+
+@attrs.frozen
+class SetAsideJournal:
+    """A journal that was read.
+
+    Attributes:
+        file: its first segment.
+        cluster: name of its cluster; empty if nothing is readable.
+        node: id of the node that wrote it; empty if nothing is readable.
+        until_ms: wall clock when it was written last; 0: it has no states.
+        is_whole: whether no part of it is damaged or missing.
+    """
+
+    file: str
+    cluster: str = ""
+    node: str = ""
+    until_ms: int = 0
+    is_whole: bool = False
+
+
+def journals_in(directory: Path) -> Iterator[list[tuple[int, Path]]]:
+    """Yield the numbers and files of the segments of each journal that is set aside in a directory.
+
+    The segments of one journal have the same boot in their names, and consecutive numbers.
+
+    Raises:
+        OSError: the directory cannot be listed.
+    """
+    matches = ((_NAME.fullmatch(path.name), path) for path in directory.iterdir())
+    found = sorted((match[2], int(match[1]), path) for match, path in matches if match)
+    for _, run in groupby(enumerate(found), key=lambda row: (row[1][0], row[1][1] - row[0])):
+        yield [(number, path) for _, (_, number, path) in run]
+
+
+async def merge_journal(
+    files: list[tuple[int, Path]], newest: dict[bytes, bytes]
+) -> SetAsideJournal:
+    """Merge the records of one of `journals_in` into `newest`, tombstones and expired ones too.
+
+    Raises:
+        ConfigError: a later release has written it.
+        OSError: a file cannot be read.
+    """
+    first, path = files[0]
+    heads = (segment_of(number, PagedFile(file)).head for number, file in files)
+    head = next(filter(None, heads), None)
+    if head is None:
+        return SetAsideJournal(str(path))
+    replay = _MergingReplay(head.partitions, newest)
+    segment = segment_of(first, PagedFile(path))
+    for after in (*files[1:], None):
+        following = None if after is None else segment_of(after[0], PagedFile(after[1]))
+        await replay_segment(segment, following, replay)
+        segment = following or segment
+    replay.end(first)
+    replay.merge()
+    return SetAsideJournal(str(path), head.cluster, head.node_id, replay.wall_ms, replay.is_whole)
+
+
+class _MergingReplay(Replay):
+    """A replay that merges its records into those of others before it would drop all of them."""
+
+    def __init__(self, partitions: int, newest: dict[bytes, bytes]) -> None:
+        super().__init__(partitions)
+        self._newest: Final = newest
+        self._dropped: Final[set[int]] = set()
+        """The partitions that the current turn begins anew."""
+
+    def apply(self, moment: Moment, portion: Portion) -> None:
+        # A delete that was purged later still outranks the values in other journals.
+        states = zip(portion.keys, portion.records, strict=True)
+        self._keep(each for each in states if each[1] and not flags_of(each[1]) & ENCODING_MASK)
+        self._dropped.update(portion.dropped)
+        if not moment.goes_on:
+            # A node that sets records aside saves all partitions anew. If it does so twice in a
+            # boot, the files of both times look like one journal.
+            if len(self._dropped) == len(self._records):
+                self.merge()
+            self._dropped.clear()
+        super().apply(moment, portion)
+
+    def damaged(self) -> None:
+        self.merge()
+        super().damaged()
+
+    def merge(self) -> None:
+        """Merge the records that were replayed so far."""
+        for records in self._records:
+            self._keep(records.items())
+
+    def _keep(self, states: Iterable[tuple[bytes, bytes]]) -> None:
+        newest = self._newest
+        for key, record in states:
+            if record > newest.get(key, b""):
+                newest[key] = record

@@ -1,0 +1,53 @@
+"""After a crash of all nodes, `doctor` names the span in doubt until it is acknowledged."""
+
+import json
+
+import trio
+
+from actors.testing import virtual
+from cluster.diagnosis.answers import time_text
+from cluster.errors import InvalidValue, Unavailable
+from tests.cli.test_backup import run
+from tests.cli.test_survey import three_nodes
+from tests.cluster.memory_cluster import empty_cluster
+from tests.cluster.test_disk import NAMES, start
+
+UNTIL = "hypercache_dist_possible_data_loss_until_timestamp_seconds"
+
+
+async def finding(cluster):
+    findings = json.loads((await run(cluster, "doctor", "--json")).out)["findings"]
+    return next(each for each in findings if each["check"] == "no writes were lost")
+
+
+@virtual()
+async def test_finding_and_gauges_end_on_all_members():
+    async with empty_cluster() as cluster:
+        await start(cluster)
+        await trio.sleep(2)
+        for name in NAMES:
+            cluster.kill(name)
+        await start(cluster)
+        from_ms = min([(await cluster.ask(name, "status"))["loss"]["from_ms"] for name in NAMES])
+        assert f"made from {time_text(from_ms)} to " in (await finding(cluster))["seen"]
+        assert all(cluster[name].counter(UNTIL) for name in NAMES)
+        ran = await run(cluster, "acknowledge-loss")
+        assert (ran.code, ran.out.count(b"acknowledged: writes from ")) == (0, 3)
+        assert (await finding(cluster))["ok"]
+        assert not any(cluster[name].counter(UNTIL) for name in NAMES)
+        again = await run(cluster, "acknowledge-loss", "--json")
+        assert json.loads(again.out) == {"nodes": [{"node": name, "loss": None} for name in NAMES]}
+
+
+async def test_members_that_take_no_acknowledgement_are_named():
+    world = three_nodes()
+    world.nodes["n1:1"]["acknowledge_loss"] = {"node": "n1", "loss": None}
+    world.nodes["n2:1"]["acknowledge_loss"] = InvalidValue("unknown topic 'acknowledge_loss'")
+    world.nodes["n3:1"]["acknowledge_loss"] = Unavailable("no route")
+    ran = await world.run("acknowledge-loss")
+    assert ran.code == 3
+    assert ran.out.decode().splitlines()[1:] == [
+        "n1\treports no loss",
+        "n2\truns an earlier release, which reports a loss until it restarts",
+        "n3\tsilent: no route; other nodes see it alive",
+    ]
