@@ -367,9 +367,7 @@ async def _add_missing(shell: Shell, found: SetAsideRecords) -> dict[str, int]:
             raise
         finally:
             if importer.done.written:
-                shell.output.remark(
-                    "keys that were deleted after the records were set aside may have come back"
-                )
+                shell.output.remark("keys that were deleted since these records may have come back")
     return importer.done.counts()
 
 

@@ -38,7 +38,7 @@ class SetAsideRecords:
         for each in self.journals:
             text = "no records"
             if each.until_ms:
-                text = f"records of {each.node} as of {time_text(each.until_ms)}"
+                text = f"records of {each.node}, the newest from {time_text(each.until_ms)}"
             if not each.is_whole:
                 text += "; parts are damaged or missing, so keys may be absent or out of date"
             yield harmless(f"{each.file}: {text}")

@@ -215,18 +215,18 @@ async def test_an_interrupted_import_names_the_place_where_it_goes_on(tmp_path, 
         await cache.set_many(NUMBERED)
         assert (await run(cluster, "export", file)).code == 0
     async with memory_cluster(1, seed=2) as other, other.client() as cache:
-        write = importing.Importer._write
+        write = importing.Importer.write
 
         async def killing(self, part, retry):
             if self.done.written == 1000 and other.lives:
                 other.kill("n1")
             await write(self, part, retry)
 
-        monkeypatch.setattr(importing.Importer, "_write", killing)
+        monkeypatch.setattr(importing.Importer, "write", killing)
         ran = await run(other, "import", file)
         assert ran.code == 3
         place = ran.err.split("1000 keys were imported; continue with --from-byte ")[1].split()[0]
-    monkeypatch.setattr(importing.Importer, "_write", write)
+    monkeypatch.setattr(importing.Importer, "write", write)
     async with memory_cluster(1, seed=3) as other:
         ran = await run(other, "import", file, "--from-byte", place)
         assert (ran.code, ran.out, ran.err) == (0, b"1500 written\n", "")
@@ -241,14 +241,14 @@ async def test_ctrl_c_ends_an_import_between_two_portions(tmp_path, monkeypatch)
     async with memory_cluster(1) as cluster, cluster.client() as cache:
         await cache.set_many(NUMBERED)
         assert (await run(cluster, "export", file)).code == 0
-        write = importing.Importer._write
+        write = importing.Importer.write
 
         async def interrupted(self, part, retry):
             if self.done.written == 1000:
                 signal.raise_signal(signal.SIGINT)
             await write(self, part, retry)
 
-        monkeypatch.setattr(importing.Importer, "_write", interrupted)
+        monkeypatch.setattr(importing.Importer, "write", interrupted)
         ran = await run(cluster, "import", file)
         assert (ran.code, ran.out) == (130, b"")
         assert "1000 keys were imported; continue with --from-byte " in ran.err

@@ -11,6 +11,7 @@ from cluster.core.journal.frames import START, framed
 from cluster.core.journal.replay import Moment, SegmentHead
 from cluster.core.storage.record import make, tombstone, value_of
 from cluster.core.storage.unsaved import Portion
+from cluster.core.values import COUNTER_BITS
 from cluster.services.journal.contents import packed, packed_head
 from cluster.services.journal.exports import parts_of
 from cluster.services.journal.files import old_ending
@@ -23,12 +24,16 @@ ANEW = Portion(dropped=[0, 1])
 """Begins all partitions anew."""
 
 
-def value(stamp, text, expiry_ms=0):
-    return make(stamp.to_bytes(8, "big") + bytes(8), b"\x02" + text.encode(), expiry_ms)
+def stamp_at(minute):
+    return (60_000 * minute << COUNTER_BITS).to_bytes(8, "big") + bytes(8)
 
 
-def deleted(stamp):
-    return tombstone(stamp.to_bytes(8, "big") + bytes(8))
+def value(minute, text, expiry_ms=0):
+    return make(stamp_at(minute), b"\x02" + text.encode(), expiry_ms)
+
+
+def deleted(minute):
+    return tombstone(stamp_at(minute))
 
 
 def states(**records):
@@ -50,7 +55,7 @@ def set_aside(directory, *segments, boot=7, first=1, cluster="hypercache"):
         )
         data = START + framed(packed_head(head), 0)
         for turn in turns:
-            data += framed(packed(Moment(wall_ms=60_000 * number), turn), len(data))
+            data += framed(packed(Moment(wall_ms=3_600_000), turn), len(data))
         file = directory / f"journal-{number:010}.{old_ending(boot)}"
         file.write_bytes(data)
     return file
@@ -91,11 +96,12 @@ async def test_journals_of_nodes_fill_the_gaps_of_a_running_cluster(tmp_path, mo
         ran = await shell.run("restore", *(tmp_path / name for name in NAMES))
         *journals, counts = ran.out.decode().splitlines()
         assert (ran.code, counts) == (0, "3 written, 1 existing, 1 locks left out")
-        assert [" as of " in line for line in journals] == [True] * 3
-        assert "keys that were deleted after the records were set aside may have" in ran.err
+        assert ["the newest from " in line for line in journals] == [True] * 3
+        assert "keys that were deleted since these records may have" in ran.err
         found = await cache.get_many(["lost", "written", "deleted", "count", "lasting"])
         assert found == {"lost": "old", "written": "new", "count": 7, "lasting": "old"}
         assert 3500 < float((await shell.run("ttl", "lasting")).out) <= 3600
+        shell.environment = cluster._environment("later", "later")  # a client with another id
         again = json.loads((await shell.run("restore", tmp_path / "n2", "--json")).out)
         assert (again["written"], again["existing"], again["journals"][0]["node"]) == (0, 4, "n2")
         set_aside(tmp_path / "other", [states(a=value(1, "a"))], cluster="staging")
@@ -120,7 +126,7 @@ async def test_the_newest_state_of_all_journals_counts(tmp_path, order):
     set_aside(tmp_path / "n2", [newer], [states(purged=b"", evicted=b"")])
     ran, found = await looked_at(tmp_path, *(tmp_path / name for name in order))
     assert (ran.code, found) == (0, {"a": "new", "b": "new"})
-    assert b"records of n2 as of 1970-01-01 00:02:00 UTC\n" in ran.out
+    assert b"records of n2, the newest from 1970-01-01 00:02:00 UTC\n" in ran.out
     assert ran.out.endswith(b"2 keys, 1 expired\n")
 
 

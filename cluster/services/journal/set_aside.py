@@ -13,8 +13,10 @@ from typing import Final
 import attrs
 
 from cluster.core.journal.replay import Moment, Replay
+from cluster.core.storage.clock import hlc_of
 from cluster.core.storage.record import ENCODING_MASK, flags_of
 from cluster.core.storage.unsaved import Portion
+from cluster.core.values import COUNTER_BITS
 from cluster.services.journal.files import OLD
 from cluster.services.journal.loading import replay_segment, segment_of
 from cluster.services.journal.paged_file import PagedFile
@@ -30,7 +32,8 @@ class SetAsideJournal:
         file: its first segment.
         cluster: name of its cluster; empty if nothing is readable.
         node: id of the node that wrote it; empty if nothing is readable.
-        until_ms: wall clock when it was written last; 0: it has no states.
+        until_ms: time of its newest write or delete; 0: it has none. The files may be much younger,
+            since a node writes to them before it learns that they are out of date.
         is_whole: whether no part of it is damaged or missing.
     """
 
@@ -77,7 +80,7 @@ async def merge_journal(
         segment = following or segment
     replay.end(first)
     replay.merge()
-    return SetAsideJournal(str(path), head.cluster, head.node_id, replay.wall_ms, replay.is_whole)
+    return SetAsideJournal(str(path), head.cluster, head.node_id, replay.until_ms, replay.is_whole)
 
 
 class _MergingReplay(Replay):
@@ -86,6 +89,7 @@ class _MergingReplay(Replay):
     def __init__(self, partitions: int, newest: dict[bytes, bytes]) -> None:
         super().__init__(partitions)
         self._newest: Final = newest
+        self.until_ms = 0
         self._dropped: Final[set[int]] = set()
         """The partitions that the current turn begins anew."""
 
@@ -93,6 +97,8 @@ class _MergingReplay(Replay):
         # A delete that was purged later still outranks the values in other journals.
         states = zip(portion.keys, portion.records, strict=True)
         self._keep(each for each in states if each[1] and not flags_of(each[1]) & ENCODING_MASK)
+        if newest := max(portion.records, default=b""):
+            self.until_ms = max(self.until_ms, hlc_of(newest) >> COUNTER_BITS)
         self._dropped.update(portion.dropped)
         if not moment.goes_on:
             # A node that sets records aside saves all partitions anew. If it does so twice in a
