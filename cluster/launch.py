@@ -31,7 +31,7 @@ from loguru import logger
 import cluster
 from cluster.errors import ClusterError
 from cluster.net.addresses import parse_address
-from cluster.process.service_manager import SOCKET_VARIABLE
+from cluster.process.service_manager import EXIT_UNSAVED, SOCKET_VARIABLE
 
 __all__ = ["LaunchError", "LocalCluster", "NodeProcess", "launch_cluster"]
 
@@ -42,8 +42,6 @@ TERMINATE_GRACE_S: Final = 30.0
 POLL_INTERVAL_S: Final = 0.02
 """How often to read the output of a starting node; there is no polling once it is ready."""
 TAIL_LINES: Final = 20
-EXIT_UNSAVED: Final = 3
-"""The exit code of a node after a shutdown in which its disk did not take the last changes."""
 GUARD_SCRIPT: Final = Path(__file__).with_name("launch_guard.py")
 
 

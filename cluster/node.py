@@ -56,7 +56,7 @@ from cluster.process.log import set_up_logging
 from cluster.process.otlp import check_exporter, exported
 from cluster.process.output import count_dropped, output_in_threads
 from cluster.process.reloaded_files import ReloadedFiles
-from cluster.process.service_manager import READY, STOPPING, notify
+from cluster.process.service_manager import EXIT_UNSAVED, READY, STOPPING, notify
 from cluster.process.signals import follow_signals, receive_signals
 from cluster.services.journal.files import Directory
 from cluster.services.journal.loading import LoadedJournal, load_journal, set_journal_aside
@@ -66,7 +66,6 @@ from cluster.wire.limits import offered
 
 EXIT_FAILED: Final = 1
 EXIT_USAGE: Final = 2
-EXIT_UNSAVED: Final = 3
 
 BOOTS_MAX: Final = 3
 """Boots that one process tries until no peer knows a later one."""
@@ -196,7 +195,7 @@ async def _set_aside(config: Config, journal: LoadedJournal) -> None:
     except OSError as error:
         text = (
             f"--data-dir: the records in {config.data_dir} are out of date, and cannot be renamed: "
-            f"{error.strerror}: delete them"
+            f"{error.strerror}: move them out of the directory"
         )
         raise ConfigError(text) from None
     logger.error(

@@ -30,12 +30,13 @@ from cluster.client.control_link import ask_node
 from cluster.config import load
 from cluster.errors import ClusterError, ConfigError
 from cluster.gateway.resp.parsing import check_parser
-from cluster.launch import EXIT_UNSAVED, LaunchError, LocalCluster, NodeProcess, launch_cluster
+from cluster.launch import LaunchError, LocalCluster, NodeProcess, launch_cluster
 from cluster.net.tls_files import TlsFiles
 from cluster.net.trust import ClientTrust, Trust
 from cluster.option_values import between, path, whole
 from cluster.process.output import output_in_threads
 from cluster.process.own_certificate import make_certificate
+from cluster.process.service_manager import EXIT_UNSAVED
 from cluster.process.signals import STOPS, receive_signals
 
 HOST: Final = "127.0.0.1"

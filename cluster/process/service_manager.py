@@ -12,6 +12,9 @@ import trio
 import trio.socket
 from loguru import logger
 
+EXIT_UNSAVED: Final = 3
+"""The exit code of a node after a shutdown in which its disk did not take the last changes."""
+
 READY: Final = b"READY=1"
 STOPPING: Final = b"STOPPING=1"
 

@@ -24,6 +24,7 @@ from cluster.core.transfer.recovery import Recovery
 from cluster.errors import ClusterError
 from cluster.services.messages.replicator import PeerBatch
 from cluster.wire.client_messages import FrameHeader
+from tests.chaos.planted import disk_bugs
 from tests.cluster.memory_cluster import ALL, QUORUM, memory_cluster
 from tests.cluster.ring_changes import begin, finish, ring_of, spread
 
@@ -122,7 +123,8 @@ async def test_a_copy_of_a_disk_from_the_same_boot_is_not_used(holds):
 async def test_copies_from_before_a_change_of_the_ring_are_dropped(holds):
     """n4 is down while others own its keys, which expire; then it owns them again."""
     names = ("n1", "n2", "n3", "n4")
-    with without(holds, "ring_found", PropertyMock(return_value=None)):
+    no_ring, no_vote = PropertyMock(return_value=None), PropertyMock(return_value=())
+    with without(holds, "ring_found", no_ring), without(holds, "vote_found", no_vote):
         async with memory_cluster(4, data_dir="disk") as cluster, cluster.client("n1") as cache:
             await cache.set_many(OLD, consistency=ALL)
             await trio.sleep(SAVED_S)
@@ -207,20 +209,22 @@ async def test_writes_that_a_crash_of_all_may_have_cost_are_counted(holds):
 
 @WITH_THE_RULE
 @virtual(horizon_s=200)
-async def test_expired_values_do_not_fill_the_memory_again(holds):
-    restore = Replay.restore_into
-    without = patch.object(Replay, "restore_into", lambda it, table, _: restore(it, table, 0))
-    with nullcontext() if holds else without:
+async def test_a_node_that_starts_with_its_clock_ahead_expires_nothing_by_it(holds):
+    with nullcontext() if holds else disk_bugs.one_clock_expires_values():
         async with memory_cluster(3, data_dir="disk") as cluster:
             async with cluster.client() as cache:
-                await cache.set_many(dict.fromkeys(KEYS, "." * 1000), ttl=3, consistency=ALL)
+                await cache.set_many(OLD, ttl=3600, consistency=ALL)
+                await cache.set("short", "." * 10_000, ttl=3, consistency=ALL)
                 await trio.sleep(SAVED_S)
-            for name in cluster.names:
-                cluster.kill(name)
+            apart = cluster.network.faults.partition("n1", ["n2", "n3"])
+            await restart(cluster, "n1", skew_ms=7_200_000)
             await trio.sleep(3)
-            await cluster.start("n1", data_dir="disk")
-            held = cluster["n1"].node.journal.ledger.table.statistics().bytes
-            assert (held < 10_000) is holds
+            for fault in apart:
+                fault.stop()
+            await cluster.serving()
+            await trio.sleep(6)
+            held = cluster["n1"].node.journal.ledger.table.statistics()
+            assert (held.expiring, held.gone) == ((len(KEYS), 1) if holds else (0, len(KEYS) + 1))
 
 
 @WITH_THE_RULE

@@ -18,8 +18,8 @@ from cluster.core.requests.coordinator import Coordinator
 from cluster.core.ring.ring import RingView
 from cluster.core.transfer.loaded_copies import LoadedCopies
 from cluster.core.transfer.majority import (
-    PresentOwner,
     MustWait,
+    PresentOwner,
     decide,
     may_have_forgotten,
     superseded_by,

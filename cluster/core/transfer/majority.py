@@ -76,7 +76,9 @@ class PossibleLoss:
         )
 
 
-def decide(present: Mapping[NodeId, PresentOwner], absent: Collection[NodeId]) -> MayVote | MustWait:
+def decide(
+    present: Mapping[NodeId, PresentOwner], absent: Collection[NodeId]
+) -> MayVote | MustWait:
     """Decide about one copy; `present` and `absent` together are the owners of its partition."""
     needed = quorum(len(present) + len(absent))
     superseded = superseded_by(present.values())

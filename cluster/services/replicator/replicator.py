@@ -281,10 +281,7 @@ class Replicator(Behaviour[Any]):
         x, session_id = self._x, batch.session_id
         if not self._reply_routes.heard(session_id, batch.connection, batch.reply_to):
             return  # the connection has ended: an answer would not arrive
-        # A wall clock that is far ahead would believe the readings that clients have from it.
-        is_sure = x.routes.view is not None and not x.settings.clock_doubt()
-        if is_sure:
-            self._clock.observe_client(batch.header.clock, x.wall_ms)
+        is_sure = self._observe_client(batch.header.clock)
         chains = [
             chain_of(session_id, request.request_id)
             for request in batch.requests
@@ -311,6 +308,17 @@ class Replicator(Behaviour[Any]):
             unanswered += self._coordinator.submit(session_id, requests)
         if unanswered:
             batch.on_unanswered(unanswered)
+
+    def _observe_client(self, reading: int) -> bool:
+        """Take the clock reading of a client. Returns False if the own clock may be wrong.
+
+        A wall clock that is far ahead would believe the readings that clients have got from it.
+        """
+        x = self._x
+        if x.routes.view is None or x.settings.clock_doubt():
+            return False
+        self._clock.observe_client(reading, x.wall_ms)
+        return True
 
     def _on_peer(self, ctx: Context[Any], batch: PeerBatch) -> None:
         refused = self._clock.observe(batch.header.clock, self._x.wall_ms)

@@ -24,9 +24,9 @@ from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
 from cluster.core.transfer.loaded_copies import LoadedCopies
 from cluster.core.transfer.majority import (
-    PresentOwner,
     MayVote,
     MustWait,
+    PresentOwner,
     decide,
     may_have_forgotten,
     superseded_by,
@@ -414,11 +414,7 @@ class Model:
         else:
             return
         if isinstance(outcome, MustWait):
-            for each, boot in outcome.to_fence:
-                if self.faults not in (Faults.CRASHES, Faults.LOST_DISKS):
-                    raise BrokenPromiseError(f"fenced: {each} without need")
-                if node.fences.get(each, 0) < boot:
-                    node.fences[each] = boot + 2 * later - 1
+            self._fence(node, outcome, later)
             return
         self.losses += outcome.is_lossy
         for each, _ in outcome.supersedes:
@@ -427,9 +423,14 @@ class Model:
         node.is_complete = True
         node.votes = Bug.VOTE_BEFORE_SAVE in self.bugs or not node.is_saving
 
-    def _decide(
-        self, present: dict[str, PresentOwner], absent: list[str]
-    ) -> MayVote | MustWait:
+    def _fence(self, node: Node, outcome: MustWait, later: int) -> None:
+        for each, boot in outcome.to_fence:
+            if self.faults not in (Faults.CRASHES, Faults.LOST_DISKS):
+                raise BrokenPromiseError(f"fenced: {each} without need")
+            if node.fences.get(each, 0) < boot:
+                node.fences[each] = boot + 2 * later - 1
+
+    def _decide(self, present: dict[str, PresentOwner], absent: list[str]) -> MayVote | MustWait:
         """Call `decide`; a planted bug changes what it is told, or its result."""
         for name, each in present.items():
             if Bug.EMPTY_COPIES_COUNT in self.bugs:

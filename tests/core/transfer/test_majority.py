@@ -1,7 +1,7 @@
 """Whether a copy may vote that was pulled from a majority of its owners."""
 
 from cluster.core.messages.copies import NO_COPY, CopyState, DiskReport
-from cluster.core.transfer.majority import PresentOwner, MayVote, MustWait, decide, doubt_since_ms
+from cluster.core.transfer.majority import MayVote, MustWait, PresentOwner, decide, doubt_since_ms
 
 WHOLE = CopyState(10, is_whole=True)
 SUPERSEDES_C = CopyState(12, is_whole=True, supersedes=(("c", 11),))

@@ -99,7 +99,7 @@ async def test_files_of_format_1_open_for_ever():
     held = {key: table.get(key) for key in (b"a", b"b", b"c", b"d", b"e")}
     assert held == {
         b"a": LATER,
-        b"b": r.expiry_marker(EXPIRING),
+        b"b": EXPIRING,
         b"c": DELETED,
         b"d": None,
         b"e": VALUE,
@@ -124,7 +124,7 @@ async def test_what_was_saved_before_damage_is_not_used():
     ledger, told = await load(files)
     assert records(ledger) == {b"e": VALUE}
     assert not ledger.found.is_whole
-    assert ledger.damaged == {1}
+    assert ledger.aside == {1: "damaged"}
     assert "segment 1 of the journal is damaged or missing" in told[0]
 
 
@@ -194,7 +194,7 @@ async def test_the_last_segment_may_be_damaged_where_it_begins(at):
     files = await written(first, second)
     files.damage(2, at)
     ledger, told = await load(files)
-    assert (records(ledger), ledger.damaged, len(told)) == ({}, {1, 2}, 1)
+    assert (records(ledger), set(ledger.aside), len(told)) == ({}, {1, 2}, 1)
 
 
 @pytest.mark.parametrize("size", [0, 5, len(START), len(START) + 9])
