@@ -51,6 +51,8 @@ class Forgetting:
         self._forgotten: Final[dict[str, list[tuple[float, float]]]] = {}
         """By node that has not recovered since: the spans whose writes it has forgotten."""
         self._recovered_s: Final[dict[str, float]] = {}
+        self.without_disk: Final[set[str]] = set()
+        """The nodes that have lost a disk at any time."""
         self.crashes: Final[list[MajorityCrash]] = []
 
     def stall(self, node: str, now_s: float) -> Stall:
@@ -79,6 +81,7 @@ class Forgetting:
 
     def lost_disk(self, node: str, now_s: float, majority: int) -> None:
         """Note that a node has lost its disk, or got an old copy of it."""
+        self.without_disk.add(node)
         self._forget(node, -math.inf, now_s, majority)
 
     def _forget(self, node: str, from_s: float, now_s: float, majority: int) -> None:
@@ -105,4 +108,8 @@ class Forgetting:
     def doubt(self, crash: MajorityCrash, *, were_all_back: bool) -> Doubt:
         """Return the writes that a crash may have cost."""
         from_s = crash.from_s if were_all_back else crash.alone_from_s
-        return Doubt(from_s, crash.at_s, crash.alone_from_s < crash.at_s - 2 * self._interval_s)
+        stalls = (each for some in self._stalls.values() for each in some)
+        is_late = any(
+            each.from_s < crash.at_s and each.until_s + CATCH_UP_S > from_s for each in stalls
+        )
+        return Doubt(from_s, crash.at_s, is_late)

@@ -386,6 +386,10 @@ class SimulatedWorld(World):
         while not self._interval_s and self.cluster.disks[node].failure:  # noqa: ASYNC110 - virtual
             await trio.sleep(POLL_S)
 
+    def _keeps_everything(self, node: str) -> bool:
+        is_strict = self.has_disks and not self._interval_s
+        return is_strict and node not in self._forgetting.without_disk
+
     def _note_stall(self, node: str) -> Stop:
         stall = self._forgetting.stall(node, self.now_s())
 

@@ -216,12 +216,17 @@ class World(Faults, Changes, Settling):
         self._check_bounds()
 
     def _restarts_s(self) -> Iterator[float]:
-        """Yield the times at which nodes were restarted."""
+        """Yield the times at which nodes were restarted that may have forgotten writes."""
         known: set[str] = set()
         for at_s, node, state in self.members:
-            if state == STARTING and node in known:
+            if state == STARTING and node in known and not self._keeps_everything(node):
                 yield at_s
             known.add(node)
+
+    def _keeps_everything(self, node: str) -> bool:
+        """Whether a node has all that it has acknowledged, also after a crash."""
+        self.node(node)
+        return False
 
     def check_undisturbed(self) -> None:
         """Check that every operation so far succeeded, as it must if no fault was injected."""

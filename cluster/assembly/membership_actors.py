@@ -83,6 +83,9 @@ def _ring_keeper(wiring: Wiring, register: RingConsensus) -> RingKeeper:
     saved = max(
         filter(None, (used, register.ring_found)), key=lambda ring: ring.epoch, default=None
     )
+    if saved is not None and "failure_detector" not in wiring.absent:
+        # Before the first client, so that the node knows that its clock has to be compared.
+        wiring.environment.set_members(each.id for each in saved.members)
     alone = is_first(config) and saved is None
     expected = 0 if alone or saved is not None else config.founders
 

@@ -218,6 +218,15 @@ class CoordinatorContext:
         """Nodes that needed a resend, until `Coordinator.take_unresponsive` is called."""
 
     @property
+    def is_clock_sure(self) -> bool:
+        """Whether clients may get readings of the wall clock, and give them back.
+
+        The clock of a machine that has just started may be hours ahead. Clients would follow it,
+        and take their keys for expired.
+        """
+        return self.routes.view is not None and not self.settings.clock_doubt()
+
+    @property
     def is_idle(self) -> bool:
         """Whether this node has not worked for any client for `IDLE_AFTER_S`."""
         return self.now > self.asked_at + IDLE_AFTER_S

@@ -387,7 +387,7 @@ class Journal(Behaviour[Any]):
         """Delete the segments whose states have all been saved again, the oldest first."""
         ledger = self._ledger
         assert ledger.table is not None, "there is something to save"
-        has_old = ledger.set_aside_bytes or ledger.aside
+        has_old = bool(ledger.set_aside_bytes or ledger.aside)
         try:
             for number in ledger.upkeep.obsolete(ledger.table.partitions):
                 if number in ledger.aside:

@@ -35,7 +35,8 @@ class PeerMail:
     def header(self) -> FrameHeader:
         """Return the header for messages that leave now."""
         x = self._x
-        return FrameHeader(x.clock.read(x.wall_ms), self._epoch, self.ring_digest)
+        reading = x.clock.read(x.wall_ms) if x.is_clock_sure else x.clock.last
+        return FrameHeader(reading, self._epoch, self.ring_digest)
 
     def answer(self, node: str, message: Any) -> None:
         """Queue an answer; it leaves with other messages for the node after this batch of mail."""

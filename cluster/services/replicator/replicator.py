@@ -310,14 +310,10 @@ class Replicator(Behaviour[Any]):
             batch.on_unanswered(unanswered)
 
     def _observe_client(self, reading: int) -> bool:
-        """Take the clock reading of a client. Returns False if the own clock may be wrong.
-
-        A wall clock that is far ahead would believe the readings that clients have got from it.
-        """
-        x = self._x
-        if x.routes.view is None or x.settings.clock_doubt():
+        """Take the clock reading of a client. Returns False if the own clock may be wrong."""
+        if not self._x.is_clock_sure:
             return False
-        self._clock.observe_client(reading, x.wall_ms)
+        self._clock.observe_client(reading, self._x.wall_ms)
         return True
 
     def _on_peer(self, ctx: Context[Any], batch: PeerBatch) -> None:

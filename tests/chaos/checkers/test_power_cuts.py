@@ -1,0 +1,95 @@
+"""The checker excuses the loss of the last writes before a power cut, and nothing else."""
+
+import pytest
+
+from chaos.checkers.power_cuts import Doubt
+from chaos.checkers.promises import check_history
+from chaos.history import History
+from chaos.violation import FENCING
+from tests.chaos.checkers.made import Maker, kinds
+
+CUT = Doubt(9.0, 10.0)
+
+
+def judged(make, *doubts):
+    history = History()
+    history._closed = {one.number: one for one in make.ordered()}
+    return kinds(check_history(history, doubts=doubts))
+
+
+def written():
+    make = Maker()
+    make.set("c1", "older", (1, 2), "10")
+    make.set("c1", "saved", (8, 8.9), "20")
+    make.set("c1", "late", (9.1, 9.2), "30")
+    make.get("c2", "late", (9.3, 9.4), "30")
+    make.set("c1", "last", (9.5, 9.6), "40")
+    return make
+
+
+@pytest.mark.parametrize(("value", "stamp"), [("saved", "20"), ("late", "30"), ("last", "40")])
+def test_a_key_may_go_back_to_each_state_of_the_span(value, stamp):
+    make = written()
+    make.get("c2", value, (20, 21), stamp)
+    assert judged(make, CUT) == []
+    assert bool(judged(make)) is (value != "last")
+
+
+@pytest.mark.parametrize(("value", "stamp"), [("older", "10"), (None, "")])
+def test_a_write_from_before_the_span_stays(value, stamp):
+    make = written()
+    make.get("c2", value, (20, 21), stamp)
+    assert judged(make, CUT)
+
+
+def test_a_delete_from_before_the_span_stays():
+    make = Maker()
+    make.set("c1", "value", (1, 2), "10")
+    make.delete("c1", (8, 8.9), "20")
+    make.get("c2", None, (9.2, 9.3))
+    make.get("c2", "value", (20, 21), "10")
+    assert judged(make, CUT)
+
+
+def test_a_lost_write_does_not_come_back():
+    make = written()
+    make.get("c2", "saved", (20, 21), "20")
+    make.get("c2", "last", (30, 31), "40")
+    assert judged(make, CUT)
+
+
+def test_operations_within_the_span_are_judged():
+    make = written()
+    make.get("c2", "saved", (9.7, 9.8), "20")
+    assert judged(make, CUT)
+
+
+def test_two_cuts_lose_their_own_spans_only():
+    def after(value, stamp):
+        make = written()
+        make.set("c1", "between", (15, 16), "50")
+        make.set("c1", "second", (19.5, 19.6), "60")
+        make.get("c2", value, (30, 31), stamp)
+        return judged(make, CUT, Doubt(19.0, 20.0))
+
+    assert after("between", "50") == []
+    assert after("last", "40")
+
+
+@pytest.mark.parametrize(
+    ("total", "holds"), [(1, False), (2, True), (3, True), (4, True), (5, False)]
+)
+def test_a_counter_loses_its_last_increments_only(total, holds):
+    make = Maker(level="LINEARIZABLE")
+    make.incr("c1", 1, (1, 2), stamp="8010")
+    make.incr("c1", 2, (9.1, 9.2), stamp="8020")
+    make.incr("c1", 3, (9.3, 9.4), stamp="8030")
+    make.incr("c1", total, (20, 21), stamp="8040")
+    assert (judged(make, CUT) == []) is holds
+
+
+def test_stamps_of_lost_writes_are_not_given_again():
+    make = Maker(level="LINEARIZABLE")
+    make.set("c1", "lost", (9.1, 9.2), "8020")
+    make.set("c1", "next", (20, 21), "8010")
+    assert judged(make, CUT) == [FENCING]
