@@ -83,6 +83,7 @@ class Moment:
             before.
         ceiling: a clock reading that the tokens of locks stay below, until the next one is on the
             disk; 0: that of the frame before. It counts even if its turn does not.
+        aside: the numbers and endings of earlier segments that are still to be set aside.
     """
 
     wall_ms: int = 0
@@ -94,6 +95,7 @@ class Moment:
     began_ms: int = 0
     state: Sequence[Any] = ()
     ceiling: int = 0
+    aside: Sequence[tuple[int, str]] = ()
 
 
 class Replay:
@@ -110,6 +112,7 @@ class Replay:
         saved_ms: wall clock up to which all changes are there.
         state: the last `Moment.state`; empty if the release that wrote the journal saves none.
         ceiling: the highest `Moment.ceiling`.
+        aside: the last `Moment.aside`.
         is_whole: whether no earlier state is damaged or missing.
         retired: ballots of retired registers by key.
         watermarks: eviction watermarks by partition.
@@ -130,6 +133,7 @@ class Replay:
         self.saved_ms = 0
         self.state: Sequence[Any] = ()
         self.ceiling = 0
+        self.aside: Sequence[tuple[int, str]] = ()
         self.is_whole = True
         self._turn: list[Portion] = []
         """States of a turn that is not complete yet."""
@@ -176,7 +180,9 @@ class Replay:
             return
         self.wall_ms, self.is_closed = moment.wall_ms or self.wall_ms, moment.is_last
         self.clock = max(self.clock, moment.clock)
-        self.saved_ms, self.state = moment.began_ms or self.wall_ms, moment.state or self.state
+        self.saved_ms, self.aside = moment.began_ms or self.wall_ms, moment.aside
+        # An earlier release, which names no beginning, has not kept the state up to date.
+        self.state = moment.state or (self.state if moment.began_ms else ())
         self.ring = moment.ring or self.ring
         self.known_boots = moment.known_boots or self.known_boots
         turn, self._turn = self._turn, []

@@ -74,7 +74,7 @@ class DiskRecovery:
         self._saving_since: float | None = None
         """Since when requests for pages wait for the known boots to be saved."""
         self._unsaved_votes = 0
-        """Complete copies that get their votes once the disk says which owners they supersede."""
+        """Complete copies that get their votes once their states are on the disk."""
         ledger.copies = self.copies.saved
 
     # ------------------------------------------------------------------ start and ring
@@ -183,14 +183,14 @@ class DiskRecovery:
 
     # ------------------------------------------------------------------ what others announce
 
-    def hear(self, node: NodeId, boot: BootId, news: DiskNews | None) -> int:
-        """Take the announcement of a peer. Returns the copies that it supersedes."""
+    def hear(self, node: NodeId, boot: BootId, news: DiskNews | None) -> None:
+        """Take the announcement of a peer."""
         self._heard_in[node] = boot
         if news is not None and news.has_saved:
             self._routes.known_boots.note_proven(node, boot)
         # A node without a journal has no copy that outlasts its boot, and supersedes none.
         lacking = bitmap_of(self._routes.warming_of(node))
-        return self.copies.hear(node, news or DiskNews(lacking=lacking))
+        self.copies.hear(node, news or DiskNews(lacking=lacking))
 
     def outdated_for_target(self, node: NodeId, boot: BootId, news: DiskNews) -> int:
         """Return the copies for the target that may have writes which a current owner has lost.
@@ -260,14 +260,15 @@ class DiskRecovery:
         return None
 
     def note_vote(self, partition: int, supersedes: Sequence[tuple[NodeId, BootId]]) -> None:
-        """Note that a copy is complete. If it leaves an absent owner behind, it votes once saved.
+        """Note that a copy is complete.
 
-        Otherwise another crash could forget that, after clients have seen the copy.
+        If it leaves an absent owner behind, or was left behind itself, it votes once that is saved.
+        Otherwise another crash could forget it, after clients have relied on the copy.
         """
         before = self.copies.state_of(partition).supersedes
-        self.copies.vote(partition, supersedes)
+        was_superseded = self.copies.vote(partition, supersedes)
         added = set(self.copies.state_of(partition).supersedes).difference(before)
-        if not all(self._is_present(node) for node, _ in added):
+        if was_superseded or not all(self._is_present(node) for node, _ in added):
             self._unsaved_votes |= 1 << partition
             self._voting.set_votes(1 << partition, votes=False)
 

@@ -38,6 +38,8 @@ class LoadedCopies:
         self._synced_in = boot
         self._lacking_at: Final[dict[NodeId, int]] = {}
         """By peer that was heard in this boot: its copies that have never been complete."""
+        self._announced: Final[dict[BootId, int]] = {}
+        """By fence of this node: the partitions in which peers have said they supersede it."""
         self.loaded = 0
         self.doubt_ms = 0
         self.has_waited = False
@@ -98,9 +100,15 @@ class LoadedCopies:
         self._synced, self._synced_in = 0, self._boot
         self._forget(~kept)
 
-    def vote(self, partition: int, supersedes: Iterable[tuple[NodeId, BootId]]) -> None:
-        """Note that a copy has got its vote, and which nodes it supersedes by its sources."""
-        fences = highest_fences((*self.state_of(partition).supersedes, *supersedes))
+    def vote(self, partition: int, supersedes: Iterable[tuple[NodeId, BootId]]) -> bool:
+        """Note that a copy has got its vote, and which nodes it supersedes by its sources.
+
+        Returns:
+            Whether its state on the disk is a superseded one. After a crash, `majority` would
+            conclude from it that this node has acknowledged nothing.
+        """
+        before = self.state_of(partition)
+        fences = highest_fences((*before.supersedes, *supersedes))
         owners = () if self._view is None else self._view.rows[partition]
         others = tuple(
             (node, fence)
@@ -109,6 +117,7 @@ class LoadedCopies:
         )
         self._set(1 << partition, CopyState(self._boot, is_whole=True, supersedes=others))
         self._settle(1 << partition)
+        return 0 < before.voted_in < fences.get(self._node_id, 0)
 
     def sync(self, partition: int) -> None:
         """Note that a copy was pulled for the target table."""
@@ -141,14 +150,21 @@ class LoadedCopies:
 
     # ------------------------------------------------------------------ other owners
 
-    def hear(self, node: NodeId, news: DiskNews) -> int:
-        """Take the announcement of a peer. Returns the loaded copies that its copies supersede."""
+    def hear(self, node: NodeId, news: DiskNews) -> None:
+        """Take the announcement of a peer."""
         if not news.is_saving:
             self._lacking_at[node] = int.from_bytes(news.lacking, "little")
-        superseded = 0
         for name, fence, bitmap in news.supersedes:
-            if name == self._node_id:
-                superseded |= int.from_bytes(bitmap, "little") & self.superseded_at(fence)
+            if name == self._node_id and self.loaded:
+                bits = int.from_bytes(bitmap, "little") & self.loaded
+                self._announced[fence] = self._announced.get(fence, 0) | bits
+
+    @property
+    def superseded(self) -> int:
+        """The loaded copies that copies of peers supersede, as far as these were heard."""
+        superseded = 0
+        for fence, bits in self._announced.items():
+            superseded |= bits & self.superseded_at(fence)
         return superseded
 
     def superseded_at(self, fence: BootId) -> int:

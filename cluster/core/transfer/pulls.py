@@ -175,6 +175,9 @@ class Pulls:
         self._epoch = 0
         self._removed: frozenset[NodeId] = frozenset()
         self._look_again: dict[NodeId, float] = {}
+        self._put_off: Final[set[int]] = set()
+        """Partitions to report again at `_report_at`, with the answers that are here."""
+        self._report_at = 0.0
         self.counters: Final = PullCounters()
 
     @property
@@ -245,6 +248,7 @@ class Pulls:
         self._epoch, self._removed = view.epoch, frozenset(view.removed)
         self._heard = {}
         self._look_again.clear()
+        self._put_off.clear()
         for source in self._sources.values():
             source.asked = source.page = source.begun = None
             source.due_at, source.failures = 0.0, 0
@@ -256,8 +260,23 @@ class Pulls:
             self._others.pop(partition, None)
             self._heard.pop(partition, None)
             self._own.forget(partition)
+            self._put_off.discard(partition)
             for source in self._sources.values():
                 source.line.pop(partition, None)
+
+    def put_off(self, partitions: Iterable[int], now: float) -> None:
+        """Note that pulled partitions wait for the clock or the disk of this node."""
+        if not self._put_off:
+            self._report_at = now + LOOK_AGAIN_S
+        self._put_off.update(partitions)
+
+    def to_report_again(self, now: float) -> list[Pulled]:
+        """Return the partitions that were put off, if it is time."""
+        if not self._put_off or now < self._report_at:
+            return []
+        wanted = sorted(self._put_off.intersection(self._heard))
+        self._put_off.clear()
+        return [Pulled(each, dict(self._heard[each])) for each in wanted]
 
     def _source(self, node: NodeId) -> _Source:
         source = self._sources.get(node)
@@ -394,6 +413,7 @@ class Pulls:
 
     def _ask_again(self, now: float) -> None:
         """Queue partitions again that a source has withheld, or whose answer may change."""
+        absent = self._absent
         for node, source in self._sources.items():
             if source.line or source.asked is not None or not source.is_up:
                 self._look_again.pop(node, None)
@@ -402,7 +422,10 @@ class Pulls:
                 partition
                 for partition, heard in self._heard.items()
                 if partition in source.withheld
-                or (node in heard and (heard[node].warming or self._may_do_without(partition)))
+                or (
+                    node in heard
+                    and (heard[node].warming or (absent and self._lacks(partition, absent)))
+                )
             ]
             if not stale:
                 self._look_again.pop(node, None)
@@ -411,12 +434,15 @@ class Pulls:
                 source.line.update(dict.fromkeys(stale))
                 source.withheld.clear()
 
-    def _may_do_without(self, partition: int) -> bool:
-        """Whether a copy may get its vote without an owner that is unreachable or fenced."""
-        if not self._has_journal or partition in self._moves:
-            return False
-        sources = map(self._source, self._others[partition])
-        return any(not each.is_up or is_fence(each.boot) for each in sources)
+    @property
+    def _absent(self) -> AbstractSet[NodeId]:
+        """The unreachable or fenced sources, if copies may get their votes without them."""
+        sources = self._sources.values() if self._has_journal else ()
+        return {each.node for each in sources if not each.is_up or is_fence(each.boot)}
+
+    def _lacks(self, partition: int, absent: AbstractSet[NodeId]) -> bool:
+        """Whether one of these sources is an owner of a partition that this node is recovering."""
+        return partition not in self._moves and not absent.isdisjoint(self._others[partition])
 
     @property
     def wake_at(self) -> float | None:
@@ -431,6 +457,8 @@ class Pulls:
         ]
         if self._own.held and self._own.look_up_at < inf:
             times.append(self._own.look_up_at)
+        if self._put_off:
+            times.append(self._report_at)
         return min([*times, *self._look_again.values()], default=None)
 
     # ------------------------------------------------------------------ answers
@@ -569,7 +597,7 @@ class Pulls:
         heard = self._heard[partition]
         heard[source.node] = self._pulled_from(source, at, asked, page)
         gone = len(self._removed.intersection(others) - heard.keys()) if self._removed else 0
-        if is_enough(len(others), heard.values(), gone) or self._may_do_without(partition):
+        if is_enough(len(others), heard.values(), gone) or self._lacks(partition, self._absent):
             return Pulled(partition, dict(heard))
         return None
 

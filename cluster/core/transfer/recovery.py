@@ -78,11 +78,13 @@ class PullVerdict:
         lost: partitions in which acknowledged writes may be lost.
         boots: the boots that this node knows. Partitions that are not in `whole` have to be pulled
             again from sources of which this names a newer boot.
+        put_off: partitions that wait for the clock or the disk, and have to be judged again.
     """
 
     whole: list[int]
     lost: list[int]
     boots: list[tuple[NodeId, BootId]]
+    put_off: list[int]
 
 
 class Recovery:
@@ -133,6 +135,8 @@ class Recovery:
         self.counters: Final = RecoveryCounters()
         self.disk: Final = None if journal is None else DiskRecovery(journal, voting, coordinator)
         self._view: RingView | None = None
+        self._put_off: list[int] = []
+        """See `PullVerdict`."""
         self.attempt = 0
         """How often copies were discarded; pulls from before that do not count."""
         self.loss: PossibleLoss | None = None
@@ -165,6 +169,7 @@ class Recovery:
             self._came.clear()
             if self._watermarks is not None:
                 self._watermarks.lacking = self._voting.incomplete & ~self._restored
+        self._discard_superseded()
         self._tell_routes()
         self._forward_stray_writes(view, astray)
 
@@ -185,6 +190,13 @@ class Recovery:
         if self._watermarks is not None:
             self._watermarks.lacking &= ~self._restored
 
+    def _discard_superseded(self) -> None:
+        """Discard the copies that peers have gone on without; the ring may come after the news."""
+        if self.disk is not None and self.disk.copies.loaded:
+            superseded = self.disk.copies.superseded & self._voting.recovering_bits
+            if superseded:
+                self._discard(superseded)
+
     def _discard(self, partitions: int, *, keep_from: int | None = None) -> None:
         """Remove the records of copies that do not vote, and pull these again from the start.
 
@@ -195,8 +207,8 @@ class Recovery:
         """
         assert self.disk is not None, "other nodes have no records from an earlier boot"
         table, listed = self._table, list(bits_of(partitions))
-        is_whole = bool(partitions & self.disk.copies.whole)
-        self.disk.note_dropped(listed, sets_aside=is_whole)
+        may_be_last = keep_from is None or bool(partitions & self.disk.copies.whole)
+        self.disk.note_dropped(listed, sets_aside=may_be_last)
         for partition in listed:
             records = table.partition(partition)
             table.drop(partition)
@@ -349,7 +361,8 @@ class Recovery:
         if not left:
             self._came.clear()
         whole = [partition for partition, _ in pulled if not left >> partition & 1]
-        return PullVerdict(whole, lost, self._routes.boots())
+        put_off, self._put_off = self._put_off, []
+        return PullVerdict(whole, lost, self._routes.boots(), put_off)
 
     def _complete(
         self, partition: int, heard: Mapping[NodeId, PulledFrom], report: DiskReport
@@ -381,6 +394,7 @@ class Recovery:
         if disk.unsaved_votes >> partition & 1 or (
             is_recovering and not disk.may_vote(partition, present)
         ):
+            self._put_off.append(partition)
             return None
         how = voting.try_complete(partition, valid, is_current)
         supersedes = [*superseded_by(present.values()).items()]
@@ -392,6 +406,8 @@ class Recovery:
                 how, supersedes = verdict[0], [*supersedes, *verdict[1]]
         if (before.warming & ~voting.recovering_bits) >> partition & 1:
             disk.note_vote(partition, supersedes)
+            if disk.unsaved_votes >> partition & 1:
+                self._put_off.append(partition)
         if (before.unpulled & ~voting.copies.unpulled) >> partition & 1:
             disk.copies.sync(partition)
         ceiling = max(each.disk.ceiling for each in present.values())
@@ -518,8 +534,8 @@ class Recovery:
     ) -> None:
         """Discard the records that a peer has gone on without."""
         news = next(iter(message.disk), None)
-        if superseded := disk.hear(sender, boot, news) & self._voting.recovering_bits:
-            self._discard(superseded)
+        disk.hear(sender, boot, news)
+        self._discard_superseded()
         is_about_change = self._target and message.epoch == self._target
         if news is not None and news.lost and is_about_change:
             outdated = disk.outdated_for_target(sender, boot, news)

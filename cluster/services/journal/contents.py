@@ -4,6 +4,7 @@ Each content is a map with named fields. Empty fields are left out, and unknown 
 that a later release can add some.
 """
 
+import re
 from collections.abc import Mapping
 from typing import Any, Final, TypeVar
 
@@ -21,6 +22,7 @@ _HEAD: Final = {
 }
 _MOMENT: Final = {each.name: each.default for each in attrs.fields(Moment)}
 _PORTION: Final = tuple(each.name for each in attrs.fields(Portion))
+_ENDING: Final = re.compile(r"[\w.]{1,40}", re.ASCII)
 _PAIRS: Final = frozenset(("retired", "watermarks"))
 
 
@@ -77,12 +79,21 @@ def states_of(content: bytes) -> tuple[Moment, Portion]:
         raise InvalidEntryError("keys and records are bytes")
     for name in _PAIRS:
         lists[name] = [tuple(each) for each in lists[name]]
+    if not all(map(_is_number_and_ending, told.get("aside", ()))):
+        raise InvalidEntryError("segments that are set aside have a number and an ending")
     if "state" in told:
         try:
             SavedCopies.from_row(told["state"][0])
         except (LookupError, TypeError, ValueError):
             raise InvalidEntryError("the states of copies are rows of four fields") from None
     return Moment(**told), Portion(**lists)
+
+
+def _is_number_and_ending(row: object) -> bool:
+    match row:
+        case [int(), str(ending)]:
+            return _ENDING.fullmatch(ending) is not None
+    return False
 
 
 def packed_fields(fields: Mapping[str, Any]) -> bytes:

@@ -341,6 +341,7 @@ class Journal(Behaviour[Any]):
             began_ms=began_ms,
             state=() if state == before else (state.copies.as_row(), state.vote),
             ceiling=max(ceiling, ledger.ceiling),
+            aside=list(ledger.aside.items()),
         )
 
     async def _commit(self, contents: list[bytes]) -> None:
@@ -391,7 +392,8 @@ class Journal(Behaviour[Any]):
         try:
             for number in ledger.upkeep.obsolete(ledger.table.partitions):
                 if number in ledger.aside:
-                    await self._files.set_aside(number, ledger.aside.pop(number))
+                    await self._files.set_aside(number, ledger.aside[number])
+                    del ledger.aside[number]
                 else:
                     await self._files.delete(number)
                 ledger.upkeep.deleted(number)

@@ -105,9 +105,10 @@ async def load_journal(
             "--data-dir: the first files of the journal are missing: the other owners send what "
             "was in them"
         )
+    pending = {number: ending for number, ending in replay.aside if number in ledger.upkeep.sizes}
+    ledger.aside = dict.fromkeys(damaged, "damaged") | pending
+    ledger.is_incomplete = ledger.is_incomplete or bool(ledger.aside)
     if damaged:
-        ledger.aside = dict.fromkeys(damaged, "damaged")
-        ledger.is_incomplete = True
         warn(
             f"--data-dir: segment {max(damaged)} of the journal is damaged or missing: what was "
             "saved before is not used, since newer values and deletes may be lost with it; the "

@@ -118,3 +118,4 @@ class PartitionsJudged:
     whole: tuple[int, ...]
     lost: tuple[int, ...]
     boots: tuple[tuple[str, int], ...]
+    put_off: tuple[int, ...] = ()

@@ -218,7 +218,7 @@ class CopyRecovery:
         if journal is None or disk is None:
             return
         state = (
-            *(journal.ring, journal.known_boots.changes, self.recovery.attempt),
+            *(journal.ring, journal.known_boots.changes, self.recovery.attempt, disk.unsaved_votes),
             *(not voting.recovering_bits, not voting.unsynced, disk.copies.saved().supersedes()),
         )
         if state != self._to_save:
@@ -330,7 +330,9 @@ class CopyRecovery:
             self._journal.complete_at = ctx.now()
         self._log_fences()
         self._lost.value += len(done.lost)
-        answer = PartitionsJudged(tuple(done.whole), tuple(done.lost), tuple(done.boots))
+        answer = PartitionsJudged(
+            tuple(done.whole), tuple(done.lost), tuple(done.boots), tuple(done.put_off)
+        )
         message.reply_to.tell_control(answer, cause=ctx.message_id)
         self._tell_progress()
         self._on_change()

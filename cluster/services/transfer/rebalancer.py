@@ -150,6 +150,7 @@ class Rebalancer(Behaviour[Any]):
         now = ctx.now()
         for node, request in self._pulls.requests(now):
             ctx.tell(self._links[node], Outgoing(self._header, [request]))
+        self._report(ctx, self._pulls.to_report_again(now))
         if to_look_up := self._pulls.to_look_up(now):
             look_up = LookUpRoots(ctx.ref, tuple(to_look_up))
             self._node.actor("replicator").tell_control(look_up)
@@ -190,6 +191,7 @@ class Rebalancer(Behaviour[Any]):
 
     def _on_judged(self, ctx: Context[Any], message: PartitionsJudged) -> None:
         self._pulls.stop_pulling(message.whole)
+        self._pulls.put_off(message.put_off, ctx.now())
         for node, boot in message.boots:
             self._pulls.learn_boot(node, boot)
         if message.lost and not self._lost:

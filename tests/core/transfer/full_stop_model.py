@@ -59,6 +59,8 @@ class Bug(enum.Enum):
     MINORITY_FENCES = enum.auto()
     VOTE_BEFORE_SAVE = enum.auto()
     """A copy votes before the disk says which owners it supersedes."""
+    RETURN_BEFORE_SAVE = enum.auto()
+    """A copy that was superseded votes while its disk still says that it is."""
     UNSAVED_BOOT_COUNTS = enum.auto()
     """A voting copy gives pages before its node has saved the boot of the asking one."""
     PAGES_NOT_CHECKED = enum.auto()
@@ -330,7 +332,8 @@ class Model:
             is_saving=source.is_saving,
         )
         node.heard_in[sender] = source.boot
-        if node.copies.hear(sender, news) and self._may_discard(node):
+        node.copies.hear(sender, news)
+        if node.copies.superseded and self._may_discard(node):
             self._discard(node)
 
     def _discard(self, node: Node) -> None:
@@ -419,9 +422,12 @@ class Model:
         self.losses += outcome.is_lossy
         for each, _ in outcome.supersedes:
             self._release(each, set(self.promises))
-        node.copies.vote(0, (*superseded_by(pulled.values()).items(), *outcome.supersedes))
+        supersedes = (*superseded_by(pulled.values()).items(), *outcome.supersedes)
+        was_superseded = node.copies.vote(0, supersedes)
         node.is_complete = True
-        node.votes = Bug.VOTE_BEFORE_SAVE in self.bugs or not node.is_saving
+        node.votes = (Bug.VOTE_BEFORE_SAVE in self.bugs or not node.is_saving) and (
+            Bug.RETURN_BEFORE_SAVE in self.bugs or not was_superseded
+        )
 
     def _fence(self, node: Node, outcome: MustWait, later: int) -> None:
         for each, boot in outcome.to_fence:

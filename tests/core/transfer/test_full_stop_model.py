@@ -81,6 +81,14 @@ PLANTED = {
             "recover AC; get AC"
         ),
     ),
+    Bug.RETURN_BEFORE_SAVE: (
+        "lost",
+        (
+            f"crash ABC; {WITHOUT_C}; split ABC; start C 1; announce A C; start C 1; announce A C;"
+            "announce B C; announce C A; announce C B; save AB; pull C A; pull C B; merge C A;"
+            "merge C B; vote C 1; put AC; crash C; split BC; start C 3; recover BC; get BC"
+        ),
+    ),
     Bug.NO_DISCARD: ("returned", f"{ONLY_C_HAS_IT}; {WITHOUT_C}; start C 1; {ALL_MEET}"),
     Bug.NO_HOLDING_BACK: (
         "returned",

@@ -36,10 +36,14 @@ def test_after_the_wait_a_majority_of_complete_copies_is_enough():
 
 def test_only_an_own_fence_above_the_last_vote_supersedes_a_copy():
     copies = loaded()
-    assert copies.hear("n2", DiskNews([("n1", 9, b"\3"), ("n3", 11, b"\3")])) == 0
-    assert copies.hear("n2", DiskNews([("n1", 11, b"\2")])) == 0b10
-    copies.vote(1, ())
-    assert copies.hear("n2", DiskNews([("n1", 11, b"\3")])) == 0b01
+    copies.hear("n2", DiskNews([("n1", 9, b"\3"), ("n3", 11, b"\3")]))
+    assert copies.superseded == 0
+    copies.hear("n2", DiskNews([("n1", 11, b"\2")]))
+    assert copies.superseded == 0b10
+    assert copies.vote(1, [("n1", 11)]), "its disk still has the superseded state"
+    copies.hear("n2", DiskNews([("n1", 11, b"\3")]))
+    assert copies.superseded == 0b01
+    assert not copies.vote(0, [("n1", 9)])
 
 
 def test_a_discarded_copy_remembers_its_last_vote():
