@@ -7,6 +7,7 @@ nodes have really saved. Times are seconds since the start of the run.
 """
 
 import math
+from collections.abc import Collection
 from typing import Final
 
 import attrs
@@ -26,19 +27,39 @@ class Stall:
     until_s: float = math.inf
 
 
-@attrs.frozen
+@attrs.define
 class MajorityCrash:
     """A moment at which a majority of some owners had forgotten writes, and not recovered yet.
 
     Attributes:
         at_s: the moment.
-        from_s: since when a majority of them has forgotten the same writes.
-        alone_from_s: since when one of them has. That is enough if another owner stays away.
+        majority: how many nodes make a majority.
+        forgotten: by node, the spans whose writes it has forgotten.
+        recovering: those of these nodes that have not recovered since.
+        over_s: when fewer than a majority of them were left; a loss is reported before that.
     """
 
     at_s: float
-    from_s: float
-    alone_from_s: float
+    majority: int
+    forgotten: dict[str, list[tuple[float, float]]]
+    recovering: set[str]
+    over_s: float = math.inf
+
+    def from_s(self, away: Collection[str]) -> float:
+        """Return since when a majority has forgotten the same writes, or stays away."""
+        starts = (start for spans in self.forgotten.values() for start, _ in spans)
+        # Nodes do not go on without others on the word of a node that has lost its disk.
+        lost = (at for at in starts if self._lack(at, away if math.isfinite(at) else ()))
+        return min(lost, default=self.at_s)
+
+    def _lack(self, at_s: float, away: Collection[str]) -> bool:
+        """Whether a majority lacks the writes just after this time."""
+        forgetful = {
+            node
+            for node, spans in self.forgotten.items()
+            if any(start <= at_s < end for start, end in spans)
+        }
+        return bool(forgetful) and len(forgetful.union(away)) >= self.majority
 
 
 class Forgetting:
@@ -64,6 +85,10 @@ class Forgetting:
     def recovered(self, node: str, now_s: float) -> None:
         """Note that a node has all its copies."""
         self._recovered_s.setdefault(node, now_s)
+        for crash in self.crashes:
+            crash.recovering.discard(node)
+            if len(crash.recovering) < crash.majority:
+                crash.over_s = min(crash.over_s, now_s)
 
     def _saved_s(self, node: str, now_s: float) -> float:
         """Return up to when the disk of a node has to have its writes."""
@@ -90,24 +115,14 @@ class Forgetting:
                 self._forgotten.pop(each, None)
         self._recovered_s.pop(node, None)
         self._forgotten.setdefault(node, []).append((from_s, now_s))
-        spans = [span for some in self._forgotten.values() for span in some if span[0] < span[1]]
-        if len(self._forgotten) < majority or not spans:
-            return
-        shared = (start for start, _ in spans if self._count(start) >= majority)
-        earliest = (min(some)[0] for some in self._forgotten.values())
-        alone = filter(math.isfinite, earliest)  # a node without its disk is not relied on
-        from_s = min(shared, default=now_s)
-        self.crashes.append(MajorityCrash(now_s, from_s, min((from_s, *alone))))
+        forgotten = {each: list(spans) for each, spans in self._forgotten.items()}
+        has_forgotten = any(start < end for spans in forgotten.values() for start, end in spans)
+        if has_forgotten and len(forgotten) >= majority:
+            self.crashes.append(MajorityCrash(now_s, majority, forgotten, set(forgotten)))
 
-    def _count(self, at_s: float) -> int:
-        """Return how many nodes have forgotten the writes just after this time."""
-        return sum(
-            any(start <= at_s < end for start, end in spans) for spans in self._forgotten.values()
-        )
-
-    def doubt(self, crash: MajorityCrash, *, were_all_back: bool) -> Doubt:
-        """Return the writes that a crash may have cost."""
-        from_s = crash.from_s if were_all_back else crash.alone_from_s
+    def doubt(self, crash: MajorityCrash, away: Collection[str] = ()) -> Doubt:
+        """Return the writes that a crash may have cost, if the others went on without `away`."""
+        from_s = crash.from_s(away)
         stalls = (each for some in self._stalls.values() for each in some)
         is_late = any(
             each.from_s < crash.at_s and each.until_s + CATCH_UP_S > from_s for each in stalls

@@ -76,7 +76,7 @@ class _NodeHolds:
 
     def freeze(self, path: str) -> None:
         if not self.frozen[path]:
-            self.life.node.system.suspend(path)
+            self._if_there(self.life.node.system.suspend, path)
         self.frozen[path] += 1
 
     def thaw(self, path: str) -> None:
@@ -86,7 +86,7 @@ class _NodeHolds:
 
     def squeeze(self, path: str) -> None:
         if not self.squeezed[path]:
-            self.life.node.system.squeeze(path)
+            self._if_there(self.life.node.system.squeeze, path)
         self.squeezed[path] += 1
 
     def release(self, path: str) -> None:
@@ -228,10 +228,10 @@ class SimulatedWorld(World):
         None stands for no record, or an expired one.
         """
         life = self.cluster.lives[node]
-        replicator = life.node.system.ref("replicator")
         try:
+            replicator = life.node.system.ref("replicator")
             held = await replicator.ask(GetRecord(key.encode()), timeout_s=ASK_TIMEOUT_S)
-        except AskError as error:
+        except (AskError, NoSuchActor) as error:
             raise InternalError(f"{node} does not tell its record of {key}: {error}") from error
         wall_ms = life.node.environment.wall_ms() - self._wrong_ms.get(node, 0)
         if held is None or records.is_expired(held, wall_ms):
@@ -414,10 +414,12 @@ class SimulatedWorld(World):
         lives = (*self.cluster.past, *self.cluster.lives.values())
         doubts = []
         for crash in self._forgetting.crashes:
-            later = [life for life in lives if life.ended_s > crash.at_s]
-            if any(life.total(LOSSES) for life in later):
-                were_all_back = not any(life.total(WITHOUT_ALL) for life in later)
-                doubts.append(self._forgetting.doubt(crash, were_all_back=were_all_back))
+            after = [
+                life for life in lives if crash.at_s < life.ended_s and life.began_s <= crash.over_s
+            ]
+            if any(life.total(LOSSES) for life in after):
+                away = {node for life in after if life.total(WITHOUT_ALL) for node in life.fenced}
+                doubts.append(self._forgetting.doubt(crash, away))
         return doubts
 
     # ------------------------------------------------------------------ lives

@@ -72,6 +72,7 @@ class Life:
         node: the node of the latest boot.
         earlier: the nodes of its earlier boots.
         host: the host it runs on; its address is `host:7946`.
+        began_s: when it began, in virtual seconds.
         ended_s: when it ended, in virtual seconds.
         scope: the scope of all its tasks.
         ended: set once none of its tasks runs any more.
@@ -84,6 +85,7 @@ class Life:
 
     node: Node
     host: str
+    began_s: float = 0.0
     ended_s: float = math.inf
     scope: trio.CancelScope = attrs.field(factory=trio.CancelScope)
     ended: trio.Event = attrs.field(factory=trio.Event)
@@ -104,6 +106,12 @@ class Life:
     def ring(self) -> tuple[Record, ...]:
         """The newest records of its trace; if it was killed, those until then."""
         return self.node.system.trace.raw() if self._last is None else self._last
+
+    @property
+    def fenced(self) -> set[str]:
+        """The nodes for which it has known a fence."""
+        journals = (each.journal for each in (*self.earlier, self.node))
+        return {node for each in journals if each for node in each.ledger.known_boots.fences}
 
     def has_saved(self, since_s: float) -> bool:
         """Whether the disk has all that the node held at this time, or fails."""
@@ -259,7 +267,8 @@ class SimulatedCluster:
             **options,
         )
         world = self._environment(f"{name}/{number}", host, skew_ms)
-        life = Life(self._make(config, world, above, await self._load(config)), host)
+        began_s = self.clock.current_time()
+        life = Life(self._make(config, world, above, await self._load(config)), host, began_s)
         self._record(life)
         self.lives[name] = life
         await self._nursery.start(self._live, name, life)

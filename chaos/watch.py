@@ -65,10 +65,10 @@ async def unreachable(cluster: SimulatedCluster, names: list[str]) -> set[str]:
     seen: set[str] = set()
     answered = []
     for name in names:
-        peers = None if name not in cluster.lives else cluster[name].node.system.ref("peers")
         try:
+            peers = None if name not in cluster.lives else cluster[name].node.system.ref("peers")
             members = () if peers is None else await peers.ask(GetMembers(), timeout_s=ANSWER_S)
-        except AskError:
+        except (AskError, NoSuchActor):  # a node that was fenced has no actors between two boots
             continue
         answered.append(name)
         seen.update(each.id for each in members if each.state == "alive" and each.id != name)
@@ -90,10 +90,10 @@ def sample_of(cluster: SimulatedCluster, name: str, *, quiet: bool = False) -> G
 
 async def replicator_counters(life: Life) -> dict[str, float] | None:
     """Ask the replicator for its counters and keep them; None if it does not answer."""
-    replicator = life.node.system.ref("replicator")
     try:
+        replicator = life.node.system.ref("replicator")
         held = await replicator.ask(GetReplicatorStatistics(), timeout_s=ANSWER_S)
-    except AskError:
+    except (AskError, NoSuchActor):
         return None
     life.counters = dict(held)
     return life.counters

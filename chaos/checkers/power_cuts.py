@@ -11,6 +11,7 @@ judged as always.
 """
 
 from collections.abc import Callable, Iterator, Sequence
+from itertools import combinations
 from typing import Final
 
 import attrs
@@ -102,11 +103,10 @@ def _choices(some: Sequence[Operation], doubt: Doubt) -> Iterator[list[Operation
         writes.sort(key=lambda one: one.stamp)
     else:
         writes.sort(key=lambda one: one.complete_s)
-    likeliest = _likeliest(some, writes, doubt)
-    for count in sorted(range(len(writes) + 1), key=lambda each: abs(each - likeliest)):
-        lost = {one.number for one in writes[count:]}
-        values = {one.value for one in writes[count:]} - {None}
-        ends = any(one.action is Action.DELETE for one in writes[count:])
+    for gone in _lost_writes(writes, _likeliest(some, writes, doubt)):
+        lost = {one.number for one in gone}
+        values = {one.value for one in gone} - {None}
+        ends = any(one.action is Action.DELETE for one in gone)
         choice = []
         for one in some:
             if doubt.covers(one):
@@ -115,6 +115,22 @@ def _choices(some: Sequence[Operation], doubt: Doubt) -> Iterator[list[Operation
             elif not (_is_alone(one) and (one.value in values or (ends and one.value is None))):
                 choice.append(one)
         yield choice
+
+
+def _lost_writes(writes: Sequence[Operation], likeliest: int) -> Iterator[Sequence[Operation]]:
+    """Yield each set of writes that may be the last ones, beginning with the likeliest.
+
+    Without stamps, writes that were under way together may have happened in any order.
+    """
+    counts = sorted(range(len(writes) + 1), key=lambda each: abs(each - likeliest))
+    yield from (writes[count:] for count in counts)
+    if all(one.stamp for one in writes):
+        return
+    for count in counts:
+        beside = [one for one in writes[count + 1 :] if one.invoke_s <= writes[count].complete_s]
+        for size in range(1, len(beside) + 1):
+            for staying in combinations(beside, size):
+                yield [one for one in writes[count:] if one not in staying]
 
 
 def _kept(one: Operation, doubt: Doubt) -> list[Operation]:

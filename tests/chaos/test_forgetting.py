@@ -11,14 +11,14 @@ def cut(forgetting, at_s, *nodes, is_clean=False):
         forgetting.ended(node, at_s, 2, is_clean=is_clean)
 
 
-def doubt(forgetting, *, were_all_back=True):
-    return forgetting.doubt(forgetting.crashes[-1], were_all_back=were_all_back)
+def doubt(forgetting, *away):
+    return forgetting.doubt(forgetting.crashes[-1], away)
 
 
 def test_a_crash_of_all_costs_one_interval():
     forgetting = Forgetting(1.0)
     cut(forgetting, 10.0)
-    assert doubt(forgetting) == doubt(forgetting, were_all_back=False) == Doubt(9.0, 10.0)
+    assert doubt(forgetting) == doubt(forgetting, "n3") == Doubt(9.0, 10.0)
 
 
 def test_nothing_is_lost_with_an_interval_of_0_or_after_clean_shutdowns():
@@ -41,7 +41,23 @@ def test_one_full_disk_costs_more_only_if_another_owner_stays_away():
     forgetting.stall("n1", 4.0)
     cut(forgetting, 10.0)
     assert doubt(forgetting).from_s == 9.0
-    assert doubt(forgetting, were_all_back=False) == Doubt(3.0, 10.0, is_late=True)
+    assert doubt(forgetting, "n1").from_s == 9.0
+    assert doubt(forgetting, "n3") == Doubt(3.0, 10.0, is_late=True)
+
+
+def test_a_node_that_is_long_away_costs_no_older_write():
+    forgetting = Forgetting(1.0)
+    cut(forgetting, 10.0, "n3")
+    cut(forgetting, 100.0, "n1", "n2")
+    assert doubt(forgetting, "n3") == Doubt(99.0, 100.0)
+
+
+def test_a_crash_is_over_when_less_than_a_majority_still_recovers():
+    forgetting = Forgetting(1.0)
+    cut(forgetting, 10.0)
+    for at_s, node in enumerate(NODES, 20):
+        forgetting.recovered(node, at_s)
+    assert forgetting.crashes[-1].over_s == 21
 
 
 def test_a_disk_that_has_caught_up_costs_nothing_more():
@@ -56,4 +72,4 @@ def test_one_lost_disk_costs_no_older_write():
     forgetting = Forgetting(1.0)
     cut(forgetting, 10.0)
     forgetting.lost_disk("n3", 10.0, 2)
-    assert doubt(forgetting, were_all_back=False).from_s == 9.0
+    assert doubt(forgetting, "n1").from_s == 9.0

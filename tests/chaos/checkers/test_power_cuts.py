@@ -93,3 +93,13 @@ def test_stamps_of_lost_writes_are_not_given_again():
     make.set("c1", "lost", (9.1, 9.2), "8020")
     make.set("c1", "next", (20, 21), "8010")
     assert judged(make, CUT) == [FENCING]
+
+
+@pytest.mark.parametrize(("total", "holds"), [(101, True), (103, True), (113, True), (111, False)])
+def test_increments_are_lost_in_their_own_order_not_in_that_of_their_answers(total, holds):
+    make = Maker(level="LINEARIZABLE")
+    make.incr("c1", 1, (1, 2))
+    make.incr("c1", 13, (9.1, 9.3), amount=10)
+    make.incr("c2", 3, (9.1, 9.4), amount=2)
+    make.incr("c1", total, (20, 21), amount=100)
+    assert (judged(make, CUT) == []) is holds
