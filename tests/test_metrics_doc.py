@@ -7,6 +7,7 @@ from actors.testing import virtual
 from cluster.collector import PAUSE_MAX
 from cluster.core.metrics import COUNT_BOUNDS, SECONDS_BOUNDS, SERIES_MAX
 from cluster.gateway.resp.face import ENDED_TOTAL
+from cluster.gateway.resp.transactions.execution import TRANSACTIONS_TOTAL
 from cluster.gateway.serving.server import CONNECTIONS_TOTAL
 from cluster.net.certificates import EXPIRY
 from cluster.net.plain_connections import PLAIN_HOSTS
@@ -55,6 +56,7 @@ async def test_the_page_lists_every_metric_of_a_node_that_has_worked():
             }
             of_processes[CONNECTIONS_TOTAL] = ("counter", ("outcome",))  # they have no HTTP
             of_processes[ENDED_TOTAL] = ("counter", ("outcome",))  # and no clients of Redis
+            of_processes[TRANSACTIONS_TOTAL] = ("counter", ("scope", "outcome"))
             assert not of_processes.keys() & families.keys()
             assert families | of_processes == documented()
 

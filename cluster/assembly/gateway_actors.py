@@ -26,6 +26,7 @@ from cluster.gateway.resp.local_requests import LocalRequests
 from cluster.gateway.resp.reports import Reports
 from cluster.gateway.resp.scripts import Scripts
 from cluster.gateway.resp.store import RecordStore
+from cluster.gateway.resp.transactions.execution import Transactions
 from cluster.gateway.ring_automation import RING_TENDER, RingAutomation
 from cluster.net.certificates import Certificates, TrustInItself
 from cluster.process.descriptors import ConnectionBudget
@@ -143,8 +144,10 @@ def _resp(wiring: Wiring, gateway: GatewayParts) -> RespFace:
         value_max=config.value_max_bytes,
         wall_ms=environment.wall_ms,
     )
+    may_fill = bool(config.memory_max_bytes) and config.eviction == "none"
     return RespFace(
         services,
+        Transactions(services, wiring.registry, config.request_timeout_s, rng, may_fill=may_fill),
         client,
         local,
         *gateway.resp_listeners,

@@ -3,10 +3,14 @@
 A coordinator gets the commands of one client on one key as the body of a request, and executes them
 as one step of the key's order: one command, or all those of a transaction.
 
-    encoding byte | format | largest value (8) | number of calls (4) | calls
+    encoding byte | format | largest value (8) | number of calls (4) | calls | [terms]
 
 Each call is the number of its words (4), and for each word its length (4) and the word: the name of
 the command, then its arguments without the key.
+
+The terms mark the calls of a transaction: the byte 1, then the version that the key must have, if
+there is one (`version_of`). Such calls change nothing if one of them meets a limit. Nodes of
+release 0.1.0 do not read the terms, and only check the condition of the request.
 """
 
 from collections.abc import Sequence
@@ -15,11 +19,12 @@ from typing import Final, TypeAlias
 import attrs
 
 from cluster.core.commands.answers import BETWEEN_NODES, Answer, Problem, bytes_in, encoded
-from cluster.core.commands.cell import CommandError, KeyCell
+from cluster.core.commands.cell import TOO_LARGE, TOO_LONG, TOO_MANY, CommandError, KeyCell
 from cluster.core.commands.table import COMMANDS, FUNCTIONS
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.record import BYTES
+from cluster.core.storage.watermarks import is_watermark
 from cluster.core.values import CoreError
 
 Call: TypeAlias = Sequence[bytes]
@@ -44,7 +49,11 @@ TOO_MUCH: Final = (
 )
 OVERHEAD_BYTES_MAX: Final = 1 << 16
 """By how much the calls may exceed the largest value: options, and several small commands."""
+DISCARDED: Final = "EXECABORT Transaction discarded because of: "
+"""With these words begins the only answer to a transaction that has met a limit."""
 
+_LIMITS: Final = (TOO_MUCH, TOO_LARGE, TOO_LONG, TOO_MANY)
+_TRANSACTION: Final = b"\1"
 _STAMP_FOLLOWS: Final = b"\0"
 _ABSENT: Final = _STAMP_FOLLOWS + bytes(STAMP_BYTES)
 _FORMAT: Final = 1
@@ -67,18 +76,26 @@ class CallOutcome:
     answers: list[Answer]
 
 
-def body_of_calls(calls: Sequence[Call], value_max: int) -> bytes:
-    """Write calls as the body of a request."""
+def body_of_calls(calls: Sequence[Call], value_max: int, version: bytes | None = None) -> bytes:
+    """Write calls as the body of a request.
+
+    Args:
+        calls: on one key.
+        value_max: most bytes of a value.
+        version: that the key must have for a transaction, empty for any; None: no transaction.
+    """
     parts = [_HEAD, value_max.to_bytes(_LARGE, "big"), len(calls).to_bytes(_SIZE, "big")]
     for call in calls:
         parts.append(len(call).to_bytes(_SIZE, "big"))
         for word in call:
             parts += (len(word).to_bytes(_SIZE, "big"), word)
+    if version is not None:
+        parts += (_TRANSACTION, version)
     return b"".join(parts)
 
 
-def calls_of_body(body: bytes) -> tuple[list[Call], int]:
-    """Read the calls in the body of a request, and the largest value.
+def calls_of_body(body: bytes) -> tuple[list[Call], int, bytes | None]:
+    """Read the body of a request; returns the arguments of `body_of_calls`.
 
     Raises:
         CallError: it holds no calls, or commands that this release does not know or with a wrong
@@ -88,18 +105,18 @@ def calls_of_body(body: bytes) -> tuple[list[Call], int]:
         raise CallError("the calls have a format that this release does not know")
     at = len(_HEAD) + _LARGE
     value_max = int.from_bytes(body[len(_HEAD) : at], "big")
-    calls = _calls_from(body, at)
+    calls, at = _calls_from(body, at)
     for call in calls:
         command = COMMANDS.get(call[0].decode("latin-1")) if call else None
         if command is None or command.function is None:
             raise CallError("this release does not know one of the commands")
         if not command.takes(len(call) + 1):
             raise CallError(f"{command.name} has another number of arguments")
-    return calls, value_max
+    return calls, value_max, body[at + 1 :] if body.startswith(_TRANSACTION, at) else None
 
 
-def _calls_from(body: bytes, at: int) -> list[Call]:
-    """Read the calls from a position on."""
+def _calls_from(body: bytes, at: int) -> tuple[list[Call], int]:
+    """Read the calls from a position on; returns the position after them, too."""
 
     def size() -> int:
         nonlocal at
@@ -126,7 +143,7 @@ def _calls_from(body: bytes, at: int) -> list[Call]:
         if left < 0:
             raise CallError(f"commands on a key have at most {WORDS_MAX} words in one step")
         calls.append([word() for _ in range(words)])
-    return calls
+    return calls, at
 
 
 def limited(body: bytes, value_max: int) -> bytes:
@@ -174,6 +191,48 @@ def unchanged(record: bytes | None, wall_ms: int) -> bytes:
     if record is None or not rec.is_visible(record, wall_ms):
         return _ABSENT
     return _STAMP_FOLLOWS + rec.value_stamp_of(record)
+
+
+def version_of(record: bytes | None, wall_ms: int) -> bytes:
+    """Return bytes that differ after each change of a key; they begin with `unchanged`.
+
+    A value has its stamp and expiry. An absent key has the stamp of the record that shows that it
+    was deleted or has expired, if there is such a record.
+    """
+    if record is None or is_watermark(record):
+        return _ABSENT
+    if rec.is_visible(record, wall_ms):
+        return unchanged(record, wall_ms) + rec.expiry_of(record).to_bytes(_LARGE, "big")
+    stamp = rec.stamp_of(record)
+    return _ABSENT if record == rec.absent(stamp) else _ABSENT + stamp
+
+
+def has_version(record: bytes | None, version: bytes, wall_ms: int) -> bool:
+    """Whether a key is unchanged since it had a version; a purged tombstone is no change."""
+    present = version_of(record, wall_ms)
+    return present == version or (present == _ABSENT and is_absent(version))
+
+
+def is_absent(version: bytes) -> bool:
+    """Whether a version is that of a key without a value."""
+    return version.startswith(_ABSENT)
+
+
+def condition_of(version: bytes) -> bytes:
+    """The part of a version that is the condition of a request; see `unchanged`."""
+    return version[: len(_ABSENT)]
+
+
+def limit_in(answers: Sequence[Answer], more: Sequence[str] = ()) -> Problem | None:
+    """The first answer that names a limit of this store, or contains one of `more`."""
+    limits = (*_LIMITS, *more)
+    problems = (each for each in answers if isinstance(each, Problem))
+    return next((each for each in problems if any(text in each for text in limits)), None)
+
+
+def discarded(why: str) -> Problem:
+    """The answer to a transaction of which nothing was done, given the error."""
+    return Problem(DISCARDED + why.removeprefix("ERR "))
 
 
 def answer_body(answers: list[Answer]) -> bytes:

@@ -15,7 +15,16 @@ from typing import Final
 
 import attrs
 
-from cluster.core.commands.calls import answer_body, calls_of_body, execute, limited, unchanged
+from cluster.core.commands.calls import (
+    answer_body,
+    calls_of_body,
+    discarded,
+    execute,
+    has_version,
+    limit_in,
+    limited,
+    unchanged,
+)
 from cluster.core.commands.cell import cell_of
 from cluster.core.messages.operations import (
     AtomicKind,
@@ -255,8 +264,12 @@ def _commanded(
     seen = held if held is not None and rec.is_visible(held, wall_ms) else None
     if step.condition and step.condition != unchanged(seen, wall_ms):
         return held, None
-    calls, value_max = calls_of_body(step.body)
+    calls, value_max, version = calls_of_body(step.body)
+    if version and not has_version(held, version, wall_ms):
+        return held, None
     outcome = execute(calls, cell_of(seen, wall_ms, value_max), is_sent=True)
+    if version is not None and (limit := limit_in(outcome.answers)):
+        return held, rec.make(_UNWRITTEN, answer_body([discarded(limit)]))
     told = answer_body(outcome.answers)
     if not outcome.is_changed:
         return held, rec.make(_UNWRITTEN, told)

@@ -21,7 +21,7 @@ import attrs
 import trio
 
 from cluster.core.commands.answers import OK, Answer, Problem, bytes_in
-from cluster.core.commands.calls import TOO_MUCH, Call, body_of_calls, execute
+from cluster.core.commands.calls import TOO_MUCH, Call, body_of_calls, condition_of, execute
 from cluster.core.commands.cell import KeyCell, cell_of
 from cluster.core.commands.strings import replaces
 from cluster.core.commands.table import COMMANDS, Join, RedisCommand
@@ -56,7 +56,7 @@ NO_ROOM: Final = "TRYAGAIN this node holds too many answers for clients that hav
 
 
 @attrs.define(eq=False)
-class _Step:
+class KeyStep:
     """The calls on one key, and their answers once there are any."""
 
     key: bytes
@@ -65,19 +65,19 @@ class _Step:
     answers: Sequence[Answer] = ()
 
 
-_Place: TypeAlias = tuple[_Step, int]
+Place: TypeAlias = tuple[KeyStep, int]
 """A call, as its position among those on the key."""
 
 
 @attrs.define(eq=False)
-class _Several:
+class Several:
     """The calls of a command that takes several keys."""
 
     join: Join
-    places: list[_Place]
+    places: list[Place]
 
 
-_Job: TypeAlias = _Place | _Several | Problem
+Job: TypeAlias = Place | Several | Problem
 """A command, or its answer if it is refused."""
 
 
@@ -119,7 +119,6 @@ class CommandBatch:
         store: the cluster.
         value_max: most bytes of a value.
         wall_ms: the wall clock.
-        is_transaction: whether all commands on a key are one step of its order.
         room: for the answers to commands that read; None if the batch is small.
         is_apart: whether this is one of the batches that `apart` returns.
     """
@@ -130,7 +129,6 @@ class CommandBatch:
         value_max: int,
         wall_ms: Callable[[], int],
         *,
-        is_transaction: bool = False,
         room: AnswerRoom | None = None,
         is_apart: bool = False,
     ) -> None:
@@ -138,12 +136,11 @@ class CommandBatch:
         self._is_apart: Final = is_apart
         self._leaves_out: Final = room is None and not is_apart
         """Whether the commands get no answers if these are large."""
-        self._is_transaction: Final = is_transaction
         self._store: Final = store
         self._value_max: Final = value_max
         self._wall_ms: Final = wall_ms
-        self._steps: Final[dict[bytes, _Step]] = {}
-        self._jobs: Final[list[_Job]] = []
+        self._steps: Final[dict[bytes, KeyStep]] = {}
+        self._jobs: Final[list[Job]] = []
         self._size_bytes = 0
         self._left_out: dict[bytes, int] = {}
         """Keys whose commands have no answers, since all would be too large, and the sizes of their
@@ -157,7 +154,7 @@ class CommandBatch:
         self._jobs.append(problem)
 
     def add(self, command: RedisCommand, words: Sequence[bytes], prefix: bytes = b"") -> bool:
-        """Add a command, if there is room for it: for the first one, and all of a transaction.
+        """Add a command, if there is room for it; there always is for the first one.
 
         Args:
             command: that has a function.
@@ -168,14 +165,10 @@ class CommandBatch:
             Whether it was added.
         """
         size_bytes = self._size_bytes + sum(map(len, words))
-        if (
-            self._jobs
-            and not self._is_transaction
-            and (
-                len(self._jobs) >= BATCH_COMMANDS_MAX
-                or len(self._steps) + len(words) > BATCH_KEYS_MAX
-                or size_bytes > self._value_max
-            )
+        if self._jobs and (
+            len(self._jobs) >= BATCH_COMMANDS_MAX
+            or len(self._steps) + len(words) > BATCH_KEYS_MAX
+            or size_bytes > self._value_max
         ):
             return False
         self._size_bytes = size_bytes
@@ -187,33 +180,24 @@ class CommandBatch:
             self._place(command, prefix + words[at], words[at + 1 : at + step])
             for at in range(command.first, len(words), step)
         ]
-        self._jobs.append(_Several(command.join, places))
+        self._jobs.append(Several(command.join, places))
         return True
 
-    def _place(self, command: RedisCommand, key: bytes, arguments: Sequence[bytes]) -> _Place:
+    def _place(self, command: RedisCommand, key: bytes, arguments: Sequence[bytes]) -> Place:
         """Add a call of a command on one key."""
         step, call = self._steps.get(key), [command.word, *arguments]
         if step is None:
-            self._steps[key] = step = _Step(key, [call], command.is_write)
+            self._steps[key] = step = KeyStep(key, [call], command.is_write)
             return step, 0
         step.calls.append(call)
         step.is_write = step.is_write or command.is_write
         return step, len(step.calls) - 1
 
-    async def run(self, conditions: Mapping[bytes, bytes] | None = None) -> list[Answer] | None:
-        """Execute the commands; returns their answers in order.
+    async def run(self) -> list[Answer] | None:
+        """Execute the commands; returns their answers in order, or None if they are large.
 
-        Args:
-            conditions: what some keys must hold, see `operations.Atomic`. These are asked first.
-
-        Returns:
-            None if a key does not meet its condition, or if the answers are large: see `apart`.
+        In that case, see `apart`.
         """
-        first = [key for key in self._steps if key in conditions] if conditions else []
-        if first:
-            await self._execute(first, conditions)
-            if any(self._steps[key].answers is _UNMET for key in first):
-                return None
         steps = [item for item in self._steps.items() if not item[1].answers]
         while steps:
             size = KEYS_AT_ONCE if self._room is None else self._room.keys_at_once or READS_AT_ONCE
@@ -222,7 +206,7 @@ class CommandBatch:
         if self._left_out:
             return None
         return [
-            job[0].answers[job[1]] if type(job) is tuple else _answer_of(job) for job in self._jobs
+            job[0].answers[job[1]] if type(job) is tuple else answer_of(job) for job in self._jobs
         ]
 
     def apart(self) -> Iterator[tuple["CommandBatch", int]]:
@@ -237,29 +221,29 @@ class CommandBatch:
         while batches:
             yield batches.popleft()  # so that its answer is not held any longer than needed
 
-    def _alone(self, job: _Job) -> tuple["CommandBatch", int]:
+    def _alone(self, job: Job) -> tuple["CommandBatch", int]:
         """A batch that answers one command; only the keys that were just read are read again."""
         batch = CommandBatch(self._store, self._value_max, self._wall_ms, is_apart=True)
         size_bytes = 0
 
-        def moved(place: _Place) -> _Place:
+        def moved(place: Place) -> Place:
             nonlocal size_bytes
             step, at = place
             is_made = at < len(step.answers)
             size_bytes += bytes_in(step.answers[at]) if is_made else self._left_out[step.key]
             if step.is_write:
                 return place
-            own = batch._steps.setdefault(step.key, _Step(step.key))
+            own = batch._steps.setdefault(step.key, KeyStep(step.key))
             own.calls.append(step.calls[at])
             return own, len(own.calls) - 1
 
-        if isinstance(job, _Several):
-            batch._jobs.append(_Several(job.join, list(map(moved, job.places))))
+        if isinstance(job, Several):
+            batch._jobs.append(Several(job.join, list(map(moved, job.places))))
         else:
             batch._jobs.append(job if isinstance(job, Problem) else moved(job))
         return batch, size_bytes
 
-    async def _run_some(self, steps: Sequence[tuple[bytes, _Step]]) -> None:
+    async def _run_some(self, steps: Sequence[tuple[bytes, KeyStep]]) -> None:
         """Execute the calls on some keys."""
         reads, executed = list[bytes](), list[bytes]()
         writes: dict[int, dict[bytes, bytes]] = {}
@@ -269,7 +253,7 @@ class CommandBatch:
             if not step.is_write:
                 reads.append(key)
             elif (not has_contended or not self._store.is_contended(key)) and (
-                new := self._replaced(step)
+                new := replaced(step, self._wall_ms, self._value_max)
             ) is not None:
                 writes.setdefault(new[0], {})[key] = new[1]
             elif not step.answers:
@@ -286,30 +270,6 @@ class CommandBatch:
             await self._write(writes[ttl_ms], ttl_ms, begun)
 
     # ------------------------------------------------------------------ how keys are asked
-
-    def _replaced(self, step: _Step) -> tuple[int, bytes] | None:
-        """The time to live and the new value of a key, if they do not depend on the old value.
-
-        The step has its answers then, too, or if its only command fails.
-        """
-        call = step.calls[0]
-        if len(call) == _PLAIN and len(step.calls) == 1 and call[0] in _SETS_ALWAYS:
-            if len(call[1]) <= self._value_max:  # nearly all are such
-                step.answers = _STORED
-                return 0, _BYTES + call[1]
-        elif not replaces(call[0], call[1:]):
-            return None
-        wall_ms = self._wall_ms()
-        outcome = execute(step.calls, KeyCell(None, 0, wall_ms, self._value_max))
-        if isinstance(outcome.answers[0], Problem):
-            if len(step.calls) == 1:
-                step.answers = outcome.answers
-            return None
-        ttl_ms = outcome.expiry_ms - wall_ms if outcome.expiry_ms else 0
-        if outcome.body is None or ttl_ms > TTL_MS_MAX or outcome.answers[-1] == TOO_MUCH:
-            return None  # the coordinator executes it, in several steps if need be
-        step.answers = outcome.answers
-        return ttl_ms, outcome.body
 
     async def _read(self, keys: Sequence[bytes], begun: LocalCall | None) -> None:
         """Wait for the records of keys, and execute the calls on them, unless that is too much."""
@@ -345,7 +305,7 @@ class CommandBatch:
             if leaves_out and room is None and len(record or b"") > SMALL_BYTES:
                 room = AnswerRoom(ANSWERED_AT_ONCE_BYTES)
             cell = cell_of(record, wall_ms, self._value_max)
-            step.answers = await _read_with(step.calls, cell, room)
+            step.answers = await read_with(step.calls, cell, room)
             if leaves_out and room is not None and room.problem is not None:
                 self._leave_out(keys, records)
                 return
@@ -377,72 +337,97 @@ class CommandBatch:
                 step = self._steps[key]
                 step.answers = [problem_of(outcome)] * len(step.calls)
 
-    async def _execute(
-        self, keys: Sequence[bytes], conditions: Mapping[bytes, bytes] | None = None
-    ) -> None:
+    async def _execute(self, keys: Sequence[bytes]) -> None:
         """Have the coordinators of keys execute the calls."""
-        needed = [conditions.get(key, b"") for key in keys] if conditions else ()
         while keys:
             steps = [self._steps[key] for key in keys]
-            rests = [step.calls[len(step.answers) :] for step in steps]
+            rests = {step.key: step.calls[len(step.answers) :] for step in steps}
             outcomes: Sequence[Any]
-            if len(keys) == 1 and not self._is_transaction:
-                outcomes = [await self._store.execute_together(keys[0], rests[0])]
+            if len(keys) == 1:
+                outcomes = [await self._store.execute_together(keys[0], rests[keys[0]])]
             else:
-                outcomes = await self._outcomes(keys, rests, needed)
+                outcomes = await execute_each(self._store, rests, self._value_max)
             for step, outcome in zip(steps, outcomes, strict=True):
                 if isinstance(outcome, ClusterError):
                     rest = len(step.calls) - len(step.answers)
                     step.answers = [*step.answers, *([problem_of(outcome)] * rest)]
-                elif outcome is None:
-                    step.answers = _UNMET
                 else:
-                    step.answers = [*step.answers, *self._done(outcome)]
+                    step.answers = [*step.answers, *_done(outcome)]
                     if self._room is not None:
                         for answer in outcome:
                             self._room.add(answer)
-            keys = [
-                key
-                for key, step in zip(keys, steps, strict=True)
-                if len(step.answers) < len(step.calls) and step.answers is not _UNMET
-            ]
+            keys = [step.key for step in steps if len(step.answers) < len(step.calls)]
 
-    async def _outcomes(
-        self, keys: Sequence[bytes], rests: Sequence[Sequence[Call]], conditions: Sequence[bytes]
-    ) -> Sequence[Any]:
-        """Execute the rest of the calls on each key in a step of its own.
 
-        Keys whose answers may be large are asked for one by one, at the same time: a reply has no
-        room for several, and what they have taken out would be lost.
-        """
-        outcomes: dict[bytes, Any] = {}
+def replaced(step: KeyStep, clock: Callable[[], int], value_max: int) -> tuple[int, bytes] | None:
+    """The time to live and the new value of a key, if they do not depend on the old value.
 
-        async def ask(positions: Sequence[int]) -> None:
-            bodies = {keys[at]: body_of_calls(rests[at], self._value_max) for at in positions}
-            needed = [conditions[at] for at in positions] if conditions else ()
-            found: Sequence[Any]
-            try:
-                found = await self._store.execute(bodies, needed)
-            except ClusterError as error:  # as above
-                found = [error] * len(bodies)
-            outcomes.update(zip(bodies, found, strict=True))
+    The step has its answers then, too, or if its only command fails.
+    """
+    call = step.calls[0]
+    if len(call) == _PLAIN and len(step.calls) == 1 and call[0] in _SETS_ALWAYS:
+        if len(call[1]) <= value_max:  # nearly all are such
+            step.answers = _STORED
+            return 0, _BYTES + call[1]
+    elif not replaces(call[0], call[1:]):
+        return None
+    wall_ms = clock()
+    outcome = execute(step.calls, KeyCell(None, 0, wall_ms, value_max))
+    if isinstance(outcome.answers[0], Problem):
+        if len(step.calls) == 1:
+            step.answers = outcome.answers
+        return None
+    ttl_ms = outcome.expiry_ms - wall_ms if outcome.expiry_ms else 0
+    if outcome.body is None or ttl_ms > TTL_MS_MAX or outcome.answers[-1] == TOO_MUCH:
+        return None  # the coordinator executes it, in several steps if need be
+    step.answers = outcome.answers
+    return ttl_ms, outcome.body
 
-        alone = {at for at, rest in enumerate(rests) if any(map(_may_answer_much, rest))}
-        async with trio.open_nursery() as nursery:
-            for at in alone:
-                nursery.start_soon(ask, (at,))
-            if together := [at for at in range(len(keys)) if at not in alone]:
-                await ask(together)
-        return [outcomes[key] for key in keys]
 
-    def _done(self, answers: list[Answer]) -> list[Answer]:
-        """Drop the answers of calls that were too much for this step: the next step executes them.
+async def execute_each(
+    store: RecordStore,
+    calls: Mapping[bytes, Sequence[Call]],
+    value_max: int,
+    versions: Mapping[bytes, bytes] | None = None,
+) -> Sequence[Any]:
+    """Execute the calls on each key in a step of its own; see `RecordStore.execute`.
 
-        The calls of a transaction have only one step, so that all its answers stay.
-        """
-        if self._is_transaction or answers[-1] != TOO_MUCH:
-            return answers
-        return answers[: answers.index(TOO_MUCH)]
+    Keys whose answers may be large are asked for one by one, at the same time: a reply has no room
+    for several, and what they have taken out would be lost.
+
+    Args:
+        store: the cluster.
+        calls: by key.
+        value_max: most bytes of a value.
+        versions: that some keys must have; None if the calls are not those of a transaction.
+    """
+    outcomes: dict[bytes, Any] = {}
+
+    async def ask(keys: Sequence[bytes]) -> None:
+        wanted = {} if versions is None else {key: versions.get(key, b"") for key in keys}
+        bodies = {key: body_of_calls(calls[key], value_max, wanted.get(key)) for key in keys}
+        found: Sequence[Any]
+        try:
+            found = await store.execute(bodies, [*map(condition_of, wanted.values())])
+        except ClusterError as error:  # this node does not take part now
+            found = [error] * len(bodies)
+        outcomes.update(zip(bodies, found, strict=True))
+
+    together = list[bytes]()
+    async with trio.open_nursery() as nursery:
+        for key, own in calls.items():
+            if any(map(_may_answer_much, own)):
+                nursery.start_soon(ask, (key,))
+            else:
+                together.append(key)
+        if together:
+            await ask(together)
+    return [outcomes[key] for key in calls]
+
+
+def _done(answers: list[Answer]) -> list[Answer]:
+    """Drop the answers of calls that were too much for this step: the next step executes them."""
+    return answers[: answers.index(TOO_MUCH)] if answers[-1] == TOO_MUCH else answers
 
 
 def _may_answer_much(call: Call) -> bool:
@@ -457,7 +442,7 @@ def is_simple(record: Any) -> bool:
     )
 
 
-async def _read_with(
+async def read_with(
     calls: Sequence[Call], cell: KeyCell, room: AnswerRoom | None
 ) -> Sequence[Answer]:
     """Execute calls that only read; others run while they handle much."""
@@ -512,11 +497,11 @@ async def run_large(
     return problem or [each for part in answers if isinstance(part, list) for each in part]
 
 
-def _answer_of(job: _Job) -> Answer:
+def answer_of(job: Job) -> Answer:
     """The answer to one command, once all keys have theirs."""
     if isinstance(job, Problem):
         return job
-    if isinstance(job, _Several):
+    if isinstance(job, Several):
         return _joined(job.join, [step.answers[at] for step, at in job.places])
     step, at = job
     return step.answers[at]
@@ -558,4 +543,3 @@ _STORED: Final[Sequence[Answer]] = (OK,)
 GET_CALLS: Final = [[b"get"]]
 _TEXTS: Final = frozenset((BYTES, STR))
 """Flags of records that hold a text and have no expiry."""
-_UNMET: Final[Sequence[Answer]] = ("the condition is not met",)

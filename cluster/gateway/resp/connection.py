@@ -1,8 +1,8 @@
 """Executes the commands of one client in order, and sends the answers.
 
 Commands on keys that have arrived together are executed as one batch (`batches`). Each other
-command waits until those before it are done. In a transaction, commands are only noted until EXEC.
-Those on the same key then run as one step of its order.
+command waits until those before it are done. Between MULTI and EXEC, commands are only noted
+(`transactions`).
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
@@ -10,11 +10,9 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import Final, Protocol
 
-import attrs
 import trio
 
 from cluster.core.commands.answers import (
-    NO_LIST,
     OK,
     RESP2,
     Answer,
@@ -24,7 +22,7 @@ from cluster.core.commands.answers import (
     encoded,
     pieces,
 )
-from cluster.core.commands.calls import execute, unchanged
+from cluster.core.commands.calls import execute
 from cluster.core.commands.cell import CommandError, cell_of
 from cluster.core.commands.strings import replaces
 from cluster.core.commands.syntax import help_of
@@ -51,15 +49,13 @@ from cluster.gateway.resp.local_requests import ELSEWHERE, LEFT_OUT
 from cluster.gateway.resp.parsing import bytes_max
 from cluster.gateway.resp.scripts import keys_of_script
 from cluster.gateway.resp.store import problem_of
+from cluster.gateway.resp.transactions.commands import UNQUEUED, TransactionCommands
+from cluster.gateway.resp.transactions.execution import Transactions
 
 SENT_AT_BYTES: Final = 64 * 1024
 """Answers of this size are sent before the next commands are executed."""
 CHANNELS_MAX: Final = 1_000
 """Most channels and patterns of one client: each message is compared with all patterns."""
-QUEUED_MAX: Final = 10_000
-"""Most commands of a transaction."""
-COMMANDS_AT_ONCE: Final = 500
-"""Commands of a transaction that are prepared before other tasks run."""
 WORDS_MAX: Final = 10_000
 """Most words of a command that does not execute a part for each of its keys."""
 
@@ -72,8 +68,9 @@ _PLAIN_GET: Final = 2
 _GETS: Final = frozenset((b"GET", b"get"))
 _BYTES: Final = bytes((BYTES,))
 """The first byte of a body that holds bytes."""
-_UNQUEUEABLE: Final = frozenset(("psubscribe", "punsubscribe", "subscribe", "unsubscribe"))
-_WHILE_LISTENING: Final = frozenset(("ping", "quit", "reset", *_UNQUEUEABLE))
+_WHILE_LISTENING: Final = frozenset(
+    ("ping", "psubscribe", "punsubscribe", "quit", "reset", "subscribe", "unsubscribe")
+)
 """Commands for clients that listen to channels by version 2 of the protocol."""
 _CHANNELS: Final = frozenset(("psubscribe", "publish", "subscribe"))
 """Commands whose arguments are names of channels, for which the rules of keys apply."""
@@ -81,8 +78,6 @@ _NO_AUTH: Final = frozenset(("auth", "hello", "quit", "reset"))
 """Commands for clients that have not authenticated."""
 _ATTACKS: Final = frozenset(("post", "host:"))
 """Words by which Redis recognises that a web page makes a browser talk to it."""
-_UNQUEUED: Final = frozenset(("discard", "exec", "multi", "quit", "reset", "watch"))
-"""Commands that are executed within a transaction, not noted."""
 
 _SPELLED: Final[Mapping[bytes, RedisCommand]] = {
     word: each
@@ -108,20 +103,12 @@ class SendingStream(Protocol):
     async def send_all(self, data: bytes) -> None: ...  # noqa: D102
 
 
-@attrs.define
-class _Transaction:
-    """The commands since MULTI, and whether one of them was refused."""
-
-    queue: list[tuple[RedisCommand, Sequence[bytes]]] = attrs.field(factory=list)
-    is_spoilt: bool = False
-    size_bytes: int = 0
-
-
 class RespConnection:
     """Executes the commands of one client.
 
     Args:
         services: of the node.
+        transactions: executes those of all its clients.
         client: its protocol, database and identity.
         stream: takes the answers.
         start: runs `pass_on`; called when the client listens to its first channel.
@@ -130,6 +117,7 @@ class RespConnection:
     def __init__(
         self,
         services: Services,
+        transactions: Transactions,
         client: RespClient,
         stream: SendingStream,
         start: Callable[[], object],
@@ -141,9 +129,9 @@ class RespConnection:
         self._out: list[bytes] = []
         self._out_bytes = 0
         self._batch = self._new_batch()
-        self._transaction: _Transaction | None = None
-        self._watched: dict[bytes, bytes] = {}
-        """The conditions of the next transaction, by key; see `operations.Atomic`."""
+        self._transaction: Final = TransactionCommands(
+            services, transactions, client, self._refusal, self._handle
+        )
         self._listener: Final = ChannelListener(lambda: client.protocol)
         self._queued_bytes_max: Final = bytes_max(services.value_max)
         self._turn: Final = trio.Lock()
@@ -151,15 +139,15 @@ class RespConnection:
         self._whole: Final = trio.Lock()
         """Held while an answer is sent in pieces, so that no message of a channel gets into it."""
         self._own: Final[dict[str, Callable[[Sequence[bytes]], Awaitable[Answer]]]] = {
-            "discard": self._discard,
+            "discard": self._transaction.discard,
             "psubscribe": self._subscribe,
             "punsubscribe": self._unsubscribe,
             "subscribe": self._subscribe,
             "unsubscribe": self._unsubscribe,
             "exec": self._exec,
-            "multi": self._multi,
-            "unwatch": self._unwatch,
-            "watch": self._watch,
+            "multi": self._transaction.multi,
+            "unwatch": self._transaction.unwatch,
+            "watch": self._transaction.watch,
         }
 
     async def answer(self, requests: Sequence[Sequence[bytes]]) -> None:
@@ -194,12 +182,14 @@ class RespConnection:
             self._client.is_leaving = True
             return
         command = COMMANDS.get(name)
-        problem = self._refusal(command, words)
-        if self._transaction is not None and name not in _UNQUEUED:
-            self._queue(self._transaction, command, words, problem)
-        elif problem is not None:
-            self._batch.refuse(problem)
-        elif command is not None:
+        if command is None:
+            self._batch.refuse(self._transaction.refuse(name, unknown(words)))
+        elif problem := self._refusal(command, words):
+            self._batch.refuse(self._transaction.refuse(name, problem))
+        elif self._transaction.is_open and name not in UNQUEUED:
+            await self._flush()
+            self._say(self._transaction.add(command, words))
+        else:
             await self._execute(command, words)
 
     async def _is_done_alone(self, words: Sequence[bytes]) -> bool:
@@ -280,7 +270,7 @@ class RespConnection:
     def _is_free(self) -> bool:
         """Whether commands on keys can be executed without a further look at the client."""
         client = self._client
-        if client.principal is None or client.is_leaving or self._transaction is not None:
+        if client.principal is None or client.is_leaving or self._transaction.is_open:
             return False
         if len(self._listener) and client.protocol == RESP2:
             return False
@@ -296,7 +286,7 @@ class RespConnection:
         await self._flush()
         own = self._own.get(command.name)
         if own is None:
-            await self._tell_made(await self._handle(command.name, words[1:]))
+            await self._tell_made(await self._handle(command.name, words[1:], self._x))
             return
         answer = await own(words)
         if answer is not SAID:
@@ -316,16 +306,16 @@ class RespConnection:
             await self._flush()
             self._batch.add(command, words, prefix)
 
-    async def _handle(self, name: str, arguments: Sequence[bytes]) -> Answer:
+    async def _handle(self, name: str, arguments: Sequence[bytes], services: Services) -> Answer:
         if name == "ping" and len(self._listener) and self._client.protocol == RESP2:
             return [b"pong", *(arguments or [b""])]  # as messages of channels look
         if name == "reset":
             self.close()
-            self._transaction, self._watched = None, {}
+            self._transaction.reset()
         if (text := help_of(name, arguments)) is not None:
             return text
         try:
-            return await HANDLERS[name](self._x, self._client, arguments)
+            return await HANDLERS[name](services, self._client, arguments)
         except CommandError as error:
             return Problem(error)
         except ClusterError as error:
@@ -333,13 +323,8 @@ class RespConnection:
 
     # ------------------------------------------------------------------ answers
 
-    def _new_batch(
-        self, *, is_transaction: bool = False, room: AnswerRoom | None = None
-    ) -> CommandBatch:
-        x = self._x
-        return CommandBatch(
-            x.store, x.value_max, x.wall_ms, is_transaction=is_transaction, room=room
-        )
+    def _new_batch(self, *, room: AnswerRoom | None = None) -> CommandBatch:
+        return CommandBatch(self._x.store, self._x.value_max, self._x.wall_ms, room=room)
 
     def _say(self, answer: Answer) -> None:
         data = encoded(answer, self._client.protocol)
@@ -501,124 +486,16 @@ class RespConnection:
 
     # ------------------------------------------------------------------ transactions
 
-    def _queue(
-        self,
-        transaction: _Transaction,
-        command: RedisCommand | None,
-        words: Sequence[bytes],
-        problem: Problem | None,
-    ) -> None:
-        """Note a command of a transaction."""
-        transaction.size_bytes += sum(map(len, words))
-        if command is not None and command.name in _UNQUEUEABLE:
-            problem = Problem(f"ERR {command.name.upper()} is not allowed in transactions here")
-        if command is None or problem is not None:
-            transaction.is_spoilt = True
-            self._say(problem)
-        elif len(transaction.queue) >= QUEUED_MAX:
-            transaction.is_spoilt = True
-            self._say(Problem(f"ERR a transaction has at most {QUEUED_MAX} commands here"))
-        elif transaction.size_bytes > self._queued_bytes_max:
-            transaction.is_spoilt = True
-            text = f"a transaction has at most {self._queued_bytes_max} bytes here"
-            self._say(Problem(f"ERR {text}"))
-        else:
-            transaction.queue.append((command, words))
-            self._say("QUEUED")
-
-    async def _multi(self, _: Sequence[bytes]) -> Answer:
-        if self._transaction is not None:
-            return Problem("ERR MULTI calls can not be nested")
-        self._transaction = _Transaction()
-        return OK
-
-    async def _discard(self, _: Sequence[bytes]) -> Answer:
-        if self._transaction is None:
-            return Problem("ERR DISCARD without MULTI")
-        self._transaction, self._watched = None, {}
-        return OK
-
-    async def _unwatch(self, _: Sequence[bytes]) -> Answer:
-        self._watched = {}
-        return OK
-
-    async def _watch(self, words: Sequence[bytes]) -> Answer:
-        if self._transaction is not None:
-            return Problem("ERR WATCH inside MULTI is not allowed")
-        prefix = prefix_of(self._client.database)
-        keys = [
-            key for each in dict.fromkeys(words[1:]) if (key := prefix + each) not in self._watched
-        ]
-        try:
-            self._watched |= await self._conditions(keys)
-        except ClusterError as error:
-            return problem_of(error)
-        return OK
-
-    async def _conditions(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
-        """For each key, the condition that its present value is unchanged."""
-        found = {}
-        async for key, record in self._x.store.look_at(keys):
-            found[key] = unchanged(record, self._x.wall_ms())
-        return found
-
     async def _exec(self, _: Sequence[bytes]) -> Answer:
-        transaction, self._transaction = self._transaction, None
-        watched, self._watched = self._watched, {}
-        if transaction is None:
-            return Problem("ERR EXEC without MULTI")
-        if transaction.is_spoilt:
-            return Problem("EXECABORT Transaction discarded because of previous errors.")
-        try:
-            if watched and await self._conditions(list(watched)) != watched:
-                return NO_LIST
-        except ClusterError as error:
-            return problem_of(error)
         async with self._making() as keep:
             room = AnswerRoom(self._queued_bytes_max, keep)
-            await self._tell(await self._run(transaction.queue, watched, room))
+            await self._tell(await self._transaction.execute(room))
         return SAID
-
-    async def _run(
-        self,
-        queue: Sequence[tuple[RedisCommand, Sequence[bytes]]],
-        watched: dict[bytes, bytes],
-        room: AnswerRoom,
-    ) -> Answer:
-        """Execute the commands of a transaction; `NO_LIST` if a watched key has changed."""
-        answers: list[Answer] = []
-        new_batch = partial(self._new_batch, room=room)
-        batch = new_batch(is_transaction=True)
-        for number, (command, words) in enumerate(queue, 1):
-            if not number % COMMANDS_AT_ONCE:
-                await trio.lowlevel.checkpoint()
-            problem = self._refusal(command, words)  # another database may have been selected
-            if problem is not None:
-                batch.refuse(problem)
-            elif command.function is not None and not is_large(command, words):
-                batch.add(command, words, prefix_of(self._client.database))
-            else:
-                done = await batch.run(watched)
-                if done is None:
-                    return NO_LIST
-                answers += done
-                if command.function is not None:
-                    prefix = prefix_of(self._client.database)
-                    answers.append(await run_large(new_batch, command, words, prefix))
-                elif command.name != "unwatch":
-                    answers.append(await self._handle(command.name, words[1:]))
-                else:
-                    answers.append(OK)
-                batch, watched = new_batch(is_transaction=True), {}
-        done = await batch.run(watched)
-        return NO_LIST if done is None else answers + done
 
     # ------------------------------------------------------------------ what is refused
 
-    def _refusal(self, command: RedisCommand | None, words: Sequence[bytes]) -> Problem | None:
+    def _refusal(self, command: RedisCommand, words: Sequence[bytes]) -> Problem | None:
         """Why a command is not executed; None if it is."""
-        if command is None:
-            return unknown(words)
         if not command.takes(len(words)):
             return wrong_number(command.name)
         if len(words) > WORDS_MAX and command.function is None:

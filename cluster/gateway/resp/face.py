@@ -24,6 +24,7 @@ from cluster.gateway.resp.connection import RespConnection
 from cluster.gateway.resp.handlers import Services
 from cluster.gateway.resp.local_requests import LocalRequests
 from cluster.gateway.resp.parsing import RequestParser
+from cluster.gateway.resp.transactions.execution import Transactions
 from cluster.net.accepting import Listeners
 from cluster.net.certificates import Certificates
 from cluster.net.listening import open_port
@@ -79,6 +80,7 @@ class RespFace(Behaviour[Any]):
 
     Args:
         services: what connections share.
+        transactions: executes those of all connections.
         client: connects this node to the cluster as its commands need it.
         local: coordinates plain reads and writes at this node.
         listeners: sockets to serve; they stay open when this actor stops.
@@ -93,6 +95,7 @@ class RespFace(Behaviour[Any]):
     def __init__(
         self,
         services: Services,
+        transactions: Transactions,
         client: OwnDriver,
         local: LocalRequests,
         *listeners: socket.socket,
@@ -112,6 +115,7 @@ class RespFace(Behaviour[Any]):
         self._clients: Final[dict[int, tuple[RespClient, float]]] = {}
         """By number: the clients, and when they connected."""
         self._services: Final = services
+        self._transactions: Final = transactions
         services.reports.clients = lambda: len(self._open)
         services.reports.connections = lambda: self._accepted
         self._accepted = 0
@@ -258,6 +262,7 @@ class RespFace(Behaviour[Any]):
         async with trio.open_nursery() as nursery:
             connection = RespConnection(
                 self._services,
+                self._transactions,
                 client,
                 stream,
                 lambda: nursery.start_soon(self._pass_on, connection, stream),

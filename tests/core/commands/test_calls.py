@@ -46,7 +46,7 @@ ANSWERS = st.recursive(
 
 @given(CALLS, st.integers(0, 2**40))
 def test_calls_travel(calls, value_max):
-    assert calls_of_body(body_of_calls(calls, value_max)) == (calls, value_max)
+    assert calls_of_body(body_of_calls(calls, value_max)) == (calls, value_max, None)
 
 
 @given(CALLS, st.data())
@@ -73,7 +73,7 @@ def test_a_client_cannot_raise_the_limit_for_values():
     calls = [[b"setrange", b"99", b"x"]]
     for given_max, own_max, expected in ((2**62, 50, 50), (50, 2**20, 50), (50, 50, 50)):
         body = limited(body_of_calls(calls, given_max), own_max)
-        assert calls_of_body(body) == (calls, expected)
+        assert calls_of_body(body) == (calls, expected, None)
 
 
 @given(ANSWERS)

@@ -6,6 +6,7 @@ import trio
 
 from actors import ActorSystem, Behaviour, ChildSpec, SupervisorSpec
 from cluster.core.commands.answers import Problem, decoded
+from cluster.core.metrics import Registry
 from cluster.gateway.access_control import AccessControl
 from cluster.gateway.asking import ask
 from cluster.gateway.identity_file import Identities
@@ -18,6 +19,7 @@ from cluster.gateway.resp.local_requests import LocalRequests
 from cluster.gateway.resp.reports import Reports
 from cluster.gateway.resp.scripts import Scripts
 from cluster.gateway.resp.store import RecordStore
+from cluster.gateway.resp.transactions.execution import Transactions
 from tests.cluster.memory_cluster import generator
 
 VALUE_MAX = 1 << 20
@@ -87,7 +89,9 @@ class Talker:
     def __init__(self, services, number=1):
         self.client = RespClient(services.access_control, number, f"10.0.0.{number}:1")
         self.sent = []
-        self.connection = RespConnection(services, self.client, self, lambda: None)
+        self.registry = Registry()
+        transactions = Transactions(services, self.registry, 5.0, generator(number), may_fill=True)
+        self.connection = RespConnection(services, transactions, self.client, self, lambda: None)
 
     has_unsent = False
 

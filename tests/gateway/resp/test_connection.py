@@ -164,9 +164,9 @@ async def test_a_pipeline_goes_on_where_a_step_has_ended(monkeypatch):
         answers = await say.many(*(line.split() for line in words))
         assert answers == [6, *[[b"1", b"2", b"3", b"4", b"5", b"6"]] * 4, 7]
         lines = [b"MULTI", b"DEL l", *words, b"EXEC"]
-        *_, answers = await say.many(*(line.split() for line in lines))
-        assert answers[-2:] == [Problem(calls.TOO_MUCH)] * 2
-        assert await say("LLEN l") == 6
+        *_, answer = await say.many(*(line.split() for line in lines))
+        assert answer == calls.discarded(calls.TOO_MUCH)
+        assert await say("LLEN l") == 7
 
 
 @virtual()
@@ -286,7 +286,7 @@ async def test_answers_that_cannot_be_made_again_have_a_limit():
             nursery.start_soon(slow.ask, [b"MULTI"], *reads, [b"EXEC"])
             await trio.sleep(0.1)
             *_, found = await other.many([b"MULTI"], [b"INCR", b"n"], *reads, [b"EXEC"])
-            assert found == [1, value, Problem(batches.NO_ROOM)]
+            assert (found, await other("GET n")) == (batches.NO_ROOM, None)
             assert await other("MGET", *[b"k"] * 70) == f"-{batches.NO_ROOM}"
             slow.reads.set()
         *_, found = await other.many([b"MULTI"], *reads, [b"EXEC"])
@@ -402,9 +402,8 @@ async def test_answers_have_no_more_bytes_than_a_command_may(monkeypatch):
         assert await say("MGET", *names) == f"-{batches.TOO_LONG}"
         assert await say("EXISTS", *names) == 20, "only what is answered counts"
         reads = [[b"GET", b"1"]] * 20
-        *_, answers = await say.many([b"MULTI"], *reads, [b"EXEC"])
-        assert answers[:10] == [b"x" * 100] * 10
-        assert answers[-1] == Problem(batches.TOO_LONG)
+        *_, answer = await say.many([b"MULTI"], *reads, [b"EXEC"])
+        assert answer == calls.discarded(batches.TOO_LONG)
 
 
 @virtual()
@@ -417,7 +416,7 @@ async def test_limits():
         say.sent.clear()
         assert "at most 1000 channels" in await say("PSUBSCRIBE a*")
         await say("MULTI")
-        say.connection._queued_bytes_max = 7
+        say.connection._transaction._bytes_max = 7
         assert await say("SET k 1") == "QUEUED"
         assert "at most 7 bytes" in await say("SET k 1")
         assert (await say("EXEC")).startswith("-EXECABORT")

@@ -22,6 +22,7 @@ from cluster.gateway.resp.local_requests import LocalRequests
 from cluster.gateway.resp.reports import Reports
 from cluster.gateway.resp.scripts import Scripts
 from cluster.gateway.resp.store import RecordStore
+from cluster.gateway.resp.transactions.execution import Transactions
 from cluster.net.certificates import Certificates
 from cluster.services.messages.front_door import GetClients
 from tests.certificate_kit import local_files
@@ -60,6 +61,7 @@ async def port(connections_max=10, certificates=None, identities=None):
                 local.is_closed = True  # the keys are in the town
                 return RespFace(
                     services,
+                    Transactions(services, node.registry, 30.0, rng),
                     client,
                     local,
                     listener,

@@ -1,0 +1,410 @@
+"""Reads and writes the keys of a transaction.
+
+1. **Read** the watched keys, those that are only read, and those of scripts.
+2. **Rehearse** the commands here, if several keys are written or there are scripts. So a limit is
+   met before the first write. Where nodes may be full, ask one of them for room, too.
+3. **Write** in the waves of the plan. A watched key is written only if it still has its version.
+   So is the key of a script, which runs again otherwise.
+
+The answer is nil only if nothing was written. A failure after a write is an error that says so.
+"""
+
+import random
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+import trio
+
+from cluster.core.backoff import RetryDelays
+from cluster.core.commands.answers import NO_LIST, Answer, Problem
+from cluster.core.commands.calls import (
+    DISCARDED,
+    Call,
+    discarded,
+    execute,
+    has_version,
+    limit_in,
+    version_of,
+)
+from cluster.core.commands.cell import CommandError, KeyCell, cell_of
+from cluster.core.metrics import Registry
+from cluster.core.storage.record import HEADER_BYTES
+from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
+from cluster.errors import ClusterError, Contended, StoreFull
+from cluster.gateway.resp.batches import (
+    KEYS_AT_ONCE,
+    NO_ROOM,
+    READ_AT_ONCE_BYTES,
+    READS_AT_ONCE,
+    SMALL_BYTES,
+    AnswerRoom,
+    execute_each,
+    read_with,
+    replaced,
+)
+from cluster.gateway.resp.handlers import Services
+from cluster.gateway.resp.scripts import PAUSE_FIRST_S, PAUSE_MAX_S, Scripts, _Run
+from cluster.gateway.resp.store import problem_of
+from cluster.gateway.resp.transactions.plan import (
+    EVAL,
+    EVAL_RO,
+    Part,
+    TransactionStep,
+    waves,
+    why_invalid,
+)
+from cluster.net.throttled_log import ThrottledLog
+
+TRANSACTIONS_TOTAL: Final = "hypercache_dist_resp_transactions_total"
+IN_PART: Final = "ERR the transaction was executed in part, so that some keys are written: "
+SCRIPT_LIMITS: Final = (
+    "a script has at most",
+    "a script uses one key",
+    "is too much work",
+    "the script needs more than",
+    "the script takes too long",
+    "the text is too long",
+)
+"""Words in the errors of scripts that have met a limit."""
+
+_DELETES: Final = frozenset((b"del", b"unlink"))
+_WARNINGS: Final = {
+    "several_keys": "uses several keys: others can see one of them changed before the next",
+    "watch_across_keys": "uses WATCH with several keys: a change just before a write can be missed",
+    "partial": "was executed in part",
+}
+
+
+class StoppedError(Exception):
+    """Raised when a transaction cannot continue.
+
+    Attributes:
+        answer: to EXEC.
+        outcome: the label of its metric.
+    """
+
+    def __init__(self, answer: Answer, outcome: str) -> None:
+        super().__init__(answer)
+        self.answer: Final = answer
+        self.outcome: Final = outcome
+
+
+class Transactions:
+    """What the transactions of one node share.
+
+    Args:
+        services: of the node.
+        registry: for the metric.
+        timeout_s: how long scripts may run again while others change their key.
+        rng: for the pauses between such attempts.
+        may_fill: whether nodes refuse writes when their memory is full.
+    """
+
+    def __init__(
+        self,
+        services: Services,
+        registry: Registry,
+        timeout_s: float,
+        rng: random.Random,
+        *,
+        may_fill: bool = False,
+    ) -> None:
+        self.services: Final = services
+        self.timeout_s: Final = timeout_s
+        self.rng: Final = rng
+        self.may_fill: Final = may_fill
+        self._log: Final = ThrottledLog()
+        self._has_warned = False
+        self._ended: Final = registry.counter(
+            TRANSACTIONS_TOTAL,
+            "Transactions of Redis clients, by the keys that they use and how they ended.",
+            ("scope", "outcome"),
+        )
+
+    def note(self, scope: str, outcome: str, remote: str, names: Sequence[str]) -> None:
+        """Count a transaction, and log it if it needs an order between keys.
+
+        Several keys without WATCH are logged only once: most such programs do not need that order.
+        """
+        self._ended.labels(scope, outcome).add()
+        subject = outcome if outcome in _WARNINGS else scope
+        if subject == "several_keys":
+            if self._has_warned:
+                return
+            self._has_warned = True
+        if subject in _WARNINGS:
+            what = f"a transaction of {remote} ({' '.join(dict.fromkeys(names)).upper():.100})"
+            text = f'resp: {what} {_WARNINGS[subject]}; see "Transactions" in docs/redis.md'
+            self._log.say(subject, text, peer=remote)
+
+
+class Execution:
+    """The reads and writes of one transaction; see the module.
+
+    Args:
+        shared: of the node.
+        room: for the answers.
+    """
+
+    def __init__(self, shared: Transactions, room: AnswerRoom) -> None:
+        self._shared: Final = shared
+        self._x: Final = shared.services
+        self._room: Final = room
+        self._watched: Mapping[bytes, bytes] = {}
+        self._has_written = False
+
+    async def run(self, part: Part, watched: Mapping[bytes, bytes]) -> None:
+        """Give all steps of a part their answers.
+
+        Args:
+            part: of the plan.
+            watched: the versions that keys must have.
+
+        Raises:
+            StoppedError: a watched key has changed, a limit was met, or the cluster has failed.
+        """
+        self._watched = watched
+        await self._prepare(part)
+        order = waves(part.steps.values(), watched)
+        if self._shared.may_fill and order:
+            await self._ask_for_room(order)
+        for wave in order:
+            for at in range(0, len(wave), KEYS_AT_ONCE):
+                if at:
+                    await trio.lowlevel.checkpoint()
+                await self._write(wave[at : at + KEYS_AT_ONCE])
+        self._has_written = True  # a further part follows a flush
+
+    def _stop(self, why: Problem | ClusterError | None) -> StoppedError:
+        """The error for a limit, a failure, or a watched key that has changed (None)."""
+        if isinstance(why, ClusterError):
+            if why.executed is not False and not self._has_written:
+                return StoppedError(problem_of(why), "unknown")
+            why = problem_of(why)
+        elif why is not None and why != NO_ROOM and not self._has_written:
+            why = why if why.startswith(DISCARDED) else discarded(why)
+        if self._has_written:
+            text = (why or "a watched key has changed").removeprefix(DISCARDED)
+            return StoppedError(Problem(IN_PART + text.removeprefix("ERR ")), "partial")
+        return StoppedError(NO_LIST, "changed") if why is None else StoppedError(why, "refused")
+
+    def _check(self, problem: str | None) -> None:
+        if problem:
+            raise self._stop(Problem(problem))
+
+    # ------------------------------------------------------------------ before the first write
+
+    async def _prepare(self, part: Part) -> None:
+        """Answer the steps that only read, and find out what the others have to write."""
+        x, watched, steps = self._x, self._watched, part.steps
+        is_alone = len(steps) == 1 and not part.scripts
+        unread = dict.fromkeys(watched)
+        for number, step in enumerate(steps.values(), 1):
+            self._check(why_invalid(step, x.value_max))
+            step.version = watched.get(step.key, b"")
+            if not step.is_write or step.has_script or not self._is_prepared(step, is_alone):
+                unread[step.key] = None
+            if not number % KEYS_AT_ONCE:
+                await trio.lowlevel.checkpoint()
+        await self._read([*unread], steps)
+        for step in part.scripts:
+            await self._rehearse(step, None)
+            self._count(step)
+
+    def _is_prepared(self, step: TransactionStep, is_alone: bool) -> bool:
+        """Prepare a step that writes, if that needs no look at the key."""
+        x = self._x
+        if step.version:
+            return False
+        if not x.store.is_contended(step.key):
+            step.value = replaced(step, x.wall_ms, x.value_max)
+        if step.answers:
+            self._check(limit_in(step.answers))
+            self._count(step)
+            if step.value is not None:
+                step.sent = step.calls
+                step.size_bytes = step.growth_bytes = len(step.value[1])
+            return True
+        if is_alone or all(call[0] in _DELETES for call in step.calls):
+            step.sent = step.calls  # the coordinator sees to the limits
+            self._check(why_invalid(step, x.value_max))
+            return True
+        return False
+
+    async def _read(self, keys: Sequence[bytes], steps: Mapping[bytes, TransactionStep]) -> None:
+        """Check and rehearse keys; few records are held at a time until they prove to be small."""
+        at, size = 0, READS_AT_ONCE
+        while some := keys[at : at + size]:
+            if at:
+                await trio.lowlevel.checkpoint()
+            records, read_bytes = await self._records(some), 0
+            for key, record in zip(some, records, strict=True):
+                version = self._watched.get(key)
+                if version and not has_version(record, version, self._x.wall_ms()):
+                    raise self._stop(None)
+            for key, record in zip(some, records, strict=True):
+                if key in steps:
+                    await self._rehearse(steps[key], record)
+                    self._count(steps[key])
+                read_bytes += len(record or b"")
+                if read_bytes > READ_AT_ONCE_BYTES:
+                    read_bytes = 0
+                    await trio.lowlevel.checkpoint()
+            at += size
+            is_small = all(len(record or b"") <= SMALL_BYTES for record in records)
+            size = KEYS_AT_ONCE if is_small else READS_AT_ONCE
+
+    async def _records(self, keys: Sequence[bytes]) -> Sequence[bytes | None]:
+        records: Sequence[Any]
+        try:
+            records = await self._x.store.read(keys)
+        except ClusterError as error:  # this node does not take part now
+            records = [error]
+        for record in records:
+            if isinstance(record, ClusterError):
+                stopped = self._stop(record)
+                is_read = stopped.outcome == "unknown"  # a read has no effect
+                raise StoppedError(stopped.answer, "refused") if is_read else stopped
+        return records
+
+    async def _rehearse(self, step: TransactionStep, record: bytes | None) -> None:
+        """Execute the calls of a step here, on a record."""
+        x, wall_ms = self._x, self._x.wall_ms()
+        cell = cell_of(record, wall_ms, x.value_max)
+        before_bytes = len(cell.body or b"")
+        if step.has_script:
+            step.answers, step.sent = await self._with_scripts(step, cell)
+            step.version = version_of(record, wall_ms)
+        elif step.is_write:
+            step.answers, step.sent = execute(step.calls, cell, is_sent=True).answers, step.calls
+        else:
+            step.answers = await read_with(step.calls, cell, self._room)
+        self._check(limit_in(step.answers, SCRIPT_LIMITS))
+        if step.sent:
+            self._check(why_invalid(step, x.value_max))
+            step.size_bytes = len(cell.body or b"")
+            step.growth_bytes = step.size_bytes - before_bytes
+
+    async def _with_scripts(
+        self, step: TransactionStep, cell: KeyCell
+    ) -> tuple[list[Answer], list[Call]]:
+        """Execute calls and scripts; returns their answers, and the calls that have written."""
+        answers, written = list[Answer](), list[Call]()
+        scripts, keys = self._x.scripts, [] if step.name is None else [step.name]
+        for call in step.calls:
+            if call[0] in (EVAL, EVAL_RO):
+                answer, calls = script_on(scripts, cell, call, keys)
+            else:
+                answer, calls = call_on(cell, call)
+            answers.append(answer)
+            written += calls
+            await trio.lowlevel.checkpoint()
+        return answers, written
+
+    def _count(self, step: TransactionStep) -> None:
+        """Find room for the answers of a step, unless `read_with` has."""
+        if step.is_write or step.has_script:
+            for answer in step.answers:
+                self._room.add(answer)
+        self._check(self._room.problem)
+
+    async def _ask_for_room(self, order: Sequence[Sequence[TransactionStep]]) -> None:
+        """Ask the owner of the value that grows most whether it has room for all that grow.
+
+        A coordinator judges commands by their size. So this sends a read of that size.
+        """
+        growing = [step for wave in order for step in wave if step.growth_bytes > 0]
+        if not growing or growing == order[0][:1] == order[0]:
+            return
+        most, value_max = max(growing, key=lambda step: step.growth_bytes), self._x.value_max
+        size_bytes = most.size_bytes + sum(
+            step.growth_bytes + len(step.key) + HEADER_BYTES + RECORD_OVERHEAD_BYTES
+            for step in growing
+            if step is not most
+        )
+        question = [[b"hexists", bytes(min(size_bytes, value_max))]]
+        (outcome,) = await execute_each(self._x.store, {most.key: question}, value_max)
+        if isinstance(outcome, StoreFull):  # the writes report other errors themselves
+            raise self._stop(outcome)
+
+    # ------------------------------------------------------------------ writes
+
+    async def _write(self, steps: Sequence[TransactionStep]) -> None:
+        """Write steps at the same time; scripts run again while others change their keys."""
+        shared = self._shared
+        delays = RetryDelays(PAUSE_FIRST_S, PAUSE_MAX_S, shared.rng)
+        until = trio.current_time() + shared.timeout_s
+        while overtaken := await self._attempt(steps):
+            if trio.current_time() > until:
+                raise self._stop(Contended("others changed the key of a script at every attempt"))
+            await trio.sleep(delays.next_delay())
+            for step in overtaken:
+                await self._rehearse(step, (await self._records([step.key]))[0])
+            steps = [step for step in overtaken if step.sent]
+
+    async def _attempt(self, steps: Sequence[TransactionStep]) -> list[TransactionStep]:
+        """Write steps once; returns those of scripts whose keys have changed meanwhile."""
+        outcomes, overtaken = await self._outcomes(steps), list[TransactionStep]()
+        failures = list[Problem | ClusterError | None]()
+        for step in steps:
+            outcome = outcomes[step.key]
+            if outcome is None and step.key not in self._watched:
+                overtaken.append(step)
+            elif outcome is None or isinstance(outcome, ClusterError):
+                failures.append(outcome)
+            elif step.value is None and _is_discarded(outcome[0]):
+                failures.append(outcome[0])
+            else:
+                self._has_written = True
+                if step.value is None and not step.has_script:
+                    for answer in () if step.answers else outcome:
+                        self._room.add(answer)
+                    step.answers = outcome
+        if failures:  # a write that may have taken effect matters most
+            raise self._stop(max(failures, key=lambda why: getattr(why, "executed", 0) is None))
+        return overtaken
+
+    async def _outcomes(self, steps: Sequence[TransactionStep]) -> dict[bytes, Any]:
+        """By key: the stamp of a plain write, or as `RecordStore.execute` says."""
+        store, outcomes = self._x.store, dict[bytes, Any]()
+        values: dict[int, dict[bytes, bytes]] = {}
+        for step in steps:
+            if step.value is not None:
+                values.setdefault(step.value[0], {})[step.key] = step.value[1]
+        begun = {ttl_ms: store.begin_write(new, ttl_ms) for ttl_ms, new in values.items()}
+        if calls := {step.key: step.sent for step in steps if step.value is None}:
+            versions = {step.key: step.version for step in steps}
+            found = await execute_each(store, calls, self._x.value_max, versions)
+            outcomes.update(zip(calls, found, strict=True))
+        for ttl_ms, new in values.items():
+            try:
+                found = await store.stamps(new, ttl_ms, begun[ttl_ms])
+            except ClusterError as error:  # this node does not take part now
+                found = [error] * len(new)
+            outcomes.update(zip(new, found, strict=True))
+        return outcomes
+
+
+def _is_discarded(answer: Answer) -> bool:
+    return isinstance(answer, Problem) and answer.startswith(DISCARDED)
+
+
+def script_on(
+    scripts: Scripts, cell: KeyCell, call: Call, keys: Sequence[bytes]
+) -> tuple[Answer, list[Call]]:
+    """Run a script; returns its answer, and calls that make the same change again."""
+    run = _Run(cell, keys[0] if keys else b"", writes=call[0] == EVAL)
+    try:
+        return scripts._run(call[1], keys, call[2:], run), run.written  # noqa: SLF001
+    except CommandError as error:
+        return Problem(error), run.written  # its earlier writes stay, as in Redis
+
+
+def call_on(cell: KeyCell, call: Call) -> tuple[Answer, list[Call]]:
+    """Execute a call; returns its answer, and calls that make the same change again."""
+    was_changed, cell.is_changed = cell.is_changed, False
+    answer: Any = execute([call], cell).answers[0]
+    is_changed, cell.is_changed = cell.is_changed, cell.is_changed or was_changed
+    if is_changed and call[0] == b"spop":  # executed again, it would choose other members
+        call = [b"srem", *([answer] if isinstance(answer, bytes) else answer)]
+    return answer, [call] if is_changed else []
