@@ -432,7 +432,7 @@ class RespConnection:
     async def _send(self, data: bytes) -> None:
         """Send answers or messages; waits only if the client is slow."""
         stream = self._stream
-        if stream.send_now(data):
+        if not self._turn.locked() and stream.send_now(data):
             data = b""
         if data or stream.has_unsent:
             async with self._turn:

@@ -2,8 +2,8 @@
 
 As for HTTP, the code that builds the node opens the listening sockets once, and they outlive this
 actor. Each connection has a task that reads what has arrived, executes it and writes the answers.
-It reads further commands only once the answers are sent, so a client that does not read its answers
-delays only itself.
+It executes further commands only once the answers are sent, so a client that does not read its
+answers delays only itself. The rest of a long pipeline is received meanwhile (`pipelines`).
 """
 
 import socket
@@ -23,7 +23,14 @@ from cluster.gateway.resp.client import RespClient
 from cluster.gateway.resp.connection import RespConnection
 from cluster.gateway.resp.handlers import Services
 from cluster.gateway.resp.local_requests import LocalRequests
-from cluster.gateway.resp.parsing import RequestParser
+from cluster.gateway.resp.parsing import RequestParser, bytes_max
+from cluster.gateway.resp.pipelines import (
+    RECEIVE_BYTES,
+    ROOM_FACTOR,
+    OverrunError,
+    PipelineRoom,
+    PipelineStream,
+)
 from cluster.gateway.resp.transactions.execution import Transactions
 from cluster.net.accepting import Listeners
 from cluster.net.certificates import Certificates
@@ -54,7 +61,8 @@ GRACE_S: Final = 2.0
 """How long commands may take to finish at a stop."""
 LINGER_S: Final = 1.0
 """How long data is discarded after the last answer, so that the client can read it."""
-RECEIVE_BYTES: Final = 64 * 1024
+OVERRUN_S: Final = 3.0
+"""How long a client whose pipeline has no room may take to send the rest, and to read why."""
 STRANGERS_COMMANDS: Final = 20
 """Commands of a client that has not authenticated, before other tasks run."""
 ENDED_TOTAL: Final = "hypercache_dist_resp_connections_total"
@@ -114,6 +122,9 @@ class RespFace(Behaviour[Any]):
         """The connections, by number; None while one has a command to execute."""
         self._clients: Final[dict[int, tuple[RespClient, float]]] = {}
         """By number: the clients, and when they connected."""
+        self._outcomes: Final[dict[int, str]] = {}
+        """By number: why this node ends connections."""
+        self._room: Final = PipelineRoom(ROOM_FACTOR * bytes_max(services.value_max))
         self._services: Final = services
         self._transactions: Final = transactions
         services.reports.clients = lambda: len(self._open)
@@ -222,7 +233,7 @@ class RespFace(Behaviour[Any]):
             text = f"resp: connection of {tcp.remote} ended by {errors.exceptions!r:.200}"
             self._log.say("failed", text, errors, peer=tcp.remote)
         finally:
-            self._ended.labels(outcome).add()
+            self._ended.labels(self._outcomes.pop(number, outcome)).add()
             self._open.pop(number, None)
             self._clients.pop(number, None)
             self._places.leave(number)
@@ -260,18 +271,43 @@ class RespFace(Behaviour[Any]):
         await client.enter()
         self._clients[number] = client, trio.current_time()
         async with trio.open_nursery() as nursery:
+
+            def on_overrun() -> None:
+                nursery.cancel_scope.deadline = trio.current_time() + OVERRUN_S
+                self._note_end(client, "overrun", self._why_overrun())
+
+            pipeline = PipelineStream(
+                stream, self._room, nursery, lambda: client.principal is not None, on_overrun
+            )
             connection = RespConnection(
                 self._services,
                 self._transactions,
                 client,
-                stream,
+                pipeline,
                 lambda: nursery.start_soon(self._pass_on, connection, stream),
             )
             try:
-                await self._answer(client, connection, stream)
+                problem = await self._answer(client, connection, pipeline, stream)
+            except OverrunError:
+                problem = f"ERR {self._why_overrun()}"
             finally:
                 connection.close()
+                pipeline.close()
+            await pipeline.stop()
+            await _end(stream, encoded(Problem(problem)) if problem else b"")
             nursery.cancel_scope.cancel("the connection ends")
+
+    def _why_overrun(self) -> str:
+        return (
+            f"more than {self._room.size_bytes} bytes of commands wait for clients that read no "
+            "answers: the rest of this pipeline is not executed; send shorter ones"
+        )
+
+    def _note_end(self, client: RespClient, outcome: str, why: str) -> None:
+        """Count and log that this node ends a connection."""
+        self._outcomes[client.number] = outcome
+        text = f"resp: connection of {client.remote} ended: {why}"
+        self._log.say(outcome, text, peer=client.remote)
 
     async def _pass_on(self, connection: RespConnection, stream: ByteStream) -> None:
         """Send messages of channels; a client that reads them too slowly is cut off."""
@@ -279,25 +315,30 @@ class RespFace(Behaviour[Any]):
         stream.close()
 
     async def _answer(
-        self, client: RespClient, connection: RespConnection, stream: ByteStream
-    ) -> None:
-        """Answer commands until the connection ends."""
-        parser = RequestParser(self._services.value_max)
-        while not client.is_leaving and not self._stop.is_set():
-            data = await self._receive(client, stream)
-            if not data or (data.startswith(_TLS_BEGINS) and self._certificates is None):
+        self,
+        client: RespClient,
+        connection: RespConnection,
+        pipeline: PipelineStream,
+        stream: ByteStream,
+    ) -> str:
+        """Answer commands until the connection has to end; returns the error to send, if any."""
+        parser, problem = RequestParser(self._services.value_max), ""
+        may_be_tls = self._certificates is None
+        while not problem and not client.is_leaving and not self._stop.is_set():
+            data = await self._receive(client, pipeline, stream)
+            if not data or (may_be_tls and data.startswith(_TLS_BEGINS)):
                 break
+            may_be_tls = False  # later bytes may be part of a value
             problem = await _execute(client, connection, parser, data)
             if parser.unfinished_bytes >= KEPT_BYTES_MIN and not problem:
-                problem = await self._finish(client, connection, parser, stream)
-            if problem:
-                await _end(stream, encoded(Problem(problem)))
-                return
+                problem = await self._finish(client, connection, parser, pipeline)
             if len(data) == RECEIVE_BYTES:  # else the next read waits, and lets others run
                 await trio.lowlevel.checkpoint()
-        await _end(stream)
+        return problem
 
-    async def _receive(self, client: RespClient, stream: ByteStream) -> bytes:
+    async def _receive(
+        self, client: RespClient, pipeline: PipelineStream, stream: ByteStream
+    ) -> bytes:
         """Wait for commands.
 
         Returns no bytes if the client has closed the connection or has not authenticated in time,
@@ -306,9 +347,9 @@ class RespFace(Behaviour[Any]):
         self._open[client.number] = stream
         try:
             if client.principal is not None:
-                return await stream.receive_some(RECEIVE_BYTES)
+                return await pipeline.receive_some()
             with trio.move_on_at(client.entered_at + UNKNOWN_S):
-                return await stream.receive_some(RECEIVE_BYTES)
+                return await pipeline.receive_some()
         except trio.ClosedResourceError:
             if not self._stop.is_set():
                 raise
@@ -321,7 +362,7 @@ class RespFace(Behaviour[Any]):
         client: RespClient,
         connection: RespConnection,
         parser: RequestParser,
-        stream: ByteStream,
+        pipeline: PipelineStream,
     ) -> str:
         """Receive the rest of a large command, while the node has room for it.
 
@@ -335,7 +376,7 @@ class RespFace(Behaviour[Any]):
                 while not problem and 0 < parser.unfinished_bytes <= size_bytes:
                     data = b""
                     with trio.move_on_after(REST_WITHIN_S):
-                        data = await stream.receive_some(RECEIVE_BYTES)
+                        data = await pipeline.receive_some()
                     if not data:
                         return "ERR Protocol error: the rest of a command did not come"
                     problem = await _execute(client, connection, parser, data)

@@ -1,5 +1,6 @@
 """The port for Redis clients, over real sockets: an error ends only its own connection."""
 
+import socket
 from contextlib import asynccontextmanager
 
 import pytest
@@ -13,7 +14,7 @@ from cluster.core.identity.proofs import digest_of
 from cluster.gateway.client_slots import ClientSlots
 from cluster.gateway.http import bound_address
 from cluster.gateway.http_data_client import OwnDriver
-from cluster.gateway.resp import face
+from cluster.gateway.resp import face, pipelines
 from cluster.gateway.resp.channels import Publisher
 from cluster.gateway.resp.face import RespFace, open_resp
 from cluster.gateway.resp.handlers import Services
@@ -173,6 +174,54 @@ async def test_a_client_that_reads_nothing_holds_up_nobody():
                 await good.send_all(b"GET k\r\n")
                 assert (await good.receive_some()).startswith(b"$900\r\n")
             nursery.cancel_scope.cancel()
+
+
+def narrow(stream):
+    """Let the kernel hold few bytes for a client."""
+    for option in (socket.SO_SNDBUF, socket.SO_RCVBUF):
+        stream.setsockopt(socket.SOL_SOCKET, option, 128 * 1024)
+
+
+def echoes(count):
+    """Return a pipeline and its answers. Its values look like the start of TLS."""
+    words = [b"%06d" % number + b"\x16\x03" * 497 for number in range(count)]
+    answers = [b"$1000\r\n%b\r\n" % word for word in words]
+    return b"".join(b"*2\r\n$4\r\nECHO\r\n" + each for each in answers), b"".join(answers)
+
+
+async def test_a_pipeline_is_answered_though_its_client_reads_only_at_the_end():
+    commands, answers = echoes(16_000)
+    async with port() as connect, await connect() as stream:
+        narrow(stream)
+        await stream.send_all(commands + b"QUIT\r\n")
+        assert await rest_of(stream) == answers + b"+OK\r\n"
+
+
+async def test_a_value_may_begin_like_tls():
+    async with port() as connect, await connect() as stream:
+        await stream.send_all(b"PING\r\n*2\r\n$4\r\nECHO\r\n$2\r\n")
+        await stream.receive_some()
+        await stream.send_all(b"\x16\x03\r\n")
+        assert await stream.receive_some() == b"$2\r\n\x16\x03\r\n"
+
+
+async def test_a_pipeline_without_room_ends_with_the_reason(monkeypatch):
+    monkeypatch.setattr(face, "bytes_max", lambda _: 100_000)
+    monkeypatch.setattr(face, "OVERRUN_S", 60.0)
+    monkeypatch.setattr(face, "LINGER_S", 60.0)
+    monkeypatch.setattr(pipelines, "STUCK_S", 0.0)
+    commands, answers = echoes(30_000)
+    async with port() as connect:
+        async with await connect() as stream:
+            narrow(stream)
+            await stream.send_all(commands)
+            first, _, reason = (await rest_of(stream)).partition(b"-ERR ")
+        assert first.endswith(b"\r\n")
+        assert answers.startswith(first)
+        assert reason.startswith(b"more than 400000 bytes of commands wait")
+        ended = connect.node.registry.find(face.ENDED_TOTAL).labels("overrun")
+        while not ended.value:
+            await trio.lowlevel.checkpoint()
 
 
 async def test_a_large_command_takes_room_until_it_is_whole(monkeypatch):
