@@ -1,32 +1,55 @@
 """Channels of PUBLISH and SUBSCRIBE: messages to all clients that listen now, at whatever node.
 
-A message is passed on once and kept nowhere: a client that is not connected at that moment misses
-it, as with Redis. The node of the publisher sends it to all nodes that it can reach, and answers
-when they have passed it on. So messages of one client arrive in their order.
+A listener gets every message in order, or loses its connection. Messages are kept nowhere: a client
+that is not connected misses them, as with Redis.
+
+* Each boot of a node numbers its messages, and sends them to every node that it can reach, one
+  request at a time. PUBLISH succeeds once a majority of the ring has the message.
+* A node that sees a gap in these numbers cuts off its listeners.
+* The last message leaves no gap. So a node with listeners asks a majority for the highest numbers
+  that they have seen. It cuts off its listeners if it stays behind, or if no majority answers.
+
+Nodes of release 0.1.0 send and take single messages without numbers.
 """
 
 import base64
-import binascii
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from math import inf
 from typing import Any, Final
 
+import attrs
 import trio
 
 from cluster.core.commands.answers import Push, encoded
 from cluster.core.commands.patterns import glob
-from cluster.errors import ClusterError, InvalidValue
+from cluster.core.values import quorum
+from cluster.errors import ClusterError, InvalidValue, Timeout, Unavailable
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.asking import ask
 from cluster.gateway.bodies import STATE_ALIVE
 from cluster.gateway.record_topics import Topic
 from cluster.gateway.resp.store import RecordStore
-from cluster.services.messages.peers import GetMembers
+from cluster.services.messages.peers import GetMembers, Members, MemberStatus
 from cluster.services.node_context import NodeContext
 
 WAITING_BYTES_MAX: Final = 32 << 20
 """Most bytes of messages that may wait for one client; one that reads too slowly is cut off."""
 PUBLISH_S: Final = 1.0
-"""How long a publisher waits for another node to pass a message on."""
+"""How long a publisher waits for more nodes than a majority."""
+CHECK_S: Final = 1.0
+"""How often a node with listeners asks others which messages there were."""
+LATE_S: Final = 2.0
+"""How long it then waits for those that it lacks, or for a majority."""
+SENT_AT_ONCE_BYTES: Final = 256 * 1024
+"""Most bytes of messages in one request, unless a single one has more."""
+ORIGINS_MAX: Final = 1_024
+"""Most boots whose numbers a node remembers; those that have published last stay. It reports half
+as many, so that it reports none that others have forgotten."""
+
+TOO_SLOW: Final = "it read the messages of its channels too slowly"
+MISSED: Final = "this node has missed messages of channels"
+NO_MAJORITY: Final = "this node reaches too few others to get all messages of channels"
 
 
 class ChannelListener:
@@ -38,14 +61,14 @@ class ChannelListener:
     Attributes:
         channels: their names.
         patterns: of names.
-        is_cut_off: whether too many messages were waiting.
+        why_cut_off: why it cannot get every message; empty while it can.
     """
 
     def __init__(self, protocol: Callable[[], int]) -> None:
         self._protocol: Final = protocol
         self.channels: Final[dict[bytes, None]] = {}
         self.patterns: Final[dict[bytes, Callable[[bytes], bool]]] = {}
-        self.is_cut_off = False
+        self.why_cut_off = ""
         self._waiting: list[bytes] = []
         self._waiting_bytes = 0
         self._heard = trio.Event()
@@ -57,17 +80,28 @@ class ChannelListener:
         """Queue a message for the client, or cut it off if too many bytes wait."""
         data = encoded(Push(parts), self._protocol())
         self._waiting_bytes += len(data)
-        self.is_cut_off = self.is_cut_off or self._waiting_bytes > WAITING_BYTES_MAX
-        if not self.is_cut_off:
+        if self._waiting_bytes > WAITING_BYTES_MAX:
+            self.cut_off(TOO_SLOW)
+        if not self.why_cut_off:
             self._waiting.append(data)
         self._heard.set()
 
-    async def next(self) -> bytes:
-        """Wait for messages; returns all that wait. Empty: the client is cut off."""
+    def cut_off(self, why: str) -> None:
+        """Pass on no further message."""
+        self.why_cut_off = self.why_cut_off or why
+        self._waiting.clear()
+        self._heard.set()
+
+    async def wait(self) -> bool:
+        """Wait for messages; returns False if the client is cut off."""
         await self._heard.wait()
         self._heard = trio.Event()
+        return not self.why_cut_off
+
+    def take(self) -> bytes:
+        """Remove the messages that wait, and return them."""
         data, self._waiting, self._waiting_bytes = b"".join(self._waiting), [], 0
-        return b"" if self.is_cut_off else data
+        return data
 
 
 class Channels:
@@ -76,7 +110,17 @@ class Channels:
     def __init__(self) -> None:
         self._by_name: Final[dict[bytes, dict[ChannelListener, None]]] = {}
         self._with_patterns: Final[dict[ChannelListener, None]] = {}
-        self.topics: Final[Mapping[str, Topic]] = {"publish": (self._told, "channel", "message")}
+        self._numbers: Final[dict[str, int]] = {}
+        """By node and boot: the highest number of a message that was passed on or missed."""
+        self.topics: Final[Mapping[str, Topic]] = {
+            "publish": (self._told, "channel", "message", "origin", "messages"),
+            "channels": (self._asked,),
+        }
+
+    @property
+    def has_listeners(self) -> bool:
+        """Whether any client listens."""
+        return bool(self._by_name or self._with_patterns)
 
     def listen(self, listener: ChannelListener, name: bytes, *, is_pattern: bool) -> None:
         """Subscribe a client to a channel, or to all whose names match a pattern."""
@@ -120,6 +164,42 @@ class Channels:
                     count += 1
         return count
 
+    def number_of(self, origin: str) -> int:
+        """The highest known number of the messages of a boot; 0 if there was none."""
+        return self._numbers.get(origin, 0)
+
+    def deliver_in_order(self, origin: str, number: int, channel: bytes, message: bytes) -> int:
+        """Pass on a numbered message, unless it comes again or too late; see `deliver`."""
+        if number <= self.number_of(origin):
+            return 0
+        self.skip_to({origin: number - 1})
+        self._note(origin, number)
+        return self.deliver(channel, message)
+
+    def lacks(self, numbers: Mapping[str, int]) -> bool:
+        """Whether messages up to these numbers have yet to come."""
+        return any(number > self.number_of(origin) for origin, number in numbers.items())
+
+    def skip_to(self, numbers: Mapping[str, int]) -> None:
+        """Give up the messages up to these numbers; if some are missing, cut off all listeners."""
+        if self.lacks(numbers):
+            self.cut_off(MISSED)
+        for origin, number in numbers.items():
+            if number > self.number_of(origin):
+                self._note(origin, number)
+
+    def cut_off(self, why: str) -> None:
+        """Cut off all listeners."""
+        for listeners in (*self._by_name.values(), self._with_patterns):
+            for listener in listeners:
+                listener.cut_off(why)
+
+    def _note(self, origin: str, number: int) -> None:
+        self._numbers.pop(origin, None)
+        self._numbers[origin] = number
+        if len(self._numbers) > ORIGINS_MAX:
+            del self._numbers[next(iter(self._numbers))]
+
     def names(self, pattern: bytes) -> list[bytes]:
         """The channels that clients of this node hear by name."""
         return list(filter(glob(pattern), self._by_name))
@@ -134,13 +214,55 @@ class Channels:
         return len({pattern for each in self._with_patterns for pattern in each.patterns})
 
     async def _told(self, given: Arguments, _: float) -> Any:
-        """Pass on a message that a client of another node has published; both in base64."""
+        """Pass on the messages of another node (`_Message.text`), or one without a number."""
         try:
-            words = [given.given[name] for name in ("channel", "message")]
-            channel, message = (base64.b64decode(each, validate=True) for each in words)
-        except (KeyError, TypeError, binascii.Error):
+            if not given.has("origin"):
+                words = [given.given[name] for name in ("channel", "message")]
+                return {"heard": self.deliver(*map(_decoded, words))}
+            rows = [text.split(",") for text in str(given.given["messages"]).split(";")]
+            messages = [
+                (int(number), _decoded(name), _decoded(data)) for number, name, data in rows
+            ]
+        except (KeyError, TypeError, ValueError):
             raise InvalidValue("publish: needs channel and message in base64") from None
-        return {"heard": self.deliver(channel, message)}
+        origin = given.text("origin")
+        return {"heard": [self.deliver_in_order(origin, *each) for each in messages]}
+
+    async def _asked(self, _: Arguments, __: float) -> Any:
+        """The highest numbers of the messages that this node knows of."""
+        return {"numbers": dict([*self._numbers.items()][-ORIGINS_MAX // 2 :])}
+
+
+def _encoded(data: bytes) -> str:
+    return base64.b64encode(data).decode()
+
+
+def _decoded(text: str) -> bytes:
+    return base64.b64decode(text, validate=True)
+
+
+@attrs.define(eq=False)
+class _Message:
+    """A message while its publisher waits; channel and content are in base64."""
+
+    number: int
+    channel: str
+    content: str
+    heard: int
+    reached: set[str] = attrs.field(factory=set)
+
+    @property
+    def text(self) -> str:
+        """As it is sent."""
+        return f"{self.number},{self.channel},{self.content}"
+
+
+@attrs.define(eq=False)
+class _Peer:
+    """Another node: the turn to send to it, and its boot if that knows no numbers."""
+
+    turn: trio.Lock = attrs.field(factory=trio.Lock)
+    old_boot: int | None = None
 
 
 class Publisher:
@@ -156,30 +278,141 @@ class Publisher:
         self._node: Final = node
         self.channels: Final = channels
         self._store: Final = store
+        self._origin: Final = f"{node.node_id}/{node.boot}"
+        self._under_way: Final[dict[int, _Message]] = {}
+        self._peers: dict[str, _Peer] = {}
+        self._checked_at = -inf
+        """When this node last had all messages that a majority knew of."""
 
     async def publish(self, channel: bytes, message: bytes) -> int:
-        """Publish a message; returns how many times it was heard, as far as that is known."""
-        heard = self.channels.deliver(channel, message)
-        members = await ask(self._node, "peers", GetMembers(), PUBLISH_S)
-        others = [
-            each.id
-            for each in members
-            if each.state == STATE_ALIVE and each.id != self._node.node_id
-        ]
-        words = {
-            "channel": base64.b64encode(channel).decode(),
-            "message": base64.b64encode(message).decode(),
-        }
+        """Publish a message; returns how many times it was heard, as far as that is known.
 
-        async def tell(node: str) -> None:
-            nonlocal heard
-            try:
-                answer = await self._store.ask("publish", node, timeout_s=PUBLISH_S, **words)
-            except ClusterError:  # messages are delivered at most once: no retry
-                return
-            heard += answer["heard"]
+        Raises:
+            Unavailable: too few nodes can be reached; nothing was done.
+            Timeout: too few nodes have answered.
+        """
+        members = await ask(self._node, "peers", GetMembers(), PUBLISH_S)
+        if sum(each.is_owner for each in self._others(members)) < self._needed(members):
+            raise Unavailable("a message needs a majority of the nodes: nothing was done")
+        self._peers = {each.id: self._peers.get(each.id) or _Peer() for each in members}
+        peers, number = self._peers, self.channels.number_of(self._origin) + 1
+        heard = self.channels.deliver_in_order(self._origin, number, channel, message)
+        own = self._under_way[number] = _Message(
+            number, _encoded(channel), _encoded(message), heard
+        )
+        try:
+            is_known = await self._reaches_majority(
+                members, lambda member: self._send(own, member, peers[member.id]), PUBLISH_S
+            )
+        finally:
+            del self._under_way[number]
+        if not is_known:
+            raise Timeout("too few nodes took the message: it may or may not have taken effect")
+        return own.heard
+
+    async def _send(self, own: _Message, member: MemberStatus, peer: _Peer) -> None:
+        """Send a message to a node, together with all others that the node lacks."""
+        async with peer.turn:
+            while member.id not in own.reached and peer.old_boot != member.boot:
+                try:
+                    await self._send_some(member.id)
+                except InvalidValue as error:
+                    if "unknown argument" not in str(error):
+                        raise
+                    peer.old_boot = member.boot
+        if member.id not in own.reached:
+            words: dict[str, Any] = {"channel": own.channel, "message": own.content}
+            answer = await self._store.ask("publish", member.id, **words)
+            own.heard += answer["heard"]
+
+    async def _send_some(self, node: str) -> None:
+        some, size_bytes = list[_Message](), 0
+        for each in self._under_way.values():
+            if node not in each.reached:
+                size_bytes += len(each.channel) + len(each.content)
+                if some and size_bytes > SENT_AT_ONCE_BYTES:
+                    break
+                some.append(each)
+        text = ";".join(each.text for each in some)
+        answer = await self._store.ask("publish", node, origin=self._origin, messages=text)
+        for each, heard in zip(some, answer["heard"], strict=True):
+            each.heard += heard
+            each.reached.add(node)
+
+    # ------------------------------------------------------------------ missed messages
+
+    async def prepare_to_listen(self) -> None:
+        """Learn which messages are past, so that the first listener is not cut off for them."""
+        if not self.channels.has_listeners and trio.current_time() > self._checked_at + CHECK_S:
+            numbers = await self._numbers()
+            if numbers is not None and not self.channels.has_listeners:
+                self.channels.skip_to(numbers)
+                self._checked_at = trio.current_time()
+
+    async def watch(self) -> None:
+        """Cut off the listeners of this node whenever it may have missed a message."""
+        while True:
+            await trio.sleep(CHECK_S)
+            if not self.channels.has_listeners:
+                continue
+            numbers = await self._numbers()
+            if numbers is None:
+                await trio.sleep(LATE_S)
+                if await self._numbers() is None:
+                    self.channels.cut_off(NO_MAJORITY)
+            elif self.channels.lacks(numbers):
+                await trio.sleep(LATE_S)
+                self.channels.skip_to(numbers)
+            else:
+                self._checked_at = trio.current_time()
+
+    async def _numbers(self) -> dict[str, int] | None:
+        """The highest numbers that a majority knows of; None if none answers."""
+        numbers: dict[str, int] = {}
+
+        async def ask_for_numbers(member: MemberStatus) -> None:
+            with suppress(InvalidValue):  # a node of release 0.1.0 has none
+                answer = await self._store.ask("channels", member.id)
+                for origin, number in answer["numbers"].items():
+                    numbers[origin] = max(number, numbers.get(origin, 0))
+
+        try:
+            members = await ask(self._node, "peers", GetMembers(), PUBLISH_S)
+        except ClusterError:
+            return None
+        return numbers if await self._reaches_majority(members, ask_for_numbers, 0.0) else None
+
+    # ------------------------------------------------------------------ majorities
+
+    def _others(self, members: Members) -> Sequence[MemberStatus]:
+        own = self._node.node_id
+        return [each for each in members if each.state == STATE_ALIVE and each.id != own]
+
+    def _needed(self, members: Members) -> int:
+        """How many other members of the ring make a majority with this node."""
+        owners = [each.id for each in members if each.is_owner]
+        return quorum(len(owners)) - (self._node.node_id in owners) if owners else 0
+
+    async def _reaches_majority(
+        self, members: Members, call: Callable[[MemberStatus], Awaitable[None]], patience_s: float
+    ) -> bool:
+        """Call a function for each other node; returns whether it succeeded for a majority.
+
+        Calls beyond that majority are cancelled after `patience_s`.
+        """
+        missing, until = self._needed(members), trio.current_time() + patience_s
+
+        async def call_for(member: MemberStatus) -> None:
+            nonlocal missing
+            with suppress(ClusterError):  # that node finds out itself what it has missed
+                await call(member)
+                missing -= member.is_owner
+            if missing <= 0:
+                nursery.cancel_scope.deadline = until
 
         async with trio.open_nursery() as nursery:
-            for each in others:
-                nursery.start_soon(tell, each)
-        return heard
+            if missing <= 0:
+                nursery.cancel_scope.deadline = until
+            for each in self._others(members):
+                nursery.start_soon(call_for, each)
+        return missing <= 0

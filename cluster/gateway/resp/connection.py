@@ -310,6 +310,7 @@ class RespConnection:
         if name == "ping" and len(self._listener) and self._client.protocol == RESP2:
             return [b"pong", *(arguments or [b""])]  # as messages of channels look
         if name == "reset":
+            self._say_messages()
             self.close()
             self._transaction.reset()
         if (text := help_of(name, arguments)) is not None:
@@ -438,14 +439,21 @@ class RespConnection:
             async with self._turn:
                 await stream.send_all(data)
 
-    async def pass_on(self) -> None:
-        """Send messages of channels as they come.
-
-        Returns if the client reads them too slowly, or may no longer hear them.
-        """
-        while (data := await self._listener.next()) and self._may_listen():
+    async def pass_on(self) -> str:
+        """Send messages of channels as they come; returns why the client gets no further ones."""
+        while await self._listener.wait():
             async with self._whole:
-                await self._send(data)
+                if not self._may_listen():
+                    return "it may no longer hear its channels"
+                self._say_messages()
+                await self._send_out()
+        return self._listener.why_cut_off
+
+    def _say_messages(self) -> None:
+        """Add the messages that wait to the output, behind the answers that were made before."""
+        if self._may_listen() and (data := self._listener.take()):
+            self._out.append(data)
+            self._out_bytes += len(data)
 
     def _may_listen(self) -> bool:
         """Whether the rules still allow the client all that it listens to."""
@@ -464,6 +472,7 @@ class RespConnection:
         if self._start is not None:
             self._start()
             self._start = None
+        await self._x.publisher.prepare_to_listen()
         for name in words[1:]:
             if len(self._listener) >= CHANNELS_MAX:
                 return Problem(f"ERR a client listens to at most {CHANNELS_MAX} channels here")
@@ -478,6 +487,7 @@ class RespConnection:
         is_pattern = words[0].lower() == b"punsubscribe"
         held = self._listener.patterns if is_pattern else self._listener.channels
         names: list[bytes | None] = [*words[1:]] or [*held] or [None]
+        self._say_messages()
         for name in names:
             if name is not None:
                 self._x.publisher.channels.leave(self._listener, name, is_pattern=is_pattern)

@@ -146,6 +146,7 @@ class RespFace(Behaviour[Any]):
         """Start to accept; if that fails, this actor crashes."""
         ctx.start_task(self._client.run, name="client")
         ctx.start_task(self._local.run, ctx.ref, name="requests")
+        ctx.start_task(self._services.publisher.watch, name="channels")
         ctx.start_task(self._serve, name="server")
 
     def receive(self, ctx: Context[Any], message: Any) -> None:
@@ -284,7 +285,7 @@ class RespFace(Behaviour[Any]):
                 self._transactions,
                 client,
                 pipeline,
-                lambda: nursery.start_soon(self._pass_on, connection, stream),
+                lambda: nursery.start_soon(self._pass_on, client, connection, stream),
             )
             try:
                 problem = await self._answer(client, connection, pipeline, stream)
@@ -309,9 +310,11 @@ class RespFace(Behaviour[Any]):
         text = f"resp: connection of {client.remote} ended: {why}"
         self._log.say(outcome, text, peer=client.remote)
 
-    async def _pass_on(self, connection: RespConnection, stream: ByteStream) -> None:
-        """Send messages of channels; a client that reads them too slowly is cut off."""
-        await connection.pass_on()
+    async def _pass_on(
+        self, client: RespClient, connection: RespConnection, stream: ByteStream
+    ) -> None:
+        """Send messages of channels; a client that cannot get all of them is cut off."""
+        self._note_end(client, "cut_off", await connection.pass_on())
         stream.close()
 
     async def _answer(

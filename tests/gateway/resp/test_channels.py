@@ -1,9 +1,13 @@
 """Messages reach all subscribers at all nodes, once and in order."""
 
+from contextlib import asynccontextmanager
+
+import pytest
 import trio
 
 from actors.testing import virtual
 from cluster.core.commands.answers import decoded
+from cluster.errors import Timeout
 from cluster.gateway.resp import channels
 from tests.cluster.memory_cluster import memory_cluster
 from tests.gateway.identities import known, rules
@@ -12,7 +16,8 @@ from tests.gateway.resp.talk import services_on, talker
 
 async def heard(say):
     """Return the next message to a client that listens."""
-    data = await say.connection._listener.next()
+    assert await say.connection._listener.wait()
+    data = say.connection._listener.take()
     return decoded(b"*%d\r\n%s" % (data.count(b">"), data))
 
 
@@ -113,7 +118,125 @@ async def test_a_client_whose_token_is_removed_hears_nothing_more():
 async def test_a_client_that_does_not_read_is_cut_off():
     listener = channels.ChannelListener(lambda: 3)
     listener.tell(b"message", b"a", b"x")
-    assert await listener.next()
+    assert await listener.wait()
+    assert listener.take()
     for _ in range(3):
         listener.tell(b"message", b"a", bytes(channels.WAITING_BYTES_MAX // 2))
-    assert await listener.next() == b""
+    assert (await listener.wait(), listener.take()) == (False, b"")
+
+
+@asynccontextmanager
+async def listening_at_n3():
+    """Yield a cluster, the services of n1, and a client of n3 that has yet to subscribe."""
+    async with (
+        memory_cluster(3) as cluster,
+        cluster.client("n1", host="port-1") as one,
+        cluster.client("n3", host="port-3") as three,
+        trio.open_nursery() as nursery,
+    ):
+        far = services_on(cluster, three, name="n3")
+        nursery.start_soon(far.publisher.watch)
+        yield cluster, services_on(cluster, one), await talker(far, 99)
+        nursery.cancel_scope.cancel()
+
+
+def lose_messages_to_n3(services):
+    """Let requests to n3 fail; returns a function that ends this."""
+    ask = services.store.ask
+
+    async def lossy(topic, node, **arguments):
+        if node == "n3":
+            raise Timeout("lost")
+        return await ask(topic, node, **arguments)
+
+    services.store.ask = lossy
+    return lambda: setattr(services.store, "ask", ask)
+
+
+@virtual()
+async def test_many_publishers_at_once_lose_nothing():
+    async with listening_at_n3() as (_, services, listener):
+        await listener("SUBSCRIBE news")
+
+        async def publish(number):
+            say = await talker(services, number)
+            for turn in range(3):
+                assert await say(f"PUBLISH news {number}:{turn}") == 1
+
+        async with trio.open_nursery() as nursery:
+            for number in range(50):
+                nursery.start_soon(publish, number)
+        await trio.sleep(5)
+        found = [message for _, _, message in await heard(listener)]
+        by_publisher = sorted(found, key=lambda message: int(message.partition(b":")[0]))
+        assert by_publisher == [b"%d:%d" % (each, turn) for each in range(50) for turn in range(3)]
+
+
+@pytest.mark.parametrize("then", ["another message", "silence", "its publisher dies"])
+@virtual()
+async def test_a_listener_that_has_missed_a_message_is_cut_off(then):
+    async with listening_at_n3() as (cluster, services, listener):
+        say, own = await talker(services), listener.connection._listener
+        await listener("SUBSCRIBE news")
+        mend = lose_messages_to_n3(services)
+        assert await say("PUBLISH news lost") == 0
+        mend()
+        if then == "another message":
+            await say("PUBLISH news next")
+        else:
+            if then == "its publisher dies":
+                cluster.kill("n1")
+            await trio.sleep(2 * channels.CHECK_S + channels.LATE_S)
+        assert (own.why_cut_off, own.take()) == (channels.MISSED, b"")
+
+
+@virtual()
+async def test_a_listener_stays_if_it_misses_nothing():
+    async with listening_at_n3() as (cluster, services, listener):
+        say = await talker(services)
+        mend = lose_messages_to_n3(services)
+        await say("PUBLISH news earlier")
+        mend()
+        await listener("SUBSCRIBE news")
+        cluster.kill("n2")
+        await trio.sleep(15)
+        assert await say("PUBLISH news a") == 1
+        assert await heard(listener) == [[b"message", b"news", b"a"]]
+
+
+@virtual()
+async def test_without_a_majority_listeners_are_cut_off_and_publishers_are_told():
+    async with listening_at_n3() as (cluster, _, listener):
+        await listener("SUBSCRIBE news")
+        for host in ("n3", "port-3"):
+            cluster.network.faults.partition(host, ["n1", "n2"])
+        assert "may or may not" in await listener("PUBLISH other a")
+        await trio.sleep(15)
+        assert listener.connection._listener.why_cut_off == channels.NO_MAJORITY
+    async with listening_at_n3() as (cluster, _, listener):
+        await cluster.stop("n1")
+        await cluster.stop("n2")
+        assert (await listener("PUBLISH other b")).startswith("-CLUSTERDOWN")
+
+
+@virtual()
+async def test_a_node_of_the_last_release_gets_single_messages():
+    async with listening_at_n3() as (cluster, services, listener):
+        topics = cluster["n3"].node.face._topics
+        topics["publish"] = (topics["publish"][0], "channel", "message")
+        listener.connection._x.publisher.channels.lacks = lambda _: False
+        await listener("SUBSCRIBE news")
+        say = await talker(services)
+        assert [await say("PUBLISH news a"), await say("PUBLISH news b")] == [1, 1]
+        assert [message for _, _, message in await heard(listener)] == [b"a", b"b"]
+
+
+@virtual()
+async def test_messages_come_before_the_end_of_their_subscription():
+    async with memory_cluster(1) as cluster, cluster.client() as own:
+        say = await talker(services_on(cluster, own))
+        await say("SUBSCRIBE news")
+        say.connection._x.publisher.channels.deliver(b"news", b"a")
+        await say.connection.answer([[b"UNSUBSCRIBE"]])
+        kinds = [each[0] for each in decoded(b"*2\r\n" + b"".join(say.sent))]
+        assert kinds == [b"message", b"unsubscribe"]
