@@ -244,7 +244,7 @@ _ALL: Final = (
     _other("unsubscribe", -1, "pubsub", "ends that"),
     _other("psubscribe", -2, "pubsub", "listens to all channels that match a pattern"),
     _other("punsubscribe", -1, "pubsub", "ends that"),
-    _other("pubsub", -2, "pubsub", "the channels that clients of this node listen to"),
+    _other("pubsub", -2, "pubsub", "the channels that clients of all nodes listen to"),
     _other("ping", -1, "connection", "answers"),
     _other("echo", 2, "connection", "answers with its argument"),
     _other("hello", -1, "connection", "chooses the version of the protocol; may authenticate"),

@@ -13,6 +13,7 @@ Nodes of release 0.1.0 send and take single messages without numbers.
 """
 
 import base64
+from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from math import inf
@@ -22,6 +23,7 @@ import attrs
 import trio
 
 from cluster.core.commands.answers import Push, encoded
+from cluster.core.commands.cell import CommandError
 from cluster.core.commands.patterns import glob
 from cluster.core.values import quorum
 from cluster.errors import ClusterError, InvalidValue, Timeout, Unavailable
@@ -114,7 +116,7 @@ class Channels:
         """By node and boot: the highest number of a message that was passed on or missed."""
         self.topics: Final[Mapping[str, Topic]] = {
             "publish": (self._told, "channel", "message", "origin", "messages"),
-            "channels": (self._asked,),
+            "channels": (self._asked, "pattern_b64", "names"),
         }
 
     @property
@@ -200,18 +202,14 @@ class Channels:
         if len(self._numbers) > ORIGINS_MAX:
             del self._numbers[next(iter(self._numbers))]
 
-    def names(self, pattern: bytes) -> list[bytes]:
-        """The channels that clients of this node hear by name."""
-        return list(filter(glob(pattern), self._by_name))
-
-    def listeners(self, channel: bytes) -> int:
-        """How many clients of this node hear a channel by name."""
-        return len(self._by_name.get(channel, ()))
-
-    @property
-    def patterns(self) -> int:
-        """How many different patterns clients of this node listen to."""
-        return len({pattern for each in self._with_patterns for pattern in each.patterns})
+    def survey(self, pattern: bytes | None, names: Sequence[bytes]) -> "Survey":
+        """The subscriptions at this node; see `Publisher.survey`."""
+        if pattern is not None:
+            names = list(filter(glob(pattern), self._by_name))
+        found = {name: len(self._by_name[name]) for name in names if name in self._by_name}
+        if pattern is not None or names:
+            return Survey(Counter(found), set())
+        return Survey(Counter(), {text for each in self._with_patterns for text in each.patterns})
 
     async def _told(self, given: Arguments, _: float) -> Any:
         """Pass on the messages of another node (`_Message.text`), or one without a number."""
@@ -228,9 +226,29 @@ class Channels:
         origin = given.text("origin")
         return {"heard": [self.deliver_in_order(origin, *each) for each in messages]}
 
-    async def _asked(self, _: Arguments, __: float) -> Any:
-        """The highest numbers of the messages that this node knows of."""
-        return {"numbers": dict([*self._numbers.items()][-ORIGINS_MAX // 2 :])}
+    async def _asked(self, given: Arguments, _: float) -> Any:
+        """The highest known numbers of messages; with `names`, what `survey` finds, in base64."""
+        if not given.has("names"):
+            return {"numbers": dict([*self._numbers.items()][-ORIGINS_MAX // 2 :])}
+        try:
+            names = [_decoded(each) for each in str(given.given["names"]).split(",")[1:]]
+            found = self.survey(given.raw("pattern") if given.has("pattern_b64") else None, names)
+        except (ValueError, CommandError):
+            raise InvalidValue(
+                "channels: needs a pattern, or names after commas, in base64"
+            ) from None
+        return {
+            "listeners": {_encoded(name): count for name, count in found.listeners.items()},
+            "patterns": [*map(_encoded, found.patterns)],
+        }
+
+
+@attrs.frozen
+class Survey:
+    """How many clients listen to some channels by name, and patterns that clients listen to."""
+
+    listeners: Counter[bytes]
+    patterns: set[bytes]
 
 
 def _encoded(data: bytes) -> str:
@@ -338,6 +356,33 @@ class Publisher:
         for each, heard in zip(some, answer["heard"], strict=True):
             each.heard += heard
             each.reached.add(node)
+
+    async def survey(self, pattern: bytes | None = None, names: Sequence[bytes] = ()) -> Survey:
+        """Ask all nodes that a message would reach about their subscriptions.
+
+        Args:
+            pattern: count the listeners of all channels that match it.
+            names: count those of these channels. Without either, collect the patterns.
+
+        Raises:
+            Unavailable: too few nodes answer.
+        """
+        found = self.channels.survey(pattern, names)
+        words: dict[str, Any] = {"names": "".join(f",{_encoded(name)}" for name in names)}
+        if pattern is not None:
+            words["pattern_b64"] = _encoded(pattern)
+
+        async def add(member: MemberStatus) -> None:
+            with suppress(InvalidValue):  # a node of release 0.1.0 does not tell
+                answer = await self._store.ask("channels", member.id, **words)
+                counts = answer["listeners"].items()
+                found.listeners.update({_decoded(name): count for name, count in counts})
+                found.patterns.update(map(_decoded, answer["patterns"]))
+
+        members = await ask(self._node, "peers", GetMembers(), PUBLISH_S)
+        if not await self._reaches_majority(members, add, PUBLISH_S):
+            raise Unavailable("too few nodes tell their subscriptions")
+        return found
 
     # ------------------------------------------------------------------ missed messages
 

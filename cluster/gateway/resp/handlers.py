@@ -283,14 +283,15 @@ async def _publish(x: Services, _: RespClient, arguments: Sequence[bytes]) -> An
 
 async def _pubsub(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     what, *names = arguments
-    channels = x.publisher.channels
+    survey = x.publisher.survey
     if what.upper() == b"CHANNELS" and len(names) <= 1:
-        seen = client.identity.key_prefixes or b""
-        return [each for each in channels.names(*(names or [b"*"])) if each.startswith(seen)]
+        seen, found = client.identity.key_prefixes or b"", await survey((names or [b"*"])[0])
+        return [each for each in found.listeners if each.startswith(seen)]
     if what.upper() == b"NUMSUB":
-        return [part for name in names for part in (name, channels.listeners(name))]
+        listeners = (await survey(None, names)).listeners
+        return [part for name in names for part in (name, listeners[name])]
     if what.upper() == b"NUMPAT" and not names:
-        return channels.patterns
+        return len((await survey()).patterns)
     return Problem(f"ERR unknown subcommand '{_shown(what)}'. Try PUBSUB HELP.")
 
 

@@ -40,8 +40,10 @@ async def test_messages_reach_clients_of_all_nodes():
             [b"pmessage", b"n?ws", b"news", b"a"],
             [b"pmessage", b"n?ws", b"news", b"b"],
         ]
-        assert await near("PUBSUB NUMSUB news") == [b"news", 1]
-        assert [await near("PUBSUB CHANNELS"), await far("PUBSUB NUMPAT")] == [[b"news"], 1]
+        for say in (near, far):
+            assert await say("PUBSUB NUMSUB news other") == [b"news", 1, b"other", 0]
+            assert [await say("PUBSUB CHANNELS"), await say("PUBSUB NUMPAT")] == [[b"news"], 1]
+            assert [await say("PUBSUB CHANNELS o*"), await say("PUBSUB NUMSUB")] == [[], []]
         assert (await near("PSUBSCRIBE", b"a" * 1025)).startswith("-ERR a pattern has at most")
         assert await near("UNSUBSCRIBE") == [b"unsubscribe", b"news", 0]
         assert await near("UNSUBSCRIBE") == [b"unsubscribe", None, 0]
