@@ -16,7 +16,7 @@ from typing import Any, Final
 import trio
 
 from cluster.core.backoff import RetryDelays
-from cluster.core.commands.answers import NO_LIST, Answer, Problem
+from cluster.core.commands.answers import NO_LIST, OK, Answer, Problem
 from cluster.core.commands.calls import (
     DISCARDED,
     Call,
@@ -219,8 +219,9 @@ class Execution:
         if not x.store.is_contended(step.key):
             step.value = replaced(step, x.wall_ms, x.value_max)
         if step.answers:
-            self._check(limit_in(step.answers))
-            self._count(step)
+            if step.answers != (OK,):  # else a plain SET, as most are
+                self._check(limit_in(step.answers))
+                self._count(step)
             if step.value is not None:
                 step.sent = step.calls
                 step.size_bytes = step.growth_bytes = len(step.value[1])
