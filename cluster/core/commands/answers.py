@@ -6,6 +6,8 @@ writes as lists and values.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from decimal import Decimal
+from math import isfinite
 from typing import Any, Final, TypeAlias
 
 from cluster.core.values import CoreError
@@ -84,8 +86,13 @@ PIECE_BYTES: Final = 256 * 1024
 """Writing a list pauses after this many items, or this many bytes of texts."""
 
 _END: Final = b"\r\n"
-_EXACT: Final = 2.0**63
-"""Numbers below this are written with all their digits."""
+_EXACT: Final = 2.0**62
+"""Integers up to this are written with all their digits."""
+_ZEROS_MAX: Final = 7
+_DECIMALS_MAX: Final = 6
+_POWER_MAX: Final = 3
+"""Other numbers have an exponent if they end with more zeros, or if they have more decimals and
+their power of ten is further from 0."""
 
 
 class AnswerError(CoreError):
@@ -94,9 +101,15 @@ class AnswerError(CoreError):
 
 def number_text(number: float) -> bytes:
     """A number as Redis writes it: as short as possible, without a fraction if it has none."""
-    if -_EXACT < number < _EXACT and number == int(number):
+    if -_EXACT <= number <= _EXACT and number == int(number):
         return b"%d" % number
-    return repr(number).encode()
+    if not isfinite(number):
+        return repr(number).encode()
+    shortest = Decimal(repr(number)).normalize()
+    power = shortest.adjusted()
+    zeros = power + 1 - len(shortest.as_tuple().digits)  # negative: decimals
+    is_plain = -_DECIMALS_MAX <= zeros <= _ZEROS_MAX or abs(power) <= _POWER_MAX
+    return format(shortest, "f" if is_plain else "e").encode()
 
 
 def encoded(answer: Answer, protocol: int = RESP3) -> bytes:

@@ -235,14 +235,19 @@ def integer(text: bytes) -> int:
     return number
 
 
-def count_in(arguments: Sequence[bytes], command: str) -> int:
+def count_in(arguments: Sequence[bytes], command: str = "") -> int:
     """Read the optional number of members that a command takes out; 1 if there is none.
+
+    Args:
+        arguments: those after the key.
+        command: its name, if Redis names it in the error for further arguments.
 
     Raises:
         CommandError: it is no number from 0 on, or there are more arguments.
     """
     if len(arguments) > 1:
-        raise CommandError(f"ERR wrong number of arguments for '{command}' command")
+        wrong = f"ERR wrong number of arguments for '{command}' command"
+        raise CommandError(wrong if command else SYNTAX)
     if not arguments:
         return 1
     if not arguments[0].isdigit():

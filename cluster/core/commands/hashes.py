@@ -215,7 +215,7 @@ def scard(cell: KeyCell, _: Sequence[bytes]) -> Answer:
 
 def spop(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
     """SPOP key [count]."""
-    count, members = count_in(arguments, "spop"), cell.members(Set)
+    count, members = count_in(arguments), cell.members(Set)
     names = chosen(cell, members, count)
     _without(cell, members, names)
     return frozenset(names) if arguments else next(iter(names), None)
@@ -223,6 +223,8 @@ def spop(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
 
 def srandmember(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
     """SRANDMEMBER key [count]."""
+    if len(arguments) > 1:
+        raise CommandError(SYNTAX)
     members = cell.members(Set)
     if arguments:
         return list[Answer](chosen(cell, members, picks_in(arguments[0])))

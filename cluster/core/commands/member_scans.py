@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Sequence
 
-from cluster.core.commands.answers import Answer
+from cluster.core.commands.answers import Answer, number_text
 from cluster.core.commands.cell import SYNTAX, CommandError, KeyCell, integer
 from cluster.core.commands.packed import Hash, Set, SortedSet
 from cluster.core.commands.patterns import glob
@@ -31,7 +31,7 @@ def zscan(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
     found: list[Answer] = []
     for member, score in cell.members(SortedSet).items():
         if matches(member):
-            found += (member, score)
+            found += (member, number_text(score))
     return [b"0", found]
 
 

@@ -6,7 +6,7 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from cluster.core.commands.answers import Answer, Pairs
+from cluster.core.commands.answers import NO_LIST, Answer, Pairs
 from cluster.core.commands.cell import SYNTAX, CommandError, KeyCell, count_in, integer
 from cluster.core.commands.hashes import chosen, picks_in
 from cluster.core.commands.packed import SortedSet
@@ -112,13 +112,13 @@ def _without(cell: KeyCell, names: Sequence[bytes]) -> int:
 
 def zpopmin(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
     """ZPOPMIN key [count]."""
-    count = count_in(arguments, "zpopmin")
+    count = count_in(arguments)
     return _pop(cell, _rows(cell), arguments, count)
 
 
 def zpopmax(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
     """ZPOPMAX key [count]."""
-    count = count_in(arguments, "zpopmax")
+    count = count_in(arguments)
     return _pop(cell, _rows(cell)[::-1], arguments, count)
 
 
@@ -150,22 +150,24 @@ def zmscore(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
 
 def zrank(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
     """ZRANK key member [WITHSCORE]."""
-    return _rank(_rows(cell), arguments)
+    return _rank(_rows(cell), arguments, "zrank")
 
 
 def zrevrank(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
     """ZREVRANK key member [WITHSCORE]."""
-    return _rank(_rows(cell)[::-1], arguments)
+    return _rank(_rows(cell)[::-1], arguments, "zrevrank")
 
 
-def _rank(rows: Sequence[Row], arguments: Sequence[bytes]) -> Answer:
+def _rank(rows: Sequence[Row], arguments: Sequence[bytes], command: str) -> Answer:
     member, *options = arguments
-    if options and [word.upper() for word in options] != [b"WITHSCORE"]:
+    if len(options) > 1:
+        raise CommandError(f"ERR wrong number of arguments for '{command}' command")
+    if options and options[0].upper() != b"WITHSCORE":
         raise CommandError(SYNTAX)
     for rank, (score, each) in enumerate(rows):
         if each == member:
             return [rank, score] if options else rank
-    return None
+    return NO_LIST if options else None
 
 
 def zrandmember(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
@@ -204,7 +206,7 @@ class _Range:
 
 def _options(words: Sequence[bytes], by: bytes, *, is_reversed: bool, is_fixed: bool) -> _Range:
     """Read the options after the bounds; `is_fixed`: the command sets kind and direction."""
-    found, limited = _Range(by, is_reversed), False
+    found = _Range(by, is_reversed)
     rest = list(words)
     while rest:
         word = rest.pop(0).upper()
@@ -212,14 +214,14 @@ def _options(words: Sequence[bytes], by: bytes, *, is_reversed: bool, is_fixed: 
             found = attrs.evolve(found, has_scores=True)
         elif word == b"LIMIT" and len(rest) > 1:
             offset, count = integer(rest.pop(0)), integer(rest.pop(0))
-            found, limited = attrs.evolve(found, offset=offset, count=count), True
-        elif word in (b"BYSCORE", b"BYLEX") and not is_fixed:
+            found = attrs.evolve(found, offset=offset, count=count)
+        elif word in (b"BYSCORE", b"BYLEX") and not is_fixed and found.by == b"RANK":
             found = attrs.evolve(found, by=word)
-        elif word == b"REV" and not is_fixed:
+        elif word == b"REV" and not is_fixed and not found.is_reversed:
             found = attrs.evolve(found, is_reversed=True)
         else:
             raise CommandError(SYNTAX)
-    if limited and found.by == b"RANK":
+    if found.count != -1 and found.by == b"RANK":
         text = "LIMIT is only supported in combination with either BYSCORE or BYLEX"
         raise CommandError(f"{SYNTAX}, {text}")
     if found.has_scores and found.by == b"BYLEX":

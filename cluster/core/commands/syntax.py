@@ -96,8 +96,8 @@ zmscore key member [member ...]
 zcard key
 zcount key min max
 zlexcount key min max
-zrank key member
-zrevrank key member
+zrank key member [WITHSCORE]
+zrevrank key member [WITHSCORE]
 zrange key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]
 zrevrange key start stop [WITHSCORES]
 zrangebyscore key min max [WITHSCORES] [LIMIT offset count]

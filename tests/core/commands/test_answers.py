@@ -9,6 +9,7 @@ from cluster.core.commands.answers import (
     Written,
     bytes_in,
     encoded,
+    number_text,
     pieces,
 )
 
@@ -44,3 +45,11 @@ def test_the_size_of_an_answer_includes_fields_and_members_with_scores():
     assert bytes_in({b"field": b"value"}) == 10
     assert bytes_in(Pairs([(b"member", 1.0), (b"other", 2.0)])) == 11
     assert bytes_in([b"a", None, b"bc"]) == bytes_in(frozenset((b"a", b"bc"))) == 3
+
+
+def test_numbers_are_written_as_by_redis():
+    for text in (
+        *("0.00001", "0.000001", "1e-7", "-1.5e-7", "1.234567e-4", "0.001234567891", "1234567.125"),
+        *("4000000000000000000", "5e+18", "123456789012345690000000", "1e+300", "-inf"),
+    ):
+        assert number_text(float(text)) == text.encode()

@@ -149,3 +149,14 @@ def test_a_collection_has_the_largest_size_of_a_value():
         "-ERR the value would have more bytes than nodes store (--value-max)"
     )
     assert key("LLEN") == 1
+
+
+def test_rare_forms_of_commands_on_sorted_sets():
+    key = Key()
+    key("ZADD 0.00001 a")
+    assert key("ZSCAN 0") == [b"0", [b"a", b"0.00001"]], "a text in RESP 3, too"
+    assert key("ZRANK nobody WITHSCORE") is key("ZREVRANK nobody WITHSCORE") is NO_LIST
+    assert key("ZRANGE 0 -1 LIMIT 0 -1") == [b"a"]
+    assert "LIMIT is only supported" in key("ZRANGE 0 -1 LIMIT 0 1")
+    for line in ("ZRANGE 0 1 REV REV", "ZRANGE 0 1 BYSCORE BYLEX", "ZPOPMIN 1 2"):
+        assert key(line) == "-ERR syntax error"
