@@ -5,6 +5,7 @@ reads `str`, `bytes` and integers as the same text. It keeps the type that it fi
 grows stays one for the SDK, and a text stays a text while it is valid UTF-8.
 """
 
+import random
 import re
 from collections.abc import Sequence
 from typing import Final, TypeAlias, TypeVar
@@ -68,6 +69,7 @@ class KeyCell:
         wall_ms: the wall clock.
         value_max: most bytes of a value.
         is_changed: whether a command has written the key, even if with the same value.
+        seed: of random choices, with the wall clock; it tells cells of the same millisecond apart.
         handled: members that commands have sorted or returned so far.
     """
 
@@ -76,6 +78,7 @@ class KeyCell:
     wall_ms: int
     value_max: int
     is_changed: bool = False
+    seed: int | bytes = attrs.field(default=0, kw_only=True, eq=False)
     handled: int = attrs.field(default=0, init=False, eq=False)
     _unpacked: Collection | None = attrs.field(default=None, init=False, eq=False)
     """The collection that the key holds, if it has been read or changed."""
@@ -85,6 +88,14 @@ class KeyCell:
     """Most bytes that the collection can have when it is packed, if it is not."""
     _arguments: Sequence[bytes] = attrs.field(default=(), init=False, eq=False)
     """The arguments of the current command."""
+    _rng: random.Random | None = attrs.field(default=None, init=False, eq=False)
+
+    @property
+    def rng(self) -> random.Random:
+        """The random numbers of all commands on this cell."""
+        if self._rng is None:
+            self._rng = random.Random(f"{self.wall_ms} {self.seed!r}")  # noqa: S311 - no secret
+        return self._rng
 
     @property
     def body(self) -> bytes | None:
@@ -264,8 +275,8 @@ def is_utf8(text: bytes) -> bool:
     return True
 
 
-def cell_of(record: bytes | None, wall_ms: int, value_max: int) -> KeyCell:
+def cell_of(record: bytes | None, wall_ms: int, value_max: int, seed: int | bytes = 0) -> KeyCell:
     """Return the state of a key, as commands see it, from its record."""
     if record is None or not rec.is_visible(record, wall_ms):
-        return KeyCell(None, 0, wall_ms, value_max)
-    return KeyCell(rec.body_of(record), rec.expiry_of(record), wall_ms, value_max)
+        return KeyCell(None, 0, wall_ms, value_max, seed=seed)
+    return KeyCell(rec.body_of(record), rec.expiry_of(record), wall_ms, value_max, seed=seed)

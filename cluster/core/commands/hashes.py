@@ -1,6 +1,5 @@
 """Commands on hashes and sets. Each reads the whole value, and writes it if it has changed."""
 
-import random
 from collections.abc import Collection, Sequence
 from typing import Final
 
@@ -28,13 +27,15 @@ def pairs_of(arguments: Sequence[bytes], command: str) -> Sequence[tuple[bytes, 
 def chosen(cell: KeyCell, members: Collection[bytes], count: int) -> list[bytes]:
     """Choose members at random: distinct ones, or any if the number is negative.
 
-    The choice depends on the clock alone, so that a command that has to be repeated chooses again.
+    Raises:
+        CommandError: that would be more than `PICKED_MAX`.
     """
-    rng = random.Random(f"{cell.wall_ms} {len(members)}")  # noqa: S311 - no secret
     every = list(members)
-    if count < 0:
-        return rng.choices(every, k=min(-count, PICKED_MAX)) if every else []
-    return rng.sample(every, min(count, len(every)))
+    if count >= 0 or not every:
+        return cell.rng.sample(every, min(abs(count), len(every)))
+    if -count > PICKED_MAX:
+        raise CommandError(f"ERR value is out of range: at most {PICKED_MAX} are picked here")
+    return cell.rng.choices(every, k=-count)
 
 
 def picks_in(text: bytes, *, has_pairs: bool = False) -> int:

@@ -256,7 +256,7 @@ def _commanded(
     if step.condition and step.condition != unchanged(seen, wall_ms):
         return held, None
     calls, value_max = calls_of_body(step.body)
-    outcome = execute(calls, cell_of(seen, wall_ms, value_max), is_sent=True)
+    outcome = execute(calls, cell_of(seen, wall_ms, value_max, stamp), is_sent=True)
     told = answer_body(outcome.answers)
     if not outcome.is_changed:
         return held, rec.make(_UNWRITTEN, told)

@@ -6,6 +6,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.core.commands.answers import NO_LIST, encoded
+from cluster.core.commands.calls import execute
+from cluster.core.commands.cell import KeyCell
 from cluster.core.commands.packed import (
     Hash,
     NoCollectionError,
@@ -160,3 +162,23 @@ def test_rare_forms_of_commands_on_sorted_sets():
     assert "LIMIT is only supported" in key("ZRANGE 0 -1 LIMIT 0 1")
     for line in ("ZRANGE 0 1 REV REV", "ZRANGE 0 1 BYSCORE BYLEX", "ZPOPMIN 1 2"):
         assert key(line) == "-ERR syntax error"
+
+
+@pytest.mark.parametrize(
+    ("adding", "picking"),
+    [(b"sadd %d", b"srandmember"), (b"hset %d v", b"hrandfield"), (b"zadd 1 %d", b"zrandmember")],
+)
+def test_each_command_picks_by_itself(adding, picking):
+    body = execute([(adding % at).split() for at in range(1000)], Key().cell).body
+    cells = [KeyCell(body, 0, 1, 1 << 20, seed=seed) for seed in range(21)]
+    assert len(set(execute([[picking]] * 20, cells.pop()).answers)) > 15
+    assert len({execute([[picking]], cell).answers[0] for cell in cells}) > 15
+    assert "at most 10000" in execute([[picking, b"-10001"]], cells[0]).answers[0]
+
+
+def test_a_member_that_is_put_back_is_not_taken_again_and_again():
+    key = Key()
+    key("SADD", *(b"%d" % at for at in range(1000)))
+    refill = [b"sadd", *(b"%d" % at for at in range(1000))]
+    calls = [[b"del"], refill, [b"spop"]] * 10
+    assert len(set(execute(calls, key.cell).answers[2::3])) > 7
