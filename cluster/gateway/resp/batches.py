@@ -344,7 +344,7 @@ class CommandBatch:
                 continue
             if leaves_out and room is None and len(record or b"") > SMALL_BYTES:
                 room = AnswerRoom(ANSWERED_AT_ONCE_BYTES)
-            cell = cell_of(record, wall_ms, self._value_max)
+            cell = cell_of(record, wall_ms, self._value_max, next(self._store.seeds))
             step.answers = await _read_with(step.calls, cell, room)
             if leaves_out and room is not None and room.problem is not None:
                 self._leave_out(keys, records)

@@ -230,7 +230,7 @@ class RespConnection:
         if isinstance(outcome, ClusterError):
             answer = problem_of(outcome)
         elif not command.is_write:
-            cell = cell_of(outcome, x.wall_ms(), x.value_max)
+            cell = cell_of(outcome, x.wall_ms(), x.value_max, next(x.store.seeds))
             (answer,) = execute([[command.word, *words[2:]]], cell).answers
         if (size_bytes := bytes_in(answer)) >= LARGE_BYTES:
             if not x.access_control.kept.has_room(self._party, size_bytes):

@@ -7,6 +7,7 @@ clients.
 """
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from itertools import count
 from typing import Any, Final
 
 from cluster.client import Consistency
@@ -89,6 +90,8 @@ class RecordStore:
         self._write_level: Final = write_level
         self._local: Final = local
         self._steps: Final = SharedSteps(self._execute_step)
+        self.seeds: Final = count()
+        """For the cells of keys that are read here; see `KeyCell.seed`."""
 
     async def read(self, keys: Sequence[bytes]) -> Sequence[Any]:
         """The record of each key, or None; keys are distinct."""
