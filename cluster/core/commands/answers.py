@@ -69,6 +69,30 @@ class Pairs(list[Sequence["Answer"]]):
     __slots__ = ()
 
 
+class Fields(list["Answer"]):
+    """A map whose keys may be any answers, as a script makes it: keys and values in turn."""
+
+    __slots__ = ()
+
+
+class Members(list["Answer"]):
+    """A set whose members may be any answers, as a script makes it."""
+
+    __slots__ = ()
+
+
+class BigNumber(bytes):
+    """The digits of an integer of any size; RESP 2 writes them as a value."""
+
+    __slots__ = ()
+
+
+class Verbatim(bytes):
+    """A text after its format, such as `txt:`; RESP 2 writes the text alone."""
+
+    __slots__ = ()
+
+
 Answer: TypeAlias = _Plain | Sequence["Answer"] | dict[bytes, "Answer"] | frozenset[bytes] | Written
 
 OK: Final = "OK"
@@ -123,7 +147,7 @@ def encoded(answer: Answer, protocol: int = RESP3) -> bytes:
     return b"".join(parts)
 
 
-def _write(parts: list[bytes], answer: Answer, protocol: int) -> None:
+def _write(parts: list[bytes], answer: Answer, protocol: int) -> None:  # noqa: C901 - one branch for each type
     is_new = protocol >= RESP3
     if type(answer) is bytes:
         parts += (b"$%d\r\n" % len(answer), answer, _END)
@@ -140,6 +164,8 @@ def _write(parts: list[bytes], answer: Answer, protocol: int) -> None:
     elif isinstance(answer, float):
         text_of = number_text(answer)
         parts.append(b",%s\r\n" % text_of if is_new else b"$%d\r\n%s\r\n" % (len(text_of), text_of))
+    elif isinstance(answer, bytes):
+        parts.append(_marked(answer, protocol))
     elif answer is NO_LIST:
         parts.append(_NO_LISTS[protocol])
     elif isinstance(answer, Written):
@@ -151,6 +177,14 @@ def _write(parts: list[bytes], answer: Answer, protocol: int) -> None:
             _write(parts, each, protocol)
 
 
+def _marked(text: bytes, protocol: int) -> bytes:
+    """Write a `BigNumber` or a `Verbatim`."""
+    is_number = isinstance(text, BigNumber)
+    if protocol == RESP2:
+        return encoded(bytes(text) if is_number else text[len("txt:") :])
+    return b"(%b\r\n" % text if is_number else b"=%d\r\n%b\r\n" % (len(text), text)
+
+
 def _opened(
     answer: Sequence[Answer] | dict[bytes, Answer] | frozenset[bytes], protocol: int
 ) -> tuple[bytes, Collection[Answer]]:
@@ -158,6 +192,8 @@ def _opened(
     if isinstance(answer, dict):
         kind, count = (b"%", len(answer)) if protocol >= RESP3 else (b"*", 2 * len(answer))
         return b"%b%d\r\n" % (kind, count), [part for pair in answer.items() for part in pair]
+    if isinstance(answer, Fields) and protocol >= RESP3:
+        return b"%%%d\r\n" % (len(answer) // 2), answer
     if isinstance(answer, Pairs) and protocol < RESP3:
         answer = [part for pair in answer for part in pair]
     return b"%b%d\r\n" % (_kind_of(answer, protocol), len(answer)), answer
@@ -205,7 +241,7 @@ def _kind_of(answer: Sequence[Answer] | frozenset[bytes], protocol: int) -> byte
         return b">"
     if isinstance(answer, Pairs) and protocol == BETWEEN_NODES:
         return b"("
-    return b"~" if isinstance(answer, frozenset) else b"*"
+    return b"~" if isinstance(answer, frozenset | Members) else b"*"
 
 
 def decoded(data: bytes) -> Answer:

@@ -97,6 +97,10 @@ class KeyCell:
             self._rng = random.Random(f"{self.wall_ms} {self.seed!r}")  # noqa: S311 - no secret
         return self._rng
 
+    def reseed(self, seed: int) -> None:
+        """Begin the random numbers anew, so that the choices from here on can be repeated."""
+        self.seed, self._rng = seed, None
+
     @property
     def body(self) -> bytes | None:
         """The value as `encoding byte | value`, as in a record; None: the key is absent."""

@@ -4,10 +4,10 @@ Those in brackets may be left out. Of those in parentheses one has to be chosen.
 """
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
-from cluster.core.commands.answers import Answer
+from cluster.core.commands.answers import Answer, Problem
 
 _ARGUMENT: Final = re.compile(r"\[(?:[^][]|\[[^][]*\])*\]|\([^()]*\)|\S+")
 
@@ -163,6 +163,14 @@ def help_of(name: str, arguments: Sequence[bytes]) -> list[Answer] | None:
         return None
     choices = SYNTAX[name][0][1:-1].split(" | ")
     return [f"{name.upper()} {each}".encode() for each in choices]
+
+
+def wrong_subcommand(name: str, word: bytes, known: Collection[str]) -> Problem:
+    """The answer to a subcommand that is unknown, or is known and has other arguments."""
+    text = word[:128].decode(errors="replace")
+    if text.lower() in known:
+        return Problem(f"ERR wrong number of arguments for '{name}|{text.lower()}' command")
+    return Problem(f"ERR unknown subcommand '{text}'. Try {name.upper()} HELP.")
 
 
 def described(name: str) -> list[Answer]:

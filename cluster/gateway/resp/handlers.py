@@ -1,19 +1,25 @@
 """The commands that concern no single key: the connection, all keys, the node."""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
 from typing import Final, TypeAlias
 
 import attrs
 
 from cluster.core.commands.answers import OK, RESP2, RESP3, Answer, Problem, Written
 from cluster.core.commands.cell import SYNTAX, CommandError, integer
+from cluster.core.commands.syntax import wrong_subcommand
+from cluster.core.commands.table import COMMANDS
+from cluster.core.identity.identity import Scope
+from cluster.errors import Forbidden, Unauthorized
 from cluster.gateway.access_control import AccessControl
+from cluster.gateway.permissions import Keys, Permission
 from cluster.gateway.resp.channels import Publisher
 from cluster.gateway.resp.client import DEFAULT_USER, RespClient
 from cluster.gateway.resp.keyspace import DATABASES, Keyspace, matching, prefix_of
 from cluster.gateway.resp.reports import Reports
-from cluster.gateway.resp.scripts import Scripts, keys_of_script
-from cluster.gateway.resp.store import RecordStore
+from cluster.gateway.resp.scripts import Script, ScriptChannels, Scripts, keys_of_script
+from cluster.gateway.resp.store import RecordStore, problem_of
 
 VERSION: Final = b"7.2.0"
 """The release of Redis that this port reports; from 7.4 on, clients expect `CLIENT TRACKING`."""
@@ -23,6 +29,8 @@ CURSOR_DIGITS_MAX: Final = 20
 """Digits of the largest number of 64 bits."""
 TEXT_CHARS_MAX: Final = 128
 """How much of a client's words is repeated in an answer."""
+
+_PUBLISHES: Final = Permission(frozenset((Scope.WRITE,)), Keys.ONE)
 
 
 @attrs.frozen(kw_only=True)
@@ -244,34 +252,60 @@ def _check_flush(arguments: Sequence[bytes]) -> None:
 # ---------------------------------------------------------------------- scripts
 
 
-async def _eval(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
-    x.scripts.load(arguments[0])
-    return await _run(x, client, arguments[0], arguments[1:], writes=True)
+async def script_of(
+    x: Services, client: RespClient, name: str, arguments: Sequence[bytes]
+) -> Script:
+    """Read the arguments of EVAL or a similar command, given its name.
+
+    Raises:
+        CommandError: they are wrong, or no such script was loaded.
+    """
+    source = arguments[0]
+    if name.startswith("evalsha"):
+        source = await x.scripts.named(source)
+    else:
+        x.scripts.load(source)
+    channels = ScriptChannels(partial(_refused_channel, x, client), x.publisher.publish)
+    keys, others = keys_of_script(arguments[1:])
+    return Script(source, keys, others, channels, writes=COMMANDS[name].is_write)
 
 
-async def _evalsha(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
-    return await _run(x, client, x.scripts.named(arguments[0]), arguments[1:], writes=True)
+def _refused_channel(x: Services, client: RespClient, channel: bytes) -> Problem | None:
+    assert client.principal is not None, "scripts need an identity"
+    try:
+        x.access_control.check(client.principal, "PUBLISH", _PUBLISHES, [channel])
+    except (Unauthorized, Forbidden) as error:
+        return problem_of(error)
+    return None
 
 
-async def _eval_ro(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
-    x.scripts.load(arguments[0])
-    return await _run(x, client, arguments[0], arguments[1:], writes=False)
+async def _eval(name: str, x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    script = await script_of(x, client, name, arguments)
+    return await x.scripts.evaluate(script, prefix_of(client.database))
 
 
-async def _evalsha_ro(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
-    return await _run(x, client, x.scripts.named(arguments[0]), arguments[1:], writes=False)
-
-
-async def _run(
-    x: Services, client: RespClient, source: bytes, words: Sequence[bytes], *, writes: bool
-) -> Answer:
-    keys, others = keys_of_script(words)
-    prefix = prefix_of(client.database)
-    return await x.scripts.evaluate(source, keys, others, prefix, writes=writes)
-
-
-async def _script(x: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
-    return x.scripts.command(arguments)
+async def _script(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    """Scripts are stored as keys, so only clients that may write change those of the cluster."""
+    word, *rest = arguments
+    what = word.lower().decode("latin-1")
+    if what == "load" and len(rest) == 1:
+        x.scripts.check(rest[0])
+        name = x.scripts.load(rest[0])
+        if client.principal is not None and client.principal.may((Scope.WRITE,)):
+            await x.scripts.share(rest[0])
+        return name.encode()
+    if what == "exists" and rest:
+        return [int(await x.scripts.find(name) is not None) for name in rest]
+    if what == "flush":
+        if [each.upper() for each in rest] not in ([], [b"SYNC"], [b"ASYNC"]):
+            raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
+        if client.principal is not None and client.principal.may((Scope.WRITE,), (b"",)):
+            await x.keyspace.flush_scripts()
+        x.scripts.forget()
+        return OK
+    if what == "kill" and not rest:
+        return Problem("NOTBUSY No scripts in execution right now.")
+    return wrong_subcommand("script", word, ("load", "exists", "kill"))
 
 
 # ---------------------------------------------------------------------- channels
@@ -321,10 +355,7 @@ HANDLERS: Final[Mapping[str, Handler]] = {
     "config": _config,
     "dbsize": _dbsize,
     "echo": _echo,
-    "eval": _eval,
-    "eval_ro": _eval_ro,
-    "evalsha": _evalsha,
-    "evalsha_ro": _evalsha_ro,
+    **{name: partial(_eval, name) for name in ("eval", "eval_ro", "evalsha", "evalsha_ro")},
     "flushall": _flushall,
     "flushdb": _flushdb,
     "hello": _hello,

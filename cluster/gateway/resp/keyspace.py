@@ -1,7 +1,7 @@
 """Commands about all keys of a database: SCAN, KEYS, DBSIZE, FLUSHDB.
 
 A database is a prefix of keys. Database 0 has none, so that it holds the keys that all other
-clients of the cluster use; the keys of the others are hidden there.
+clients of the cluster use; the keys of the others are hidden there, as are those of scripts.
 
 Every node lists the keys that it stores, partition by partition. The cursor of SCAN is the number
 of the next partition. An owner may lack the latest writes, so enough nodes have to answer that at
@@ -19,6 +19,7 @@ from collections import Counter, deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import aclosing
 from functools import partial
+from itertools import filterfalse
 from typing import Final, TypeAlias, TypeVar
 
 import attrs
@@ -57,13 +58,26 @@ LISTED_AT_ONCE: Final = 500
 READ_AT_ONCE_BYTES: Final = 16 * 1024
 """Bytes of records whose type is found out before other tasks run."""
 
-_OTHER: Final = b"redis-db"
-_OTHERS: Final = re.compile(rb"redis-db(1[0-5]|[1-9]):")
+_SCRIPTS: Final = b"redis-script:"
+_SCRIPT: Final = re.compile(_SCRIPTS + rb"[0-9a-f]{40}\Z")
+_OTHER: Final = b"redis-"
+_OTHERS: Final = re.compile(rb"redis-db(1[0-5]|[1-9]):|" + _SCRIPT.pattern)
 
 
 def prefix_of(database: int) -> bytes:
     """The prefix of the keys of a database."""
     return b"redis-db%d:" % database if database else b""
+
+
+def script_key(name: str) -> bytes:
+    """The key that holds the script with this SHA-1."""
+    return _SCRIPTS + name.encode("latin-1")
+
+
+def database_of(key: bytes) -> int | None:
+    """The database that a key belongs to; None for that of a script."""
+    found = _OTHERS.match(key)
+    return 0 if found is None else int(found[1]) if found[1] else None
 
 
 @attrs.frozen
@@ -124,10 +138,21 @@ class Keyspace:
         Raises:
             ClusterError: too few nodes answer.
         """
+        prefix = prefix_of(database)
+        page = await self._page(prefix, lambda keys: _seen(keys, prefix, identity), start, count)
+        return ScanResult([key[len(prefix) :] for key in page.keys], page.after) if prefix else page
+
+    async def _page(
+        self,
+        prefix: bytes,
+        chosen: Callable[[Sequence[bytes]], Sequence[bytes]],
+        start: int,
+        count: int,
+    ) -> ScanResult:
+        """The same for the keys with a prefix that a function chooses; they keep the prefix."""
         if not 0 <= start < self._partitions:
             return ScanResult([], 0)
         limit = min(PAGE_KEYS_MAX, max(count, PAGE_KEYS_MIN))
-        prefix = prefix_of(database)
         ring = await self._store.ask("ring")
         nodes, copies = [each["id"] for each in ring["nodes"]], copies_per_key(ring)
         if not nodes:
@@ -144,15 +169,13 @@ class Keyspace:
         needed, sure, doubtful = quorum(copies), list[bytes](), list[bytes]()
         is_cut = any(end > after for _, end in pages)
         for some in slices(list(found)):
-            seen = _seen(some, prefix, identity)
+            seen = chosen(some)
             if is_cut:
                 seen = [key for key in seen if partition_of(key, self._shift) < after]
             sure += [key for key in seen if found[key] >= needed]
             doubtful += [key for key in seen if found[key] < needed]
             await trio.lowlevel.checkpoint()
         sure += await self._existing(doubtful)
-        if prefix:
-            sure = [key[len(prefix) :] for key in sure]
         return ScanResult(sure, after % self._partitions)
 
     async def _lists(
@@ -246,6 +269,16 @@ class Keyspace:
             if not start:
                 return
 
+    async def stored(self, prefix: bytes = b"") -> AsyncGenerator[list[bytes], None]:
+        """All keys of the cluster with a prefix, whatever their database, page by page."""
+        start = 0
+        while True:
+            page = await self._page(prefix, list, start, PAGE_KEYS_MAX)
+            yield page.keys
+            start = page.after
+            if not start:
+                return
+
     async def any_key(self, database: int, identity: Identity) -> bytes | None:
         """One of the keys; None if there is none."""
         start = self._rng.randrange(self._partitions)
@@ -273,13 +306,20 @@ class Keyspace:
         prefix = prefix_of(database or 0)
         for each in identity.within(prefix):
             await self._delete_all(
-                keys if database is None else _seen(keys, prefix, identity)
+                [*filterfalse(_SCRIPT.match, keys)]
+                if database is None
+                else _seen(keys, prefix, identity)
                 async for keys in self._own_pages(each)
             )
         for number in range(DATABASES) if database is None else (database,):
             pages = self.pages(number, identity)
             own = prefix_of(number)
             await self._delete_all([own + key for key in keys] async for keys in pages)
+
+    async def flush_scripts(self) -> None:
+        """Delete the scripts that are stored in the cluster."""
+        pages = self.stored(_SCRIPTS)
+        await self._delete_all([*filter(_SCRIPT.match, keys)] async for keys in pages)
 
     async def _own_pages(self, prefix: bytes) -> AsyncGenerator[list[bytes], None]:
         """All keys with a prefix that this node stores, page by page."""

@@ -1,12 +1,13 @@
-"""Scripts: they return what Redis 8.8 returns, and cannot reach anything outside."""
+"""Scripts: they return what Redis 7.2 returns, and cannot reach anything outside."""
 
 import pytest
 
 from cluster.core.commands.answers import Problem
-from cluster.gateway.resp.lua import ScriptError, run_script
+from cluster.gateway.resp.lua.runner import ScriptError, run_script
 
 ANSWERS = {b"get": b"v", b"set": "OK", b"absent": None, b"many": [b"a", 1], b"five": 5}
 VALUE_MAX = 1 << 20
+ANSWERS[b"large"] = bytes(VALUE_MAX)
 
 
 def run(source):
@@ -55,12 +56,21 @@ def test_what_scripts_return(source, answer):
         ("redis.call({})", "command arguments must be strings or integers"),
         ("while true do end", "the script takes too long"),
         ("while true do pcall(function() while true do end end) end", "takes too long"),
-        ("return setmetatable({}, {__index = function() while true do end end})", "takes too long"),
-        ("local t = {} while true do t[#t + 1] = ('x'):rep(4e6) .. #t end", "memory"),
+        ("local t = {} t[1] = t return t", "reached lua stack limit"),
+        ("local t = {} for _ = 1, 60 do t = {t, t} end return t", "takes too long"),
+        ("local t = {} for _ = 1, 60 do t = {t, t} end cjson.encode(t)", "takes too long"),
+        ("local a, t = ('a'):rep(4e6), {} return {a, a, a, a, a}", "more than 16777216 bytes"),
+        ("local a = ('a'):rep(4e6) redis.call(a, a, a, a, a)", "the arguments are too long"),
+        ("local t = {} for i = 1, 999 do t[i] = redis.call('large') .. i end", "needs more than"),
+        ("cjson.decode(('['):rep(999))", "too many nested data structures (101)"),
+        ("cmsgpack.unpack(('\\145'):rep(9999))", "Bad data format"),
+        ("cmsgpack.unpack(('\\1'):rep(9999))", "too many results"),
+        ("cmsgpack.unpack('\\129\\192\\1')", "table index is nil"),
+        ("cmsgpack.unpack('\\214\\255aaaa')", "Bad data format"),
+        ("return (''):find(('a*'):rep(10^5))", "too many quantifiers"),
+        ("error({})", "ERR unknown error"),
+        ("local t = {} while true do t[#t + 1] = ('x'):rep(4e6) .. #t end", "needs more than"),
         ("return ('x'):rep(10^9)", "the text is too long"),
-        ("return ('a'):rep(9999):find(('.-'):rep(9) .. 'b')", "too much work"),
-        ("return ('('):rep(10^6):find('%b()')", "too much work"),
-        ("return ('a'):rep(9999):find('(.*)%1b')", "too much work"),
         ("return ('a'):rep(10^6):find(('a'):rep(10^5) .. 'b', 1, true)", "too much work"),
         (
             "local a = ('a'):rep(10^6) local t = {} for i = 1, 999 do t[i] = a end table.sort(t)",
@@ -79,6 +89,26 @@ def test_errors_and_limits(source, error):
         run(source)
     assert error in str(caught.value)
     assert "\n" not in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "return ('a'):rep(9999):find(('.-'):rep(9) .. 'b')",
+        "return ('('):rep(10^6):find('%b()')",
+        "return ('a'):rep(9999):find('(.*)%1b')",
+        "return ('a'):rep(10^5):gsub('a*b', '')",
+        "for _ in ('^'):rep(10^5):gmatch('^.-b') do end",
+    ],
+)
+def test_patterns_that_would_take_long_are_refused(source):
+    with pytest.raises(ScriptError, match=r"too much work|takes too long"):
+        run(source)
+
+
+def test_a_script_cannot_hide_a_fault_of_the_node():
+    with pytest.raises(ZeroDivisionError):
+        run_script(b"pcall(redis.call, 'get')", [], [], lambda _: 1 // 0, VALUE_MAX)
 
 
 def test_nothing_of_python_or_the_machine_is_within_reach():

@@ -1,0 +1,207 @@
+-- What a script sees of Lua and Redis. `runner.py` runs this first, in each new state.
+--
+-- python(library, name, ...) calls a function in Python; it returns true and the results, or false
+-- and an error. limit_memory(is_limited) switches the limit.
+local python, limit_memory, steps, steps_at_once, time, work, size = ...
+local clock, getinfo, sethook = os.clock, debug.getinfo, debug.sethook
+local error, pcall, type, select, tonumber, tostring = error, pcall, type, select, tonumber, tostring
+local find, gsub = string.find, string.gsub
+local began
+
+-- The line of the script that is running. A tail call has left its line.
+local function line()
+  for level = 2, 20 do
+    local frame = getinfo(level, 'Sl')
+    if not frame then break end
+    if frame.source == '@user_script' then return frame.currentline end
+  end
+  return 1
+end
+
+local function fail(problem)
+  error('user_script:' .. line() .. ': ' .. problem, 0)
+end
+
+local function check_time()
+  if clock() - began > time then fail('the script takes too long') end
+end
+
+-- Functions in Python ------------------------------------------------------------------------------
+
+local function results(has_returned, is_done, ...)
+  limit_memory(true)
+  if not has_returned then fail('internal error') end  -- `runner.py` raises it afterwards
+  if not is_done then fail(...) end
+  return ...
+end
+
+-- Lua reports a lack of memory by a jump, which must not leave Python. So Python counts for itself.
+local function call(library, name, ...)
+  if select('#', ...) > 4 then
+    local given, bytes = {...}, 0
+    for at = 1, select('#', ...) do
+      if type(given[at]) == 'string' then bytes = bytes + #given[at] end
+    end
+    if bytes > 4 * size then fail('the arguments are too long') end
+  end
+  limit_memory(false)
+  return results(pcall(python, library, name, ...))
+end
+
+local null = newproxy(false)
+local function library_of(library)
+  local functions = {}
+  for _, name in ipairs({call('sandbox', 'names', library)}) do
+    functions[name] = function(...) return call(library, name, ...) end
+  end
+  if library == 'cjson' then functions.null = null end
+  return functions
+end
+
+-- Functions of Lua that could run for long, since nothing interrupts them --------------------------
+
+-- Each quantifier may be tried at each place of the text. If that could be too much, a trial decides.
+local function check(name, text, pattern, start, is_plain)
+  if type(text) == 'number' then text = tostring(text) end
+  if type(text) ~= 'string' or type(pattern) ~= 'string' then return end
+  local choices = 0
+  if not is_plain then
+    local _, quantifiers = gsub(pattern, '[%*%+%-%?]', '')
+    local _, spans = gsub(pattern, '%%[b%d]', '')
+    choices = quantifiers + spans
+    if name ~= 'gmatch' and find(pattern, '^%^') then choices = choices - 1 end
+    -- Nothing follows the last one that could fail.
+    if find(pattern, '[%*%+%-%?]%)?%)?$') then choices = choices - 1 end
+  end
+  local most = (#text + 2) ^ (choices + 1) * #pattern
+  if most > work then
+    call('patterns', 'check', name, text, pattern, tonumber(start) or 1, not not is_plain)
+  elseif most > work / 100 then
+    check_time()
+  end
+end
+local gmatch, match = string.gmatch, string.match
+string.find = function(text, pattern, start, is_plain)
+  check('find', text, pattern, start, is_plain)
+  return find(text, pattern, start, is_plain)
+end
+string.match = function(text, pattern, start)
+  check('match', text, pattern, start)
+  return match(text, pattern, start)
+end
+string.gmatch = function(text, pattern)
+  check('gmatch', text, pattern)
+  return gmatch(text, pattern)
+end
+string.gsub = function(text, pattern, ...)
+  check('gsub', text, pattern)
+  return gsub(text, pattern, ...)
+end
+string.dump, string.gfind = nil, string.gmatch
+
+local rep = string.rep
+string.rep = function(text, count)
+  if #tostring(text) * count > size then fail('the text is too long') end
+  return text == '' and text or rep(text, count)
+end
+
+local sort, insert = table.sort, table.insert
+table.sort = function(list, ...)
+  local longest = 0
+  for at = 1, #list do
+    if type(list[at]) == 'string' and #list[at] > longest then longest = #list[at] end
+  end
+  if #list * longest > work then fail('the list is too much work to sort') end
+  return sort(list, ...)
+end
+table.insert = function(list, at, ...)
+  if select('#', ...) > 0 and (tonumber(at) or 1) < 1 then fail('a list has no place below 1') end
+  return insert(list, at, ...)
+end
+
+-- Those of Lua have one sequence for all scripts of a process, and the same one at each node.
+math.random = function(...) return call('math', 'random', ...) end
+math.randomseed = function(...) return call('math', 'randomseed', ...) end
+
+-- What a script sees -------------------------------------------------------------------------------
+
+local function raised(answer)
+  if type(answer) == 'table' and answer.err then error(answer) end
+  return answer
+end
+
+local redis = {
+  pcall = function(...) return call('redis', 'call', ...) end,
+  call = function(...) return raised(call('redis', 'call', ...)) end,
+  setresp = function(...) raised(call('redis', 'setresp', ...)) end,
+  sha1hex = function(...) return raised(call('redis', 'sha1hex', ...)) end,
+  error_reply = function(...) return call('redis', 'error_reply', ...) end,
+  status_reply = function(...) return call('redis', 'status_reply', ...) end,
+  replicate_commands = function() return true end,
+  log = function() end,
+  LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
+  REDIS_VERSION = '7.2.0', REDIS_VERSION_NUM = 0x070200,
+}
+
+local function caught(is_done, ...)
+  local problem = ...
+  if not is_done and type(problem) == 'table' and problem.err then return false, problem.err end
+  return is_done, ...
+end
+
+-- The one of Lua would call `handler` within the hook that ends a script: nothing could end that.
+local function handled(handler, is_done, ...)
+  if is_done then return is_done, ... end
+  return is_done, handler(...)
+end
+
+local seen = {
+  redis = redis, string = string, table = table, math = math, type = type, tostring = tostring,
+  tonumber = tonumber, pairs = pairs, ipairs = ipairs, next = next, unpack = unpack,
+  select = select, error = error, assert = assert, rawget = rawget, rawset = rawset,
+  rawequal = rawequal, setmetatable = setmetatable, getmetatable = getmetatable,
+  _VERSION = _VERSION, pcall = function(...) return caught(pcall(...)) end,
+  xpcall = function(run, handler) return handled(handler, pcall(run)) end,
+}
+local libraries = {bit = true, cjson = true, cmsgpack = true, struct = true}
+setmetatable(seen, {
+  __index = function(_, name)
+    if not libraries[name] then
+      fail("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'")
+    end
+    rawset(seen, name, library_of(name))
+    return seen[name]
+  end,
+  __newindex = function() fail('Attempt to modify a readonly table') end,
+})
+
+-- Returns 'compile', 'failed' or 'done'; then the error or result, and the line of a failure.
+local function run(source, keys, arguments, only_compiles)
+  if find(source, '^\27') then return 'compile', 'user_script: binary code', 0 end
+  local script, problem = loadstring(source, '@user_script')
+  if not script then return 'compile', problem, 0 end
+  if only_compiles then return 'done', nil, 0 end
+  rawset(seen, 'KEYS', keys)
+  rawset(seen, 'ARGV', arguments)
+  setfenv(script, seen)
+  local function stop() error('the script takes too long', 0) end
+  began = clock()
+  sethook(function()
+    steps = steps - steps_at_once
+    if steps <= 0 or clock() - began > time then
+      sethook(stop, '', 1)  -- so that no pcall of the script can go on
+      stop()
+    end
+  end, '', steps_at_once)
+  local failed_at = 1
+  limit_memory(true)
+  local is_done, result = xpcall(script, function(raised)
+    failed_at = line()
+    return raised
+  end)
+  limit_memory(false)
+  sethook()
+  return is_done and 'done' or 'failed', result, failed_at
+end
+
+return run, null
