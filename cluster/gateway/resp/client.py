@@ -35,6 +35,7 @@ class RespClient:
         library: name and version of its library, if it has sent them.
         is_leaving: whether the connection ends with the answers so far.
         entered_at: when it connected, or last reset its connection.
+        subscriptions: returns to how many channels and patterns it listens.
     """
 
     def __init__(
@@ -56,7 +57,8 @@ class RespClient:
         self.name = b""
         self.library: dict[bytes, bytes] = {}
         self.is_leaving = False
-        self.entered_at = trio.current_time()
+        self.entered_at = self._connected_at = trio.current_time()
+        self.subscriptions: Callable[[], tuple[int, int]] = lambda: (0, 0)
         self._shown: tuple[bytes, bytes] | None = None
         """User and password that it has authenticated with."""
 
@@ -131,15 +133,24 @@ class RespClient:
             raise Overloaded(refusal)
         self.principal = principal
 
+    @property
+    def user(self) -> str:
+        """The name of its identity; empty while it has none."""
+        return "" if self.principal is None else self.principal.name
+
     def described(self) -> bytes:
         """This connection in one line, as CLIENT INFO shows it."""
-        user = DEFAULT_USER.decode() if self.principal is None else self.identity.name
+        channels, patterns = self.subscriptions()
         fields = {
             "id": self.number,
             "addr": self.remote,
             "name": self.name.decode("latin-1"),
+            "age": int(trio.current_time() - self._connected_at),
+            "flags": "P" if channels or patterns else "N",
             "db": self.database,
-            "user": user,
+            "sub": channels,
+            "psub": patterns,
+            "user": self.user or DEFAULT_USER.decode(),
             "lib-name": self.library.get(b"lib-name", b"").decode("latin-1"),
             "lib-ver": self.library.get(b"lib-ver", b"").decode("latin-1"),
             "resp": self.protocol,

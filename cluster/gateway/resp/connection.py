@@ -145,6 +145,7 @@ class RespConnection:
         self._watched: dict[bytes, bytes] = {}
         """The conditions of the next transaction, by key; see `operations.Atomic`."""
         self._listener: Final = ChannelListener(lambda: client.protocol)
+        client.subscriptions = lambda: (len(self._listener.channels), len(self._listener.patterns))
         self._queued_bytes_max: Final = bytes_max(services.value_max)
         self._turn: Final = trio.Lock()
         """A lock for sending, since a stream takes the bytes of one task at a time."""

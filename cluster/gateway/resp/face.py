@@ -113,6 +113,7 @@ class RespFace(Behaviour[Any]):
         """By number: the clients, and when they connected."""
         self._services: Final = services
         services.reports.clients = lambda: len(self._open)
+        services.reports.listed = lambda: [client for client, _ in self._clients.values()]
         services.reports.connections = lambda: self._accepted
         self._accepted = 0
         self._accepting: Final = trio.CancelScope()

@@ -1,6 +1,6 @@
 """Answers to COMMAND, CONFIG and INFO: what programs ask a server about itself."""
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Final
 
 from cluster.client.ring_answer import copies_per_key
@@ -10,6 +10,7 @@ from cluster.core.commands.patterns import glob
 from cluster.core.commands.syntax import described
 from cluster.core.commands.table import COMMANDS, RedisCommand
 from cluster.errors import ClusterError
+from cluster.gateway.resp.client import RespClient
 from cluster.gateway.resp.store import RecordStore
 from cluster.options import release
 
@@ -49,6 +50,7 @@ class Reports:
         self._node_id: Final = node_id
         self._uptime_s: Final = uptime_s
         self.clients: Callable[[], int] = lambda: 0
+        self.listed: Callable[[], Iterable[RespClient]] = tuple
         self.connections: Callable[[], int] = lambda: 0
         self.commands = 0
 
