@@ -23,7 +23,7 @@ from cluster.gateway.resp.face import RespFace
 from cluster.gateway.resp.handlers import Services
 from cluster.gateway.resp.keyspace import Keyspace
 from cluster.gateway.resp.local_requests import LocalRequests
-from cluster.gateway.resp.reports import Reports
+from cluster.gateway.resp.reports import Reports, settings_of
 from cluster.gateway.resp.scripts import Scripts
 from cluster.gateway.resp.store import RecordStore
 from cluster.gateway.ring_automation import RING_TENDER, RingAutomation
@@ -139,7 +139,12 @@ def _resp(wiring: Wiring, gateway: GatewayParts) -> RespFace:
         scripts=Scripts(
             store, config.value_max_bytes, environment.wall_ms, config.request_timeout_s, rng
         ),
-        reports=Reports(store, config.node_id, lambda: environment.now() - began),
+        reports=Reports(
+            store,
+            config.node_id,
+            lambda: environment.now() - began,
+            settings_of(config, _clients_max(gateway)),
+        ),
         value_max=config.value_max_bytes,
         wall_ms=environment.wall_ms,
     )

@@ -5,7 +5,7 @@ import re
 import pytest
 
 UNSUPPORTED = re.compile(
-    r"unknown (sub)?command '|variable 'cmsgpack'|uses one key here|connecting to .*:(6379|6380)|"
+    r"unknown (sub)?command '|uses one key here|connecting to .*:(6379|6380)|"
     "Redis Cluster cannot be connected"
 )
 """Errors that name an unsupported feature, or a missing second server."""
@@ -13,9 +13,7 @@ UNSUPPORTED = re.compile(
 OTHERS = {
     "test_acl": "access control has a file of its own",
     "test_auth": "this cluster has no identities",
-    "test_client_kill": "a node lists the connection of the client alone",
-    "test_client_list": "a node lists the connection of the client alone",
-    "test_command_getkeys": "asks for the three keys of a script",
+    "test_client_kill": "clients cannot end the connections of others",
     "test_command_list": "expects all commands of Redis",
     "test_connection_error_raised_when_connection_dies": "ends it by `CLIENT KILL`",
     "test_exec_error_in_pipeline_redacts": "about `ACL`",

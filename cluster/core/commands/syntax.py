@@ -137,12 +137,13 @@ echo message
 hello [version [AUTH username password] [SETNAME name]]
 auth [username] password
 select index
-client (ID | INFO | LIST | GETNAME | SETNAME name | SETINFO attribute value | NO-EVICT ON)
+client (ID | INFO | LIST [...] | GETNAME | SETNAME name | SETINFO attribute value | NO-EVICT ON)
 reset
 quit
 command [COUNT | LIST | INFO [name ...] | DOCS [name ...] | GETKEYS command [arg ...]]
 config (GET name [name ...] | RESETSTAT)
 info [section ...]
+memory (USAGE key [SAMPLES count])
 time
 """
 
@@ -153,7 +154,7 @@ SYNTAX: Final[Mapping[str, tuple[str, ...]]] = {
 """By command: its arguments in order."""
 
 
-_GROUPS: Final = frozenset(("client", "command", "config", "pubsub", "script"))
+_GROUPS: Final = frozenset(("client", "command", "config", "memory", "pubsub", "script"))
 """Commands whose first argument chooses what they do."""
 
 

@@ -88,7 +88,9 @@ class RedisCommand:
         """The keys among the words of a call."""
         if not self.first:
             return ()
-        return words[self.first :: self.step] if self.last < 0 else (words[self.first],)
+        return (
+            words[self.first :: self.step] if self.last < 0 else words[self.first : self.first + 1]
+        )
 
 
 def _key(
@@ -256,6 +258,12 @@ _ALL: Final = (
     _other("command", -1, "server", "the commands of this table"),
     _other("config", -2, "server", "`GET` answers what benchmarks and libraries ask for"),
     _other("info", -1, "server", "version, role, number of keys, memory and load"),
+    attrs.evolve(
+        _other("memory", -2, "server", "`USAGE`: the bytes of a key", "readonly"),
+        first=2,
+        last=2,
+        step=1,
+    ),
     _other("time", 1, "server", "the wall clock of the node"),
 )
 

@@ -5,18 +5,21 @@ from functools import partial
 from typing import Final, TypeAlias
 
 import attrs
+import trio
 
 from cluster.core.commands.answers import OK, RESP2, RESP3, Answer, Problem, Written
 from cluster.core.commands.cell import SYNTAX, CommandError, integer
 from cluster.core.commands.syntax import wrong_subcommand
 from cluster.core.commands.table import COMMANDS
 from cluster.core.identity.identity import Scope
-from cluster.errors import Forbidden, Unauthorized
+from cluster.core.storage.record import is_visible
+from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
+from cluster.errors import ClusterError, Forbidden, Unauthorized
 from cluster.gateway.access_control import AccessControl
 from cluster.gateway.permissions import Keys, Permission
 from cluster.gateway.resp.channels import Publisher
 from cluster.gateway.resp.client import DEFAULT_USER, RespClient
-from cluster.gateway.resp.keyspace import DATABASES, Keyspace, matching, prefix_of
+from cluster.gateway.resp.keyspace import DATABASES, Keyspace, matching, prefix_of, slices
 from cluster.gateway.resp.reports import Reports
 from cluster.gateway.resp.scripts import Script, ScriptChannels, Scripts, keys_of_script
 from cluster.gateway.resp.store import RecordStore, problem_of
@@ -148,14 +151,44 @@ async def _hello(_: Services, client: RespClient, arguments: Sequence[bytes]) ->
     }
 
 
-async def _client(_: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+async def _client(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     word, *rest = arguments
     what = word.lower().decode("latin-1")
-    wanted = _CLIENT.get(what)
-    if wanted is None:
-        return Problem(f"ERR unknown subcommand '{_shown(word)}'. Try CLIENT HELP.")
-    count, function = wanted
-    return function(client, rest) if len(rest) == count else wrong_number(f"client|{what}")
+    if what == "list":
+        return await _client_list(x, client, rest)
+    count, function = _CLIENT.get(what, (0, None))
+    if function is None or len(rest) != count:
+        return wrong_subcommand("client", word, _CLIENT)
+    return function(client, rest)
+
+
+async def _client_list(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    """The clients of this node; without the scope `admin`, those of the same identity."""
+    clients = [*dict.fromkeys([*x.reports.listed(), client])]
+    if client.principal is None or not client.principal.may((Scope.ADMIN,)):
+        clients = (
+            [each for each in clients if each.user == client.user] if client.user else [client]
+        )
+    option, *values = [word.lower() for word in arguments] or [b""]
+    if option == b"type" and len(values) == 1:
+        if values[0] not in (b"normal", b"pubsub", b"master", b"replica", b"slave"):
+            raise CommandError(f"ERR Unknown client type '{_shown(arguments[1])}'")
+        kinds = {False: b"normal", True: b"pubsub"}
+        clients = [each for each in clients if kinds[any(each.subscriptions())] == values[0]]
+    elif option == b"id" and values:
+        try:
+            numbers = dict.fromkeys(map(integer, values))
+        except CommandError:
+            raise CommandError("ERR Invalid client ID") from None
+        by_number = {each.number: each for each in clients}
+        clients = [by_number[number] for number in numbers if number in by_number]
+    elif arguments:
+        raise CommandError(SYNTAX)
+    lines = list[bytes]()
+    for some in slices(clients):
+        lines += [each.described() + b"\n" for each in some]
+        await trio.lowlevel.checkpoint()
+    return b"".join(lines)
 
 
 def _set_name(client: RespClient, arguments: Sequence[bytes]) -> Answer:
@@ -174,7 +207,6 @@ def _set_info(client: RespClient, arguments: Sequence[bytes]) -> Answer:
 _CLIENT: Final[Mapping[str, tuple[int, Callable[[RespClient, Sequence[bytes]], Answer]]]] = {
     "id": (0, lambda client, _: client.number),
     "info": (0, lambda client, _: client.described() + b"\n"),
-    "list": (0, lambda client, _: client.described() + b"\n"),
     "getname": (0, lambda client, _: client.name or None),
     "setname": (1, _set_name),
     "setinfo": (2, _set_info),
@@ -340,7 +372,25 @@ async def _config(x: Services, _: RespClient, arguments: Sequence[bytes]) -> Ans
 
 
 async def _info(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
-    return await x.reports.info(arguments, VERSION, sees_all=client.may_read_all)
+    keyspace = x.keyspace if client.may_read_all else None
+    return await x.reports.info(arguments, VERSION, keyspace, x.wall_ms())
+
+
+async def _memory(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    """MEMORY USAGE: what a key counts against `--memory-max`, at each of its owners."""
+    word, *rest = arguments
+    if word.lower() != b"usage" or not rest:
+        return wrong_subcommand("memory", word, ("usage",))
+    options = [each.upper() for each in rest[1:]]
+    if options and (options[:-1] != [b"SAMPLES"] or integer(options[1]) < 0):
+        raise CommandError(SYNTAX)
+    key = prefix_of(client.database) + rest[0]
+    (record,) = await x.store.read([key])
+    if isinstance(record, ClusterError):
+        raise record
+    if record is None or not is_visible(record, x.wall_ms()):
+        return None
+    return len(key) + len(record) + RECORD_OVERHEAD_BYTES
 
 
 async def _time(x: Services, _: RespClient, __: Sequence[bytes]) -> Answer:
@@ -361,6 +411,7 @@ HANDLERS: Final[Mapping[str, Handler]] = {
     "hello": _hello,
     "info": _info,
     "keys": _keys,
+    "memory": _memory,
     "ping": _ping,
     "publish": _publish,
     "pubsub": _pubsub,
