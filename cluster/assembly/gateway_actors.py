@@ -7,14 +7,14 @@ import attrs
 
 from actors import ChildSpec, SupervisorSpec
 from cluster.assembly.membership_actors import is_first
-from cluster.assembly.wiring import Wiring
+from cluster.assembly.wiring import Wiring, advertised
 from cluster.client.drivers.limits import SESSION_ID_BITS
 from cluster.gateway.asking import ask
 from cluster.gateway.client_slots import ClientSlots
 from cluster.gateway.control import ControlApi
 from cluster.gateway.data_endpoints import DataEndpoints
 from cluster.gateway.front_door import FrontDoor, FrontDoorOptions
-from cluster.gateway.http import HttpActor
+from cluster.gateway.http import HttpActor, bound_address
 from cluster.gateway.http_app import make_app
 from cluster.gateway.http_data_client import HttpDataClient, OwnDriver
 from cluster.gateway.lag_injector import LAG_INJECTOR, LagInjector
@@ -125,6 +125,7 @@ def _resp(wiring: Wiring, gateway: GatewayParts) -> RespFace:
         local,
     )
     places = ClientSlots(config.node_id, _clients_max(gateway), wiring.access_control.usages)
+    address = advertised(config.resp or "", bound_address(gateway.resp_listeners[0]))
     services = Services(
         store=store,
         keyspace=Keyspace(
@@ -144,6 +145,7 @@ def _resp(wiring: Wiring, gateway: GatewayParts) -> RespFace:
             config.node_id,
             lambda: environment.now() - began,
             settings_of(config, _clients_max(gateway)),
+            (config.resp_master, address),
         ),
         value_max=config.value_max_bytes,
         wall_ms=environment.wall_ms,

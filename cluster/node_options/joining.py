@@ -96,6 +96,14 @@ class JoiningOptions:
     )
     """Address at which the node understands the protocol of Redis. It needs the extra `redis`."""
 
+    resp_master: str = option(
+        "resp-master",
+        name,
+        "NAME",
+        "mymaster",
+        "name of the master for clients of Redis that use this node as a sentinel",
+    )
+
     codec: str = option(
         "codec",
         one_of("msgpack", "json"),

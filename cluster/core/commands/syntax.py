@@ -144,6 +144,8 @@ command [COUNT | LIST | INFO [name ...] | DOCS [name ...] | GETKEYS command [arg
 config (GET name [name ...] | RESETSTAT)
 info [section ...]
 memory (USAGE key [SAMPLES count])
+sentinel (MASTERS | MASTER name | GET-MASTER-ADDR-BY-NAME name | REPLICAS name | SENTINELS name)
+role
 time
 """
 
@@ -154,7 +156,9 @@ SYNTAX: Final[Mapping[str, tuple[str, ...]]] = {
 """By command: its arguments in order."""
 
 
-_GROUPS: Final = frozenset(("client", "command", "config", "memory", "pubsub", "script"))
+_GROUPS: Final = frozenset(
+    ("client", "command", "config", "memory", "pubsub", "script", "sentinel")
+)
 """Commands whose first argument chooses what they do."""
 
 

@@ -238,9 +238,7 @@ _ALL: Final = (
     _other("evalsha", -3, "scripting", "the same, by the name of the script", "write movablekeys"),
     _other("eval_ro", -3, "scripting", "runs a script that only reads", "readonly movablekeys"),
     _other("evalsha_ro", -3, "scripting", "the same, by its name", "readonly movablekeys"),
-    _other(
-        "script", -2, "scripting", "`LOAD`, `EXISTS` and `FLUSH`: the scripts that a node knows"
-    ),
+    _other("script", -2, "scripting", "`LOAD`, `EXISTS` and `FLUSH`: the scripts of the cluster"),
     _other("publish", 3, "pubsub", "sends a message to all clients that listen to a channel"),
     _other("subscribe", -2, "pubsub", "listens to channels"),
     _other("unsubscribe", -1, "pubsub", "ends that"),
@@ -264,6 +262,8 @@ _ALL: Final = (
         last=2,
         step=1,
     ),
+    _other("sentinel", -2, "server", "names this node as the master"),
+    _other("role", 1, "server", "always `master`"),
     _other("time", 1, "server", "the wall clock of the node"),
 )
 

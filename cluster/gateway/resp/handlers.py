@@ -376,6 +376,14 @@ async def _info(x: Services, client: RespClient, arguments: Sequence[bytes]) -> 
     return await x.reports.info(arguments, VERSION, keyspace, x.wall_ms())
 
 
+async def _sentinel(x: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
+    return await x.reports.sentinel(arguments)
+
+
+async def _role(_: Services, __: RespClient, ___: Sequence[bytes]) -> Answer:
+    return [b"master", 0, []]
+
+
 async def _memory(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     """MEMORY USAGE: what a key counts against `--memory-max`, at each of its owners."""
     word, *rest = arguments
@@ -418,9 +426,11 @@ HANDLERS: Final[Mapping[str, Handler]] = {
     "quit": _quit,
     "randomkey": _randomkey,
     "reset": _reset,
+    "role": _role,
     "scan": _scan,
     "script": _script,
     "select": _select,
+    "sentinel": _sentinel,
     "time": _time,
 }
 """The handlers by command name, for the commands that have no function in the table."""

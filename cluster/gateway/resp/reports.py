@@ -1,4 +1,4 @@
-"""Answers to COMMAND, CONFIG and INFO: what programs ask a server about itself.
+"""Answers to COMMAND, CONFIG, INFO and SENTINEL: what programs ask a server about itself.
 
 Monitors show these answers, and programs decide by them. So what is not known is left out.
 """
@@ -9,7 +9,7 @@ from contextlib import aclosing
 from typing import Final, TypeAlias
 
 from cluster.config import Config
-from cluster.core.commands.answers import OK, Answer, Problem
+from cluster.core.commands.answers import NO_LIST, OK, Answer, Problem
 from cluster.core.commands.cell import CommandError
 from cluster.core.commands.patterns import glob
 from cluster.core.commands.syntax import described, wrong_subcommand
@@ -19,6 +19,8 @@ from cluster.errors import ClusterError
 from cluster.gateway.resp.client import RespClient
 from cluster.gateway.resp.keyspace import DATABASES, Keyspace, database_of
 from cluster.gateway.resp.store import RecordStore
+from cluster.net.addresses import parse_address
+from cluster.option_values import is_wildcard
 from cluster.options import release
 
 SETTINGS: Final[Mapping[str, str]] = {
@@ -32,6 +34,11 @@ FEW_KEYS: Final = 1_000
 FEW_BYTES: Final = 4 << 20
 """INFO reads all keys if there are no more, and this node stores no more bytes."""
 
+_SENTINEL: Final = {
+    "masters": 0,
+    **dict.fromkeys(("get-master-addr-by-name", "master", "replicas", "sentinels", "slaves"), 1),
+}
+"""Subcommands of SENTINEL, and how many arguments they take."""
 _DIGITS_MAX: Final = 10
 _Fields: TypeAlias = dict[str, object]
 
@@ -58,6 +65,7 @@ class Reports:
         node_id: of this node.
         uptime_s: how long the node has run.
         settings: see `settings_of`.
+        master: the name that SENTINEL knows, and the address of this port.
 
     Attributes:
         clients: returns how many clients are connected.
@@ -72,11 +80,13 @@ class Reports:
         node_id: str,
         uptime_s: Callable[[], float],
         settings: Mapping[str, str] | None = None,
+        master: tuple[str, str] = ("", ""),
     ) -> None:
         self._store: Final = store
         self._node_id: Final = node_id
         self._uptime_s: Final = uptime_s
         self._settings: Final = {**SETTINGS, **(settings or {})}
+        self._master_name, self._address = master
         self.clients: Callable[[], int] = lambda: 0
         self.listed: Callable[[], Iterable[RespClient]] = tuple
         self.connections: Callable[[], int] = lambda: 0
@@ -116,6 +126,42 @@ class Reports:
         if what in (b"set", b"rewrite"):
             return Problem("ERR options of a node are set where it is started: see hypercache node")
         return wrong_subcommand("config", word, ("get", "resetstat"))
+
+    async def sentinel(self, arguments: Sequence[bytes]) -> Answer:
+        """Answer as a sentinel whose only master is this node, which is down unless it is ready.
+
+        A client asks its addresses in turn, so no node has to know the ports of the others.
+        """
+        word, *names = arguments
+        what = word.lower().decode("latin-1")
+        if _SENTINEL.get(what) != len(names):
+            return wrong_subcommand("sentinel", word, _SENTINEL)
+        name = self._master_name.encode()
+        if names and names != [name]:
+            is_asked_where = what == "get-master-addr-by-name"
+            return NO_LIST if is_asked_where else Problem("ERR No such master with that name")
+        if what in ("replicas", "sentinels", "slaves"):
+            return []
+        host, port = parse_address(self._address)
+        try:
+            status = await self._store.ask("status", self._node_id)
+        except ClusterError:  # this node does not take part now
+            status = {"ready": False, "address": self._address}
+        if is_wildcard(self._address):
+            host = parse_address(status["address"])[0]
+        if what == "get-master-addr-by-name":
+            return [host.encode(), b"%d" % port] if status["ready"] else NO_LIST
+        master: Answer = {
+            b"name": name,
+            b"ip": host.encode(),
+            b"port": b"%d" % port,
+            b"flags": b"master" if status["ready"] else b"s_down,master",
+            b"role-reported": b"master",
+            b"num-slaves": b"0",
+            b"num-other-sentinels": b"0",
+            b"quorum": b"1",
+        }
+        return master if names else [master]
 
     async def info(
         self, arguments: Sequence[bytes], version: bytes, keyspace: Keyspace | None, wall_ms: int

@@ -4,6 +4,7 @@ import trio
 
 from actors.testing import virtual
 from cluster.config import Config
+from cluster.core.commands.answers import NO_LIST
 from cluster.gateway.resp import reports
 from tests.cluster.memory_cluster import memory_cluster
 from tests.gateway.identities import known
@@ -83,3 +84,21 @@ async def test_the_list_of_clients():
         assert await listed(reader, "ID 3 1 9") == [3]
         assert b" age=7 flags=P db=0 sub=1 psub=0 " in await admin("CLIENT LIST TYPE pubsub")
         assert await admin("CLIENT LIST TYPE x") == "-ERR Unknown client type 'x'"
+
+
+@virtual()
+async def test_a_node_names_itself_as_the_master_while_it_is_ready():
+    class Store(dict):
+        async def ask(self, *_):
+            return self
+
+    store = Store(ready=True, address="10.0.0.7:7946")
+    ask = reports.Reports(store, "n1", trio.current_time, master=("web", "0.0.0.0:6379")).sentinel
+    where = [b"GET-MASTER-ADDR-BY-NAME", b"web"]
+    assert await ask(where) == [b"10.0.0.7", b"6379"]
+    assert (await ask([b"masters"]))[0][b"flags"] == b"master"
+    assert await ask([b"replicas", b"web"]) == []
+    assert await ask([b"master", b"other"]) == "ERR No such master with that name"
+    store["ready"] = False
+    assert await ask(where) is NO_LIST
+    assert (await ask([b"master", b"web"]))[b"flags"] == b"s_down,master"
