@@ -134,7 +134,7 @@ def test_a_condition_names_one_version():
 def test_the_table_is_consistent():
     for command in COMMANDS.values():
         assert command.name == command.name.lower()
-        assert (command.function is None) == (command.first == 0), command.name
+        assert (command.function is None) == (command.first != 1), command.name
         assert not {"readonly", "write"} <= command.flags
         if command.function is not None:
             assert command.flags & {"readonly", "write"}, command.name

@@ -1,5 +1,7 @@
 """A command with many keys requests them in portions."""
 
+from itertools import count
+
 from cluster.core.commands.answers import Problem
 from cluster.core.commands.table import COMMANDS
 from cluster.errors import Unavailable
@@ -8,6 +10,7 @@ from cluster.gateway.resp.batches import KEYS_AT_ONCE, CommandBatch
 
 class Store:
     has_contended = False
+    seeds = count()
 
     def __init__(self):
         self.sizes = []
