@@ -69,13 +69,13 @@ class Pairs(list[Sequence["Answer"]]):
     __slots__ = ()
 
 
-class Fields(list["Answer"]):
+class MapItems(list["Answer"]):
     """A map whose keys may be any answers, as a script makes it: keys and values in turn."""
 
     __slots__ = ()
 
 
-class Members(list["Answer"]):
+class SetItems(list["Answer"]):
     """A set whose members may be any answers, as a script makes it."""
 
     __slots__ = ()
@@ -192,7 +192,7 @@ def _opened(
     if isinstance(answer, dict):
         kind, count = (b"%", len(answer)) if protocol >= RESP3 else (b"*", 2 * len(answer))
         return b"%b%d\r\n" % (kind, count), [part for pair in answer.items() for part in pair]
-    if isinstance(answer, Fields) and protocol >= RESP3:
+    if isinstance(answer, MapItems) and protocol >= RESP3:
         return b"%%%d\r\n" % (len(answer) // 2), answer
     if isinstance(answer, Pairs) and protocol < RESP3:
         answer = [part for pair in answer for part in pair]
@@ -241,7 +241,7 @@ def _kind_of(answer: Sequence[Answer] | frozenset[bytes], protocol: int) -> byte
         return b">"
     if isinstance(answer, Pairs) and protocol == BETWEEN_NODES:
         return b"("
-    return b"~" if isinstance(answer, frozenset | Members) else b"*"
+    return b"~" if isinstance(answer, frozenset | SetItems) else b"*"
 
 
 def decoded(data: bytes) -> Answer:

@@ -8,10 +8,10 @@ from cluster.core.commands.answers import (
     RESP2,
     Answer,
     BigNumber,
-    Fields,
-    Members,
+    MapItems,
     Pairs,
     Problem,
+    SetItems,
     Verbatim,
     Written,
     number_text,
@@ -80,9 +80,9 @@ def from_lua(bridge: Bridge, value: Any, protocol: int, depth: int = 0) -> Answe
         return marked
     items: list[Answer] = []
     if bridge.type_of(fields.get(b"map")) == "table":
-        items, parts = Fields(), [part for pair in bridge.pairs(fields[b"map"]) for part in pair]
+        items, parts = MapItems(), [part for pair in bridge.pairs(fields[b"map"]) for part in pair]
     elif bridge.type_of(fields.get(b"set")) == "table":
-        items, parts = Members(), [key for key, _ in bridge.pairs(fields[b"set"])]
+        items, parts = SetItems(), [key for key, _ in bridge.pairs(fields[b"set"])]
     else:
         parts = []
         while len(parts) + 1 in fields:

@@ -195,9 +195,10 @@ local function run(source, keys, arguments, only_compiles)
   end, '', steps_at_once)
   local failed_at = 1
   limit_memory(true)
-  local is_done, result = xpcall(script, function(raised)
+  local is_done, result = xpcall(script, function(problem)
     failed_at = line()
-    return raised
+    if type(problem) ~= 'string' then return problem end
+    return (gsub(problem, '^sandbox:%d+:', 'user_script:' .. failed_at .. ':'))
   end)
   limit_memory(false)
   sethook()

@@ -50,6 +50,7 @@ def test_what_scripts_return(source, answer):
     [
         ("return (", "ERR Error compiling script (new function): user_script:1: unexpected"),
         ("\n error('boom')", "ERR user_script:2: boom script: "),
+        ("\n local at = ('a'):find('[')", "ERR user_script:2: malformed pattern"),
         ("return x", "nonexistent global variable 'x'"),
         ("x = 1", "Attempt to modify a readonly table"),
         ("redis.call('bad')", "ERR value is not an integer or out of range script: "),
