@@ -7,14 +7,14 @@ import attrs
 
 from actors import ChildSpec, SupervisorSpec
 from cluster.assembly.membership_actors import is_first
-from cluster.assembly.wiring import Wiring
+from cluster.assembly.wiring import Wiring, advertised
 from cluster.client.drivers.limits import SESSION_ID_BITS
 from cluster.gateway.asking import ask
 from cluster.gateway.client_slots import ClientSlots
 from cluster.gateway.control import ControlApi
 from cluster.gateway.data_endpoints import DataEndpoints
 from cluster.gateway.front_door import FrontDoor, FrontDoorOptions
-from cluster.gateway.http import HttpActor
+from cluster.gateway.http import HttpActor, bound_address
 from cluster.gateway.http_app import make_app
 from cluster.gateway.http_data_client import HttpDataClient, OwnDriver
 from cluster.gateway.lag_injector import LAG_INJECTOR, LagInjector
@@ -23,7 +23,7 @@ from cluster.gateway.resp.face import RespFace
 from cluster.gateway.resp.handlers import Services
 from cluster.gateway.resp.keyspace import Keyspace
 from cluster.gateway.resp.local_requests import LocalRequests
-from cluster.gateway.resp.reports import Reports
+from cluster.gateway.resp.reports import Reports, settings_of
 from cluster.gateway.resp.scripts import Scripts
 from cluster.gateway.resp.store import RecordStore
 from cluster.gateway.resp.transactions.execution import Transactions
@@ -126,6 +126,7 @@ def _resp(wiring: Wiring, gateway: GatewayParts) -> RespFace:
         local,
     )
     places = ClientSlots(config.node_id, _clients_max(gateway), wiring.access_control.usages)
+    address = advertised(config.resp or "", bound_address(gateway.resp_listeners[0]))
     services = Services(
         store=store,
         keyspace=Keyspace(
@@ -140,7 +141,13 @@ def _resp(wiring: Wiring, gateway: GatewayParts) -> RespFace:
         scripts=Scripts(
             store, config.value_max_bytes, environment.wall_ms, config.request_timeout_s, rng
         ),
-        reports=Reports(store, config.node_id, lambda: environment.now() - began),
+        reports=Reports(
+            store,
+            config.node_id,
+            lambda: environment.now() - began,
+            settings_of(config, _clients_max(gateway)),
+            (config.resp_master, address),
+        ),
         value_max=config.value_max_bytes,
         wall_ms=environment.wall_ms,
     )

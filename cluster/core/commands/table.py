@@ -88,7 +88,9 @@ class RedisCommand:
         """The keys among the words of a call."""
         if not self.first:
             return ()
-        return words[self.first :: self.step] if self.last < 0 else (words[self.first],)
+        return (
+            words[self.first :: self.step] if self.last < 0 else words[self.first : self.first + 1]
+        )
 
 
 def _key(
@@ -236,9 +238,7 @@ _ALL: Final = (
     _other("evalsha", -3, "scripting", "the same, by the name of the script", "write movablekeys"),
     _other("eval_ro", -3, "scripting", "runs a script that only reads", "readonly movablekeys"),
     _other("evalsha_ro", -3, "scripting", "the same, by its name", "readonly movablekeys"),
-    _other(
-        "script", -2, "scripting", "`LOAD`, `EXISTS` and `FLUSH`: the scripts that a node knows"
-    ),
+    _other("script", -2, "scripting", "`LOAD`, `EXISTS` and `FLUSH`: the scripts of the cluster"),
     _other("publish", 3, "pubsub", "sends a message to all clients that listen to a channel"),
     _other("subscribe", -2, "pubsub", "listens to channels"),
     _other("unsubscribe", -1, "pubsub", "ends that"),
@@ -256,6 +256,14 @@ _ALL: Final = (
     _other("command", -1, "server", "the commands of this table"),
     _other("config", -2, "server", "`GET` answers what benchmarks and libraries ask for"),
     _other("info", -1, "server", "version, role, number of keys, memory and load"),
+    attrs.evolve(
+        _other("memory", -2, "server", "`USAGE`: the bytes of a key", "readonly"),
+        first=2,
+        last=2,
+        step=1,
+    ),
+    _other("sentinel", -2, "server", "names this node as the master"),
+    _other("role", 1, "server", "always `master`"),
     _other("time", 1, "server", "the wall clock of the node"),
 )
 

@@ -267,7 +267,7 @@ def _commanded(
     calls, value_max, version = calls_of_body(step.body)
     if version and not has_version(held, version, wall_ms):
         return held, None
-    outcome = execute(calls, cell_of(seen, wall_ms, value_max), is_sent=True)
+    outcome = execute(calls, cell_of(seen, wall_ms, value_max, stamp), is_sent=True)
     if version is not None and (limit := limit_in(outcome.answers)):
         return held, rec.make(_UNWRITTEN, answer_body([discarded(limit)]))
     told = answer_body(outcome.answers)

@@ -133,6 +133,7 @@ class RespConnection:
             services, transactions, client, self._refusal, self._handle
         )
         self._listener: Final = ChannelListener(lambda: client.protocol)
+        client.subscriptions = lambda: (len(self._listener.channels), len(self._listener.patterns))
         self._queued_bytes_max: Final = bytes_max(services.value_max)
         self._turn: Final = trio.Lock()
         """A lock for sending, since a stream takes the bytes of one task at a time."""
@@ -220,7 +221,7 @@ class RespConnection:
         if isinstance(outcome, ClusterError):
             answer = problem_of(outcome)
         elif not command.is_write:
-            cell = cell_of(outcome, x.wall_ms(), x.value_max)
+            cell = cell_of(outcome, x.wall_ms(), x.value_max, next(x.store.seeds))
             (answer,) = execute([[command.word, *words[2:]]], cell).answers
         if (size_bytes := bytes_in(answer)) >= LARGE_BYTES:
             if not x.access_control.kept.has_room(self._party, size_bytes):

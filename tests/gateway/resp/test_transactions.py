@@ -100,6 +100,10 @@ async def test_messages_follow_the_writes_and_only_those():
         before_step(say, 1, lambda: other("SET k 2"))
         assert await run(say, "PUBLISH c m", "SELECT 0", "SET k 3", "SELECT 1") is None
         assert (seen, say.client.database) == ([b"1"], 0)
+        script = "EVAL \"redis.call('INCR', KEYS[1]) return redis.call('PUBLISH', 'c', 'm')\" 1 k"
+        before_step(say, 1, lambda: other("SET k 10"))
+        assert await run(say, script, "INCR k") == [0, 12]
+        assert seen == [b"1", b"12"], "once, though the script ran twice"
 
 
 @pytest.mark.parametrize("is_late", [False, True])

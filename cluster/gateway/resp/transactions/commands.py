@@ -16,10 +16,9 @@ from cluster.core.commands.table import RedisCommand
 from cluster.errors import ClusterError
 from cluster.gateway.resp.batches import AnswerRoom, answer_of
 from cluster.gateway.resp.client import RespClient
-from cluster.gateway.resp.handlers import Services
+from cluster.gateway.resp.handlers import Services, script_of
 from cluster.gateway.resp.keyspace import prefix_of
 from cluster.gateway.resp.parsing import WORDS_MAX, bytes_max
-from cluster.gateway.resp.scripts import keys_of_script
 from cluster.gateway.resp.store import problem_of
 from cluster.gateway.resp.transactions.execution import (
     SCRIPT_LIMITS,
@@ -29,8 +28,6 @@ from cluster.gateway.resp.transactions.execution import (
 )
 from cluster.gateway.resp.transactions.listings import EarlierKeyspace
 from cluster.gateway.resp.transactions.plan import (
-    EVAL,
-    EVAL_RO,
     FLUSHES,
     LISTINGS,
     Answered,
@@ -38,6 +35,7 @@ from cluster.gateway.resp.transactions.plan import (
     Keyless,
     Part,
     Plan,
+    Scripted,
 )
 
 QUEUED_MAX: Final = 100_000
@@ -217,20 +215,14 @@ class TransactionCommands:
                 await trio.lowlevel.checkpoint()
 
     async def _plan_script(self, plan: Plan, command: RedisCommand, words: Sequence[bytes]) -> None:
-        scripts, source = self._x.scripts, words[1]
         try:
-            if command.name.startswith("evalsha"):
-                source = scripts.named(source)
-            else:
-                scripts.load(source)
-            keys, arguments = keys_of_script(words[2:])
+            script = await script_of(self._x, self._client, command.name, words[1:])
         except CommandError as error:
             if limit := limit_in([Problem(error)], SCRIPT_LIMITS):
                 raise StoppedError(discarded(limit), "refused") from None
             plan.add_answer(Problem(error))
         else:
-            call = [EVAL if command.is_write else EVAL_RO, source, *arguments]
-            plan.add_script(call, keys, self._client.database)
+            plan.add_script(script, self._client.database)
 
     async def _run(
         self, plan: Plan, watched: Mapping[bytes, bytes], room: AnswerRoom
@@ -245,6 +237,8 @@ class TransactionCommands:
         for number, entry in enumerate(entries, 1):
             if isinstance(entry, Keyless):
                 answers.append(await self._answer(entry, self._x, room))
+            elif isinstance(entry, Scripted):
+                answers.append(await entry.step.runs[entry.at].publish())
             else:
                 answers.append(entry.answer if isinstance(entry, Answered) else answer_of(entry))
             if not number % HANDLED_AT_ONCE:

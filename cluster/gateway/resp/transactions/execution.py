@@ -26,7 +26,7 @@ from cluster.core.commands.calls import (
     limit_in,
     version_of,
 )
-from cluster.core.commands.cell import CommandError, KeyCell, cell_of
+from cluster.core.commands.cell import KeyCell, cell_of
 from cluster.core.metrics import Registry
 from cluster.core.storage.record import HEADER_BYTES
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
@@ -43,11 +43,9 @@ from cluster.gateway.resp.batches import (
     replaced,
 )
 from cluster.gateway.resp.handlers import Services
-from cluster.gateway.resp.scripts import PAUSE_FIRST_S, PAUSE_MAX_S, Scripts, _Run
+from cluster.gateway.resp.scripts import PAUSE_FIRST_S, PAUSE_MAX_S
 from cluster.gateway.resp.store import problem_of
 from cluster.gateway.resp.transactions.plan import (
-    EVAL,
-    EVAL_RO,
     Part,
     TransactionStep,
     waves,
@@ -61,6 +59,7 @@ SCRIPT_LIMITS: Final = (
     "a script has at most",
     "a script uses one key",
     "is too much work",
+    "the arguments are too long",
     "the script needs more than",
     "the script takes too long",
     "the text is too long",
@@ -202,7 +201,7 @@ class Execution:
         for number, step in enumerate(steps.values(), 1):
             self._check(why_invalid(step, x.value_max))
             step.version = watched.get(step.key, b"")
-            if not step.is_write or step.has_script or not self._is_prepared(step, is_alone):
+            if not step.is_write or step.scripts or not self._is_prepared(step, is_alone):
                 unread[step.key] = None
             if not number % KEYS_AT_ONCE:
                 await trio.lowlevel.checkpoint()
@@ -271,9 +270,9 @@ class Execution:
     async def _rehearse(self, step: TransactionStep, record: bytes | None) -> None:
         """Execute the calls of a step here, on a record."""
         x, wall_ms = self._x, self._x.wall_ms()
-        cell = cell_of(record, wall_ms, x.value_max)
+        cell = cell_of(record, wall_ms, x.value_max, next(x.store.seeds))
         before_bytes = len(cell.body or b"")
-        if step.has_script:
+        if step.scripts:
             step.answers, step.sent = await self._with_scripts(step, cell)
             step.version = version_of(record, wall_ms)
         elif step.is_write:
@@ -291,10 +290,10 @@ class Execution:
     ) -> tuple[list[Answer], list[Call]]:
         """Execute calls and scripts; returns their answers, and the calls that have written."""
         answers, written = list[Answer](), list[Call]()
-        scripts, keys = self._x.scripts, [] if step.name is None else [step.name]
-        for call in step.calls:
-            if call[0] in (EVAL, EVAL_RO):
-                answer, calls = script_on(scripts, cell, call, keys)
+        for at, call in enumerate(step.calls):
+            if at in step.scripts:
+                run = step.runs[at] = self._x.scripts.run_on(cell, step.scripts[at])
+                answer, calls = run.answer, run.written
             else:
                 answer, calls = call_on(cell, call)
             answers.append(answer)
@@ -304,7 +303,7 @@ class Execution:
 
     def _count(self, step: TransactionStep) -> None:
         """Find room for the answers of a step, unless `read_with` has."""
-        if step.is_write or step.has_script:
+        if step.is_write or step.scripts:
             for answer in step.answers:
                 self._room.add(answer)
         self._check(self._room.problem)
@@ -357,7 +356,7 @@ class Execution:
                 failures.append(outcome[0])
             else:
                 self._has_written = True
-                if step.value is None and not step.has_script:
+                if step.value is None and not step.scripts:
                     for answer in () if step.answers else outcome:
                         self._room.add(answer)
                     step.answers = outcome
@@ -390,22 +389,11 @@ def _is_discarded(answer: Answer) -> bool:
     return isinstance(answer, Problem) and answer.startswith(DISCARDED)
 
 
-def script_on(
-    scripts: Scripts, cell: KeyCell, call: Call, keys: Sequence[bytes]
-) -> tuple[Answer, list[Call]]:
-    """Run a script; returns its answer, and calls that make the same change again."""
-    run = _Run(cell, keys[0] if keys else b"", writes=call[0] == EVAL)
-    try:
-        return scripts._run(call[1], keys, call[2:], run), run.written  # noqa: SLF001
-    except CommandError as error:
-        return Problem(error), run.written  # its earlier writes stay, as in Redis
-
-
 def call_on(cell: KeyCell, call: Call) -> tuple[Answer, list[Call]]:
     """Execute a call; returns its answer, and calls that make the same change again."""
     was_changed, cell.is_changed = cell.is_changed, False
     answer: Any = execute([call], cell).answers[0]
     is_changed, cell.is_changed = cell.is_changed, cell.is_changed or was_changed
     if is_changed and call[0] == b"spop":  # executed again, it would choose other members
-        call = [b"srem", *([answer] if isinstance(answer, bytes) else answer)]
+        call = [b"srem", *([answer] if isinstance(answer, bytes) else sorted(answer))]
     return answer, [call] if is_changed else []

@@ -24,14 +24,14 @@ from cluster.core.commands.table import Join, RedisCommand
 from cluster.core.values import KEY_BYTES_MAX
 from cluster.gateway.resp.batches import Job, KeyStep, Place, Several
 from cluster.gateway.resp.keyspace import prefix_of
+from cluster.gateway.resp.scripts import Script, ScriptRun
 
-EVAL: Final = b"eval"
-EVAL_RO: Final = b"eval_ro"
-"""The names of calls that are scripts. The source and the arguments of the script follow."""
 FLUSHES: Final = frozenset(("flushall", "flushdb"))
 LISTINGS: Final = frozenset(("dbsize", "keys", "randomkey", "scan"))
 
 _TYPE: Final = (b"type",)
+_SCRIPT: Final = (b"eval",)
+"""Stands for a script among the calls of a step."""
 
 
 @attrs.define(eq=False)
@@ -40,8 +40,9 @@ class TransactionStep(KeyStep):
 
     Attributes:
         database: of the key.
-        name: the key without the prefix of its database; None for a script without a key.
-        has_script: whether one of the calls is a script.
+        name: the key without the prefix of its database.
+        scripts: by their positions among the calls.
+        runs: the latest run of each.
         types: for each added call of TYPE, how many listings stand before it, and its position.
         sent: the calls that the coordinator has to execute; empty if it has nothing to do.
         value: the time to live and the body, if a plain write can store the outcome.
@@ -51,8 +52,9 @@ class TransactionStep(KeyStep):
     """
 
     database: int = 0
-    name: bytes | None = None
-    has_script: bool = False
+    name: bytes = b""
+    scripts: dict[int, Script] = attrs.field(factory=dict)
+    runs: dict[int, ScriptRun] = attrs.field(factory=dict)
     types: Sequence[tuple[int, int]] = ()
     sent: Sequence[Call] = ()
     value: tuple[int, bytes] | None = None
@@ -77,7 +79,15 @@ class Answered:
     answer: Answer
 
 
-Entry: TypeAlias = Job | Keyless | Answered
+@attrs.frozen
+class Scripted:
+    """A script, by its position among the calls of a step."""
+
+    step: TransactionStep
+    at: int
+
+
+Entry: TypeAlias = Job | Keyless | Answered | Scripted
 
 
 @attrs.define(eq=False)
@@ -96,7 +106,9 @@ class Part:
     scripts: list[TransactionStep] = attrs.field(factory=list)
     listings: int = 0
 
-    def place(self, database: int, name: bytes, call: Call, *, is_write: bool) -> Place:
+    def place(
+        self, database: int, name: bytes, call: Call, *, is_write: bool
+    ) -> tuple[TransactionStep, int]:
         """Add a call on a key. Before it, ask for the type that earlier listings have to see."""
         key = prefix_of(database) + name
         step = self.steps.get(key)
@@ -107,7 +119,6 @@ class Part:
             step.calls.append(_TYPE)
         step.calls.append(call)
         step.is_write |= is_write
-        step.has_script |= call[0] in (EVAL, EVAL_RO)
         return step, len(step.calls) - 1
 
     def types_at(self, listing: int, database: int) -> dict[bytes, str]:
@@ -115,7 +126,7 @@ class Part:
         found = {}
         for step in self.steps.values():
             at = next((at for before, at in step.types if before > listing), None)
-            if at is not None and step.database == database and step.name is not None:
+            if at is not None and step.database == database:
                 found[step.name] = str(step.answers[at])
         return found
 
@@ -138,14 +149,16 @@ class Plan:
         if name in FLUSHES:
             self.parts.append(Part())
 
-    def add_script(self, call: Call, keys: Sequence[bytes], database: int) -> None:
-        """Add a script with at most one key; see `EVAL`."""
+    def add_script(self, script: Script, database: int) -> None:
+        """Add a script with at most one key."""
         part = self.parts[-1]
-        if keys:
-            part.entries.append(part.place(database, keys[0], call, is_write=call[0] == EVAL))
+        if script.keys:
+            step, at = part.place(database, script.keys[0], _SCRIPT, is_write=script.writes)
         else:
-            part.scripts.append(TransactionStep(b"", [call], database=database, has_script=True))
-            part.entries.append((part.scripts[-1], 0))
+            step, at = TransactionStep(b"", [_SCRIPT]), 0
+            part.scripts.append(step)
+        step.scripts[at] = script
+        part.entries.append(Scripted(step, at))
 
     def add(self, command: RedisCommand, words: Sequence[bytes], database: int) -> Iterator[None]:
         """Add a command on keys; yields after each key, so that the caller can pause."""
