@@ -202,14 +202,16 @@ class Channels:
         if len(self._numbers) > ORIGINS_MAX:
             del self._numbers[next(iter(self._numbers))]
 
-    def survey(self, pattern: bytes | None, names: Sequence[bytes]) -> "Survey":
+    def survey(self, pattern: bytes | None, names: Sequence[bytes]) -> "Subscriptions":
         """The subscriptions at this node; see `Publisher.survey`."""
         if pattern is not None:
             names = list(filter(glob(pattern), self._by_name))
         found = {name: len(self._by_name[name]) for name in names if name in self._by_name}
         if pattern is not None or names:
-            return Survey(Counter(found), set())
-        return Survey(Counter(), {text for each in self._with_patterns for text in each.patterns})
+            return Subscriptions(Counter(found), set())
+        return Subscriptions(
+            Counter(), {text for each in self._with_patterns for text in each.patterns}
+        )
 
     async def _told(self, given: Arguments, _: float) -> Any:
         """Pass on the messages of another node (`_Message.text`), or one without a number."""
@@ -244,7 +246,7 @@ class Channels:
 
 
 @attrs.frozen
-class Survey:
+class Subscriptions:
     """How many clients listen to some channels by name, and patterns that clients listen to."""
 
     listeners: Counter[bytes]
@@ -357,7 +359,9 @@ class Publisher:
             each.heard += heard
             each.reached.add(node)
 
-    async def survey(self, pattern: bytes | None = None, names: Sequence[bytes] = ()) -> Survey:
+    async def survey(
+        self, pattern: bytes | None = None, names: Sequence[bytes] = ()
+    ) -> Subscriptions:
         """Ask all nodes that a message would reach about their subscriptions.
 
         Args:

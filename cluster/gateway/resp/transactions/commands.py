@@ -37,7 +37,7 @@ from cluster.gateway.resp.transactions.plan import (
     Entry,
     Keyless,
     Part,
-    Plan,
+    TransactionPlan,
 )
 
 QUEUED_MAX: Final = 100_000
@@ -179,7 +179,7 @@ class TransactionCommands:
         self.reset()
         if queued.is_spoilt:
             return Problem("EXECABORT Transaction discarded because of previous errors.")
-        client, plan, outcome = self._client, Plan(), "done"
+        client, plan, outcome = self._client, TransactionPlan(), "done"
         database = client.database
         try:
             if trio.current_time() > until:
@@ -195,7 +195,7 @@ class TransactionCommands:
         self._shared.note(plan.scope(watched), outcome, client.remote, names)
         return answer
 
-    async def _plan(self, plan: Plan, queue: _Queue) -> None:
+    async def _plan(self, plan: TransactionPlan, queue: _Queue) -> None:
         handled = count(1)
         for command, words in queue:
             database = self._client.database
@@ -216,7 +216,9 @@ class TransactionCommands:
             if not next(handled) % HANDLED_AT_ONCE:
                 await trio.lowlevel.checkpoint()
 
-    async def _plan_script(self, plan: Plan, command: RedisCommand, words: Sequence[bytes]) -> None:
+    async def _plan_script(
+        self, plan: TransactionPlan, command: RedisCommand, words: Sequence[bytes]
+    ) -> None:
         scripts, source = self._x.scripts, words[1]
         try:
             if command.name.startswith("evalsha"):
@@ -233,7 +235,7 @@ class TransactionCommands:
             plan.add_script(call, keys, self._client.database)
 
     async def _run(
-        self, plan: Plan, watched: Mapping[bytes, bytes], room: AnswerRoom
+        self, plan: TransactionPlan, watched: Mapping[bytes, bytes], room: AnswerRoom
     ) -> list[Answer]:
         """Execute the keys of each part, and then all commands without a key."""
         execution, entries = Execution(self._shared, room), list[Entry]()

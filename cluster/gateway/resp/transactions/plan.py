@@ -120,7 +120,7 @@ class Part:
         return found
 
 
-class Plan:
+class TransactionPlan:
     """The parts of a transaction, while its commands are added."""
 
     def __init__(self) -> None:
