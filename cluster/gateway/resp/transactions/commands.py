@@ -34,8 +34,8 @@ from cluster.gateway.resp.transactions.plan import (
     Entry,
     Keyless,
     Part,
-    Plan,
     Scripted,
+    TransactionPlan,
 )
 
 QUEUED_MAX: Final = 100_000
@@ -177,7 +177,7 @@ class TransactionCommands:
         self.reset()
         if queued.is_spoilt:
             return Problem("EXECABORT Transaction discarded because of previous errors.")
-        client, plan, outcome = self._client, Plan(), "done"
+        client, plan, outcome = self._client, TransactionPlan(), "done"
         database = client.database
         try:
             if trio.current_time() > until:
@@ -193,7 +193,7 @@ class TransactionCommands:
         self._shared.note(plan.scope(watched), outcome, client.remote, names)
         return answer
 
-    async def _plan(self, plan: Plan, queue: _Queue) -> None:
+    async def _plan(self, plan: TransactionPlan, queue: _Queue) -> None:
         handled = count(1)
         for command, words in queue:
             database = self._client.database
@@ -214,7 +214,9 @@ class TransactionCommands:
             if not next(handled) % HANDLED_AT_ONCE:
                 await trio.lowlevel.checkpoint()
 
-    async def _plan_script(self, plan: Plan, command: RedisCommand, words: Sequence[bytes]) -> None:
+    async def _plan_script(
+        self, plan: TransactionPlan, command: RedisCommand, words: Sequence[bytes]
+    ) -> None:
         try:
             script = await script_of(self._x, self._client, command.name, words[1:])
         except CommandError as error:
@@ -225,7 +227,7 @@ class TransactionCommands:
             plan.add_script(script, self._client.database)
 
     async def _run(
-        self, plan: Plan, watched: Mapping[bytes, bytes], room: AnswerRoom
+        self, plan: TransactionPlan, watched: Mapping[bytes, bytes], room: AnswerRoom
     ) -> list[Answer]:
         """Execute the keys of each part, and then all commands without a key."""
         execution, entries = Execution(self._shared, room), list[Entry]()
