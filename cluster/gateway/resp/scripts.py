@@ -307,14 +307,8 @@ class ScriptRun:
     def _call_on_key(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
         if [*command.keys_of(words)] != [*self._script.keys]:
             return Problem("ERR a script uses one key here, which it gets in KEYS[1]")
-        call, cell = [command.word, *words[2:]], self._cell
-        was_changed, cell.is_changed = cell.is_changed, False
-        answer: Any = execute([call], cell).answers[0]
-        if cell.is_changed:
-            if command.name == "spop":  # executed again, it would choose other members
-                call = [b"srem", *([answer] if isinstance(answer, bytes) else sorted(answer))]
-            self.written.append(call)
-        cell.is_changed |= was_changed
+        answer, written = call_on(self._cell, [command.word, *words[2:]])
+        self.written.extend(written)
         return [None if answer == WRONG_TYPE else answer] if command.name == "mget" else answer
 
     def _note(self, channel: bytes, message: bytes) -> Answer:
@@ -328,6 +322,16 @@ class ScriptRun:
         self._left_bytes -= size_bytes
         self.messages.append((channel, message))
         return next(self._heard, 0)
+
+
+def call_on(cell: KeyCell, call: Call) -> tuple[Answer, list[Call]]:
+    """Execute a call; returns its answer, and calls that make the same change again."""
+    was_changed, cell.is_changed = cell.is_changed, False
+    answer: Any = execute([call], cell).answers[0]
+    is_changed, cell.is_changed = cell.is_changed, cell.is_changed or was_changed
+    if is_changed and call[0] == b"spop":  # executed again, it would choose other members
+        call = [b"srem", *([answer] if isinstance(answer, bytes) else sorted(answer))]
+    return answer, [call] if is_changed else []
 
 
 def _lua(*arguments: Any, **options: Any) -> Answer:
