@@ -124,3 +124,19 @@ def test_a_script_without_a_key_writes_none():
     script = Script(b"return redis.pcall('SET', '', 1)", [], [], None)
     answer = ScriptRun(script, KeyCell(None, 0, 1, VALUE_MAX), 0, 0).answer
     assert answer == Problem("ERR a script uses one key here, which it gets in KEYS[1]")
+
+
+@virtual()
+async def test_scripts_in_a_transaction_are_found_and_publish_after_its_writes():
+    source = b"return {redis.call('INCR', KEYS[1]), redis.call('PUBLISH', 'c', 'm')}"
+    async with memory_cluster(3) as cluster, cluster.client() as own:
+        other = await talker(services_on(cluster, own, name="n2"))
+        name, heard = await other("SCRIPT LOAD", source), Heard(services_on(cluster, own))
+        say = await talker(heard.services)
+        commands = [b"MULTI"], [b"EVALSHA", name, b"1", b"k"], [b"INCR", b"k"], [b"EXEC"]
+        assert (await say.many(*commands))[-1] == [[1, 2], 2]
+        assert heard == [(b"c", b"m", b"2")]
+        await say("WATCH k")
+        await other("DEL k")
+        assert (await say.many(*commands))[-1] is None
+        assert len(heard) == 1

@@ -240,7 +240,7 @@ class TransactionCommands:
             if isinstance(entry, Keyless):
                 answers.append(await self._answer(entry, self._x, room))
             elif isinstance(entry, Scripted):
-                answers.append(await entry.step.runs[entry.at].publish())
+                answers.append(await entry.finish())
             else:
                 answers.append(entry.answer if isinstance(entry, Answered) else answer_of(entry))
             if not number % HANDLED_AT_ONCE:

@@ -43,7 +43,7 @@ from cluster.gateway.resp.batches import (
     replaced,
 )
 from cluster.gateway.resp.handlers import Services
-from cluster.gateway.resp.scripts import PAUSE_FIRST_S, PAUSE_MAX_S
+from cluster.gateway.resp.scripts import PAUSE_FIRST_S, PAUSE_MAX_S, call_on
 from cluster.gateway.resp.store import problem_of
 from cluster.gateway.resp.transactions.plan import (
     Part,
@@ -63,6 +63,7 @@ SCRIPT_LIMITS: Final = (
     "the script needs more than",
     "the script takes too long",
     "the text is too long",
+    "the texts have more than",
 )
 """Words in the errors of scripts that have met a limit."""
 
@@ -294,6 +295,11 @@ class Execution:
             if at in step.scripts:
                 run = step.runs[at] = self._x.scripts.run_on(cell, step.scripts[at])
                 answer, calls = run.answer, run.written
+                if run.messages:  # they are held until the end, and so is a copy of the value
+                    self._room.add([cell.body, *(text for each in run.messages for text in each)])
+                    self._check(self._room.problem)
+                else:
+                    del step.runs[at]
             else:
                 answer, calls = call_on(cell, call)
             answers.append(answer)
@@ -387,13 +393,3 @@ class Execution:
 
 def _is_discarded(answer: Answer) -> bool:
     return isinstance(answer, Problem) and answer.startswith(DISCARDED)
-
-
-def call_on(cell: KeyCell, call: Call) -> tuple[Answer, list[Call]]:
-    """Execute a call; returns its answer, and calls that make the same change again."""
-    was_changed, cell.is_changed = cell.is_changed, False
-    answer: Any = execute([call], cell).answers[0]
-    is_changed, cell.is_changed = cell.is_changed, cell.is_changed or was_changed
-    if is_changed and call[0] == b"spop":  # executed again, it would choose other members
-        call = [b"srem", *([answer] if isinstance(answer, bytes) else sorted(answer))]
-    return answer, [call] if is_changed else []

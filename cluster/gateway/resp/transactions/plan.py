@@ -42,7 +42,7 @@ class TransactionStep(KeyStep):
         database: of the key.
         name: the key without the prefix of its database.
         scripts: by their positions among the calls.
-        runs: the latest run of each.
+        runs: the latest runs of those that have messages to publish, by the same positions.
         types: for each added call of TYPE, how many listings stand before it, and its position.
         sent: the calls that the coordinator has to execute; empty if it has nothing to do.
         value: the time to live and the body, if a plain write can store the outcome.
@@ -85,6 +85,11 @@ class Scripted:
 
     step: TransactionStep
     at: int
+
+    async def finish(self) -> Answer:
+        """Publish its messages, once the writes are stored; returns its answer."""
+        run = self.step.runs.get(self.at)
+        return self.step.answers[self.at] if run is None else await run.publish()
 
 
 Entry: TypeAlias = Job | Keyless | Answered | Scripted
