@@ -14,15 +14,24 @@ release 0.1.0 do not read the terms, and only check the condition of the request
 """
 
 from collections.abc import Sequence
+from itertools import chain
 from typing import Final, TypeAlias
 
 import attrs
 
 from cluster.core.commands.answers import BETWEEN_NODES, Answer, Problem, bytes_in, encoded
 from cluster.core.commands.cell import TOO_LARGE, TOO_LONG, TOO_MANY, CommandError, KeyCell
+from cluster.core.commands.packed import (
+    Collection,
+    Hash,
+    NoCollectionError,
+    SortedSet,
+    collection_of,
+)
 from cluster.core.commands.table import COMMANDS, FUNCTIONS
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES
+from cluster.core.storage.integers import integer_of_body
 from cluster.core.storage.record import BYTES
 from cluster.core.storage.watermarks import is_watermark
 from cluster.core.values import CoreError
@@ -186,6 +195,39 @@ def execute(calls: Sequence[Call], cell: KeyCell, *, is_sent: bool = False) -> C
     return CallOutcome(cell.body, cell.expiry_ms, cell.is_changed, answers)
 
 
+def calls_that_store(cell: KeyCell, before: KeyCell) -> list[Call]:
+    """At most three calls that turn one state of a key into another.
+
+    They stand in for calls that are too much for one step. There are none for a changed `str` of
+    the SDK, since they would change its type.
+    """
+    body, expiry = cell.body, [b"pexpireat", b"%d" % cell.expiry_ms]
+    if body is None:
+        return [[b"set", b""], [b"del"]]  # WATCH sees this even if the key was absent
+    if body == before.body and cell.expiry_ms != before.expiry_ms:
+        return [expiry if cell.expiry_ms else [b"persist"]]
+    call: Call
+    if body[0] == BYTES:
+        call = [b"set", body[1:]]
+    elif (number := integer_of_body(body)) is not None:
+        call = [b"incrby", b"%d" % number]
+    else:
+        try:
+            call = _call_that_adds(collection_of(body))
+        except NoCollectionError:
+            return []
+    return [[b"del"], call, *([expiry] if cell.expiry_ms else [])]
+
+
+def _call_that_adds(members: Collection) -> Call:
+    if isinstance(members, SortedSet):
+        pairs = ((repr(score).encode(), name) for name, score in members.items())
+        return [b"zadd", *chain.from_iterable(pairs)]
+    if isinstance(members, Hash):
+        return [b"hset", *chain.from_iterable(members.items())]
+    return [b"rpush" if isinstance(members, list) else b"sadd", *members]
+
+
 def unchanged(record: bytes | None, wall_ms: int) -> bytes:
     """The condition that a key still has the value of this record, or none; see `Atomic`."""
     if record is None or not rec.is_visible(record, wall_ms):
@@ -233,6 +275,11 @@ def limit_in(answers: Sequence[Answer], more: Sequence[str] = ()) -> Problem | N
 def discarded(why: str) -> Problem:
     """The answer to a transaction of which nothing was done, given the error."""
     return Problem(DISCARDED + why.removeprefix("ERR "))
+
+
+def is_discarded(answer: Answer) -> bool:
+    """Whether an answer is one of `discarded`."""
+    return isinstance(answer, Problem) and answer.startswith(DISCARDED)
 
 
 def answer_body(answers: list[Answer]) -> bytes:

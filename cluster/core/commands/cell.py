@@ -97,6 +97,10 @@ class KeyCell:
             self._rng = random.Random(f"{self.wall_ms} {self.seed!r}")  # noqa: S311 - no secret
         return self._rng
 
+    def copy(self) -> "KeyCell":
+        """Return a cell with the present value and expiry."""
+        return KeyCell(self.body, self.expiry_ms, self.wall_ms, self.value_max)
+
     def reseed(self, seed: int) -> None:
         """Begin the random numbers anew, so that the choices from here on can be repeated."""
         self.seed, self._rng = seed, None
@@ -209,7 +213,10 @@ class KeyCell:
         return found
 
     def keep(self, collection: Collection) -> None:
-        """Replace the value by a collection; an empty one deletes the key."""
+        """Replace the value by a collection; an empty one deletes the key.
+
+        One that was stored under a higher `value_max` may change as long as it does not grow.
+        """
         if not collection:
             self.end()
             return
@@ -221,7 +228,7 @@ class KeyCell:
         if len(collection) > MEMBERS_MAX:
             raise CommandError(TOO_MANY)
         body = body_of_collection(collection)
-        if len(body) > self.value_max:
+        if len(body) > max(self.value_max, len(self._body or b"")):
             raise CommandError(TOO_LARGE)
         self.body, self.is_changed = body, True
         self._unpacked = collection

@@ -142,10 +142,10 @@ def hincrby(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
 
 def hincrbyfloat(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
     """HINCRBYFLOAT key field increment."""
-    field, fields = arguments[0], cell.members(Hash)
     if arguments[1].strip(b"+-").lower() in (b"inf", b"infinity", b"nan"):
         raise CommandError("ERR value is NaN or Infinity")
     added(b"0", arguments[1])
+    field, fields = arguments[0], cell.members(Hash)
     try:
         fields[field] = added(fields.get(field, b"0"), arguments[1])
     except CommandError:

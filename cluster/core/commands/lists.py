@@ -67,7 +67,8 @@ def llen(cell: KeyCell, _: Sequence[bytes]) -> Answer:
 
 def lrange(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
     """LRANGE key start stop."""
-    return list[Answer](part_of(cell.members(list), *map(integer, arguments)))
+    start, stop = map(integer, arguments)
+    return list[Answer](part_of(cell.members(list), start, stop))
 
 
 def part_of(items: list[bytes], start: int, stop: int) -> list[bytes]:
@@ -113,8 +114,9 @@ def lrem(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
 
 def ltrim(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
     """LTRIM key start stop."""
+    start, stop = map(integer, arguments)
     items = cell.members(list)
-    left = part_of(items, *map(integer, arguments))
+    left = part_of(items, start, stop)
     if len(left) < len(items):
         cell.keep(left)
     return OK
@@ -138,19 +140,22 @@ def linsert(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
 def lpos(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
     """LPOS key element [RANK rank] [COUNT count] [MAXLEN length]."""
     element, *options = arguments
-    given = {word.upper(): value for word, value in zip(options[::2], options[1::2], strict=False)}
-    if len(options) % 2 or not given.keys() <= {b"RANK", b"COUNT", b"MAXLEN"}:
+    given: dict[bytes, int] = {}
+    for word, value in zip(map(bytes.upper, options[::2]), options[1::2], strict=False):
+        if word not in (b"RANK", b"COUNT", b"MAXLEN"):
+            raise CommandError(SYNTAX)
+        if word != b"RANK" and not value.isdigit():
+            raise CommandError(f"ERR {word.decode()} can't be negative")
+        given[word] = integer(value)
+        if given.get(b"RANK") == 0:
+            raise CommandError(_NO_RANK)
+    if len(options) % 2:
         raise CommandError(SYNTAX)
-    rank, count = integer(given.get(b"RANK", b"1")), integer(given.get(b"COUNT", b"1"))
-    longest = integer(given.get(b"MAXLEN", b"0"))
-    if not rank:
-        raise CommandError(_NO_RANK)
-    if count < 0 or longest < 0:
-        raise CommandError("ERR COUNT and MAXLEN can't be negative")
+    rank, count, longest = given.get(b"RANK", 1), given.get(b"COUNT"), given.get(b"MAXLEN")
     items = cell.members(list)
     order = range(len(items)) if rank > 0 else range(len(items) - 1, -1, -1)
     places = [at for at in (order[:longest] if longest else order) if items[at] == element]
     places = places[abs(rank) - 1 :]
-    if b"COUNT" in given:
+    if count is not None:
         return list[Answer](places[:count] if count else places)
     return places[0] if places else None

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.core.commands.answers import NO_LIST, encoded
-from cluster.core.commands.calls import execute
+from cluster.core.commands.calls import calls_that_store, execute
 from cluster.core.commands.cell import KeyCell
 from cluster.core.commands.packed import (
     Hash,
@@ -151,6 +151,59 @@ def test_a_collection_has_the_largest_size_of_a_value():
         "-ERR the value would have more bytes than nodes store (--value-max)"
     )
     assert key("LLEN") == 1
+
+
+@pytest.mark.parametrize(
+    ("filling", "shrinking", "growing"),
+    [
+        ("RPUSH a b c d", "LPOP", "RPUSH e"),
+        ("HSET a 1 b 2 c 3", "HDEL a", "HSET b 22"),
+        ("SADD a b c d", "SREM a", "SADD e"),
+        ("ZADD 1 a 2 b", "ZPOPMIN", "ZADD 3 c"),
+    ],
+)
+def test_a_collection_above_a_lowered_limit_shrinks_and_does_not_grow(filling, shrinking, growing):
+    key = Key()
+    key(filling)
+    full, key = key.cell.body, Key(key.cell.body, value_max=5)
+    key(shrinking)
+    assert 5 < len(key.cell.body) < len(full)
+    assert key(growing).endswith("(--value-max)")
+
+
+def test_arguments_are_judged_before_the_type_as_in_redis():
+    key = Key()
+    key("SET a")
+    lines = "LRANGE 0 x", "LTRIM x 0", "HINCRBYFLOAT a x", "LPOS a COUNT -1", "LPOS a MAXLEN x"
+    assert [key(line) for line in lines] == [
+        *["-ERR value is not an integer or out of range"] * 2,
+        "-ERR value is not a valid float",
+        "-ERR COUNT can't be negative",
+        "-ERR MAXLEN can't be negative",
+    ]
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        ["DEL"],
+        ["SET b PX 500"],
+        ["PERSIST"],
+        ["PEXPIRE 7"],
+        ["DEL", "DECRBY 7"],
+        ["DEL", "RPUSH b a b"],
+        ["DEL", "HSET b 1 a 2", "PEXPIRE 7"],
+        ["DEL", "SADD b a"],
+        ["DEL", "ZADD 0.1 b -inf a 1e300 c"],
+    ],
+)
+def test_a_few_calls_store_the_outcome_of_any(lines):
+    key = Key()
+    key("SET a PX 100")
+    before = key.cell.copy()
+    all_of(key, *lines)
+    outcome = execute(calls_that_store(key.cell, before), before)
+    assert (outcome.body, outcome.expiry_ms) == (key.cell.body, key.cell.expiry_ms)
 
 
 def test_rare_forms_of_commands_on_sorted_sets():
