@@ -9,7 +9,7 @@ that is not connected misses them, as with Redis.
 * The last message leaves no gap. So a node with listeners asks a majority for the highest numbers
   that they have seen. It cuts off its listeners if it stays behind, or if no majority answers.
 
-Nodes of release 0.1.0 send and take single messages without numbers.
+Nodes of release 0.1.0 send and take single messages without numbers; earlier ones have no channels.
 """
 
 import base64
@@ -337,6 +337,8 @@ class Publisher:
                 try:
                     await self._send_some(member.id)
                 except InvalidValue as error:
+                    if "unknown topic" in str(error):  # its release has no listeners
+                        return
                     if "unknown argument" not in str(error):
                         raise
                     peer.old_boot = member.boot

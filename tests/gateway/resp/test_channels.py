@@ -234,6 +234,16 @@ async def test_a_node_of_the_last_release_gets_single_messages():
 
 
 @virtual()
+async def test_nodes_of_releases_without_channels_count_for_the_majority():
+    async with listening_at_n3() as (cluster, _, listener):
+        for name in ("n1", "n2"):
+            for topic in ("publish", "channels"):
+                del cluster[name].node.face._topics[topic]
+        await listener("SUBSCRIBE news")
+        assert await listener("PUBLISH news a") == 1
+
+
+@virtual()
 async def test_messages_come_before_the_end_of_their_subscription():
     async with memory_cluster(1) as cluster, cluster.client() as own:
         say = await talker(services_on(cluster, own))
