@@ -5,8 +5,8 @@ the oldest. A record written within the last second counts as used some times mo
 had no time to use it yet. Deleted and expired records are left alone.
 
 So are leases (`record.is_lease`): a lock that was evicted would have two holders. Other registers
-that expire soon may be locks of an application's own making, and free their memory by themselves.
-They are evicted only if no other record is found.
+that expire may be locks of an application's own making, if they expire soon or hold a few bytes, as
+after `SET NX PX` of a Redis client. They are evicted only if no other record is found.
 
 **An eviction marker** is a record without a value that expires now. For an ordinary record, the
 marker's stamp has the same clock reading, and a boot id that is `EVICTED_ABOVE` higher. So a write
@@ -36,6 +36,8 @@ FRESH_USES: Final = 3
 
 SOON_MS: Final = 60_000
 """Registers that expire within this time are evicted only if no other record is found."""
+TOKEN_BYTES_MAX: Final = 128
+"""So are those that expire later, if their value is up to this many `bytes`."""
 
 DRAWS_MAX: Final = 3
 """Most draws for one choice: if there are few records, another draw may find one that is not
@@ -49,6 +51,14 @@ PARTITIONS_MAX: Final = 64
 def eviction_marker(record: bytes, wall_ms: int) -> bytes:
     """The eviction marker for an ordinary record; it replaces no newer record."""
     return rec.absent(above(record, EVICTED_ABOVE), wall_ms)
+
+
+def _may_be_lock(record: bytes, wall_ms: int) -> bool:
+    if not is_ballot(record) or not (expiry_ms := rec.expiry_of(record)):
+        return False
+    value_bytes = len(record) - rec.HEADER_BYTES - rec.EXPIRY_BYTES
+    is_bytes = record[rec.FLAGS_AT] & rec.ENCODING_MASK == rec.BYTES
+    return expiry_ms <= wall_ms + SOON_MS or (is_bytes and value_bytes <= TOKEN_BYTES_MAX)
 
 
 class VictimSampler:
@@ -98,13 +108,8 @@ class VictimSampler:
             drawn |= self.some(partitions, wanted)
             if len(drawn) >= wanted or any(reading_of(each) < fresh for each in drawn.values()):
                 break
-        soon = wall_ms + SOON_MS
-        stay = {
-            key: record
-            for key, record in drawn.items()
-            if not (is_ballot(record) and 0 < rec.expiry_of(record) <= soon)
-        }
-        found = stay or drawn
+        others = {key: each for key, each in drawn.items() if not _may_be_lock(each, wall_ms)}
+        found = others or drawn
         rank = {
             key: self._popularity.of(key) + (FRESH_USES if reading_of(record) >= fresh else 0)
             for key, record in found.items()

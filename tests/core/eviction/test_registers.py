@@ -166,11 +166,12 @@ def test_without_a_majority_only_ordinary_records_end():
     assert sum(map(is_ballot, left.values())) == FITS // 2
 
 
-def test_leases_never_end_and_what_ends_soon_only_if_there_is_nothing_else():
+@pytest.mark.parametrize("own", [(b"\x02mine", 50_000), (bytes((rec.BYTES,)) + b"mine", 600_000)])
+def test_leases_never_end_and_other_locks_only_if_there_is_nothing_else(own):
     cluster = FullCluster()
     locks = [b"lock %d" % number for number in range(60)]
     soon = [b"soon %d" % number for number in range(40)]
-    for keys, body, ttl_ms in ((locks, rec.lease_body(7), 10_000), (soon, b"\x02mine", 50_000)):
+    for keys, body, ttl_ms in ((locks, rec.lease_body(7), 10_000), (soon, *own)):
         for start in range(0, len(keys), 20):
             some = keys[start : start + 20]
             cluster.atomic("n1", AtomicKind.ADD, some, body, ttl_ms=ttl_ms)
