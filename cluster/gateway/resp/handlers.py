@@ -8,11 +8,12 @@ import attrs
 import trio
 
 from cluster.core.commands.answers import OK, RESP2, RESP3, Answer, Problem, Written
-from cluster.core.commands.cell import SYNTAX, CommandError, integer
+from cluster.core.commands.cell import SYNTAX, CommandError, KeyCell, cell_of, integer
 from cluster.core.commands.syntax import wrong_subcommand
 from cluster.core.commands.table import COMMANDS
 from cluster.core.identity.identity import Scope
-from cluster.core.storage.record import is_visible
+from cluster.core.storage.clock import STAMP_BYTES
+from cluster.core.storage.record import EXPIRY_BYTES
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.errors import ClusterError, Forbidden, Unauthorized
 from cluster.gateway.access_control import AccessControl
@@ -386,20 +387,30 @@ async def _role(_: Services, __: RespClient, ___: Sequence[bytes]) -> Answer:
 
 
 async def _memory(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
-    """MEMORY USAGE: what a key counts against `--memory-max`, at each of its owners."""
-    word, *rest = arguments
-    if word.lower() != b"usage" or not rest:
-        return wrong_subcommand("memory", word, ("usage",))
-    options = [each.upper() for each in rest[1:]]
-    if options and (options[:-1] != [b"SAMPLES"] or integer(options[1]) < 0):
-        raise CommandError(SYNTAX)
-    key = prefix_of(client.database) + rest[0]
+    key = prefix_of(client.database) + measured_key(arguments)
     (record,) = await x.store.read([key])
     if isinstance(record, ClusterError):
         raise record
-    if record is None or not is_visible(record, x.wall_ms()):
+    return usage_of(key, cell_of(record, x.wall_ms(), x.value_max))
+
+
+def measured_key(arguments: Sequence[bytes]) -> bytes:
+    """The key of MEMORY USAGE; raises `CommandError` for other arguments of MEMORY."""
+    word, *rest = arguments
+    if word.lower() != b"usage" or not rest:
+        raise CommandError(wrong_subcommand("memory", word, ("usage",)))
+    options = [each.upper() for each in rest[1:]]
+    if options and (options[:-1] != [b"SAMPLES"] or integer(options[1]) < 0):
+        raise CommandError(SYNTAX)
+    return rest[0]
+
+
+def usage_of(key: bytes, cell: KeyCell) -> int | None:
+    """What a key counts against `--memory-max` at each of its owners; None if it is absent."""
+    if cell.body is None:
         return None
-    return len(key) + len(record) + RECORD_OVERHEAD_BYTES
+    record_bytes = STAMP_BYTES + len(cell.body) + (EXPIRY_BYTES if cell.expiry_ms else 0)
+    return len(key) + record_bytes + RECORD_OVERHEAD_BYTES
 
 
 async def _time(x: Services, _: RespClient, __: Sequence[bytes]) -> Answer:

@@ -20,7 +20,18 @@ import trio
 
 from cluster.core.backoff import RetryDelays
 from cluster.core.commands.answers import Answer, Problem
-from cluster.core.commands.calls import Call, body_of_calls, execute, unchanged
+from cluster.core.commands.calls import (
+    DISCARDED,
+    TOO_MUCH,
+    Call,
+    body_of_calls,
+    calls_that_store,
+    discarded,
+    execute,
+    is_discarded,
+    limit_in,
+    unchanged,
+)
 from cluster.core.commands.cell import WRONG_TYPE, CommandError, KeyCell, cell_of, integer
 from cluster.core.commands.table import COMMANDS, RedisCommand
 from cluster.core.storage.record import BYTES, value_of
@@ -182,6 +193,7 @@ class Scripts:
 
         Raises:
             ClusterError: the cluster does not answer, or others changed the key all the time.
+            CommandError: its writes have met a limit of the coordinator.
         """
         if not script.keys:
             return await self.run_on(self._cell(None), script).publish()
@@ -202,22 +214,29 @@ class Scripts:
             if isinstance(record, ClusterError):
                 raise record
             cell = self._cell(record)
+            before, condition = cell.copy(), unchanged(record, cell.wall_ms)
             run = self.run_on(cell, script)
-            if await self._is_written(key, run.written, unchanged(record, cell.wall_ms)):
+            answers = await self._write(key, run.written, condition)
+            if answers == [discarded(TOO_MUCH)] and (calls := calls_that_store(cell, before)):
+                answers = await self._write(key, calls, condition)
+            if answers is not None:
+                _check_written(answers)
                 return run
             if trio.current_time() > until:
                 raise Contended("others changed the key at every attempt; nothing was written")
             await trio.sleep(delays.next_delay())
 
-    async def _is_written(self, key: bytes, calls: Sequence[Call], condition: bytes) -> bool:
-        """Store what a run has changed; False if the key has changed meanwhile."""
+    async def _write(
+        self, key: bytes, calls: Sequence[Call], condition: bytes
+    ) -> list[Answer] | None:
+        """Execute all calls or none; returns their answers, or None if the key has changed."""
         if not calls:
-            return True
-        body = body_of_calls(calls, self._value_max)
+            return []
+        body = body_of_calls(calls, self._value_max, b"")
         outcome = (await self._store.execute({key: body}, [condition]))[0]
         if isinstance(outcome, ClusterError):
             raise outcome
-        return outcome is not None
+        return outcome
 
     def _cell(self, record: bytes | None) -> KeyCell:
         return cell_of(record, self._wall_ms(), self._value_max)
@@ -257,8 +276,7 @@ class ScriptRun:
         self._heard: Final = iter(heard)
         self._left_bytes = MEMORY_VALUES * cell.value_max
         """Of messages."""
-        before = KeyCell(cell.body, cell.expiry_ms, cell.wall_ms, cell.value_max)
-        self._again: Final = partial(ScriptRun, script, before, time_us, seed)
+        self._again: Final = partial(ScriptRun, script, cell.copy(), time_us, seed)
         self.written: Final[list[Call]] = []
         self.messages: Final[list[tuple[bytes, bytes]]] = []
         self.answer: Answer
@@ -332,6 +350,15 @@ def call_on(cell: KeyCell, call: Call) -> tuple[Answer, list[Call]]:
     if is_changed and call[0] == b"spop":  # executed again, it would choose other members
         call = [b"srem", *([answer] if isinstance(answer, bytes) else sorted(answer))]
     return answer, [call] if is_changed else []
+
+
+def _check_written(answers: Sequence[Answer]) -> None:
+    """Raise `CommandError` if the writes of a script have met a limit at the coordinator."""
+    if answers and is_discarded(answers[0]):
+        why = str(answers[0]).removeprefix(DISCARDED)
+        raise CommandError(f"ERR the script has written nothing: {why}")
+    if limit := limit_in(answers):  # a node of release 0.1.0 keeps the writes before it
+        raise CommandError(f"ERR the script was executed in part: {limit.removeprefix('ERR ')}")
 
 
 def _lua(*arguments: Any, **options: Any) -> Answer:

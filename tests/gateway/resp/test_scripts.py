@@ -140,3 +140,18 @@ async def test_scripts_in_a_transaction_are_found_and_publish_after_its_writes()
         await other("DEL k")
         assert (await say.many(*commands))[-1] is None
         assert len(heard) == 1
+
+
+@virtual()
+async def test_writes_that_answer_much_are_all_stored_or_refused():
+    swap = b"redis.call('GETSET', KEYS[1], ARGV[1]) redis.call('GETSET', KEYS[1], 'b') "
+    source, large = swap + b"return redis.call('APPEND', KEYS[1], 'c')", b"x" * 600_000
+    async with memory_cluster(1) as cluster, cluster.client() as own:
+        say = await talker(services_on(cluster, own))
+        await say("SET k", large)
+        assert [await say("EVAL", source, b"1", b"k", large), await say("GET k")] == [2, b"bc"]
+    async with memory_cluster(1, value_max_bytes=100) as cluster, cluster.client() as own:
+        say = await talker(services_on(cluster, own))
+        source = b"redis.call('SET', KEYS[1], 'a') return redis.call('SETRANGE', KEYS[1], 200, 'b')"
+        assert (await say("EVAL", source, b"1", b"k")).startswith("-ERR the script has written no")
+        assert await say("GET k") is None

@@ -7,8 +7,10 @@ import pytest
 import trio
 
 from actors.testing import virtual
+from cluster.core.commands import calls
 from cluster.core.commands.answers import Problem
 from cluster.errors import Timeout, Unavailable
+from cluster.gateway.resp.batches import TOO_LONG
 from cluster.gateway.resp.transactions import commands
 from cluster.gateway.resp.transactions.execution import IN_PART, TRANSACTIONS_TOTAL
 from tests.cluster.memory_cluster import memory_cluster
@@ -256,3 +258,80 @@ async def test_exec_in_the_wrong_place_or_form():
         assert await run(say, "SET k 3") is None, "it is still watched"
         answers = await say.many([b"MULTI"], [b"WATCH"], [b"PING"], [b"EXEC"])
         assert [type(each) for each in answers] == [str, Problem, str, Problem]
+
+
+LARGE = b"x" * 600_000
+
+
+async def run_words(say, *queued):
+    return (await say.many([b"MULTI"], *queued, [b"EXEC"]))[-1]
+
+
+@pytest.mark.parametrize("first", ["PING", "WATCH k"])
+@pytest.mark.parametrize("others", [[], [[b"INCR", b"n"]]])
+@virtual()
+async def test_commands_that_are_too_much_for_a_coordinator_are_still_one_step(first, others):
+    get, append = [b"GET", b"k"], [b"APPEND", b"k", b"y"]
+    store = [b"EVAL", b"return redis.call('SET', KEYS[1], ARGV[1])", b"1", b"k", LARGE]
+    async with memory_cluster(1) as cluster, cluster.client() as own:
+        say = await talker(services_on(cluster, own))
+        for queued in ([get, get, get], [[b"SET", b"k", LARGE, b"XX"]] * 2, [store, store]):
+            await say("SET k", LARGE)
+            await say(first)
+            answers = await run_words(say, *others, *queued, append)
+            assert [answers[-1], await say("STRLEN k")] == [len(LARGE) + 1] * 2
+        assert await say("GET n") == (b"3" if others else None)
+
+
+@pytest.mark.parametrize("is_watched", [False, True])
+@virtual()
+async def test_such_commands_lose_no_change_of_others(is_watched):
+    async with two_clients() as (say, other):
+        await say("SET k", LARGE)
+        await say("WATCH k" if is_watched else "PING")
+        before_step(say, 1 if is_watched else 2, lambda: other("SET k a"))
+        answers = await run(say, "GET k", "GET k", "GET k", "APPEND k b")
+        wanted = (None, b"a") if is_watched else ([b"a", b"a", b"a", 2], b"ab")
+        assert (answers, await say("GET k")) == wanted
+
+
+@virtual()
+async def test_each_script_of_a_transaction_has_its_own_limit_of_members(monkeypatch):
+    monkeypatch.setattr(calls, "HANDLED_MAX", 10)
+    async with two_clients() as (say, _):
+        await say("RPUSH k a b c d e f")
+        script = "EVAL \"return #redis.call('LRANGE', KEYS[1], 0, -1)\" 1 k"
+        assert await run(say, *[script] * 4) == [6] * 4
+
+
+@virtual()
+async def test_a_script_may_complain_about_sizes_itself():
+    async with two_clients() as (say, _):
+        for text in ("the text is too long", "the arguments are too long", "it is too much work"):
+            assert await run(say, "SET k 1", f"EVAL \"return {{err='{text}'}}\" 0") == ["OK", text]
+
+
+@virtual()
+async def test_memory_usage_answers_as_of_its_place():
+    async with two_clients() as (say, _):
+        await say("SET k a EX 100")
+        size, usage = await say("MEMORY USAGE k"), "MEMORY USAGE k"
+        answers = await run(say, usage, "APPEND k bc", usage, "DEL k", usage, "MEMORY USAGE k x")
+        assert answers == [size, 3, size + 2, 1, None, "ERR syntax error"]
+
+
+@virtual()
+async def test_answers_are_not_collected_beyond_their_room():
+    async with two_clients() as (say, _):
+        say.connection._queued_bytes_max = 2_500
+        await say("SET", b"k" * 1_000, b"1")
+        assert await run(say, *["KEYS *"] * 3, "SET a 1") == [
+            *[[b"k" * 1_000]] * 2,
+            TOO_LONG,
+            "OK",
+        ]
+        scripts, runs = say.connection._x.scripts, []
+        run_on = scripts.run_on
+        scripts.run_on = lambda *given: runs.append(given) or run_on(*given)
+        answer = await run(say, *["EVAL \"return ('x'):rep(1000)\" 1 a"] * 10)
+        assert (answer[:9], len(runs)) == ("EXECABORT", 3)

@@ -84,7 +84,7 @@ class Bridge:
         if type(value) is bytes:
             self._left_bytes -= len(value)
             if self._left_bytes < 0:
-                raise LibraryError(f"the texts have more than {self._bytes_max} bytes")
+                raise LibraryError(f"the texts of one call have more than {self._bytes_max} bytes")
 
     def check_time(self) -> None:
         """Raise `LibraryError` if the time is over."""

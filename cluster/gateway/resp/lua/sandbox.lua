@@ -42,7 +42,7 @@ local function call(library, name, ...)
     for at = 1, select('#', ...) do
       if type(given[at]) == 'string' then bytes = bytes + #given[at] end
     end
-    if bytes > 4 * size then fail('the arguments are too long') end
+    if bytes > 4 * size then fail('the arguments of one call have too many bytes') end
   end
   limit_memory(false)
   return results(pcall(python, library, name, ...))
@@ -101,7 +101,7 @@ string.dump, string.gfind = nil, string.gmatch
 
 local rep = string.rep
 string.rep = function(text, count)
-  if #tostring(text) * count > size then fail('the text is too long') end
+  if #tostring(text) * count > size then fail('the text of string.rep is too long') end
   return text == '' and text or rep(text, count)
 end
 

@@ -16,7 +16,7 @@ from cluster.core.commands.table import RedisCommand
 from cluster.errors import ClusterError
 from cluster.gateway.resp.batches import AnswerRoom, answer_of
 from cluster.gateway.resp.client import RespClient
-from cluster.gateway.resp.handlers import Services, script_of
+from cluster.gateway.resp.handlers import Services, measured_key, script_of
 from cluster.gateway.resp.keyspace import prefix_of
 from cluster.gateway.resp.parsing import WORDS_MAX, bytes_max
 from cluster.gateway.resp.store import problem_of
@@ -205,12 +205,8 @@ class TransactionCommands:
                         await trio.lowlevel.checkpoint()
             elif "movablekeys" in command.flags:
                 await self._plan_script(plan, command, words)
-            elif command.name in _AT_ONCE:
-                plan.add_answer(await self._handle(command.name, words[1:], self._x))
-            elif command.name == "unwatch":
-                plan.add_answer(OK)
             else:
-                plan.add_keyless(command.name, words[1:], database)
+                await self._plan_other(plan, command.name, words[1:])
             if not next(handled) % HANDLED_AT_ONCE:
                 await trio.lowlevel.checkpoint()
 
@@ -225,6 +221,21 @@ class TransactionCommands:
             plan.add_answer(Problem(error))
         else:
             plan.add_script(script, self._client.database)
+
+    async def _plan_other(
+        self, plan: TransactionPlan, name: str, arguments: Sequence[bytes]
+    ) -> None:
+        if name == "memory":
+            try:
+                plan.add_usage(measured_key(arguments), self._client.database)
+            except CommandError:  # the answer is that error, or the help
+                plan.add_answer(await self._handle(name, arguments, self._x))
+        elif name in _AT_ONCE:
+            plan.add_answer(await self._handle(name, arguments, self._x))
+        elif name == "unwatch":
+            plan.add_answer(OK)
+        else:
+            plan.add_keyless(name, arguments, self._client.database)
 
     async def _run(
         self, plan: TransactionPlan, watched: Mapping[bytes, bytes], room: AnswerRoom
@@ -263,4 +274,5 @@ class TransactionCommands:
         self._client.database = entry.database
         answer = await self._handle(entry.name, entry.arguments, services)
         room.add(answer)
-        return answer
+        is_short = isinstance(answer, int | str)  # as are those of all commands with an effect
+        return answer if is_short or room.problem is None else room.problem

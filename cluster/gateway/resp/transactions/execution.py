@@ -6,6 +6,9 @@
 3. **Write** in the waves of the plan. A watched key is written only if it still has its version.
    So is the key of a script, which runs again otherwise.
 
+Commands on a key that are too much for one step of its coordinator are treated like a script: they
+run here, and only their outcome is written.
+
 The answer is nil only if nothing was written. A failure after a write is an error that says so.
 """
 
@@ -18,11 +21,16 @@ import trio
 from cluster.core.backoff import RetryDelays
 from cluster.core.commands.answers import NO_LIST, OK, Answer, Problem
 from cluster.core.commands.calls import (
+    CALLS_MAX,
     DISCARDED,
+    OVERHEAD_BYTES_MAX,
+    TOO_MUCH,
     Call,
+    calls_that_store,
     discarded,
     execute,
     has_version,
+    is_discarded,
     limit_in,
     version_of,
 )
@@ -42,10 +50,11 @@ from cluster.gateway.resp.batches import (
     read_with,
     replaced,
 )
-from cluster.gateway.resp.handlers import Services
+from cluster.gateway.resp.handlers import Services, usage_of
 from cluster.gateway.resp.scripts import PAUSE_FIRST_S, PAUSE_MAX_S, call_on
 from cluster.gateway.resp.store import problem_of
 from cluster.gateway.resp.transactions.plan import (
+    USAGE,
     Part,
     TransactionStep,
     waves,
@@ -58,14 +67,15 @@ IN_PART: Final = "ERR the transaction was executed in part, so that some keys ar
 SCRIPT_LIMITS: Final = (
     "a script has at most",
     "a script uses one key",
-    "is too much work",
-    "the arguments are too long",
+    "the arguments of one call have too many bytes",
+    "the list is too much work",
+    "the pattern is too much work",
     "the script needs more than",
     "the script takes too long",
-    "the text is too long",
-    "the texts have more than",
+    "the text of string.rep is too long",
+    "the texts of one call have more than",
 )
-"""Words in the errors of scripts that have met a limit."""
+"""Words in the errors of scripts that have met a limit, and hardly in their own errors."""
 
 _DELETES: Final = frozenset((b"del", b"unlink"))
 _WARNINGS: Final = {
@@ -202,7 +212,7 @@ class Execution:
         for number, step in enumerate(steps.values(), 1):
             self._check(why_invalid(step, x.value_max))
             step.version = watched.get(step.key, b"")
-            if not step.is_write or step.scripts or not self._is_prepared(step, is_alone):
+            if not step.is_write or step.is_local or not self._is_prepared(step, is_alone):
                 unread[step.key] = None
             if not number % KEYS_AT_ONCE:
                 await trio.lowlevel.checkpoint()
@@ -228,8 +238,7 @@ class Execution:
             return True
         if is_alone or all(call[0] in _DELETES for call in step.calls):
             step.sent = step.calls  # the coordinator sees to the limits
-            self._check(why_invalid(step, x.value_max))
-            return True
+            return not why_invalid(step, x.value_max)
         return False
 
     async def _read(self, keys: Sequence[bytes], steps: Mapping[bytes, TransactionStep]) -> None:
@@ -240,9 +249,7 @@ class Execution:
                 await trio.lowlevel.checkpoint()
             records, read_bytes = await self._records(some), 0
             for key, record in zip(some, records, strict=True):
-                version = self._watched.get(key)
-                if version and not has_version(record, version, self._x.wall_ms()):
-                    raise self._stop(None)
+                self._check_watched(key, record)
             for key, record in zip(some, records, strict=True):
                 if key in steps:
                     await self._rehearse(steps[key], record)
@@ -254,6 +261,11 @@ class Execution:
             at += size
             is_small = all(len(record or b"") <= SMALL_BYTES for record in records)
             size = KEYS_AT_ONCE if is_small else READS_AT_ONCE
+
+    def _check_watched(self, key: bytes, record: bytes | None) -> None:
+        version = self._watched.get(key)
+        if version and not has_version(record, version, self._x.wall_ms()):
+            raise self._stop(None)
 
     async def _records(self, keys: Sequence[bytes]) -> Sequence[bytes | None]:
         records: Sequence[Any]
@@ -273,43 +285,62 @@ class Execution:
         x, wall_ms = self._x, self._x.wall_ms()
         cell = cell_of(record, wall_ms, x.value_max, next(x.store.seeds))
         before_bytes = len(cell.body or b"")
-        if step.scripts:
-            step.answers, step.sent = await self._with_scripts(step, cell)
-            step.version = version_of(record, wall_ms)
+        if step.is_local:
+            await self._execute_locally(step, cell)
+            step.version = self._watched.get(step.key) or version_of(record, wall_ms)
         elif step.is_write:
             step.answers, step.sent = execute(step.calls, cell, is_sent=True).answers, step.calls
         else:
             step.answers = await read_with(step.calls, cell, self._room)
-        self._check(limit_in(step.answers, SCRIPT_LIMITS))
+        invalid = why_invalid(step, x.value_max) if step.sent else ""
+        is_too_much = invalid or (not step.is_local and step.answers[-1] == TOO_MUCH)
+        if is_too_much and _becomes_heavy(step):
+            await self._rehearse(step, record)
+            return
+        self._check(limit_in(step.answers, SCRIPT_LIMITS) or invalid)
         if step.sent:
-            self._check(why_invalid(step, x.value_max))
             step.size_bytes = len(cell.body or b"")
             step.growth_bytes = step.size_bytes - before_bytes
 
-    async def _with_scripts(
-        self, step: TransactionStep, cell: KeyCell
-    ) -> tuple[list[Answer], list[Call]]:
-        """Execute calls and scripts; returns their answers, and the calls that have written."""
-        answers, written = list[Answer](), list[Call]()
-        for at, call in enumerate(step.calls):
-            if at in step.scripts:
-                run = step.runs[at] = self._x.scripts.run_on(cell, step.scripts[at])
-                answer, calls = run.answer, run.written
-                if run.messages:  # they are held until the end, and so is a copy of the value
-                    self._room.add([cell.body, *(text for each in run.messages for text in each)])
-                    self._check(self._room.problem)
-                else:
-                    del step.runs[at]
-            else:
-                answer, calls = call_on(cell, call)
+    async def _execute_locally(self, step: TransactionStep, cell: KeyCell) -> None:
+        """Execute calls and scripts one by one, each with the limits that it has alone."""
+        before, room = cell.copy(), AnswerRoom(self._room.left_bytes)
+        answers, written, written_bytes = list[Answer](), list[Call](), 0
+        for at in range(len(step.calls)):
+            cell.handled = 0
+            answer, calls = self._execute_one(step, at, cell)
             answers.append(answer)
-            written += calls
+            room.add(answer)
+            self._check(room.problem)
+            written_bytes += sum(len(word) for call in calls for word in call)
+            step.is_heavy |= written_bytes > cell.value_max + OVERHEAD_BYTES_MAX
+            if not step.is_heavy:
+                written += calls
             await trio.lowlevel.checkpoint()
-        return answers, written
+        if step.is_heavy and cell.is_changed:
+            written = calls_that_store(cell, before)
+            self._check(None if written else TOO_MUCH)
+        step.answers, step.sent = answers, written
+
+    def _execute_one(
+        self, step: TransactionStep, at: int, cell: KeyCell
+    ) -> tuple[Answer, list[Call]]:
+        """Execute the call at a position; returns as `call_on`."""
+        if step.calls[at] is USAGE:
+            return usage_of(step.key, cell), []
+        if at not in step.scripts:
+            return call_on(cell, step.calls[at])
+        run = step.runs[at] = self._x.scripts.run_on(cell, step.scripts[at])
+        if run.messages:  # they are held until the end, and so is a copy of the value
+            self._room.add([cell.body, *(text for each in run.messages for text in each)])
+            self._check(self._room.problem)
+        else:
+            del step.runs[at]
+        return run.answer, run.written
 
     def _count(self, step: TransactionStep) -> None:
         """Find room for the answers of a step, unless `read_with` has."""
-        if step.is_write or step.scripts:
+        if step.is_write or step.is_local:
             for answer in step.answers:
                 self._room.add(answer)
         self._check(self._room.problem)
@@ -336,20 +367,24 @@ class Execution:
     # ------------------------------------------------------------------ writes
 
     async def _write(self, steps: Sequence[TransactionStep]) -> None:
-        """Write steps at the same time; scripts run again while others change their keys."""
+        """Write steps at the same time; local ones run again while others change their keys."""
         shared = self._shared
         delays = RetryDelays(PAUSE_FIRST_S, PAUSE_MAX_S, shared.rng)
         until = trio.current_time() + shared.timeout_s
         while overtaken := await self._attempt(steps):
             if trio.current_time() > until:
-                raise self._stop(Contended("others changed the key of a script at every attempt"))
+                raise self._stop(Contended("others changed a key at every attempt"))
             await trio.sleep(delays.next_delay())
             for step in overtaken:
-                await self._rehearse(step, (await self._records([step.key]))[0])
+                (record,), is_counted = await self._records([step.key]), bool(step.answers)
+                self._check_watched(step.key, record)
+                await self._rehearse(step, record)
+                if not is_counted:
+                    self._count(step)
             steps = [step for step in overtaken if step.sent]
 
     async def _attempt(self, steps: Sequence[TransactionStep]) -> list[TransactionStep]:
-        """Write steps once; returns those of scripts whose keys have changed meanwhile."""
+        """Write steps once; returns those that have to be executed here again."""
         outcomes, overtaken = await self._outcomes(steps), list[TransactionStep]()
         failures = list[Problem | ClusterError | None]()
         for step in steps:
@@ -358,11 +393,13 @@ class Execution:
                 overtaken.append(step)
             elif outcome is None or isinstance(outcome, ClusterError):
                 failures.append(outcome)
-            elif step.value is None and _is_discarded(outcome[0]):
+            elif outcome == [discarded(TOO_MUCH)] and _becomes_heavy(step):
+                overtaken.append(step)
+            elif step.value is None and is_discarded(outcome[0]):
                 failures.append(outcome[0])
             else:
                 self._has_written = True
-                if step.value is None and not step.scripts:
+                if step.value is None and not step.is_local:
                     for answer in () if step.answers else outcome:
                         self._room.add(answer)
                     step.answers = outcome
@@ -391,5 +428,9 @@ class Execution:
         return outcomes
 
 
-def _is_discarded(answer: Answer) -> bool:
-    return isinstance(answer, Problem) and answer.startswith(DISCARDED)
+def _becomes_heavy(step: TransactionStep) -> bool:
+    """Let this node execute a step that is too much for a coordinator; False if that is no help."""
+    if step.is_heavy or len(step.calls) > CALLS_MAX:
+        return False
+    step.is_local = step.is_heavy = True
+    return True

@@ -29,6 +29,9 @@ from cluster.gateway.resp.scripts import Script, ScriptRun
 FLUSHES: Final = frozenset(("flushall", "flushdb"))
 LISTINGS: Final = frozenset(("dbsize", "keys", "randomkey", "scan"))
 
+USAGE: Final = (b"memory",)
+"""Stands for MEMORY USAGE among the calls of a step."""
+
 _TYPE: Final = (b"type",)
 _SCRIPT: Final = (b"eval",)
 """Stands for a script among the calls of a step."""
@@ -41,6 +44,8 @@ class TransactionStep(KeyStep):
     Attributes:
         database: of the key.
         name: the key without the prefix of its database.
+        is_local: whether this node executes the calls, and sends only what they have written.
+        is_heavy: whether it sends their outcome instead, since even that is too much for one step.
         scripts: by their positions among the calls.
         runs: the latest runs of those that have messages to publish, by the same positions.
         types: for each added call of TYPE, how many listings stand before it, and its position.
@@ -53,6 +58,8 @@ class TransactionStep(KeyStep):
 
     database: int = 0
     name: bytes = b""
+    is_local: bool = False
+    is_heavy: bool = False
     scripts: dict[int, Script] = attrs.field(factory=dict)
     runs: dict[int, ScriptRun] = attrs.field(factory=dict)
     types: Sequence[tuple[int, int]] = ()
@@ -162,8 +169,14 @@ class TransactionPlan:
         else:
             step, at = TransactionStep(b"", [_SCRIPT]), 0
             part.scripts.append(step)
-        step.scripts[at] = script
+        step.scripts[at], step.is_local = script, True
         part.entries.append(Scripted(step, at))
+
+    def add_usage(self, name: bytes, database: int) -> None:
+        """Add MEMORY USAGE of a key."""
+        step, at = self.parts[-1].place(database, name, USAGE, is_write=False)
+        step.is_local = True
+        self.parts[-1].entries.append((step, at))
 
     def add(self, command: RedisCommand, words: Sequence[bytes], database: int) -> Iterator[None]:
         """Add a command on keys; yields after each key, so that the caller can pause."""

@@ -61,7 +61,10 @@ def test_what_scripts_return(source, answer):
         ("local t = {} for _ = 1, 60 do t = {t, t} end return t", "takes too long"),
         ("local t = {} for _ = 1, 60 do t = {t, t} end cjson.encode(t)", "takes too long"),
         ("local a, t = ('a'):rep(4e6), {} return {a, a, a, a, a}", "more than 16777216 bytes"),
-        ("local a = ('a'):rep(4e6) redis.call(a, a, a, a, a)", "the arguments are too long"),
+        (
+            "local a = ('a'):rep(4e6) redis.call(a, a, a, a, a)",
+            "the arguments of one call have too many bytes",
+        ),
         ("local t = {} for i = 1, 999 do t[i] = redis.call('large') .. i end", "needs more than"),
         ("cjson.decode(('['):rep(999))", "too many nested data structures (101)"),
         ("cmsgpack.unpack(('\\145'):rep(9999))", "Bad data format"),
@@ -71,7 +74,7 @@ def test_what_scripts_return(source, answer):
         ("return (''):find(('a*'):rep(10^5))", "too many quantifiers"),
         ("error({})", "ERR unknown error"),
         ("local t = {} while true do t[#t + 1] = ('x'):rep(4e6) .. #t end", "needs more than"),
-        ("return ('x'):rep(10^9)", "the text is too long"),
+        ("return ('x'):rep(10^9)", "the text of string.rep is too long"),
         ("return ('a'):rep(10^6):find(('a'):rep(10^5) .. 'b', 1, true)", "too much work"),
         (
             "local a = ('a'):rep(10^6) local t = {} for i = 1, 999 do t[i] = a end table.sort(t)",
