@@ -1,0 +1,351 @@
+"""Sends the same random commands to a real Redis and to three nodes, and compares the answers.
+
+    python tests/redis/differential.py [path of redis-server] [--seed 0] [--rounds 100]
+
+It needs Redis 7.2, which it starts itself. Each round begins with empty databases. Three clients,
+one at each node, take turns with commands, pipelines, transactions and scripts. At the end the keys
+and the messages of a subscriber are compared, too. A round depends on its seed alone, so a
+difference is repeated by `--seed SEED --rounds 1`.
+
+Commands are made from the syntax that `HELP` shows. They stay within the limits of docs/redis.md,
+and scripts use one key. `comparable` leaves out what differs between two runs of Redis itself.
+"""
+
+import argparse
+import random
+import re
+import shutil
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager
+from hashlib import sha1
+from typing import Any, TypeAlias
+
+import trio
+
+from cluster.core.commands.syntax import SYNTAX
+from cluster.core.commands.table import COMMANDS, Join
+from cluster.launch import launch_cluster
+
+Words: TypeAlias = Sequence[str]
+Reply: TypeAlias = tuple[str, Any]
+"""The first byte of an answer, and its text or items; None for nil."""
+
+OPTIONS = (
+    *("--resp", "127.0.0.1:0", "--memory-max", "256MiB", "--eviction", "none"),
+    *("--request-timeout", "60s", "--probe-interval", "5s", "--probe-timeout", "5s"),
+)
+TIMEOUT_S = 60
+TURNS = 25
+"""Of the clients in one round."""
+DRIFT_S = 30
+"""By how much an expiry may differ, since the two sides get a command at different times."""
+
+KEYS = {"string": "s", "list": "l", "hash": "h", "set": "e", "sorted-set": "z"}
+ALL_KEYS = [letter + digit for letter in KEYS.values() for digit in "12"]
+TEXTS = ("a", "b", "c", "ab", "", "0", "1", "-7", "2.5", "4294967296", "x y\r\n")
+INTEGERS = ("0", "0", "1", "1", "2", "3", "-1", "-1", "-2", "7", "-100", "x")
+NUMBERS = ("0", "1", "-1", "2", "0.5", "-2.25", "1e3", "inf", "-inf", "x")
+SCORE_BOUNDS = ("-inf", "+inf", "0", "1", "(1", "2", "(2", "x")
+NAME_BOUNDS = ("-", "+", "[a", "(a", "[b", "(c", "x")
+FUTURE_S = 4_000_000_000
+
+BY_CHANCE = ("hrandfield", "spop", "srandmember", "zrandmember")
+"""These are asked for all members or none."""
+UNORDERED = ("hkeys", "hvals", "keys", "sdiff", "sinter", "smembers", "sunion")
+SCANS = ("hscan", "sscan", "zscan")
+CLOCKS = {"ttl": 1, "expiretime": 1, "pttl": 1000, "pexpiretime": 1000}
+"""Commands that answer with a time, and its units in a second."""
+ON_KEYS = [name for name, each in COMMANDS.items() if each.function is not None]
+IN_SCRIPTS = [
+    name
+    for name in ON_KEYS
+    if COMMANDS[name].join is Join.ONE
+    and name not in (*BY_CHANCE, *UNORDERED, *SCANS, *CLOCKS, "hgetall")
+]
+FILLING = ("set", "rpush", "hset", "sadd", "zadd")
+WITHOUT_KEY = (
+    *("PING", "ECHO a", "DBSIZE", "KEYS *", "KEYS [sl]?", "PUBLISH news a", "PUBLISH news b"),
+    *("PUBLISH other a", "PUBSUB NUMSUB news", "SELECT 0", "SELECT 0", "SELECT 1", "UNWATCH"),
+    *("FLUSHDB", "GET", "NOTHING a"),
+)
+WITHOUT_STATISTICS = "if type(r[1]) == 'table' then r[1].ignore_error_stats_update = nil end"
+"""Redis adds this field to errors; docs/redis.md says that nodes do not."""
+RESULTS = (
+    "r",
+    "r[1]",
+    "{type(r[1]), type(r[#r])}",
+    "cjson.encode(r[1])",
+    "cmsgpack.pack(r[1])",
+    "{redis.call('PUBLISH', 'news', type(r[1])), r}",
+)
+"""What scripts return; `r` has the answers to their commands."""
+
+
+class Dice(random.Random):
+    """Makes the random commands of a round.
+
+    Redis defines ranges of names only for equal scores, so a round has these or various scores.
+    """
+
+    def __init__(self, seed: int) -> None:
+        super().__init__(seed)
+        has_scores = self.random() < 0.75
+        self._scores = NUMBERS if has_scores else ("0",)
+        self._names = ("-", "+", "x") if has_scores else NAME_BOUNDS
+
+    def command(self, names: Sequence[str] = ON_KEYS, key: str = "") -> list[str]:
+        """One of these commands, on this key or on any."""
+        name = self.choice(FILLING if self.random() < 0.2 else names)
+        tokens = iter(re.findall(r"[][()|]|[^][()|\s]+", " ".join(SYNTAX[name])))
+        words = [self._word(name, each, key) for each in self._expanded(tokens)]
+        if name in BY_CHANCE:
+            words[1:2] = [self.choice(("99", "99", "0"))]
+        elif self.random() < 0.01:
+            words.append("x")
+        return [name, *words]
+
+    def _expanded(self, tokens: Iterator[str]) -> list[str]:
+        """Choose among the alternatives up to the closing bracket."""
+        choices: list[list[str]] = [[]]
+        for token in tokens:
+            if token in "])":
+                break
+            if token == "|":
+                choices.append([])
+            elif token in "[(":
+                inner = self._expanded(tokens)
+                times = self.randrange(3 if "..." in inner else 2) if token == "[" else 1
+                choices[-1] += [each for each in inner if each != "..."] * times
+            else:
+                choices[-1].append(token)
+        return self.choice(choices)
+
+    def _word(self, name: str, kind: str, key: str) -> str:
+        """An argument of a command, given its name in the syntax."""
+        if kind.isupper():
+            return kind
+        if kind == "key":
+            letter = KEYS.get(COMMANDS[name].group) if self.random() < 0.9 else None
+            return key or (letter + self.choice("12") if letter else self.choice(ALL_KEYS))
+        if kind in ("seconds", "ms", "milliseconds", "time", "time-ms"):
+            seconds = self.randrange(1, 10**6) * 100 + FUTURE_S * kind.startswith("time")
+            later = str(seconds if kind in ("seconds", "time") else seconds * 1000)
+            return later if self.random() < 0.9 else self.choice(("0", "-1", "x"))
+        bounds = self._names if "lex" in name else SCORE_BOUNDS
+        amounts = self._scores if name == "zincrby" else NUMBERS if "float" in name else INTEGERS
+        choices = {
+            **dict.fromkeys(("value", "element", "pivot"), TEXTS),
+            **dict.fromkeys(("field", "member"), TEXTS[:5]),
+            **dict.fromkeys(("min", "max"), bounds),
+            "score": self._scores,
+            "increment": amounts,
+            "pattern": ("*", "a*", "?", "[^a]"),
+            "cursor": ("0",),
+        }
+        if name == "zrange" and kind in ("start", "stop"):
+            return self.choice(self.choice((INTEGERS, INTEGERS, SCORE_BOUNDS, self._names)))
+        if name in SCANS and kind == "count":
+            return "1000"
+        return self.choice(choices.get(kind, INTEGERS))
+
+    def script(self, key: str = "") -> tuple[str, list[str]]:
+        """The source of a script, and the words that follow it."""
+        key = key or self.choice(ALL_KEYS)
+        fitting = [name for name in IN_SCRIPTS if KEYS.get(COMMANDS[name].group, key[0]) == key[0]]
+        lines, arguments = [f"redis.setresp({self.choice('223')}) local r = {{}}"], list[str]()
+        for _ in range(self.randint(1, 4)):
+            name, _, *rest = self.command(fitting, key)
+            named = "".join(f", ARGV[{len(arguments) + at + 1}]" for at in range(len(rest)))
+            call = self.choice(("call", "pcall"))
+            lines.append(f"r[#r + 1] = redis.{call}('{name}', KEYS[1]{named})")
+            arguments += rest
+        lines.append(WITHOUT_STATISTICS)
+        return "\n".join([*lines, f"return {self.choice(RESULTS)}"]), ["1", key, *arguments]
+
+    def anything(self, key: str = "") -> Words:
+        """A command on keys, a script, or a command without a key."""
+        chance = self.random()
+        if chance < 0.1:
+            source, rest = self.script(key)
+            return [self.choice(("eval", "eval", "eval", "eval_ro")), source, *rest]
+        if chance < 0.2:
+            name, *rest = self.choice(WITHOUT_KEY).split()
+            return [name.lower(), *rest]
+        return self.command(key=key)
+
+    def turn(self) -> Iterator[tuple[int, list[Words]]]:
+        """Pipelines, each with the number of the client that sends it."""
+        client, other = self.sample(range(3), 2)
+        key = self.choice(("", self.choice(ALL_KEYS)))
+        some = [self.anything(key) for _ in range(self.choice((1, 2, 3, 5, 8, 20)))]
+        kind = self.choice(("command", "pipeline", "transaction", "watch", "loaded"))
+        if kind == "loaded":
+            source, rest = self.script()
+            yield other, [["script", "load", source]]
+            some = [["evalsha", sha1(source.encode(), usedforsecurity=False).hexdigest(), *rest]]
+        elif kind == "watch":
+            watched = [key] if key else self.sample(ALL_KEYS, 2)
+            yield client, [["watch", *watched]]
+            yield other, [self.command(key=self.choice(watched))]
+        if kind in ("transaction", "watch"):
+            some = [["multi"], *some, ["exec" if self.random() < 0.95 else "discard"]]
+        yield client, some[:1] if kind == "command" else some
+
+
+class Connection:
+    """A client that keeps the types of answers as they are sent."""
+
+    def __init__(self, address: str) -> None:
+        host, _, port = address.rpartition(":")
+        self._socket = socket.create_connection((host, int(port)), TIMEOUT_S)
+        self._file = self._socket.makefile("rb")
+
+    def close(self) -> None:
+        """End the connection."""
+        self._file.close()
+        self._socket.close()
+
+    def ask(self, *commands: Words) -> list[Reply]:
+        """Send commands at once, and return their answers."""
+        lines = [
+            f"*{len(words)}\r\n" + "".join(f"${len(word)}\r\n{word}\r\n" for word in words)
+            for words in commands
+        ]
+        self._socket.sendall("".join(lines).encode("latin-1"))
+        return [self.read() for _ in commands]
+
+    def read(self) -> Reply:
+        """Wait for the next answer or message."""
+        line = self._file.readline().decode("latin-1")
+        if not line:
+            raise ConnectionError("the server has closed the connection")
+        kind, text = line[0], line[1:-2]
+        if kind not in "$=*~>%":
+            return kind, text
+        if text == "-1":
+            return kind, None
+        if kind in "$=":
+            return kind, self._file.read(int(text) + 2)[:-2].decode("latin-1")
+        return kind, [self.read() for _ in range(int(text) * (2 if kind == "%" else 1))]
+
+
+class Time(float):
+    """Seconds that equal those of nearly the same moment."""
+
+    __hash__ = None  # type: ignore[assignment]
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Time) and abs(self - other) <= DRIFT_S
+
+
+def comparable(words: Words, reply: Reply) -> Reply:
+    """An answer without what depends on the clock, or on the order of a hash table."""
+    name, (kind, content) = words[0], reply
+    if name in CLOCKS and kind == ":" and int(content) > 0:
+        return kind, Time(int(content) / CLOCKS[name])
+    if not isinstance(content, list):
+        return reply
+    if name in SCANS:
+        cursor, members = content
+        return kind, [cursor, comparable(["smembers" if name == "sscan" else "hgetall"], members)]
+    has_pairs = name == "hgetall" or (name in BY_CHANCE and words[3:])
+    if has_pairs and content and content[0][0] != "*":
+        return kind, sorted(zip(content[::2], content[1::2], strict=True))
+    return (kind, sorted(content)) if has_pairs or name in (*UNORDERED, *BY_CHANCE) else reply
+
+
+def answers(connection: Connection, commands: Sequence[Words]) -> list[tuple[Words, Reply]]:
+    """Each command with its answer, and again with the answer that EXEC has for it."""
+    found, queued = list[tuple[Words, Reply]](), list[Words]()
+    for words, reply in zip(commands, connection.ask(*commands), strict=True):
+        if reply == ("+", "QUEUED"):
+            queued.append(words)
+        if words[0] == "exec" and isinstance(reply[1], list):
+            found += [(words, (reply[0], len(reply[1]))), *zip(queued, reply[1], strict=False)]
+        else:
+            found.append((words, reply))
+    return [(words, comparable(words, reply)) for words, reply in found]
+
+
+def play(seed: int, clients: Sequence[Connection], subscriber: Connection) -> list[Any]:
+    """Play a round at one side; returns each command with its answer, and the messages."""
+    dice = Dice(seed)
+    for client in clients:
+        client.ask(["reset"], ["hello", dice.choice("23")])
+    found: list[Any] = answers(clients[0], [["flushall"]])
+    for _ in range(TURNS):
+        for number, commands in dice.turn():
+            found += answers(clients[number], commands)
+    reads = ("get", "lrange 0 -1", "hgetall", "smembers", "zrange 0 -1 WITHSCORES", "pexpiretime")
+    every = [[name, key, *rest] for key in ALL_KEYS for name, *rest in map(str.split, reads)]
+    found += answers(clients[0], [["select", "0"], *every, ["select", "1"], *every])
+    clients[0].ask(["publish", "news", "end"])
+    while (message := subscriber.read())[1][-1] != ("$", "end"):
+        found.append((["subscribe", "news"], message))
+    return [*found, "end"]
+
+
+def compare(real: str, nodes: Sequence[str], seeds: range) -> int:
+    """Play rounds at both sides, and print the first difference of each; returns how many."""
+    differences = count = 0
+    with ExitStack() as stack:
+        sides = []
+        for addresses in ([real] * 4, [*nodes, nodes[-1]]):
+            *clients, last = (stack.enter_context(closing(Connection(each))) for each in addresses)
+            last.ask(["subscribe", "news"])
+            sides.append((clients, last))
+        for seed in seeds:
+            wanted, found = (play(seed, *side) for side in sides)
+            count += len(wanted)
+            pairs = zip(wanted, found, strict=False)  # both end with a mark
+            if first := next((pair for pair in pairs if pair[0] != pair[1]), None):
+                differences += 1
+                sys.stdout.write(f"seed {seed}\n  Redis: {first[0]}\n  nodes: {first[1]}\n")
+    sys.stdout.write(f"{len(seeds)} rounds, {count} answers: {differences} rounds differ\n")
+    return differences
+
+
+@contextmanager
+def real_redis(program: str) -> Iterator[str]:
+    """Run a Redis that saves nothing; yields its address."""
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        port = free.getsockname()[1]
+    with tempfile.TemporaryDirectory() as folder:
+        command = [program, "--bind", "127.0.0.1", "--port", str(port), "--dir", folder]
+        with subprocess.Popen([*command, "--save", ""], stdout=subprocess.DEVNULL) as process:
+            try:
+                until = time.monotonic() + TIMEOUT_S
+                while process.poll() is None and time.monotonic() < until:
+                    with socket.socket() as probe:
+                        if not probe.connect_ex(("127.0.0.1", port)):
+                            break
+                    time.sleep(0.05)
+                else:
+                    raise SystemExit(f"{program} did not start")
+                yield f"127.0.0.1:{port}"
+            finally:
+                process.kill()
+
+
+async def main(real: str, seeds: range) -> int:
+    """Start the nodes and compare; returns how many rounds differ."""
+    async with launch_cluster(3, options=OPTIONS) as cluster:
+        nodes = [node.resp for node in cluster.nodes]
+        return await trio.to_thread.run_sync(compare, real, nodes, seeds)
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser.add_argument("server", nargs="?", default="redis-server", help="default: from PATH")
+    parser.add_argument("--seed", type=int, default=0, help="of the first round")
+    parser.add_argument("--rounds", type=int, default=100)
+    given = parser.parse_args()
+    if shutil.which(given.server) is None:
+        parser.error(f"{given.server} was not found: install Redis 7.2, or give its path")
+    with real_redis(given.server) as address:
+        sys.exit(trio.run(main, address, range(given.seed, given.seed + given.rounds)) > 0)
