@@ -150,21 +150,21 @@ def zmscore(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
 
 def zrank(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
     """ZRANK key member [WITHSCORE]."""
-    return _rank(_rows(cell), arguments, "zrank")
+    return _rank(cell, arguments, "zrank")
 
 
 def zrevrank(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
     """ZREVRANK key member [WITHSCORE]."""
-    return _rank(_rows(cell)[::-1], arguments, "zrevrank")
+    return _rank(cell, arguments, "zrevrank")
 
 
-def _rank(rows: Sequence[Row], arguments: Sequence[bytes], command: str) -> Answer:
+def _rank(cell: KeyCell, arguments: Sequence[bytes], command: str) -> Answer:
     member, *options = arguments
     if len(options) > 1:
         raise CommandError(f"ERR wrong number of arguments for '{command}' command")
     if options and options[0].upper() != b"WITHSCORE":
         raise CommandError(SYNTAX)
-    for rank, (score, each) in enumerate(rows):
+    for rank, (score, each) in enumerate(_rows(cell)[:: 1 if command == "zrank" else -1]):
         if each == member:
             return [rank, score] if options else rank
     return NO_LIST if options else None

@@ -84,6 +84,10 @@ class RedisCommand:
             return False  # a key without its value
         return words == self.arity if self.arity >= 0 else words >= -self.arity
 
+    def has_arity(self, words: int) -> bool:
+        """The same, but a key may lack its value: Redis finds that out only when it executes."""
+        return self.takes(words) or 0 < -self.arity <= words
+
     def keys_of(self, words: Sequence[bytes]) -> Sequence[bytes]:
         """The keys among the words of a call."""
         if not self.first:

@@ -185,13 +185,18 @@ class RespConnection:
         command = COMMANDS.get(name)
         if command is None:
             self._batch.refuse(self._transaction.refuse(name, unknown(words)))
-        elif problem := self._refusal(command, words):
+        elif (problem := self._refusal(command, words)) and not self._fails_later(command, words):
             self._batch.refuse(self._transaction.refuse(name, problem))
         elif self._transaction.is_open and name not in UNQUEUED:
             await self._flush()
             self._say(self._transaction.add(command, words))
         else:
             await self._execute(command, words)
+
+    def _fails_later(self, command: RedisCommand, words: Sequence[bytes]) -> bool:
+        """Whether a transaction takes a command with a key without its value; EXEC refuses it."""
+        count = len(words)
+        return self._transaction.is_open and command.has_arity(count) and not command.takes(count)
 
     async def _is_done_alone(self, words: Sequence[bytes]) -> bool:
         """Execute a command that arrived alone, if it is a plain read or SET of one key.

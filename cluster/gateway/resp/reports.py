@@ -320,7 +320,7 @@ def _keys_of(words: Sequence[bytes]) -> Answer:
     is_script = "movablekeys" in command.flags
     if not (command.first or is_script or command.name == "watch"):
         raise CommandError("ERR The command has no key arguments")
-    if len(words) < abs(command.arity) or 0 < command.arity < len(words):
+    if not command.has_arity(len(words)):
         raise CommandError("ERR Invalid number of arguments specified for command")
     if is_script:
         count = int(words[2]) if words[2].isdigit() and len(words[2]) < _DIGITS_MAX else 0

@@ -171,9 +171,12 @@ def test_a_collection_above_a_lowered_limit_shrinks_and_does_not_grow(filling, s
     assert key(growing).endswith("(--value-max)")
 
 
-def test_arguments_are_judged_before_the_type_as_in_redis():
+def test_arguments_and_types_are_judged_in_the_order_of_redis():
     key = Key()
+    assert key("ZSCAN 0 x") == [b"0", []]
     key("SET a")
+    assert key("ZSCAN 0 x").startswith("-WRONGTYPE")
+    assert key("ZREVRANK a x") == "-ERR syntax error"
     lines = "LRANGE 0 x", "LTRIM x 0", "HINCRBYFLOAT a x", "LPOS a COUNT -1", "LPOS a MAXLEN x"
     assert [key(line) for line in lines] == [
         *["-ERR value is not an integer or out of range"] * 2,

@@ -165,7 +165,7 @@ async def test_a_pipeline_goes_on_where_a_step_has_ended(monkeypatch):
         assert answers == [6, *[[b"1", b"2", b"3", b"4", b"5", b"6"]] * 4, 7]
         lines = [b"MULTI", b"DEL l", *words, b"EXEC"]
         *_, answer = await say.many(*(line.split() for line in lines))
-        assert answer == calls.discarded(calls.TOO_MUCH)
+        assert answer == [1, *answers]
         assert await say("LLEN l") == 7
 
 

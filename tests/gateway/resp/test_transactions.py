@@ -335,3 +335,11 @@ async def test_answers_are_not_collected_beyond_their_room():
         scripts.run_on = lambda *given: runs.append(given) or run_on(*given)
         answer = await run(say, *["EVAL \"return ('x'):rep(1000)\" 1 a"] * 10)
         assert (answer[:9], len(runs)) == ("EXECABORT", 3)
+
+
+@virtual()
+async def test_a_key_without_its_value_fails_alone():
+    async with two_clients() as (say, _):
+        wrong = "ERR wrong number of arguments for 'mset' command"
+        assert await run(say, "MSET a 1 b", "EXISTS a") == [wrong, 0]
+        assert (await run(say, "MSET a", "EXISTS a")).startswith("EXECABORT")
