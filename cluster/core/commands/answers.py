@@ -6,6 +6,8 @@ writes as lists and values.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from decimal import Decimal
+from math import isfinite
 from typing import Any, Final, TypeAlias
 
 from cluster.core.values import CoreError
@@ -67,6 +69,30 @@ class Pairs(list[Sequence["Answer"]]):
     __slots__ = ()
 
 
+class MapItems(list["Answer"]):
+    """A map whose keys may be any answers, as a script makes it: keys and values in turn."""
+
+    __slots__ = ()
+
+
+class SetItems(list["Answer"]):
+    """A set whose members may be any answers, as a script makes it."""
+
+    __slots__ = ()
+
+
+class BigNumber(bytes):
+    """The digits of an integer of any size; RESP 2 writes them as a value."""
+
+    __slots__ = ()
+
+
+class Verbatim(bytes):
+    """A text after its format, such as `txt:`; RESP 2 writes the text alone."""
+
+    __slots__ = ()
+
+
 Answer: TypeAlias = _Plain | Sequence["Answer"] | dict[bytes, "Answer"] | frozenset[bytes] | Written
 
 OK: Final = "OK"
@@ -84,8 +110,13 @@ PIECE_BYTES: Final = 256 * 1024
 """Writing a list pauses after this many items, or this many bytes of texts."""
 
 _END: Final = b"\r\n"
-_EXACT: Final = 2.0**63
-"""Numbers below this are written with all their digits."""
+_EXACT: Final = 2.0**62
+"""Integers up to this are written with all their digits."""
+_ZEROS_MAX: Final = 7
+_DECIMALS_MAX: Final = 6
+_POWER_MAX: Final = 3
+"""Other numbers have an exponent if they end with more zeros, or if they have more decimals and
+their power of ten is further from 0."""
 
 
 class AnswerError(CoreError):
@@ -94,9 +125,15 @@ class AnswerError(CoreError):
 
 def number_text(number: float) -> bytes:
     """A number as Redis writes it: as short as possible, without a fraction if it has none."""
-    if -_EXACT < number < _EXACT and number == int(number):
+    if -_EXACT <= number <= _EXACT and number == int(number):
         return b"%d" % number
-    return repr(number).encode()
+    if not isfinite(number):
+        return repr(number).encode()
+    shortest = Decimal(repr(number)).normalize()
+    power = shortest.adjusted()
+    zeros = power + 1 - len(shortest.as_tuple().digits)  # negative: decimals
+    is_plain = -_DECIMALS_MAX <= zeros <= _ZEROS_MAX or abs(power) <= _POWER_MAX
+    return format(shortest, "f" if is_plain else "e").encode()
 
 
 def encoded(answer: Answer, protocol: int = RESP3) -> bytes:
@@ -110,7 +147,7 @@ def encoded(answer: Answer, protocol: int = RESP3) -> bytes:
     return b"".join(parts)
 
 
-def _write(parts: list[bytes], answer: Answer, protocol: int) -> None:
+def _write(parts: list[bytes], answer: Answer, protocol: int) -> None:  # noqa: C901 - one branch for each type
     is_new = protocol >= RESP3
     if type(answer) is bytes:
         parts += (b"$%d\r\n" % len(answer), answer, _END)
@@ -127,6 +164,8 @@ def _write(parts: list[bytes], answer: Answer, protocol: int) -> None:
     elif isinstance(answer, float):
         text_of = number_text(answer)
         parts.append(b",%s\r\n" % text_of if is_new else b"$%d\r\n%s\r\n" % (len(text_of), text_of))
+    elif isinstance(answer, bytes):
+        parts.append(_marked(answer, protocol))
     elif answer is NO_LIST:
         parts.append(_NO_LISTS[protocol])
     elif isinstance(answer, Written):
@@ -138,6 +177,14 @@ def _write(parts: list[bytes], answer: Answer, protocol: int) -> None:
             _write(parts, each, protocol)
 
 
+def _marked(text: bytes, protocol: int) -> bytes:
+    """Write a `BigNumber` or a `Verbatim`."""
+    is_number = isinstance(text, BigNumber)
+    if protocol == RESP2:
+        return encoded(bytes(text) if is_number else text[len("txt:") :])
+    return b"(%b\r\n" % text if is_number else b"=%d\r\n%b\r\n" % (len(text), text)
+
+
 def _opened(
     answer: Sequence[Answer] | dict[bytes, Answer] | frozenset[bytes], protocol: int
 ) -> tuple[bytes, Collection[Answer]]:
@@ -145,6 +192,8 @@ def _opened(
     if isinstance(answer, dict):
         kind, count = (b"%", len(answer)) if protocol >= RESP3 else (b"*", 2 * len(answer))
         return b"%b%d\r\n" % (kind, count), [part for pair in answer.items() for part in pair]
+    if isinstance(answer, MapItems) and protocol >= RESP3:
+        return b"%%%d\r\n" % (len(answer) // 2), answer
     if isinstance(answer, Pairs) and protocol < RESP3:
         answer = [part for pair in answer for part in pair]
     return b"%b%d\r\n" % (_kind_of(answer, protocol), len(answer)), answer
@@ -192,7 +241,7 @@ def _kind_of(answer: Sequence[Answer] | frozenset[bytes], protocol: int) -> byte
         return b">"
     if isinstance(answer, Pairs) and protocol == BETWEEN_NODES:
         return b"("
-    return b"~" if isinstance(answer, frozenset) else b"*"
+    return b"~" if isinstance(answer, frozenset | SetItems) else b"*"
 
 
 def decoded(data: bytes) -> Answer:

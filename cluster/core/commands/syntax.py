@@ -4,10 +4,10 @@ Those in brackets may be left out. Of those in parentheses one has to be chosen.
 """
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
-from cluster.core.commands.answers import Answer
+from cluster.core.commands.answers import Answer, Problem
 
 _ARGUMENT: Final = re.compile(r"\[(?:[^][]|\[[^][]*\])*\]|\([^()]*\)|\S+")
 
@@ -96,8 +96,8 @@ zmscore key member [member ...]
 zcard key
 zcount key min max
 zlexcount key min max
-zrank key member
-zrevrank key member
+zrank key member [WITHSCORE]
+zrevrank key member [WITHSCORE]
 zrange key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]
 zrevrange key start stop [WITHSCORES]
 zrangebyscore key min max [WITHSCORES] [LIMIT offset count]
@@ -137,12 +137,15 @@ echo message
 hello [version [AUTH username password] [SETNAME name]]
 auth [username] password
 select index
-client (ID | INFO | LIST | GETNAME | SETNAME name | SETINFO attribute value | NO-EVICT ON)
+client (ID | INFO | LIST [...] | GETNAME | SETNAME name | SETINFO attribute value | NO-EVICT ON)
 reset
 quit
 command [COUNT | LIST | INFO [name ...] | DOCS [name ...] | GETKEYS command [arg ...]]
 config (GET name [name ...] | RESETSTAT)
 info [section ...]
+memory (USAGE key [SAMPLES count])
+sentinel (MASTERS | MASTER name | GET-MASTER-ADDR-BY-NAME name | REPLICAS name | SENTINELS name)
+role
 time
 """
 
@@ -153,7 +156,9 @@ SYNTAX: Final[Mapping[str, tuple[str, ...]]] = {
 """By command: its arguments in order."""
 
 
-_GROUPS: Final = frozenset(("client", "command", "config", "pubsub", "script"))
+_GROUPS: Final = frozenset(
+    ("client", "command", "config", "memory", "pubsub", "script", "sentinel")
+)
 """Commands whose first argument chooses what they do."""
 
 
@@ -163,6 +168,14 @@ def help_of(name: str, arguments: Sequence[bytes]) -> list[Answer] | None:
         return None
     choices = SYNTAX[name][0][1:-1].split(" | ")
     return [f"{name.upper()} {each}".encode() for each in choices]
+
+
+def wrong_subcommand(name: str, word: bytes, known: Collection[str]) -> Problem:
+    """The answer to a subcommand that is unknown, or is known and has other arguments."""
+    text = word[:128].decode(errors="replace")
+    if text.lower() in known:
+        return Problem(f"ERR wrong number of arguments for '{name}|{text.lower()}' command")
+    return Problem(f"ERR unknown subcommand '{text}'. Try {name.upper()} HELP.")
 
 
 def described(name: str) -> list[Answer]:

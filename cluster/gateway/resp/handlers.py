@@ -1,19 +1,29 @@
 """The commands that concern no single key: the connection, all keys, the node."""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
 from typing import Final, TypeAlias
 
 import attrs
+import trio
 
 from cluster.core.commands.answers import OK, RESP2, RESP3, Answer, Problem, Written
-from cluster.core.commands.cell import SYNTAX, CommandError, integer
+from cluster.core.commands.cell import SYNTAX, CommandError, KeyCell, cell_of, integer
+from cluster.core.commands.syntax import wrong_subcommand
+from cluster.core.commands.table import COMMANDS
+from cluster.core.identity.identity import Scope
+from cluster.core.storage.clock import STAMP_BYTES
+from cluster.core.storage.record import EXPIRY_BYTES
+from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
+from cluster.errors import ClusterError, Forbidden, Unauthorized
 from cluster.gateway.access_control import AccessControl
+from cluster.gateway.permissions import Keys, Permission
 from cluster.gateway.resp.channels import Publisher
 from cluster.gateway.resp.client import DEFAULT_USER, RespClient
-from cluster.gateway.resp.keyspace import DATABASES, Keyspace, matching, prefix_of
+from cluster.gateway.resp.keyspace import DATABASES, Keyspace, matching, prefix_of, slices
 from cluster.gateway.resp.reports import Reports
-from cluster.gateway.resp.scripts import Scripts, keys_of_script
-from cluster.gateway.resp.store import RecordStore
+from cluster.gateway.resp.scripts import Script, ScriptChannels, Scripts, keys_of_script
+from cluster.gateway.resp.store import RecordStore, problem_of
 
 VERSION: Final = b"7.2.0"
 """The release of Redis that this port reports; from 7.4 on, clients expect `CLIENT TRACKING`."""
@@ -23,6 +33,8 @@ CURSOR_DIGITS_MAX: Final = 20
 """Digits of the largest number of 64 bits."""
 TEXT_CHARS_MAX: Final = 128
 """How much of a client's words is repeated in an answer."""
+
+_PUBLISHES: Final = Permission(frozenset((Scope.WRITE,)), Keys.ONE)
 
 
 @attrs.frozen(kw_only=True)
@@ -140,14 +152,44 @@ async def _hello(_: Services, client: RespClient, arguments: Sequence[bytes]) ->
     }
 
 
-async def _client(_: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+async def _client(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     word, *rest = arguments
     what = word.lower().decode("latin-1")
-    wanted = _CLIENT.get(what)
-    if wanted is None:
-        return Problem(f"ERR unknown subcommand '{_shown(word)}'. Try CLIENT HELP.")
-    count, function = wanted
-    return function(client, rest) if len(rest) == count else wrong_number(f"client|{what}")
+    if what == "list":
+        return await _client_list(x, client, rest)
+    count, function = _CLIENT.get(what, (0, None))
+    if function is None or len(rest) != count:
+        return wrong_subcommand("client", word, _CLIENT)
+    return function(client, rest)
+
+
+async def _client_list(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    """The clients of this node; without the scope `admin`, those of the same identity."""
+    clients = [*dict.fromkeys([*x.reports.listed(), client])]
+    if client.principal is None or not client.principal.may((Scope.ADMIN,)):
+        clients = (
+            [each for each in clients if each.user == client.user] if client.user else [client]
+        )
+    option, *values = [word.lower() for word in arguments] or [b""]
+    if option == b"type" and len(values) == 1:
+        if values[0] not in (b"normal", b"pubsub", b"master", b"replica", b"slave"):
+            raise CommandError(f"ERR Unknown client type '{_shown(arguments[1])}'")
+        kinds = {False: b"normal", True: b"pubsub"}
+        clients = [each for each in clients if kinds[any(each.subscriptions())] == values[0]]
+    elif option == b"id" and values:
+        try:
+            numbers = dict.fromkeys(map(integer, values))
+        except CommandError:
+            raise CommandError("ERR Invalid client ID") from None
+        by_number = {each.number: each for each in clients}
+        clients = [by_number[number] for number in numbers if number in by_number]
+    elif arguments:
+        raise CommandError(SYNTAX)
+    lines = list[bytes]()
+    for some in slices(clients):
+        lines += [each.described() + b"\n" for each in some]
+        await trio.lowlevel.checkpoint()
+    return b"".join(lines)
 
 
 def _set_name(client: RespClient, arguments: Sequence[bytes]) -> Answer:
@@ -166,7 +208,6 @@ def _set_info(client: RespClient, arguments: Sequence[bytes]) -> Answer:
 _CLIENT: Final[Mapping[str, tuple[int, Callable[[RespClient, Sequence[bytes]], Answer]]]] = {
     "id": (0, lambda client, _: client.number),
     "info": (0, lambda client, _: client.described() + b"\n"),
-    "list": (0, lambda client, _: client.described() + b"\n"),
     "getname": (0, lambda client, _: client.name or None),
     "setname": (1, _set_name),
     "setinfo": (2, _set_info),
@@ -244,34 +285,60 @@ def _check_flush(arguments: Sequence[bytes]) -> None:
 # ---------------------------------------------------------------------- scripts
 
 
-async def _eval(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
-    x.scripts.load(arguments[0])
-    return await _run(x, client, arguments[0], arguments[1:], writes=True)
+async def script_of(
+    x: Services, client: RespClient, name: str, arguments: Sequence[bytes]
+) -> Script:
+    """Read the arguments of EVAL or a similar command, given its name.
+
+    Raises:
+        CommandError: they are wrong, or no such script was loaded.
+    """
+    source = arguments[0]
+    if name.startswith("evalsha"):
+        source = await x.scripts.named(source)
+    else:
+        x.scripts.load(source)
+    channels = ScriptChannels(partial(_refused_channel, x, client), x.publisher.publish)
+    keys, others = keys_of_script(arguments[1:])
+    return Script(source, keys, others, channels, writes=COMMANDS[name].is_write)
 
 
-async def _evalsha(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
-    return await _run(x, client, x.scripts.named(arguments[0]), arguments[1:], writes=True)
+def _refused_channel(x: Services, client: RespClient, channel: bytes) -> Problem | None:
+    assert client.principal is not None, "scripts need an identity"
+    try:
+        x.access_control.check(client.principal, "PUBLISH", _PUBLISHES, [channel])
+    except (Unauthorized, Forbidden) as error:
+        return problem_of(error)
+    return None
 
 
-async def _eval_ro(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
-    x.scripts.load(arguments[0])
-    return await _run(x, client, arguments[0], arguments[1:], writes=False)
+async def _eval(name: str, x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    script = await script_of(x, client, name, arguments)
+    return await x.scripts.evaluate(script, prefix_of(client.database))
 
 
-async def _evalsha_ro(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
-    return await _run(x, client, x.scripts.named(arguments[0]), arguments[1:], writes=False)
-
-
-async def _run(
-    x: Services, client: RespClient, source: bytes, words: Sequence[bytes], *, writes: bool
-) -> Answer:
-    keys, others = keys_of_script(words)
-    prefix = prefix_of(client.database)
-    return await x.scripts.evaluate(source, keys, others, prefix, writes=writes)
-
-
-async def _script(x: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
-    return x.scripts.command(arguments)
+async def _script(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    """Scripts are stored as keys, so only clients that may write change those of the cluster."""
+    word, *rest = arguments
+    what = word.lower().decode("latin-1")
+    if what == "load" and len(rest) == 1:
+        x.scripts.check(rest[0])
+        name = x.scripts.load(rest[0])
+        if client.principal is not None and client.principal.may((Scope.WRITE,)):
+            await x.scripts.share(rest[0])
+        return name.encode()
+    if what == "exists" and rest:
+        return [int(await x.scripts.find(name) is not None) for name in rest]
+    if what == "flush":
+        if [each.upper() for each in rest] not in ([], [b"SYNC"], [b"ASYNC"]):
+            raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
+        if client.principal is not None and client.principal.may((Scope.WRITE,), (b"",)):
+            await x.keyspace.flush_scripts()
+        x.scripts.forget()
+        return OK
+    if what == "kill" and not rest:
+        return Problem("NOTBUSY No scripts in execution right now.")
+    return wrong_subcommand("script", word, ("load", "exists", "kill"))
 
 
 # ---------------------------------------------------------------------- channels
@@ -283,14 +350,15 @@ async def _publish(x: Services, _: RespClient, arguments: Sequence[bytes]) -> An
 
 async def _pubsub(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     what, *names = arguments
-    channels = x.publisher.channels
+    survey = x.publisher.survey
     if what.upper() == b"CHANNELS" and len(names) <= 1:
-        seen = client.identity.key_prefixes or b""
-        return [each for each in channels.names(*(names or [b"*"])) if each.startswith(seen)]
+        seen, found = client.identity.key_prefixes or b"", await survey((names or [b"*"])[0])
+        return [each for each in found.listeners if each.startswith(seen)]
     if what.upper() == b"NUMSUB":
-        return [part for name in names for part in (name, channels.listeners(name))]
+        listeners = (await survey(None, names)).listeners
+        return [part for name in names for part in (name, listeners[name])]
     if what.upper() == b"NUMPAT" and not names:
-        return channels.patterns
+        return len((await survey()).patterns)
     return Problem(f"ERR unknown subcommand '{_shown(what)}'. Try PUBSUB HELP.")
 
 
@@ -306,7 +374,43 @@ async def _config(x: Services, _: RespClient, arguments: Sequence[bytes]) -> Ans
 
 
 async def _info(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
-    return await x.reports.info(arguments, VERSION, sees_all=client.may_read_all)
+    keyspace = x.keyspace if client.may_read_all else None
+    return await x.reports.info(arguments, VERSION, keyspace, x.wall_ms())
+
+
+async def _sentinel(x: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
+    return await x.reports.sentinel(arguments)
+
+
+async def _role(_: Services, __: RespClient, ___: Sequence[bytes]) -> Answer:
+    return [b"master", 0, []]
+
+
+async def _memory(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    key = prefix_of(client.database) + measured_key(arguments)
+    (record,) = await x.store.read([key])
+    if isinstance(record, ClusterError):
+        raise record
+    return usage_of(key, cell_of(record, x.wall_ms(), x.value_max))
+
+
+def measured_key(arguments: Sequence[bytes]) -> bytes:
+    """The key of MEMORY USAGE; raises `CommandError` for other arguments of MEMORY."""
+    word, *rest = arguments
+    if word.lower() != b"usage" or not rest:
+        raise CommandError(wrong_subcommand("memory", word, ("usage",)))
+    options = [each.upper() for each in rest[1:]]
+    if options and (options[:-1] != [b"SAMPLES"] or integer(options[1]) < 0):
+        raise CommandError(SYNTAX)
+    return rest[0]
+
+
+def usage_of(key: bytes, cell: KeyCell) -> int | None:
+    """What a key counts against `--memory-max` at each of its owners; None if it is absent."""
+    if cell.body is None:
+        return None
+    record_bytes = STAMP_BYTES + len(cell.body) + (EXPIRY_BYTES if cell.expiry_ms else 0)
+    return len(key) + record_bytes + RECORD_OVERHEAD_BYTES
 
 
 async def _time(x: Services, _: RespClient, __: Sequence[bytes]) -> Answer:
@@ -321,24 +425,24 @@ HANDLERS: Final[Mapping[str, Handler]] = {
     "config": _config,
     "dbsize": _dbsize,
     "echo": _echo,
-    "eval": _eval,
-    "eval_ro": _eval_ro,
-    "evalsha": _evalsha,
-    "evalsha_ro": _evalsha_ro,
+    **{name: partial(_eval, name) for name in ("eval", "eval_ro", "evalsha", "evalsha_ro")},
     "flushall": _flushall,
     "flushdb": _flushdb,
     "hello": _hello,
     "info": _info,
     "keys": _keys,
+    "memory": _memory,
     "ping": _ping,
     "publish": _publish,
     "pubsub": _pubsub,
     "quit": _quit,
     "randomkey": _randomkey,
     "reset": _reset,
+    "role": _role,
     "scan": _scan,
     "script": _script,
     "select": _select,
+    "sentinel": _sentinel,
     "time": _time,
 }
 """The handlers by command name, for the commands that have no function in the table."""

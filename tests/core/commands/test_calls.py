@@ -46,7 +46,7 @@ ANSWERS = st.recursive(
 
 @given(CALLS, st.integers(0, 2**40))
 def test_calls_travel(calls, value_max):
-    assert calls_of_body(body_of_calls(calls, value_max)) == (calls, value_max)
+    assert calls_of_body(body_of_calls(calls, value_max)) == (calls, value_max, None)
 
 
 @given(CALLS, st.data())
@@ -73,7 +73,7 @@ def test_a_client_cannot_raise_the_limit_for_values():
     calls = [[b"setrange", b"99", b"x"]]
     for given_max, own_max, expected in ((2**62, 50, 50), (50, 2**20, 50), (50, 50, 50)):
         body = limited(body_of_calls(calls, given_max), own_max)
-        assert calls_of_body(body) == (calls, expected)
+        assert calls_of_body(body) == (calls, expected, None)
 
 
 @given(ANSWERS)
@@ -134,7 +134,7 @@ def test_a_condition_names_one_version():
 def test_the_table_is_consistent():
     for command in COMMANDS.values():
         assert command.name == command.name.lower()
-        assert (command.function is None) == (command.first == 0), command.name
+        assert (command.function is None) == (command.first != 1), command.name
         assert not {"readonly", "write"} <= command.flags
         if command.function is not None:
             assert command.flags & {"readonly", "write"}, command.name

@@ -6,6 +6,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.core.commands.answers import NO_LIST, encoded
+from cluster.core.commands.calls import calls_that_store, execute
+from cluster.core.commands.cell import KeyCell
 from cluster.core.commands.packed import (
     Hash,
     NoCollectionError,
@@ -149,3 +151,90 @@ def test_a_collection_has_the_largest_size_of_a_value():
         "-ERR the value would have more bytes than nodes store (--value-max)"
     )
     assert key("LLEN") == 1
+
+
+@pytest.mark.parametrize(
+    ("filling", "shrinking", "growing"),
+    [
+        ("RPUSH a b c d", "LPOP", "RPUSH e"),
+        ("HSET a 1 b 2 c 3", "HDEL a", "HSET b 22"),
+        ("SADD a b c d", "SREM a", "SADD e"),
+        ("ZADD 1 a 2 b", "ZPOPMIN", "ZADD 3 c"),
+    ],
+)
+def test_a_collection_above_a_lowered_limit_shrinks_and_does_not_grow(filling, shrinking, growing):
+    key = Key()
+    key(filling)
+    full, key = key.cell.body, Key(key.cell.body, value_max=5)
+    key(shrinking)
+    assert 5 < len(key.cell.body) < len(full)
+    assert key(growing).endswith("(--value-max)")
+
+
+def test_arguments_and_types_are_judged_in_the_order_of_redis():
+    key = Key()
+    assert key("ZSCAN 0 x") == [b"0", []]
+    key("SET a")
+    assert key("ZSCAN 0 x").startswith("-WRONGTYPE")
+    assert key("ZREVRANK a x") == "-ERR syntax error"
+    lines = "LRANGE 0 x", "LTRIM x 0", "HINCRBYFLOAT a x", "LPOS a COUNT -1", "LPOS a MAXLEN x"
+    assert [key(line) for line in lines] == [
+        *["-ERR value is not an integer or out of range"] * 2,
+        "-ERR value is not a valid float",
+        "-ERR COUNT can't be negative",
+        "-ERR MAXLEN can't be negative",
+    ]
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        ["DEL"],
+        ["SET b PX 500"],
+        ["PERSIST"],
+        ["PEXPIRE 7"],
+        ["DEL", "DECRBY 7"],
+        ["DEL", "RPUSH b a b"],
+        ["DEL", "HSET b 1 a 2", "PEXPIRE 7"],
+        ["DEL", "SADD b a"],
+        ["DEL", "ZADD 0.1 b -inf a 1e300 c"],
+    ],
+)
+def test_a_few_calls_store_the_outcome_of_any(lines):
+    key = Key()
+    key("SET a PX 100")
+    before = key.cell.copy()
+    all_of(key, *lines)
+    outcome = execute(calls_that_store(key.cell, before), before)
+    assert (outcome.body, outcome.expiry_ms) == (key.cell.body, key.cell.expiry_ms)
+
+
+def test_rare_forms_of_commands_on_sorted_sets():
+    key = Key()
+    key("ZADD 0.00001 a")
+    assert key("ZSCAN 0") == [b"0", [b"a", b"0.00001"]], "a text in RESP 3, too"
+    assert key("ZRANK nobody WITHSCORE") is key("ZREVRANK nobody WITHSCORE") is NO_LIST
+    assert key("ZRANGE 0 -1 LIMIT 0 -1") == [b"a"]
+    assert "LIMIT is only supported" in key("ZRANGE 0 -1 LIMIT 0 1")
+    for line in ("ZRANGE 0 1 REV REV", "ZRANGE 0 1 BYSCORE BYLEX", "ZPOPMIN 1 2"):
+        assert key(line) == "-ERR syntax error"
+
+
+@pytest.mark.parametrize(
+    ("adding", "picking"),
+    [(b"sadd %d", b"srandmember"), (b"hset %d v", b"hrandfield"), (b"zadd 1 %d", b"zrandmember")],
+)
+def test_each_command_picks_by_itself(adding, picking):
+    body = execute([(adding % at).split() for at in range(1000)], Key().cell).body
+    cells = [KeyCell(body, 0, 1, 1 << 20, seed=seed) for seed in range(21)]
+    assert len(set(execute([[picking]] * 20, cells.pop()).answers)) > 15
+    assert len({execute([[picking]], cell).answers[0] for cell in cells}) > 15
+    assert "at most 10000" in execute([[picking, b"-10001"]], cells[0]).answers[0]
+
+
+def test_a_member_that_is_put_back_is_not_taken_again_and_again():
+    key = Key()
+    key("SADD", *(b"%d" % at for at in range(1000)))
+    refill = [b"sadd", *(b"%d" % at for at in range(1000))]
+    calls = [[b"del"], refill, [b"spop"]] * 10
+    assert len(set(execute(calls, key.cell).answers[2::3])) > 7
