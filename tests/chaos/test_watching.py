@@ -134,8 +134,9 @@ def test_a_look_meanwhile_counts_what_is_under_way_as_unknown():
 def test_clocks_are_as_far_apart_as_the_scenario_ever_moved_them(monkeypatch):
     errors_s = []
 
-    def note(_history, *, clock_error_s, evictions, restarts_s):
+    def note(_history, *, clock_error_s, evictions, restarts_s, doubts):
         assert not evictions
+        assert not doubts
         assert not restarts_s
         errors_s.append(clock_error_s)
         return []

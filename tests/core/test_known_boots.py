@@ -8,7 +8,7 @@ NOW_MS = 1_700_000_000_000
 def known(*boots):
     found = KnownBoots()
     for boot in boots:
-        found.note("n1", boot)
+        found.note_proven("n1", boot)
     return found
 
 
@@ -18,6 +18,12 @@ def test_a_boot_that_the_journal_lacks_is_found():
     assert boots.without_journal("n1", 30, [10], NOW_MS) == 20
     assert boots.without_journal("n1", 40, [10, 20], NOW_MS) == 30
     assert boots.without_journal("n2", 30, [10], NOW_MS) == 0
+
+
+def test_a_boot_that_may_have_saved_nothing_is_not_missed():
+    boots = known(10)
+    boots.note("n1", 20)
+    assert boots.without_journal("n1", 30, [10], NOW_MS) == 0
 
 
 def test_what_was_before_the_journal_does_not_matter():

@@ -59,6 +59,7 @@ async def test_status():
             "memory_bytes": 7 + RECORD_OVERHEAD_BYTES,
             "memory_max": 0,
             "disk": None,
+            "loss": None,
             "placement": 1,
             "wall_ms": WALL_MS,
             "clock_offset_max_ms": 500,

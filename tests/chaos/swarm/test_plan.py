@@ -98,7 +98,12 @@ def is_atomic(load):
 
 
 def is_mixed(load):
-    return load.options.get("mixed", False)
+    return load.options.get("mixed", False) and not is_cold(load)
+
+
+def is_cold(load):
+    """Whether a load has keys of its own that are rarely written, for worlds with disks."""
+    return load.options.get("key_prefix") == "cold"
 
 
 def test_in_most_plans_clients_duel_for_registers_and_counters():
@@ -122,7 +127,9 @@ def test_in_a_third_of_the_plans_nothing_ends_and_in_some_touches_outlive_values
     lasting = outliving = 0
     for seed in SEEDS:
         loads = [
-            load.options for load in draw(seed).loads if not (is_atomic(load) or is_mixed(load))
+            load.options
+            for load in draw(seed).loads
+            if not (is_atomic(load) or is_mixed(load) or is_cold(load))
         ]
         kinds = {kind for load in loads for kind in load["mix"]}
         lasting += kinds.isdisjoint({"set_ttl", "touch", "delete", "delete_many"})
@@ -195,7 +202,7 @@ def test_a_plan_can_be_read():
 
 
 def test_kinds_are_added_taken_away_or_listed():
-    assert chosen_kinds("+duplicate_requests") == (*DEFAULT_KINDS, "duplicate_requests")
+    assert {*chosen_kinds("+duplicate_requests")} == {*DEFAULT_KINDS, "duplicate_requests"}
     assert chosen_kinds("-drop,-pause") == tuple(
         kind for kind in DEFAULT_KINDS if kind not in ("drop", "pause")
     )

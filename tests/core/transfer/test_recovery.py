@@ -4,6 +4,8 @@ import itertools
 
 import pytest
 
+from cluster.core.journal.ledger import JournalLedger
+from cluster.core.journal.replay import Replay
 from cluster.core.membership.peer_directory import BOOT_SLACK_MS
 from cluster.core.messages.operations import Origin
 from cluster.core.replication import voting_copies
@@ -18,6 +20,7 @@ from cluster.core.storage.evicting_table import EvictingTable
 from cluster.core.storage.popularity import Popularity
 from cluster.core.storage.record import make
 from cluster.core.storage.table import RecordTable
+from cluster.core.storage.unsaved import Unsaved
 from cluster.core.transfer import recovery
 from cluster.core.transfer.recovery import Recovery
 from cluster.core.transfer.source import TransferReply, WarmBits, WarmBitsHeard
@@ -35,7 +38,7 @@ def boot_at(wall_ms):
 class World:
     """The node n1 of a ring, which gets messages from n2."""
 
-    def __init__(self, nodes=3, table=None):
+    def __init__(self, nodes=3, table=None, *, has_disk=False):
         ids = itertools.count(1)
         settings, clock = Settings(node_id="n1", boot=boot_at(WALL_MS)), HybridClock(500)
         table = RecordTable(PARTITIONS) if table is None else table
@@ -44,7 +47,8 @@ class World:
         self.coordinator.context.wall_ms = WALL_MS
         self.routes = self.coordinator.routes
         voting = VotingCopies("n1", PARTITIONS)
-        self.recovery = Recovery(voting, self.coordinator)
+        ledger = JournalLedger(Unsaved(PARTITIONS), found=Replay(PARTITIONS))
+        self.recovery = Recovery(voting, self.coordinator, ledger if has_disk else None)
         self.boot = boot_at(WALL_MS - 1000)
 
     def hear(self, bits=b"", boots=(), version=1):
@@ -272,7 +276,7 @@ KEY = b"register"
 @pytest.mark.parametrize("others_recover", [True, False])
 def test_acceptors_that_restarted_together_refuse_ballots_from_before(has_disk, others_recover):
     """Their disks have the records that they accepted, but not their promises."""
-    world = World()
+    world = World(has_disk=has_disk)
     recovery, acceptor = world.recovery, world.coordinator.acceptor
     recovery.enter_ring(view_of(3), {})
     if has_disk:

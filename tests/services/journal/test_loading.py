@@ -106,7 +106,8 @@ async def test_files_of_format_1_open_for_ever():
     }
     assert table.retired_registers.of(b"d") == REGISTER[:16]
     assert table.watermarks.saved(0) == bytes(7) + b"\x04"
-    assert list(table.ended) == [(b"b", 1_000)]
+    assert table.expire(2_000, 100) == 1
+    assert table.get(b"b") == r.expiry_marker(EXPIRING)
     assert clock.tick(0) > 9 << 16
 
 
