@@ -197,7 +197,7 @@ class CopyRecovery:
         clock = self._coordinator.context.clock
         return clock.read(self._environment.wall_ms()) + (CEILING_MS << COUNTER_BITS)
 
-    def on_saved(self, ctx: Context[Any]) -> None:
+    def on_saved(self) -> None:
         """Pass on what the journal has saved, if that is more than records."""
         journal, x = self._journal, self._coordinator.context
         assert journal is not None, "else nothing is saved"
@@ -205,10 +205,7 @@ class CopyRecovery:
             x.ceiling = journal.ceiling
         if journal.saved != self._saved:
             self._saved = journal.saved
-            before = self.voting.recovering_bits
             self.recovery.on_saved()
-            if self.voting.recovering_bits != before:
-                self._tell_puller(ctx)
             self._tell_progress()
             self._on_change()
 

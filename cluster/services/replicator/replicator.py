@@ -265,9 +265,9 @@ class Replicator(Behaviour[Any]):
         for node, some in answers.items():
             mail.send(node, Outgoing(header, some))
 
-    def _on_saved(self, ctx: Context[Any], message: ChangesSaved) -> None:
+    def _on_saved(self, _ctx: Context[Any], message: ChangesSaved) -> None:
         """Send the replies and reports that waited for the disk."""
-        self._recovering.on_saved(ctx)
+        self._recovering.on_saved()
         for batch in () if self._held is None else self._held.release(message.turn):
             header = self._mail.header()
             for node, answers in batch.answers.items():
