@@ -86,9 +86,19 @@ class Forgetting:
         """Note that a node has all its copies."""
         self._recovered_s.setdefault(node, now_s)
         for crash in self.crashes:
-            crash.recovering.discard(node)
+            if node not in crash.recovering:
+                continue
+            crash.recovering.remove(node)
             if len(crash.recovering) < crash.majority:
                 crash.over_s = min(crash.over_s, now_s)
+                if len(crash.forgotten) - len(crash.recovering) >= crash.majority:
+                    self._leave_behind(crash)
+
+    def _leave_behind(self, crash: MajorityCrash) -> None:
+        """Note that a majority has all that is left of the writes before a crash."""
+        for node in crash.recovering.intersection(self._forgotten):
+            spans = self._forgotten[node]
+            spans[:] = [(start, end) for start, end in spans if end > crash.at_s]
 
     def _saved_s(self, node: str, now_s: float) -> float:
         """Return up to when the disk of a node has to have its writes."""

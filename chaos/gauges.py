@@ -35,6 +35,7 @@ BASELINE: Final[Mapping[str, float]] = {
     "requests pending": 0,
     "rounds": 0,
     "rounds to deliver": 0,
+    "bytes of failed writes": 0,
 }
 """The highest value that each gauge may have while there are no requests."""
 

@@ -315,14 +315,20 @@ def _outage(scene: Scene) -> list[PlanStep]:
     if rng.random() < 0.4:  # noqa: PLR2004 - a share
         steps += _bad_disks(scene)
     if rng.random() < 0.4:  # noqa: PLR2004 - a share
-        newcomer = f"n{len(names) + 1}"
-        subjects = rng.choice((("join", newcomer), ("replace", scene.node(), newcomer)))
-        if len(names) > 3 and rng.getrandbits(1):  # noqa: PLR2004 - three members stay
-            subjects = ("leave", scene.node())
-        else:
-            steps.append(PlanStep(method="add_node", subjects=(newcomer,), at_s=-2.5))
-        steps.append(PlanStep(method="change", subjects=subjects, at_s=-scene.span(0.0, 1.5)))
+        steps += _change_just_before(scene)
+    if fate == LATE and rng.random() < 0.4:  # noqa: PLR2004 - a share
+        options["emptied"] = rng.choice([name for name in names if name != scene.victim])
     return [*steps, PlanStep(method="outage", subjects=nodes, options=options)]
+
+
+def _change_just_before(scene: Scene) -> list[PlanStep]:
+    """Begin a ring change so shortly before a moment that it may be in any phase then."""
+    newcomer = f"n{len(scene.names) + 1}"
+    subjects = scene.rng.choice((("join", newcomer), ("replace", scene.node(), newcomer)))
+    steps = [PlanStep(method="add_node", subjects=(newcomer,), at_s=-2.5)]
+    if len(scene.names) > 3 and scene.rng.getrandbits(1):  # noqa: PLR2004 - three members stay
+        subjects, steps = ("leave", scene.node()), []
+    return [*steps, PlanStep(method="change", subjects=subjects, at_s=-scene.span(0.0, 1.5))]
 
 
 def _bad_disks(scene: Scene) -> list[PlanStep]:

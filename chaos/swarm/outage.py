@@ -3,7 +3,8 @@
 The cut waits for nothing. The nodes come back in any order, maybe with other clocks, and maybe the
 power fails again meanwhile. One of them may come late, never, with an empty disk or an old one.
 The keys that were written last are read before a late node returns, and after that: so its disk
-cannot bring a lost write back unseen.
+cannot bring a lost write back unseen. It may return beside a node that has just lost its disk, and
+reach that one first.
 """
 
 import random
@@ -25,6 +26,9 @@ FATES: Final = (LATE, NEVER, EMPTY, OLD)
 BACK_S: Final = 15.0
 """Seconds within which a majority of nodes with their disks has to serve, once no fault is left."""
 
+ALONE_S: Final = 6.0
+"""How long a late node reaches only the node with the empty disk."""
+
 LOOK_S: Final = 0.2
 READ_BACK_S: Final = 2.0
 """The keys that were written within this time before a cut are read after it."""
@@ -45,6 +49,7 @@ class Outage:
         ahead: a node whose clock is two hours ahead when it starts; empty: none.
         victim: the node with the `fate`.
         fate: one of `FATES`; empty: the victim comes back like the others.
+        emptied: a node that restarts with an empty disk when the late one returns; empty: none.
     """
 
     down_s: float
@@ -54,6 +59,7 @@ class Outage:
     ahead: str = ""
     victim: str = ""
     fate: str = ""
+    emptied: str = ""
 
 
 async def play_outage(
@@ -91,7 +97,7 @@ async def play_outage(
     if fate == LATE:
         await _served(world, is_calm)
         await _read_back(world, cut_s)
-        await _start(world, [outage.victim], outage, rng)
+        await _start_late(world, outage, rng)
     await _served(world, is_calm)
     await _read_back(world, cut_s)
 
@@ -108,6 +114,19 @@ async def _start(world: World, nodes: Sequence[str], outage: Outage, rng: random
     async with trio.open_nursery() as nursery:
         for node in nodes:
             nursery.start_soon(start, node, rng.uniform(0.0, outage.apart_s))
+
+
+async def _start_late(world: World, outage: Outage, rng: random.Random) -> None:
+    """Start the late node, maybe beside one that could take its lost writes for the truth."""
+    if not outage.emptied or not await world.power_cut(outage.emptied):
+        await _start(world, [outage.victim], outage, rng)
+        return
+    world.replace_disk(outage.emptied)
+    both = [outage.victim, outage.emptied]
+    apart = world.partition(outage.victim, [node for node in world.nodes if node not in both])
+    await _start(world, both, outage, rng)
+    await world.sleep(ALONE_S)
+    apart.stop()
 
 
 async def _served(world: World, is_calm: Callable[[], bool]) -> None:

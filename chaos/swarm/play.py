@@ -20,6 +20,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from typing import Final
 
+import attrs
 import trio
 
 from chaos.faults import FaultHandle
@@ -184,6 +185,8 @@ class _Steps:
             outage = Outage(down_s=outage.down_s, apart_s=outage.apart_s)
             await play_outage(world, nodes, outage, rng, lambda: self._has_ended)
             return
+        if self._loses_another_disk:
+            outage = attrs.evolve(outage, emptied="")
         async with self._outages:
             self._held_back = outage.victim
             if outage.fate == NEVER and world.states[outage.victim] in (UP, PAUSED):
@@ -192,6 +195,13 @@ class _Steps:
             self._held_back = ""
         if outage.victim:
             await self._restart(outage.victim)
+
+    @property
+    def _loses_another_disk(self) -> bool:
+        """Whether `Outage.emptied` could leave too few disks for any promise."""
+        steps = self._plan.steps
+        fates = sum("fate" in step.options for step in steps)
+        return bool(self._plan.lost) or fates > 1 or any(s.method == "lose_disk" for s in steps)
 
     async def _may_forget(self, step: PlanStep) -> bool:
         """Whether, after this step, at most a minority of a key's copies has lost its memory.

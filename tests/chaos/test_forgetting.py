@@ -52,6 +52,16 @@ def test_a_node_that_is_long_away_costs_no_older_write():
     assert doubt(forgetting, "n3") == Doubt(99.0, 100.0)
 
 
+def test_a_late_node_beside_a_lost_disk_costs_nothing_that_the_majority_has_kept():
+    forgetting = Forgetting(1.0)
+    cut(forgetting, 10.0)
+    for node in ("n1", "n2"):
+        forgetting.recovered(node, 20.0)
+    cut(forgetting, 30.0, "n1")
+    forgetting.lost_disk("n1", 30.0, 2)
+    assert doubt(forgetting) == Doubt(30.0, 30.0)
+
+
 def test_a_crash_is_over_when_less_than_a_majority_still_recovers():
     forgetting = Forgetting(1.0)
     cut(forgetting, 10.0)

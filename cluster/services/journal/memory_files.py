@@ -20,6 +20,8 @@ from cluster.services.journal.files import OLD
 class _File:
     data: bytearray
     synced: int = 0
+    is_torn: bool = False
+    """Whether it ends with a part of a write for which there was no room."""
 
     def after_crash(self, rng: random.Random) -> "_File":
         data = self.data[: rng.choice((self.synced, rng.randint(self.synced, len(self.data))))]
@@ -68,6 +70,11 @@ class MemoryFiles:
                 disk._files[number] = file.after_crash(rng)
         disk.aside.update(self.aside)
         return disk
+
+    @property
+    def wasted_bytes(self) -> int:
+        """The room that is taken by writes which failed for lack of room."""
+        return sum(len(file.data) - file.synced for file in self._files.values() if file.is_torn)
 
     def damage(self, number: int, at: int) -> None:
         """Change one byte of a segment."""
@@ -144,8 +151,10 @@ class MemoryFiles:
     async def append(self, number: int, content: bytes) -> None:
         """See `JournalFiles`."""
         await self._wait()
-        self._file(number).data += content[: len(content) // 2] if self.failure else content
+        file = self._file(number)
+        file.data += content[: len(content) // 2] if self.failure else content
         if self.failure:
+            file.is_torn = self.failure == errno.ENOSPC
             raise OSError(self.failure, os.strerror(self.failure))
 
     async def truncate(self, number: int, size: int) -> None:
@@ -153,7 +162,7 @@ class MemoryFiles:
         await self._wait()
         file = self._file(number)
         del file.data[size:]
-        file.synced = min(file.synced, size)
+        file.synced, file.is_torn = min(file.synced, size), False
 
     async def sync(self, number: int) -> None:
         """See `JournalFiles`."""

@@ -8,6 +8,7 @@ from cluster.core.known_boots import KnownBoots
 from cluster.core.ring.ring_consensus import RingConsensus
 from cluster.core.transfer.disk_recovery import DiskRecovery
 from cluster.core.transfer.loaded_copies import LoadedCopies
+from cluster.services.journal.journal import Journal
 from cluster.services.journal.memory_files import MemoryFiles
 from cluster.services.replicator.copy_recovery import CopyRecovery
 from cluster.services.ring.ring_agreement import RingAgreement
@@ -88,6 +89,17 @@ def every_boot_has_to_be_saved() -> Iterator[None]:
         boots._set_compared(node, boot, 0)
 
     with patch.object(KnownBoots, "note", proven):
+        yield
+
+
+@contextmanager
+def failed_writes_keep_their_room() -> Iterator[None]:
+    """What a full disk has taken of a write stays there, so the disk stays full."""
+
+    async def give_up(journal, error):
+        journal._on_failure(error)
+
+    with patch.object(Journal, "_give_up", give_up):
         yield
 
 

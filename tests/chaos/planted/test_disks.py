@@ -4,7 +4,14 @@ import pytest
 
 from chaos.swarm.draw import draw
 from chaos.swarm.judge import judge, play_plan
-from chaos.violation import DURABILITY, FENCING, LIVENESS, REGULAR_READS
+from chaos.violation import (
+    BOUNDED_QUEUES,
+    DURABILITY,
+    FENCING,
+    LIVENESS,
+    NO_INVENTED_VALUE,
+    REGULAR_READS,
+)
 from tests.chaos.planted import disk_bugs
 
 pytestmark = pytest.mark.swarm
@@ -19,6 +26,8 @@ pytestmark = pytest.mark.swarm
         (disk_bugs.one_clock_expires_values, 814, REGULAR_READS),
         (disk_bugs.late_disks_keep_their_writes, 281, DURABILITY),
         (disk_bugs.nothing_is_synced, 15, DURABILITY),
+        (disk_bugs.loaded_copies_are_given_at_once, 956, NO_INVENTED_VALUE),
+        (disk_bugs.failed_writes_keep_their_room, 700, BOUNDED_QUEUES),
     ],
     ids=lambda each: getattr(each, "__name__", None),
 )
