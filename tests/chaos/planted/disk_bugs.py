@@ -8,9 +8,9 @@ from cluster.core.known_boots import KnownBoots
 from cluster.core.ring.ring_consensus import RingConsensus
 from cluster.core.transfer.disk_recovery import DiskRecovery
 from cluster.core.transfer.loaded_copies import LoadedCopies
+from cluster.core.values import COUNTER_BITS
 from cluster.services.journal.journal import Journal
 from cluster.services.journal.memory_files import MemoryFiles
-from cluster.services.replicator.copy_recovery import CopyRecovery
 from cluster.services.ring.ring_agreement import RingAgreement
 
 
@@ -57,8 +57,14 @@ def everyone_has_to_be_back() -> Iterator[None]:
 
 @contextmanager
 def one_clock_expires_values() -> Iterator[None]:
-    """A node drops expired values before it has compared its clock with others."""
-    with patch.object(CopyRecovery, "is_clock_trusted", _always(True)):
+    """A node drops expired values as it loads them, by the clock of its machine alone."""
+    load = DiskRecovery.load
+
+    def expiring(recovery):
+        load(recovery)
+        recovery._x.table.expire(recovery._x.settings.boot >> COUNTER_BITS, 1 << 30)
+
+    with patch.object(DiskRecovery, "load", expiring):
         yield
 
 

@@ -83,8 +83,8 @@ def pulls_count_for_ever() -> Iterator[None]:
             self.__dict__.setdefault("_planted", {})[pulled.partition] = pulled
         return pulled
 
-    def remind(self: Pulls, *arguments: Any) -> list[Pulled]:
-        pulled, known = want(self, *arguments), self.__dict__.get("_planted", {})
+    def remind(self: Pulls, *arguments: Any, **options: Any) -> list[Pulled]:
+        pulled, known = want(self, *arguments, **options), self.__dict__.get("_planted", {})
         pulled += [known[each] for each in self._others if each in known]
         for source in self._sources.values():
             source.line = {each: None for each in source.line if each not in known}

@@ -10,7 +10,6 @@ from chaos.violation import (
     FENCING,
     LIVENESS,
     NO_INVENTED_VALUE,
-    REGULAR_READS,
 )
 from tests.chaos.planted import disk_bugs
 
@@ -23,7 +22,7 @@ pytestmark = pytest.mark.swarm
         (disk_bugs.changes_wait_for_no_disk, 1402, DURABILITY),
         (disk_bugs.no_ceiling, 379, FENCING),
         (disk_bugs.everyone_has_to_be_back, 10, LIVENESS),
-        (disk_bugs.one_clock_expires_values, 814, REGULAR_READS),
+        (disk_bugs.one_clock_expires_values, 814, DURABILITY),
         (disk_bugs.late_disks_keep_their_writes, 281, DURABILITY),
         (disk_bugs.nothing_is_synced, 15, DURABILITY),
         (disk_bugs.loaded_copies_are_given_at_once, 956, NO_INVENTED_VALUE),

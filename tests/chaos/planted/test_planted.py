@@ -12,7 +12,7 @@ Bugs that hardly any seed triggers have scenarios that always do: `test_levels_m
 import attrs
 import pytest
 
-from chaos.swarm.draw import draw
+from chaos.swarm.draw import NEEDS_DISKS, draw
 from chaos.swarm.judge import judge, play_plan
 from chaos.swarm.kinds import DEFAULT_KINDS
 from chaos.violation import (
@@ -31,17 +31,18 @@ from tests.chaos.planted import bugs
 
 pytestmark = pytest.mark.swarm
 
-FAULTS = tuple(kind for kind in DEFAULT_KINDS if kind != "ring")
-"""All faults except ring changes, for which `test_changing_ring` has bugs of its own."""
+FAULTS = tuple(kind for kind in DEFAULT_KINDS if kind not in {"ring", *NEEDS_DISKS})
+"""All faults except those of rings and disks: see `test_changing_ring` and `test_disks`."""
 SEEDS_MAX = 100
 FIRST_SEED = {
     bugs.stamps_the_wrong_way_in_reads: 3,
-    bugs.tombstones_ignored: 8,
+    bugs.tombstones_ignored: 18,
     bugs.a_replicator_that_forgets: 9,
     bugs.writes_repeated_elsewhere: 2,
+    bugs.sessions_that_forget: 5,
     bugs.reads_without_write_back: 1,
     bugs.acknowledged_but_not_stored: 3,
-    bugs.accepts_without_a_look_at_promises: 3,
+    bugs.accepts_without_a_look_at_promises: 8,
     bugs.reads_without_agreement: 3,
 }
 """For bugs that few seeds show, the seed to begin with."""
