@@ -17,6 +17,7 @@ from tests.cluster.test_disk_majority import (
     SAVED_S,
     back,
     cut,
+    read,
     start,
     with_disks,
     write,
@@ -118,6 +119,23 @@ async def test_an_old_fence_does_not_destroy_the_last_copy_in_a_damaged_journal(
         await back(cluster, *NAMES)
         await trio.sleep(SAVED_S)
         assert any(b"on two disks" in data for data in cluster.disks["n3"].aside.values())
+
+
+@virtual(horizon_s=200)
+async def test_a_journal_stays_whole_through_many_boots_with_a_full_disk():
+    async with with_disks() as cluster:
+        await write(cluster, OLD)
+        mend = cluster.break_disk("n1", 0.0, errno.ENOSPC)
+        for _ in range(8):
+            cluster.kill("n1")
+            await start(cluster, "n1")
+            await trio.sleep(0.5)
+            assert cluster["n1"].node.journal.ledger.found.is_whole
+        mend()
+        await trio.sleep(5)
+        cut(cluster)
+        await back(cluster, "n1", "n2")
+        assert await read(cluster) == OLD
 
 
 @pytest.mark.parametrize("apart_s", [0, 5])

@@ -86,14 +86,19 @@ async def load_journal(
         if segment.head is not None:
             _check(segment.head, cluster, node_id, partitions)
         is_damaged, end = await replay_segment(segment, following, replay)
-        ledger.last, ledger.last_bytes = segment.number, end
+        if following is None and segment.head is None and not is_damaged:
+            # It is begun again: a second one without a head would make this one count as damaged.
+            ledger.last = segment.number - 1
+        else:
+            ledger.last, ledger.last_bytes = segment.number, end
         if is_damaged:
             damaged.update(number for number, _ in sizes[: place + 1])
         if following is not None:
             segment = following
     # The next segment will record how much of this one was readable. So that part has to be on the
     # disk: a power cut must not undo it.
-    await files.sync(ledger.last)
+    if ledger.last in ledger.upkeep.sizes:
+        await files.sync(ledger.last)
     replay.end(sizes[0][0])
     if segment.head is None and not replay.is_strict:
         replay.is_closed = False  # the node may have served while its disk took nothing

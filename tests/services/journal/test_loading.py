@@ -204,7 +204,7 @@ async def test_a_segment_that_had_just_begun_is_nothing(size):
     files = await written(first, second[:size])
     ledger, told = await load(files)
     assert told == []
-    assert (ledger.last, ledger.last_bytes) == (2, 0)
+    assert (ledger.last, ledger.last_bytes) == (1, len(first)), "its number is used again"
     assert records(ledger).keys() == {b"a", b"b", b"c"}
     files = await written(first, second[:size], segment(head(3), Portion([], [b"f"], [VALUE])))
     ledger, told = await load(files)
