@@ -135,8 +135,8 @@ def _lost_writes(writes: Sequence[Operation], likeliest: int) -> Iterator[Sequen
 
 def _kept(one: Operation, doubt: Doubt) -> list[Operation]:
     """Return what is still known of an operation within the span that is not a lost write."""
-    if one.action in LIFE and _is_ok(one):
-        return [_unknown(one)]
+    if one.action in LIFE:
+        return [_unknown(one) if _is_ok(one) else one]
     if not one.is_write:
         return []  # it may have seen a lost write
     return [_as_of(one, doubt.until_s) if _is_ok(one) else one]

@@ -102,6 +102,10 @@ OUTAGES_MAX: Final = 2
 DISK_LOAD_SHARE: Final = 0.4
 """Part of their usual rate at which clients work in plans with disks, which last longer."""
 
+DISK_MOVES_FACTOR: Final = 4
+"""How much faster copies move in plans with disks. These have more keys, and a power cut makes a
+move begin again; it still has to end in the time that all plans allow."""
+
 NODES: Final = (3, 3, 4, 5, 5, 6)
 OUTCAST_RATE: Final = 0.5
 OCCURRENCES_MAX: Final = 3
@@ -139,6 +143,8 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS) -> Plan:
         options["data_dir"], victim = "disk", disks.choice(names)
         if disks.random() < STRICT_SHARE:
             options["fsync_interval_s"] = 0.0
+        if rate := options.get("rebalance_rate"):
+            options["rebalance_rate"] = rate * DISK_MOVES_FACTOR
     moments = [rng.uniform(FIRST_S, LAST_S - 2.0) for _ in range(rng.choice(MOMENTS))]
     steps = _steps(seed, on, names, moments, spare, victim)
     lost = list(dict.fromkeys(filter(None, (step.ends_for_good for step in steps))))

@@ -103,3 +103,11 @@ def test_increments_are_lost_in_their_own_order_not_in_that_of_their_answers(tot
     make.incr("c2", 3, (9.1, 9.4), amount=2)
     make.incr("c1", total, (20, 21), amount=100)
     assert (judged(make, CUT) == []) is holds
+
+
+def test_a_change_of_life_that_timed_out_within_the_span_may_have_happened_before():
+    make = Maker()
+    make.set("c1", "value", (1, 2), "10")
+    make.add("expire", "c1", (8, 9.5), ttl_s=3.0, outcome="unknown")
+    make.get("c2", None, (20, 21))
+    assert judged(make, CUT) == []
