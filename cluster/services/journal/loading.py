@@ -104,6 +104,18 @@ async def load_journal(
         replay.is_closed = False  # the node may have served while its disk took nothing
     ledger.found = replay
     _check_ring(ledger.ring_found, replication_factor)
+    _note_gaps(ledger, replay, damaged, warn)
+    ledger.loaded = RecordTable(partitions)
+    for _ in replay.restore_into(ledger.loaded):
+        await trio.lowlevel.checkpoint()
+    ledger.known_boots.restore(replay.known_boots)
+    return LoadedJournal(ledger, files)
+
+
+def _note_gaps(
+    ledger: JournalLedger, replay: Replay, damaged: set[int], warn: Callable[[str], object]
+) -> None:
+    """Plan to save everything again if segments are missing, damaged or still to be set aside."""
     ledger.is_incomplete = not damaged and not replay.is_whole
     if ledger.is_incomplete:
         warn(
@@ -119,11 +131,6 @@ async def load_journal(
             "saved before is not used, since newer values and deletes may be lost with it; the "
             "other owners send it again. The files are kept with the ending .damaged"
         )
-    ledger.loaded = RecordTable(partitions)
-    for _ in replay.restore_into(ledger.loaded):
-        await trio.lowlevel.checkpoint()
-    ledger.known_boots.restore(replay.known_boots)
-    return LoadedJournal(ledger, files)
 
 
 async def set_journal_aside(journal: LoadedJournal) -> None:
