@@ -25,7 +25,9 @@ LIMITS: Final[Mapping[str, float]] = {
 }
 """The highest value that each gauge may ever have."""
 
-INSIDE_ONLY: Final = frozenset(("rounds to deliver", "outcomes of a session"))
+INSIDE_ONLY: Final = frozenset(
+    ("rounds to deliver", "outcomes of a session", "bytes of failed writes")
+)
 """Gauges that only simulated nodes have; real processes do not report them."""
 
 BASELINE: Final[Mapping[str, float]] = {

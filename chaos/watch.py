@@ -85,8 +85,8 @@ def sample_of(cluster: SimulatedCluster, name: str, *, quiet: bool = False) -> G
     """
     life = cluster[name]
     gauges = _waiting(life) | _held(life)
-    if name in cluster.disks:
-        gauges["bytes of failed writes"] = cluster.disks[name].wasted_bytes
+    disk = cluster.disks.get(name)
+    gauges["bytes of failed writes"] = 0 if disk is None else disk.wasted_bytes
     return GaugeSample(at_s=cluster.clock.current_time(), node=name, gauges=gauges, quiet=quiet)
 
 
