@@ -6,7 +6,7 @@ import trio
 from actors.tracing import TraceReader
 from chaos import world as worlds
 from chaos.checkers.key_history import CLOCK_ERROR_S
-from chaos.gauges import BASELINE, INSIDE_ONLY, LIMITS
+from chaos.gauges import BASELINE, LIMITS
 from chaos.history import OperationOutcome
 from chaos.run import Verdict
 from chaos.scenario import Scenario, run_simulated
@@ -84,7 +84,7 @@ def test_what_clients_have_not_settled_and_what_is_not_delivered_are_gauged():
     # With a detector nothing is left to deliver as soon as n3 does not answer.
     unprobed = Scenario("test", spied, options={"membership": "static"})
     assert not run_simulated(unprobed, seed=1, nodes=3).error
-    for gauge in sorted(INSIDE_ONLY):
+    for gauge in ("rounds to deliver", "outcomes of a session"):
         assert max(each.gauges[gauge] for each in samples) > 0, gauge
 
 
