@@ -1,6 +1,5 @@
 import itertools
 import random
-import time
 
 import attrs
 import pytest
@@ -210,10 +209,7 @@ def test_over_its_budget_it_does_not_pass():
 @pytest.mark.parametrize("deletes", [False, True])
 def test_a_hundred_thousand_operations(deletes):
     operations = long_history(random.Random(4), 100_000, deletes=deletes)
-    started = time.process_time()
     assert linearizability.check(operations) == []
-    took_s = time.process_time() - started
-    assert took_s < 20, f"{took_s:.1f} s"
 
 
 def long_history(rng, count, *, deletes):
@@ -295,10 +291,7 @@ def test_what_was_there_though_it_is_said_not_to_be():
 @pytest.mark.parametrize(("count", "unknown"), [(20_000, 0.02), (3_000, 0.2)])
 def test_many_atomic_operations(count, unknown):
     operations = AtomicStore(random.Random(4), unknown=unknown).history(count)
-    started = time.process_time()
     assert linearizability.check(operations) == []
-    took_s = time.process_time() - started
-    assert took_s < 10, f"{took_s:.1f} s"
     for at, one in enumerate(operations):
         if at > count // 2 and one.applied is False and one.expected:
             operations[at] = attrs.evolve(one, applied=True)

@@ -1,7 +1,7 @@
 """All checkers together, over whole histories."""
 
+import cProfile
 import random
-import time
 
 import attrs
 import pytest
@@ -177,12 +177,14 @@ def test_operations_still_open_at_the_end():
     assert check_history(history) == []
 
 
-def test_twenty_thousand_operations_take_no_time():
-    history = busy_history(random.Random(1), 20_000, keys=50)
-    started = time.process_time()
-    assert check_history(history) == []
-    took_s = time.process_time() - started
-    assert took_s < 3, f"{took_s:.2f} s"
+def test_the_work_grows_in_step_with_the_history():
+    def calls(count):
+        history = busy_history(random.Random(1), count, keys=5)
+        with cProfile.Profile() as profile:
+            assert check_history(history) == []
+        return sum(each.callcount for each in profile.getstats())
+
+    assert calls(2_000) < 5 * calls(500)
 
 
 def busy_history(rng, count, *, keys):
