@@ -5,8 +5,8 @@ import pytest
 from cluster.client.machine.operations_in_flight import SIGN_S, SILENT_MIN_S
 from cluster.client.machine.slow_nodes import CLOSE_AFTER_S, LATE_MIN_S
 from cluster.core.messages.operations import FailureCode, Read, Refused
-from cluster.errors import Timeout, Unavailable
-from tests.client.fakes import address_of
+from cluster.errors import Overloaded, Timeout, Unavailable
+from tests.client.fakes import FakeNode, address_of
 from tests.client.world import World, cluster
 
 NAMES = ["n1", "n2", "n3", "n4", "n5"]
@@ -129,3 +129,14 @@ def test_a_node_that_stands_still_alone_is_left_out():
         write = world.set(b"k%d" % number, timeout=1.0)
         wait_for(world, write)
     assert type(write.outcomes[0]) is bytes
+
+
+def test_a_call_is_retried_at_a_node_that_has_no_ring_yet():
+    """Seed 600269 of the swarm: a client that knew no owners failed by an assertion."""
+    node = FakeNode("n1", 1)
+    node.script = lambda asked: Refused(asked.request_id, FailureCode.OVERLOADED, "busy", 50)
+    world = World([node], [address_of("n1")])
+    operation = world.get(b"k", timeout=1.0)
+    wait_for(world, operation)
+    assert isinstance(operation.outcomes[0], Overloaded)
+    assert len(node.requests) > 1

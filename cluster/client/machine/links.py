@@ -215,8 +215,9 @@ class Links:
         """Return since when fewer of these owners answer than a level needs; inf: enough do."""
         links = [self.up[node] for node in owners if node in self.up]
         late = [link.unanswered_since for link in links if link.is_awaited]
-        is_enough = len(owners) - len(late) >= level.needed(len(owners))
-        return inf if is_enough or not late else max(late)
+        if not late:  # also while no ring is known, and so no owner
+            return inf
+        return inf if len(owners) - len(late) >= level.needed(len(owners)) else max(late)
 
     @property
     def is_complete(self) -> bool:
