@@ -51,6 +51,7 @@ LARGE_BYTES: Final = 256 * 1024
 ANSWERED_AT_ONCE_BYTES: Final = 2 << 20
 """Most bytes of the answers to the reads of a pipeline, if they are not to be made one by one."""
 
+IN_PART: Final = "ERR the command was executed in part, so that some keys are written: "
 TOO_LONG: Final = "ERR the answer would have more bytes than nodes hold for it: ask for fewer keys"
 NO_ROOM: Final = "TRYAGAIN this node holds too many answers for clients that have not read them yet"
 
@@ -73,7 +74,7 @@ Place: TypeAlias = tuple[KeyStep, int]
 class Several:
     """The calls of a command that takes several keys."""
 
-    join: Join
+    command: RedisCommand
     places: list[Place]
 
 
@@ -180,7 +181,7 @@ class CommandBatch:
             self._place(command, prefix + words[at], words[at + 1 : at + step])
             for at in range(command.first, len(words), step)
         ]
-        self._jobs.append(Several(command.join, places))
+        self._jobs.append(Several(command, places))
         return True
 
     def _place(self, command: RedisCommand, key: bytes, arguments: Sequence[bytes]) -> Place:
@@ -238,7 +239,7 @@ class CommandBatch:
             return own, len(own.calls) - 1
 
         if isinstance(job, Several):
-            batch._jobs.append(Several(job.join, list(map(moved, job.places))))
+            batch._jobs.append(Several(job.command, list(map(moved, job.places))))
         else:
             batch._jobs.append(job if isinstance(job, Problem) else moved(job))
         return batch, size_bytes
@@ -479,7 +480,7 @@ async def run_large(
     prefix: bytes,
 ) -> Answer:
     """Execute a command with very many keys, some of them at a time; see `CommandBatch.add`."""
-    join, answers = command.join, list[Answer]()
+    whole, join, answers = command, command.join, list[Answer]()
     size = KEYS_AT_ONCE * command.step
     for at in range(command.first, len(words), size):
         if answers:
@@ -492,7 +493,7 @@ async def run_large(
         if answers[-1] in (TOO_LONG, NO_ROOM):
             return answers[-1]
     if join is not Join.LIST:
-        return _joined(join, answers)
+        return _joined(whole, answers)
     problem = next((each for each in answers if isinstance(each, Problem)), None)
     return problem or [each for part in answers if isinstance(part, list) for each in part]
 
@@ -502,14 +503,16 @@ def answer_of(job: Job) -> Answer:
     if isinstance(job, Problem):
         return job
     if isinstance(job, Several):
-        return _joined(job.join, [step.answers[at] for step, at in job.places])
+        return _joined(job.command, [step.answers[at] for step, at in job.places])
     step, at = job
     return step.answers[at]
 
 
-def _joined(join: Join, answers: Sequence[Answer]) -> Answer:
+def _joined(command: RedisCommand, answers: Sequence[Answer]) -> Answer:
     """The answer to a command, given those for each of its keys."""
-    problems = [each for each in answers if isinstance(each, Problem)]
+    join, problems = command.join, [each for each in answers if isinstance(each, Problem)]
+    if problems and command.is_write:
+        return _failure_of_write(problems, answers)
     if join is Join.LIST:  # as Redis: no text, no value
         problems = [each for each in problems if not each.startswith("WRONGTYPE")]
         if not problems:
@@ -522,6 +525,15 @@ def _joined(join: Join, answers: Sequence[Answer]) -> Answer:
     if join is Join.SUM:
         return sum(each for each in answers if isinstance(each, int))
     return _SETS[join](*(each for each in answers if isinstance(each, frozenset)))
+
+
+def _failure_of_write(problems: Sequence[Problem], answers: Sequence[Answer]) -> Problem:
+    """The error of a write of several keys. It says that nothing was done only if that is so."""
+    worst = max(problems, key=lambda each: (each.startswith(IN_PART), each.startswith("ERR")))
+    is_partial = any(each and not isinstance(each, Problem) for each in answers)
+    if is_partial and not worst.startswith(IN_PART):
+        return Problem(IN_PART + worst.removeprefix("ERR "))
+    return worst
 
 
 _SETS: Final[Mapping[Join, Callable[..., frozenset[bytes]]]] = {

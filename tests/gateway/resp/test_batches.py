@@ -1,11 +1,13 @@
-"""A command with many keys requests them in portions."""
+"""Commands with several keys: their portions, and their errors."""
 
 from itertools import count
 
+import pytest
+
 from cluster.core.commands.answers import Problem
 from cluster.core.commands.table import COMMANDS
-from cluster.errors import Unavailable
-from cluster.gateway.resp.batches import KEYS_AT_ONCE, CommandBatch
+from cluster.errors import Timeout, Unavailable
+from cluster.gateway.resp.batches import IN_PART, KEYS_AT_ONCE, CommandBatch
 
 
 class Store:
@@ -43,3 +45,24 @@ async def test_a_key_that_cannot_be_read_is_not_answered_as_absent():
         batch = CommandBatch(Broken(), 100, lambda: 1)
         batch.add(COMMANDS["mget"], [b"mget", *keys])
         assert await batch.run() == [answer]
+
+
+@pytest.mark.parametrize(
+    ("outcomes", "answer"),
+    [
+        ((Unavailable("down"), Unavailable("down")), "CLUSTERDOWN down"),
+        ((Unavailable("down"), Timeout("late")), "ERR late"),
+        ((Unavailable("down"), b"stamp"), f"{IN_PART}CLUSTERDOWN down"),
+    ],
+)
+async def test_a_write_of_several_keys_says_that_nothing_was_done_only_if_so(outcomes, answer):
+    class Broken(Store):
+        def begin_write(self, *_):
+            return None
+
+        async def stamps(self, *_):
+            return outcomes
+
+    batch = CommandBatch(Broken(), 100, lambda: 1)
+    batch.add(COMMANDS["mset"], [b"mset", b"a", b"1", b"b", b"2"])
+    assert await batch.run() == [Problem(answer)]

@@ -187,7 +187,7 @@ class TransactionPlan:
             places.append(part.place(database, words[at], call, is_write=command.is_write))
             yield
         is_one = command.join is Join.ONE
-        part.entries.append(places[0] if is_one else Several(command.join, places))
+        part.entries.append(places[0] if is_one else Several(command, places))
 
     def scope(self, watched: Collection[bytes]) -> str:
         """Which order the transaction needs, as the label of its metric."""
