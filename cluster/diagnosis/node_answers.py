@@ -27,6 +27,7 @@ METRICS: Final = (
     "connections",
     "connections_max",
     "clock_offset_seconds",
+    "resp_transactions_total",
 )
 """The metrics that the checks need, without `hypercache_dist_`."""
 
@@ -82,9 +83,10 @@ class NodeAnswers:
         rows = self.members.get("members", ())
         return [each["id"] for each in rows if each["id"] in owners and each["state"] != ALIVE]
 
-    def metric(self, name: str) -> float:
-        """Return the sum of a metric over its labels; 0 if the node has no such metric."""
-        return float(sum(each["value"] for each in self._series(name)))
+    def metric(self, name: str, **labels: str) -> float:
+        """Return the sum of the series with these labels; 0 if the node has no such metric."""
+        some = (each for each in self._series(name) if labels.items() <= each["labels"].items())
+        return float(sum(each["value"] for each in some))
 
     def in_an_hour(self, name: str) -> float:
         """Return the average growth of a counter per hour; for a younger node, its value so far."""

@@ -33,6 +33,8 @@ def check_traffic(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
     yield _hints(nodes)
     yield _comparisons(nodes)
     yield _connections(nodes)
+    if any(each.metric("resp_transactions_total") for each in nodes):
+        yield _transactions(nodes)
 
 
 def _warning(check: str, seen: Sequence[str], advice: str, well: str) -> Finding:
@@ -124,3 +126,23 @@ def _connections(nodes: Sequence[NodeAnswers]) -> Finding:
         "(docs/memory.md)"
     )
     return _warning("there is room for connections", seen, advice, "at all nodes")
+
+
+def _transactions(nodes: Sequence[NodeAnswers]) -> Finding:
+    """Check for transactions of Redis clients that need one step over several keys."""
+    seen = []
+    for each in nodes:
+        watching = each.metric("resp_transactions_total", scope="watch_across_keys")
+        partial = each.metric("resp_transactions_total", outcome="partial")
+        if watching or partial:
+            seen.append(
+                f"{each.id}: {watching:.0f} used WATCH with several keys, {partial:.0f} were "
+                f"executed in part, since its start {age_text(each.uptime_s)} ago"
+            )
+    several = sum(each.metric("resp_transactions_total", scope="several_keys") for each in nodes)
+    well = f"{several:.0f} used several keys, a step for each" if several else "all used one key"
+    advice = (
+        "the logs of these nodes name the clients and commands; keep the data of such a "
+        "transaction in one key (docs/redis.md, Transactions)"
+    )
+    return _warning("Redis transactions are whole", seen, advice, well)

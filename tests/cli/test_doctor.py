@@ -218,3 +218,26 @@ async def test_nobody_answers():
     ran = await world.run("doctor")
     assert ran.code == 3
     assert b"n9:1: cannot connect" in ran.out
+
+
+@pytest.mark.parametrize(
+    ("scope", "outcome", "word", "seen"),
+    [
+        ("one_key", "done", "ok", "all used one key"),
+        ("several_keys", "done", "ok", "7 used several keys"),
+        (
+            "several_keys",
+            "partial",
+            "LOOK",
+            "n2: 0 used WATCH with several keys, 7 were",
+        ),
+        ("watch_across_keys", "done", "LOOK", "n2: 7 used WATCH with several keys, 0 were"),
+    ],
+)
+def test_redis_transactions_that_need_one_step_for_several_keys(scope, outcome, word, seen):
+    series = [{"labels": {"scope": scope, "outcome": outcome}, "value": 7}]
+    stats = {"metrics": {"hypercache_dist_resp_transactions_total": {"series": series}}}
+    findings = diagnose(survey(stats=[Answer(NODES[1], stats)]))
+    (found,) = (each for each in findings if each.check == "Redis transactions are whole")
+    assert found.word == word
+    assert found.seen.startswith(seen)
