@@ -1,6 +1,11 @@
 """Clients that use the nodes as sentinels move on when their node freezes or dies."""
 
 import asyncio
+import subprocess
+import sys
+from functools import partial
+from pathlib import Path
+from subprocess import PIPE
 
 import pytest
 import redis
@@ -14,6 +19,7 @@ from tests.process.raw import UNHURRIED
 
 pytestmark = pytest.mark.process
 
+PROGRAMS = Path(__file__).with_name("sentinel_programs.py")
 ATTEMPTS = 10
 LOST = (redis.ConnectionError, redis.TimeoutError)
 OPTIONS = {"socket_timeout": 1, "socket_connect_timeout": 1, "retry": None}
@@ -58,3 +64,25 @@ async def test_clients_move_to_the_next_node(tmp_path):
             assert await run(third.evalsha, name, 0) == 7
         for each in sentinel.sentinels:
             each.close()
+
+
+async def test_django_redis_and_celery_move_to_the_next_node(tmp_path):
+    options = (*UNHURRIED, "--resp", "127.0.0.1:0")
+    async with launch_cluster(3, options=options, log_dir=tmp_path) as cluster:
+        first, second, _ = cluster.nodes
+        command = [sys.executable, PROGRAMS, *(node.resp for node in cluster.nodes)]
+        start = partial(subprocess.Popen, stdin=PIPE, stdout=PIPE, text=True, bufsize=1)
+        with await trio.to_thread.run_sync(start, command) as programs:
+
+            async def nodes_in_use(key):
+                programs.stdin.write(f"{key}\n")
+                return (await trio.to_thread.run_sync(programs.stdout.readline)).split()
+
+            assert await nodes_in_use("well") == [first.id] * 2
+            first.pause()
+            assert await nodes_in_use("frozen") == [second.id] * 2
+            first.resume()
+            await second.kill()
+            moved = await nodes_in_use("dead")
+            assert len(moved) == 2
+            assert second.id not in moved
