@@ -179,8 +179,15 @@ class SimulatedEnvironment(_Seeded):
     ) -> None:
         super().__init__(seed, transport, skew_ms, buggify_sites)
         self.now: Final = clock.current_time
+        self._clock: Final = clock
         self._wall_start_ms: Final = wall_start_ms
         self.entropy: Final = self.random("entropy").randbytes
+
+    def with_new_seed(self) -> "SimulatedEnvironment":
+        """Return an environment on the same host, whose random streams are others at each call."""
+        seed = int.from_bytes(self.entropy(_SEED_BYTES), "big")
+        host = self.transport, self._clock, self._wall_start_ms, self.skew_ms
+        return SimulatedEnvironment(seed, *host, self._buggify_sites)
 
     def wall_ms(self) -> int:
         """Return the wall clock at virtual time 0, plus virtual time, plus skew."""

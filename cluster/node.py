@@ -42,8 +42,8 @@ from cluster.gateway.exposed_files import exposure
 from cluster.gateway.faults import NodeFaults
 from cluster.gateway.http import open_http
 from cluster.gateway.identity_file import Identities, IdentityFile, identities_of
-from cluster.gateway.resp.face import open_resp
 from cluster.gateway.resp.parsing import check_parser
+from cluster.gateway.resp.port import SocketPort, open_resp
 from cluster.net.base import ConnectionLimits
 from cluster.net.certificates import Certificates
 from cluster.net.fault_rules import FaultTable
@@ -225,7 +225,7 @@ async def _run_boot(
         config,
         environment,
         http_listeners=listeners,
-        resp_listeners=resp_listeners,
+        resp_port=SocketPort(resp_listeners) if resp_listeners else None,
         threads=True,
         above=above,
         faults=faults,
@@ -236,7 +236,7 @@ async def _run_boot(
         journal=journal,
     )
     count_dropped(node.registry)
-    budget.add_metrics(node.registry)
+    node.budget.add_metrics(node.registry)
     if certificates is not None:
         certificates.add_metrics(node.registry)
 

@@ -9,12 +9,13 @@ from actors import ChildSpec, SupervisorSpec
 from cluster.assembly.membership_actors import is_first
 from cluster.assembly.wiring import Wiring, advertised
 from cluster.client.drivers.limits import SESSION_ID_BITS
+from cluster.environment import Environment
 from cluster.gateway.asking import ask
 from cluster.gateway.client_slots import ClientSlots
 from cluster.gateway.control import ControlApi
 from cluster.gateway.data_endpoints import DataEndpoints
 from cluster.gateway.front_door import FrontDoor, FrontDoorOptions
-from cluster.gateway.http import HttpActor, bound_address
+from cluster.gateway.http import HttpActor
 from cluster.gateway.http_app import make_app
 from cluster.gateway.http_data_client import HttpDataClient, OwnDriver
 from cluster.gateway.lag_injector import LAG_INJECTOR, LagInjector
@@ -23,12 +24,13 @@ from cluster.gateway.resp.face import RespFace
 from cluster.gateway.resp.handlers import Services
 from cluster.gateway.resp.keyspace import Keyspace
 from cluster.gateway.resp.local_requests import LocalRequests
+from cluster.gateway.resp.port import RespPort
 from cluster.gateway.resp.reports import Reports, settings_of
 from cluster.gateway.resp.scripts import Scripts
 from cluster.gateway.resp.store import RecordStore
 from cluster.gateway.resp.transactions.execution import Transactions
 from cluster.gateway.ring_automation import RING_TENDER, RingAutomation
-from cluster.net.certificates import Certificates, TrustInItself
+from cluster.net.certificates import Certificates
 from cluster.process.descriptors import ConnectionBudget
 from cluster.services.history.history_keeper import HistoryKeeper
 from cluster.services.ring.ring_keeper import FIRST_STARTUP_WAIT_S
@@ -43,20 +45,22 @@ class GatewayParts:
         bind: returns the address to listen at, `host:port`.
         on_bound: called with the address once the node listens.
         http_listeners: the sockets on which HTTP is served; none: HTTP is off.
-        resp_listeners: the same for clients of Redis.
+        resp_port: accepts clients of Redis; None: they are not served.
         stutters: whether the event loop can be made to lag.
         budget: limits how many connections are open.
         certificates: encrypt connections; None: connections are plain.
+        client_environment: returns the environment of a new client within this node.
     """
 
     control: Callable[[], ControlApi]
     bind: Callable[[], str]
     on_bound: Callable[[str], None]
     http_listeners: Sequence[socket.socket]
-    resp_listeners: Sequence[socket.socket]
+    resp_port: RespPort | None
     stutters: bool
     budget: ConnectionBudget
     certificates: Certificates | None
+    client_environment: Callable[[], Environment]
 
 
 def gateway_spec(wiring: Wiring, gateway: GatewayParts) -> SupervisorSpec:
@@ -66,8 +70,8 @@ def gateway_spec(wiring: Wiring, gateway: GatewayParts) -> SupervisorSpec:
         specs.append(ChildSpec("history", lambda: HistoryKeeper(wiring.node)))
     if gateway.http_listeners:
         specs.append(ChildSpec("http", lambda: _http(wiring, gateway)))
-    if gateway.resp_listeners:
-        specs.append(ChildSpec("resp", lambda: _resp(wiring, gateway)))
+    if (port := gateway.resp_port) is not None:
+        specs.append(ChildSpec("resp", lambda: _resp(wiring, gateway, port)))
     if gateway.stutters:
         timeout_s = wiring.config.request_timeout_s
         specs.append(
@@ -89,9 +93,10 @@ def _ring_tender(wiring: Wiring, gateway: GatewayParts) -> RingAutomation:
 
 def _http(wiring: Wiring, gateway: GatewayParts) -> HttpActor:
     config = wiring.config
-    own = gateway.certificates
-    trust = None if own is None else TrustInItself(own, gateway.bind)
-    client = HttpDataClient(gateway.bind, config.request_timeout_s, wiring.node.token, trust=trust)
+    own = gateway.client_environment
+    client = HttpDataClient(
+        gateway.bind, config.request_timeout_s, wiring.node.token, environment=own
+    )
     data = DataEndpoints(
         client.cache, config.value_max_bytes, config.read_consistency, config.write_consistency
     )
@@ -102,19 +107,19 @@ def _http(wiring: Wiring, gateway: GatewayParts) -> HttpActor:
         *gateway.http_listeners,
         registry=wiring.registry,
         connections_max=gateway.budget.http,
-        certificates=own,
+        certificates=gateway.certificates,
     )
 
 
-def _resp(wiring: Wiring, gateway: GatewayParts) -> RespFace:
-    config, own, environment = wiring.config, gateway.certificates, wiring.environment
-    trust = None if own is None else TrustInItself(own, gateway.bind)
-    client = OwnDriver(gateway.bind, config.request_timeout_s, wiring.node.token, trust=trust)
+def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort) -> RespFace:
+    config, environment = wiring.config, wiring.environment
+    own = gateway.client_environment
+    client = OwnDriver(gateway.bind, config.request_timeout_s, wiring.node.token, environment=own)
     rng, began = environment.random("resp"), environment.now()
     local = LocalRequests(
         wiring.node.actor("replicator"),
         environment.now,
-        rng.getrandbits(SESSION_ID_BITS),
+        int.from_bytes(environment.entropy(SESSION_ID_BITS // 8)),  # `rng` repeats at a restart
         config.request_timeout_s,
         wiring.node.actor("front_door"),
     )
@@ -125,8 +130,8 @@ def _resp(wiring: Wiring, gateway: GatewayParts) -> RespFace:
         config.write_consistency,
         local,
     )
-    places = ClientSlots(config.node_id, _clients_max(gateway), wiring.access_control.usages)
-    address = advertised(config.resp or "", bound_address(gateway.resp_listeners[0]))
+    places = ClientSlots(config.node_id, gateway.budget.resp, wiring.access_control.usages)
+    address = advertised(config.resp or "", port.address)
     services = Services(
         store=store,
         keyspace=Keyspace(
@@ -145,7 +150,7 @@ def _resp(wiring: Wiring, gateway: GatewayParts) -> RespFace:
             store,
             config.node_id,
             lambda: environment.now() - began,
-            settings_of(config, _clients_max(gateway)),
+            settings_of(config, gateway.budget.resp),
             (config.resp_master, address),
         ),
         value_max=config.value_max_bytes,
@@ -157,17 +162,12 @@ def _resp(wiring: Wiring, gateway: GatewayParts) -> RespFace:
         Transactions(services, wiring.registry, config.request_timeout_s, rng, may_fill=may_fill),
         client,
         local,
-        *gateway.resp_listeners,
+        port,
         registry=wiring.registry,
         places=places,
-        connections_max=_clients_max(gateway),
-        certificates=own,
+        connections_max=gateway.budget.resp,
+        certificates=gateway.certificates,
     )
-
-
-def _clients_max(gateway: GatewayParts) -> int:
-    """Most clients at a port: those of Redis share the room with all others."""
-    return gateway.budget.clients // 2 if gateway.resp_listeners else gateway.budget.clients
 
 
 def _front_door(wiring: Wiring, gateway: GatewayParts) -> FrontDoor:
@@ -181,7 +181,7 @@ def _front_door(wiring: Wiring, gateway: GatewayParts) -> FrontDoor:
             answer=gateway.control().answer_to,
             known_boots=wiring.known_boots,
             on_bound=gateway.on_bound,
-            clients_max=_clients_max(gateway),
+            clients_max=gateway.budget.clients,
             ring_within_s=FIRST_STARTUP_WAIT_S if is_first(wiring.config) else 0.0,
         ),
     )

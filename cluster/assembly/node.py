@@ -28,17 +28,19 @@ from cluster.assembly.membership_actors import detector_spec, members_spec
 from cluster.assembly.repair_actors import repair_spec
 from cluster.assembly.replicator_actor import journal_spec, replicator_spec
 from cluster.assembly.wiring import Wiring
+from cluster.client.drivers.trio_block import real_environment
 from cluster.config import Config
 from cluster.core.spans import EndedSpan
 from cluster.core.values import BootId, is_fence, new_boot_id
-from cluster.environment import Environment
+from cluster.environment import Environment, SimulatedEnvironment
 from cluster.errors import NodeFailed
 from cluster.gateway.bodies import STATE_ALIVE
 from cluster.gateway.control import ControlApi
 from cluster.gateway.faults import NodeFaults
 from cluster.gateway.http import bound_address
 from cluster.gateway.identity_file import Identities, identities_of
-from cluster.net.certificates import Certificates
+from cluster.gateway.resp.port import RespPort
+from cluster.net.certificates import Certificates, TrustInItself
 from cluster.net.listening import fix_of
 from cluster.net.lookup import addresses_of
 from cluster.process.descriptors import BUDGET_MAX, ConnectionBudget
@@ -75,7 +77,7 @@ class Node:
         environment: Environment,
         *,
         http_listeners: Sequence[socket.socket] = (),
-        resp_listeners: Sequence[socket.socket] = (),
+        resp_port: RespPort | None = None,
         threads: bool = False,
         above: BootId = 0,
         faults: NodeFaults | None = None,
@@ -91,7 +93,7 @@ class Node:
             config: all options.
             environment: clocks, randomness and network.
             http_listeners: the sockets on which HTTP is served; none: HTTP is off.
-            resp_listeners: the same for clients of Redis.
+            resp_port: accepts clients of Redis; None: they are not served.
             threads: whether threads may write files and look up names; never under virtual time.
             above: a boot of this node that others know; the new boot id will be later.
             faults: breaks the node on purpose while it runs; None: it is not broken.
@@ -136,12 +138,12 @@ class Node:
         self.drained: Final = trio.Event()
         self.address = ""
         self._threads: Final = threads
-        self._budget: Final = budget
+        self.budget: Final = budget.with_resp() if resp_port else budget
         self._certificates: Final = certificates
         self._http_listeners: Final = http_listeners
         self.http_address: Final = bound_address(http_listeners[0]) if http_listeners else ""
-        self._resp_listeners: Final = resp_listeners
-        self.resp_address: Final = bound_address(resp_listeners[0]) if resp_listeners else ""
+        self._resp_port: Final = resp_port
+        self.resp_address: Final = resp_port.address if resp_port else ""
         self._bind = config.bind
         self.system: Final = self._make_system(rng)
         self._wiring.system = self.system
@@ -237,7 +239,7 @@ class Node:
         self._told_to_stop = True
         self.events.end()
         drained = await self._asked("front_door", Drain(), DRAIN_TIMEOUT_S)
-        if self._resp_listeners:
+        if self._resp_port:
             await self._asked("resp", Drain(), DRAIN_TIMEOUT_S)
         idle = await self._asked("replicator", WaitIdle(), DRAIN_TIMEOUT_S)
         await self._asked("front_door", DisconnectClients(idle=drained and idle), PART_TIMEOUT_S)
@@ -277,10 +279,11 @@ class Node:
             bind=lambda: self._bind,
             on_bound=self._on_bound,
             http_listeners=self._http_listeners,
-            resp_listeners=self._resp_listeners,
+            resp_port=self._resp_port,
             stutters=self._faults is not None,
-            budget=self._budget,
+            budget=self.budget,
             certificates=self._certificates,
+            client_environment=self._client_environment,
         )
         return SupervisorSpec(
             "",
@@ -302,6 +305,12 @@ class Node:
         return journal_spec(self._wiring, journal.files, on_failure)
 
     # ------------------------------------------------------------------ what the tree tells
+
+    def _client_environment(self) -> Environment:
+        if isinstance(self.environment, SimulatedEnvironment):
+            return self.environment.with_new_seed()
+        own = self._certificates
+        return real_environment(None if own is None else TrustInItself(own, lambda: self._bind))
 
     def _on_bound(self, address: str) -> None:
         self.address = self._bind = address

@@ -24,6 +24,9 @@ class ClientSlots:
         self._usages: Final = usages
         self._taken: Final[dict[int, tuple[str, InFlight]]] = {}
 
+    def __len__(self) -> int:
+        return len(self._taken)
+
     def __getitem__(self, number: int) -> InFlight:
         """The requests in flight on a connection that has a place."""
         return self._taken[number][1]

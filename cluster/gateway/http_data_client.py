@@ -6,6 +6,7 @@ same rules apply as for other clients. They connect when first needed, and stay 
 
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
+from math import inf
 from typing import Generic, TypeVar
 
 import trio
@@ -15,8 +16,8 @@ from cluster.client.drivers.access import ClientAccess
 from cluster.client.drivers.on_trio import TrioDriver
 from cluster.client.drivers.trio_block import opened, real_environment
 from cluster.client.values import PassOn
+from cluster.environment import Environment
 from cluster.errors import Unavailable
-from cluster.net.trust import Trust
 
 C = TypeVar("C")
 
@@ -28,7 +29,7 @@ class _Connected(Generic[C]):
         address: returns the address that this node listens on.
         timeout_s: for connecting, and for each operation.
         token: returns the token that nodes use to authenticate as clients.
-        trust: TLS of its connections; None connects without TLS.
+        environment: returns the clocks, randomness and network of a new client.
     """
 
     def __init__(
@@ -37,9 +38,9 @@ class _Connected(Generic[C]):
         timeout_s: float,
         token: Callable[[], str | None] = lambda: None,
         *,
-        trust: Trust | None = None,
+        environment: Callable[[], Environment] = lambda: real_environment(None),
     ) -> None:
-        self._trust = trust
+        self._environment = environment
         self._address = address
         self._token = token
         self._timeout_s = timeout_s
@@ -58,13 +59,19 @@ class _Connected(Generic[C]):
         Raises:
             Unavailable: this node does not accept it.
         """
-        if self._connected is None:
+        if self._connected is not None:
+            return self._connected
+        with trio.move_on_after(self._timeout_s) as waiting:  # for the attempts of other callers
             async with self._turn:
+                waiting.deadline = inf
                 if self._nursery is None:
                     raise Unavailable("this node is starting; try again")
-                if self._connected is None:
-                    self._connected = await self._nursery.start(self._connect)
-        return self._connected
+                connected: C | None = self._connected
+                if connected is None:
+                    self._connected = connected = await self._nursery.start(self._connect)
+                assert connected is not None, "the task has started"
+                return connected
+        raise Unavailable("this node does not accept its own client; try again")
 
     async def _connect(self, task_status: trio.TaskStatus[C]) -> None:
         async with self._open() as connected:
@@ -89,7 +96,7 @@ class HttpDataClient(_Connected[Cache]):
             timeout=self._timeout_s,
             serializer=PassOn(),
             token=self._token,
-            environment=real_environment(self._trust),
+            environment=self._environment(),
         )
 
 
@@ -102,5 +109,5 @@ class OwnDriver(_Connected[TrioDriver]):
 
     def _open(self) -> AbstractAsyncContextManager[TrioDriver]:
         access = ClientAccess(token=self._token, direct=None)
-        environment, address = real_environment(self._trust), self._address()
+        environment, address = self._environment(), self._address()
         return opened([address], "msgpack", environment, self._timeout_s, access, required=True)

@@ -43,6 +43,11 @@ class ConnectionBudget:
     clients: int = CLIENTS_MAX
     http: int = HTTP_MAX
     peers: int = PEERS_MAX
+    resp: int = 0
+
+    def with_resp(self) -> "ConnectionBudget":
+        """Return the budget of a node whose Redis port has half of the places for clients."""
+        return attrs.evolve(self, clients=self.clients // 2, resp=self.clients // 2)
 
     def add_metrics(self, registry: Registry) -> None:
         """Publish the limits in the metrics of a node."""
@@ -51,6 +56,8 @@ class ConnectionBudget:
         )
         for kind, most in (("client", self.clients), ("http", self.http), ("peer", self.peers)):
             family.labels(kind).set(most)
+        if self.resp:
+            family.labels("resp").set(self.resp)
 
 
 BUDGET_MAX: Final = ConnectionBudget()

@@ -8,7 +8,7 @@ command waits until those before it are done. Between MULTI and EXEC, commands a
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
-from typing import Final, Protocol
+from typing import Final
 
 import trio
 
@@ -47,6 +47,7 @@ from cluster.gateway.resp.handlers import HANDLERS, TEXT_CHARS_MAX, Services, wr
 from cluster.gateway.resp.keyspace import prefix_of
 from cluster.gateway.resp.local_requests import ELSEWHERE, LEFT_OUT
 from cluster.gateway.resp.parsing import bytes_max
+from cluster.gateway.resp.port import SendingStream
 from cluster.gateway.resp.scripts import keys_of_script
 from cluster.gateway.resp.store import problem_of
 from cluster.gateway.resp.transactions.commands import UNQUEUED, TransactionCommands
@@ -90,17 +91,6 @@ _SPELLED: Final[Mapping[bytes, RedisCommand]] = {
 _READS: Final = Permission(frozenset((Scope.READ,)), Keys.ONE)
 _WRITES: Final = Permission(frozenset((Scope.WRITE,)), Keys.ONE)
 _BOTH: Final = Permission(_READS.scopes | _WRITES.scopes, Keys.ONE)
-
-
-class SendingStream(Protocol):
-    """The sending half of a connection; see `TcpStream`."""
-
-    @property
-    def has_unsent(self) -> bool: ...  # noqa: D102
-
-    def send_now(self, data: bytes) -> bool: ...  # noqa: D102
-
-    async def send_all(self, data: bytes) -> None: ...  # noqa: D102
 
 
 class RespConnection:
@@ -318,7 +308,6 @@ class RespConnection:
         if name == "reset":
             self._say_messages()
             self.close()
-            self._transaction.reset()
         if (text := help_of(name, arguments)) is not None:
             return text
         try:
@@ -468,7 +457,8 @@ class RespConnection:
         return not names or (principal is not None and principal.may(_READS.scopes, names))
 
     def close(self) -> None:
-        """End the client's subscriptions."""
+        """End the client's subscriptions, its transaction and its watch."""
+        self._transaction.reset()
         self._x.publisher.channels.forget(self._listener)
 
     # ------------------------------------------------------------------ channels

@@ -6,15 +6,17 @@ It executes further commands only once the answers are sent, so a client that do
 answers delays only itself. The rest of a long pipeline is received meanwhile (`pipelines`).
 """
 
-import socket
 from contextlib import suppress
 from itertools import count
 from typing import Any, Final
 
+import attrs
 import trio
 
 from actors import Behaviour, Context
 from cluster.core.commands.answers import Problem, encoded
+from cluster.core.identity.attempts import place_of
+from cluster.core.identity.shared_capacity import SharedCapacity
 from cluster.core.metrics import Registry
 from cluster.gateway.access_control import Principal
 from cluster.gateway.client_slots import ClientSlots
@@ -31,15 +33,13 @@ from cluster.gateway.resp.pipelines import (
     PipelineRoom,
     PipelineStream,
 )
+from cluster.gateway.resp.port import RespPort, RespStream
 from cluster.gateway.resp.transactions.execution import Transactions
-from cluster.net.accepting import Listeners
 from cluster.net.certificates import Certificates
-from cluster.net.listening import open_port
 from cluster.net.tcp import TcpStream
 from cluster.net.throttled_log import ThrottledLog
 from cluster.net.tls_accepting import accepted
 from cluster.net.tls_session import TlsFailed
-from cluster.net.tls_stream import ByteStream
 from cluster.net.websocket_connection import KEPT_BYTES_MIN, REST_WITHIN_S
 from cluster.services.messages.front_door import (
     CloseSlowClient,
@@ -49,14 +49,12 @@ from cluster.services.messages.front_door import (
     Replies,
 )
 
-BACKLOG: Final = 511
-"""Most connections that the system queues until they are accepted, as at Redis."""
-UNTAKEN_S: Final = 60.0
-"""A connection ends if the client accepts no bytes of its answers for this long."""
 OPENING_S: Final = 5.0
 """How long a client has to agree on TLS."""
 UNKNOWN_S: Final = 10.0
 """How long a client has to authenticate, if it has to."""
+USUAL_S: Final = 1.0
+"""After this time without authentication, it makes room for any newcomer at a full port."""
 GRACE_S: Final = 2.0
 """How long commands may take to finish at a stop."""
 LINGER_S: Final = 1.0
@@ -72,13 +70,13 @@ SPEAKS_TLS: Final = b"-ERR this port speaks TLS: connect by rediss://, or with -
 _TLS_BEGINS: Final = b"\x16\x03"
 
 
-async def open_resp(address: str) -> list[socket.socket]:
-    """Open listening sockets at `host:port`, on one port; port 0 picks a free one.
+@attrs.frozen(eq=False)
+class _Stranger:
+    """A connection until its client has authenticated. Addresses share the places for these."""
 
-    Raises:
-        OSError: the port is taken, or the name is unknown; `strerror` is a message for users.
-    """
-    return await open_port(address, BACKLOG, "clients of Redis", "--resp")
+    number: int
+    stream: RespStream
+    since: float
 
 
 class RespFace(Behaviour[Any]):
@@ -91,7 +89,7 @@ class RespFace(Behaviour[Any]):
         transactions: executes those of all connections.
         client: connects this node to the cluster as its commands need it.
         local: coordinates plain reads and writes at this node.
-        listeners: sockets to serve; they stay open when this actor stops.
+        port: accepts the connections; it stays open when this actor stops.
         registry: for metrics of connections.
         places: limits connections of all clients, and of each identity.
         connections_max: most open connections.
@@ -106,7 +104,8 @@ class RespFace(Behaviour[Any]):
         transactions: Transactions,
         client: OwnDriver,
         local: LocalRequests,
-        *listeners: socket.socket,
+        port: RespPort,
+        *,
         registry: Registry,
         places: ClientSlots,
         connections_max: int,
@@ -114,16 +113,19 @@ class RespFace(Behaviour[Any]):
     ) -> None:
         self._client: Final = client
         self._local: Final = local
-        self._listeners: Final = listeners
+        self._port: Final = port
         self._places: Final = places
         self._connections_max: Final = connections_max
         self._certificates: Final = certificates
-        self._open: Final[dict[int, ByteStream | None]] = {}
+        self._open: Final[dict[int, RespStream | None]] = {}
         """The connections, by number; None while one has a command to execute."""
         self._clients: Final[dict[int, tuple[RespClient, float]]] = {}
         """By number: the clients, and when they connected."""
         self._outcomes: Final[dict[int, str]] = {}
         """By number: why this node ends connections."""
+        self._strangers: Final = SharedCapacity[_Stranger](
+            connections_max, due=lambda each: each.since + USUAL_S, end=self._send_away
+        )
         self._room: Final = PipelineRoom(ROOM_FACTOR * bytes_max(services.value_max))
         self._services: Final = services
         self._transactions: Final = transactions
@@ -148,6 +150,7 @@ class RespFace(Behaviour[Any]):
         ctx.start_task(self._client.run, name="client")
         ctx.start_task(self._local.run, ctx.ref, name="requests")
         ctx.start_task(self._services.publisher.watch, name="channels")
+        ctx.start_task(self._transactions.watches.run, name="watches")
         ctx.start_task(self._serve, name="server")
 
     def receive(self, ctx: Context[Any], message: Any) -> None:
@@ -183,25 +186,16 @@ class RespFace(Behaviour[Any]):
         del ctx
         self._accepting.cancel("the node stops")
         if self._local.is_closed:
-            for each in self._listeners:
-                with suppress(OSError):  # not every system can do this
-                    each.shutdown(socket.SHUT_RDWR)
+            self._port.refuse()
         self._stop.set()
         await self._stopped.wait()
 
     async def _serve(self) -> None:
-        # trio closes the sockets that it is given.
-        own = [
-            trio.SocketListener(trio.socket.from_stdlib_socket(each.dup()))
-            for each in self._listeners
-        ]
-        acceptor = Listeners(self._ended.labels("not_accepted"), UNTAKEN_S)
         try:
             async with trio.open_nursery() as connections:
                 with self._accepting:
-                    async with trio.open_nursery() as accepting:
-                        for each in own:
-                            accepting.start_soon(acceptor.run, each, connections, self._accept)
+                    failures = self._ended.labels("not_accepted")
+                    await self._port.accept(connections, self._accept, failures)
                 for waiting in self._open.values():
                     if waiting is not None:
                         waiting.wake_receiver()
@@ -209,12 +203,13 @@ class RespFace(Behaviour[Any]):
         finally:
             self._stopped.set()
 
-    async def _accept(self, tcp: TcpStream) -> None:
+    async def _accept(self, tcp: RespStream) -> None:
         """Serve one connection from its first byte to its last. Raises no `Exception`."""
         self._accepted += 1
         number, outcome = self._accepted, "done"
+        stranger = _Stranger(number, tcp, trio.current_time())
         try:
-            if len(self._open) >= self._connections_max:
+            if not self._admit(stranger):
                 outcome = "refused"
                 await _end(tcp, MAX_CLIENTS)
                 return
@@ -223,7 +218,7 @@ class RespFace(Behaviour[Any]):
             if stream is None:
                 outcome = "refused"
                 return
-            await self._converse(number, stream)
+            await self._converse(stranger, stream)
         except* (trio.BrokenResourceError, trio.ClosedResourceError):
             outcome = "lost"
         except* TlsFailed as failed:
@@ -239,13 +234,24 @@ class RespFace(Behaviour[Any]):
             self._open.pop(number, None)
             self._clients.pop(number, None)
             self._places.leave(number)
+            self._strangers.leave(stranger)
             tcp.close()
 
-    async def _opened(self, tcp: TcpStream) -> ByteStream | None:
+    def _admit(self, stranger: _Stranger) -> bool:
+        """Give a new connection a place that no client has taken, or that of another stranger."""
+        self._strangers.size = self._connections_max - len(self._places)
+        return self._strangers.enter(place_of(stranger.stream.remote), stranger, stranger.since)
+
+    def _send_away(self, stranger: _Stranger) -> None:
+        self._outcomes[stranger.number] = "refused"
+        stranger.stream.close()
+
+    async def _opened(self, tcp: RespStream) -> RespStream | None:
         """Agree on TLS if this node has it; None if the client does not do what the node does."""
         own = self._certificates
         if own is None:
             return tcp
+        assert isinstance(tcp, TcpStream), "simulated nodes have no certificates"
         with trio.move_on_after(OPENING_S):
             first = await tcp.receive_some(RECEIVE_BYTES)
             tcp.put_back(first)
@@ -255,11 +261,15 @@ class RespFace(Behaviour[Any]):
             return await accepted(tcp, own.current.http, own.plain)
         return None
 
-    async def _converse(self, number: int, stream: ByteStream) -> None:
+    async def _converse(self, stranger: _Stranger, stream: RespStream) -> None:
+        number = stranger.number
+
         def take_place(principal: Principal) -> str | None:
             self._places.leave(number)
             refusal = self._places.take(number, principal)
-            if refusal is not None and client.principal is not None:
+            if refusal is None:
+                self._strangers.leave(stranger)
+            elif client.principal is not None:
                 self._places.take(number, client.principal)  # it keeps the place that it had
             return refusal
 
@@ -312,7 +322,7 @@ class RespFace(Behaviour[Any]):
         self._log.say(outcome, text, peer=client.remote)
 
     async def _pass_on(
-        self, client: RespClient, connection: RespConnection, stream: ByteStream
+        self, client: RespClient, connection: RespConnection, stream: RespStream
     ) -> None:
         """Send messages of channels; a client that cannot get all of them is cut off."""
         self._note_end(client, "cut_off", await connection.pass_on())
@@ -323,7 +333,7 @@ class RespFace(Behaviour[Any]):
         client: RespClient,
         connection: RespConnection,
         pipeline: PipelineStream,
-        stream: ByteStream,
+        stream: RespStream,
     ) -> str:
         """Answer commands until the connection has to end; returns the error to send, if any."""
         parser, problem = RequestParser(self._services.value_max), ""
@@ -341,7 +351,7 @@ class RespFace(Behaviour[Any]):
         return problem
 
     async def _receive(
-        self, client: RespClient, pipeline: PipelineStream, stream: ByteStream
+        self, client: RespClient, pipeline: PipelineStream, stream: RespStream
     ) -> bytes:
         """Wait for commands.
 
@@ -407,7 +417,7 @@ async def _execute(
             await trio.lowlevel.checkpoint()
 
 
-async def _end(stream: ByteStream, last_words: bytes = b"") -> None:
+async def _end(stream: RespStream, last_words: bytes = b"") -> None:
     """Close a connection so that the client can read the last answer."""
     with trio.move_on_after(LINGER_S), suppress(trio.BrokenResourceError):
         await stream.send_all(last_words)

@@ -16,7 +16,7 @@ from typing import Final
 
 import trio
 
-from cluster.net.tls_stream import ByteStream
+from cluster.gateway.resp.port import RespStream
 
 ROOM_FACTOR: Final = 4
 """The room of a node, as a multiple of the largest command."""
@@ -68,7 +68,7 @@ class PipelineStream:
 
     def __init__(
         self,
-        stream: ByteStream,
+        stream: RespStream,
         room: PipelineRoom,
         nursery: trio.Nursery,
         is_known: Callable[[], bool],

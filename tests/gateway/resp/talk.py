@@ -91,6 +91,7 @@ class Talker:
         self.sent = []
         self.registry = Registry()
         transactions = Transactions(services, self.registry, 5.0, generator(number), may_fill=True)
+        self.watches = transactions.watches
         self.connection = RespConnection(services, transactions, self.client, self, lambda: None)
 
     has_unsent = False

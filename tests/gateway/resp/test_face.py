@@ -16,10 +16,11 @@ from cluster.gateway.http import bound_address
 from cluster.gateway.http_data_client import OwnDriver
 from cluster.gateway.resp import face, pipelines
 from cluster.gateway.resp.channels import Publisher
-from cluster.gateway.resp.face import RespFace, open_resp
+from cluster.gateway.resp.face import RespFace
 from cluster.gateway.resp.handlers import Services
 from cluster.gateway.resp.keyspace import Keyspace
 from cluster.gateway.resp.local_requests import LocalRequests
+from cluster.gateway.resp.port import SocketPort, open_resp
 from cluster.gateway.resp.reports import Reports
 from cluster.gateway.resp.scripts import Scripts
 from cluster.gateway.resp.store import RecordStore
@@ -65,7 +66,7 @@ async def port(connections_max=10, certificates=None, identities=None):
                     Transactions(services, node.registry, 30.0, rng),
                     client,
                     local,
-                    listener,
+                    SocketPort([listener]),
                     registry=node.registry,
                     places=ClientSlots("n1", connections_max, node.control.access_control.usages),
                     connections_max=connections_max,
@@ -292,3 +293,22 @@ async def test_clients_speak_tls_where_the_node_does():
                 stranger.ping()
 
         await trio.to_thread.run_sync(use)
+
+
+async def test_strangers_cannot_keep_clients_out(monkeypatch):
+    monkeypatch.setattr(face, "USUAL_S", 0.0)
+    async with (
+        port(connections_max=2, identities=known()) as connect,
+        await connect() as good,
+        await connect() as stranger,
+    ):
+        await good.send_all(b"AUTH all\r\n")
+        assert await good.receive_some() == b"+OK\r\n"
+        await stranger.send_all(b"PING\r\n")
+        assert (await stranger.receive_some()).startswith(b"-NOAUTH")
+        async with await connect() as newcomer:
+            assert await rest_of(stranger) == b""
+            await newcomer.send_all(b"PING\r\n")
+            assert (await newcomer.receive_some()).startswith(b"-NOAUTH")
+        await good.send_all(b"PING\r\n")
+        assert await good.receive_some() == b"+PONG\r\n"

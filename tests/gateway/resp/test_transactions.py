@@ -11,7 +11,7 @@ from cluster.core.commands import calls
 from cluster.core.commands.answers import Problem
 from cluster.errors import Timeout, Unavailable
 from cluster.gateway.resp.batches import TOO_LONG
-from cluster.gateway.resp.transactions import commands
+from cluster.gateway.resp.transactions import watches
 from cluster.gateway.resp.transactions.execution import IN_PART, TRANSACTIONS_TOTAL
 from tests.cluster.memory_cluster import memory_cluster
 from tests.gateway.resp.talk import VALUE_MAX, services_on, talker
@@ -135,7 +135,7 @@ async def test_watch_sees_a_key_that_came_and_went(first, is_late):
 
 @virtual()
 async def test_a_watch_that_could_miss_a_change_lets_nothing_run(monkeypatch):
-    monkeypatch.setattr(commands, "ABSENT_S", 1.0)
+    monkeypatch.setattr(watches, "TRACE_S", 1.0)
     async with two_clients() as (say, _):
         await say("WATCH k")
         await trio.sleep(2)
@@ -143,6 +143,21 @@ async def test_a_watch_that_could_miss_a_change_lets_nothing_run(monkeypatch):
         assert (await say("WATCH k", b"x" * 2000)).startswith("-ERR")
         assert await run(say, "SET k 1") is None
         assert await run(say, "SET k 1") == ["OK"]
+
+
+@virtual()
+async def test_a_long_watch_sees_a_value_that_has_expired_and_is_purged():
+    async with two_clients() as (say, other), trio.open_nursery() as nursery:
+        nursery.start_soon(say.watches.run)
+        nursery.start_soon(other.watches.run)
+        await say("WATCH k")
+        await other("WATCH untouched")
+        await other("SET k 1 PX 100")
+        await trio.sleep(2 * watches.TRACE_S)
+        assert set((await say.cluster.held("k")).values()) == {None}
+        assert await run(say, "SET k 2") is None
+        assert await run(other, "SET untouched 2") == ["OK"]
+        nursery.cancel_scope.cancel()
 
 
 @pytest.mark.parametrize("others", [(), ("SET new 1", "DEL old")])

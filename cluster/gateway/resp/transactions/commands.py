@@ -8,9 +8,8 @@ from typing import Final, TypeAlias
 import attrs
 import trio
 
-from cluster.config import TOMBSTONE_MARGIN_S
 from cluster.core.commands.answers import NO_LIST, OK, Answer, Problem
-from cluster.core.commands.calls import discarded, is_absent, limit_in, version_of
+from cluster.core.commands.calls import discarded, limit_in
 from cluster.core.commands.cell import CommandError
 from cluster.core.commands.table import RedisCommand
 from cluster.errors import ClusterError
@@ -37,14 +36,12 @@ from cluster.gateway.resp.transactions.plan import (
     Scripted,
     TransactionPlan,
 )
+from cluster.gateway.resp.transactions.watches import Watch
 
 QUEUED_MAX: Final = 100_000
 """Most commands of a transaction, and most watched keys."""
 HANDLED_AT_ONCE: Final = 500
 """Commands and keys that are planned or answered before other tasks run."""
-ABSENT_S: Final = TOMBSTONE_MARGIN_S
-"""How long an absent key can be watched. Every tombstone is kept for longer; afterwards, a key that
-was written and deleted again may have left no trace."""
 
 UNQUEUED: Final = frozenset(("discard", "exec", "multi", "quit", "reset", "watch"))
 """Commands that are executed within a transaction, not noted."""
@@ -93,16 +90,15 @@ class TransactionCommands:
         self._refusal: Final = refusal
         self._handle: Final = handle
         self._bytes_max = bytes_max(services.value_max)
+        self._watch = Watch()
         self.reset()
 
     def reset(self) -> None:
         """End the transaction, and forget the watched keys."""
         self.is_open = False
         self._queued = _Queued()
-        self._watched: dict[bytes, bytes] = {}
-        """The version of each watched key."""
-        self._watched_until = inf
-        """From when on a change of a watched key could be missed."""
+        self._shared.watches.end(self._watch)
+        self._watch = Watch()
 
     def refuse(self, name: str, problem: Problem) -> Problem:
         """Take note of a command that was refused; returns its answer."""
@@ -153,19 +149,15 @@ class TransactionCommands:
         """WATCH key [key ...]. If it fails, so does the next EXEC, which may have been sent."""
         if self.is_open:
             return Problem("ERR WATCH inside MULTI is not allowed")
-        prefix, watched = prefix_of(self._client.database), self._watched
+        prefix, watched = prefix_of(self._client.database), self._watch.versions
         keys = [key for each in dict.fromkeys(words[1:]) if (key := prefix + each) not in watched]
         if len(watched) + len(keys) > QUEUED_MAX:
-            self._watched_until = -inf
+            self._watch.until = -inf
             return Problem(f"ERR a client watches at most {QUEUED_MAX} keys here")
-        until = trio.current_time() + ABSENT_S
         try:
-            async for key, record in self._x.store.look_at(keys):
-                watched[key] = version_of(record, self._x.wall_ms())
-                if is_absent(watched[key]):
-                    self._watched_until = min(self._watched_until, until)
+            await self._shared.watches.add(self._watch, keys)
         except ClusterError as error:
-            self._watched_until = -inf
+            self._watch.until = -inf
             return problem_of(error)
         return OK
 
@@ -173,7 +165,7 @@ class TransactionCommands:
         """EXEC, with this room for the answers."""
         if not self.is_open:
             return Problem("ERR EXEC without MULTI")
-        queued, watched, until = self._queued, self._watched, self._watched_until
+        queued, watched, until = self._queued, self._watch.versions, self._watch.until
         self.reset()
         if queued.is_spoilt:
             return Problem("EXECABORT Transaction discarded because of previous errors.")

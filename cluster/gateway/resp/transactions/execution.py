@@ -60,6 +60,7 @@ from cluster.gateway.resp.transactions.plan import (
     waves,
     why_invalid,
 )
+from cluster.gateway.resp.transactions.watches import Watches
 from cluster.net.throttled_log import ThrottledLog
 
 TRANSACTIONS_TOTAL: Final = "hypercache_dist_resp_transactions_total"
@@ -123,6 +124,7 @@ class Transactions:
         self.timeout_s: Final = timeout_s
         self.rng: Final = rng
         self.may_fill: Final = may_fill
+        self.watches: Final = Watches(services)
         self._log: Final = ThrottledLog()
         self._has_warned = False
         self._ended: Final = registry.counter(
