@@ -53,12 +53,17 @@ def pytest_ignore_collect(collection_path, config):
 
 
 def pytest_collection_finish():
-    """Exclude the objects that exist by now from garbage collection, since they stay to the end."""
+    """Exclude the objects that exist by now from garbage collection, since they stay to the end.
+
+    Collect less often, too: models hold millions of states, and searching them takes a fifth of
+    their time.
+    """
     # Hypothesis creates its random source when first used. It asks the collector which objects
     # refer to it, and warns if there is none, as with frozen ones.
     hypothesis.find(hypothesis.strategies.none(), lambda _: True)
     gc.collect()
     gc.freeze()
+    gc.set_threshold(50_000)
 
 
 @pytest.fixture(autouse=True)
