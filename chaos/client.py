@@ -1,52 +1,15 @@
-"""A client that records its operations.
+"""A client of HyperCache that records its operations; see `chaos.recording`."""
 
-A `Client` wraps a connected cache. Each operation is recorded in the history with its invocation,
-its end as the caller sees it, and what the caller may conclude: `ok`, `failed` (certainly not
-executed) or `unknown`. A read that raised counts as `failed`, since it has no effect.
-"""
-
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-import attrs
-
-from chaos.counter_values import COUNT_SPAN
-from chaos.history import Action, History, OperationOutcome
+from chaos.history import Action
 from chaos.names import ScenarioError
+from chaos.recording import ATOMIC, RecordedCall, Recorder, RecordingClient, text_of
 from cluster.client import Cache, Stamp
-from cluster.core.values import Level
-from cluster.errors import BatchError, ClusterError
-
-CHAIN_HALF_BITS: Final = 32
-NUMBERS_MAX: Final = 100_000
-"""Most values that one client writes."""
-ATOMIC: Final = Level.LINEARIZABLE.name
-LEVELS: Final = ", ".join(Level.__members__)
 
 
-@attrs.define(eq=False)
-class Recorder:
-    """Takes the operations of all clients of a run.
-
-    Attributes:
-        history: receives the operations.
-        now_s: returns the seconds since the start of the run.
-        sessions: the upper half of the chain ids of each client that has sent something.
-    """
-
-    history: History
-    now_s: Callable[[], float]
-    sessions: dict[str, int] = attrs.field(factory=dict)
-    _batches: int = 0
-
-    def next_batch(self) -> int:
-        """Return a new batch number."""
-        self._batches += 1
-        return self._batches
-
-
-class Client:
+class Client(RecordingClient):
     """A session that records its operations. Errors reach the caller after they are recorded.
 
     Calls without a level or timeout use those of the client.
@@ -72,15 +35,14 @@ class Client:
             timeout_s: the default timeout in seconds.
             near_s: lease of the near cache in seconds; 0: it has none.
         """
-        self.name: Final = name
+        super().__init__(name, recorder, level, timeout_s)
         self.cache: Final = cache
-        self._recorder: Final = recorder
-        self._level: Final = level
-        self._timeout_s: Final = timeout_s
         self._near_s: Final = near_s
-        self._values = 0
         self._seen: dict[str, tuple[str, Stamp]] = {}
         """For each key the last value that this client has read or written, and its stamp."""
+
+    def _last_chain(self) -> int:
+        return self.cache.last_chain
 
     # ------------------------------------------------------------------ one key
 
@@ -96,7 +58,7 @@ class Client:
             return b""
         record = entry.record
         held = entry.value if record is None else self.cache._values.decode(record)  # noqa: SLF001
-        return entry.stamp if _text(held) == value else b""
+        return entry.stamp if text_of(held) == value else b""
 
     async def get(
         self, key: str, *, level: str = "", timeout_s: float = 0.0, final: bool = False
@@ -106,7 +68,7 @@ class Client:
             with self._calls(
                 Action.GET, [key], level, timeout_s, final=final, near_s=near_s
             ) as call:
-                found = _text(await self.cache.get(key, **call.how))
+                found = text_of(await self.cache.get(key, **call.how))
                 held = b"" if found is None else self._near_version(key, found)
                 call.ok(key, value=found, stamp=str(Stamp(held)) if held else "")
             return found
@@ -115,7 +77,7 @@ class Client:
             if entry is None:
                 call.ok(key)
                 return None
-            value = str(entry.value)  # the value of a counter is an int
+            value = text_of(entry.value) or ""
             self._seen[key] = (value, entry.stamp)
             call.ok(key, value=value, stamp=str(entry.stamp))
         return value
@@ -217,7 +179,9 @@ class Client:
         """
         return self._seen.get(key, (None,))[0]
 
-    def _decided(self, call: "_Calls", key: str, value: str | None, stamp: Stamp | None) -> bool:
+    def _decided(
+        self, call: RecordedCall, key: str, value: str | None, stamp: Stamp | None
+    ) -> bool:
         if stamp is None:
             call.ok(key, applied=False)
             return False
@@ -240,7 +204,7 @@ class Client:
         ) as call:
             found: dict[str, str] = await self.cache.get_many(keys, **call.how)
             for key in keys:
-                call.ok(key, value=_text(found.get(key)))
+                call.ok(key, value=text_of(found.get(key)))
         return found
 
     async def set_many(
@@ -278,99 +242,8 @@ class Client:
         """Return how old the answer to a read at this level may be."""
         return 0.0 if (level or self._level) == ATOMIC else self._near_s
 
-    def new_value(self) -> str:
-        """Return a value that no other call writes."""
-        self._values += 1
-        return f"{self.name}-{self._values}"
-
-    def new_number(self) -> str:
-        """Return a number for an incremented key that no other call writes or counts up to."""
-        self._values += 1
-        return str((int(self.name[1:]) * NUMBERS_MAX + self._values) * COUNT_SPAN)
-
-    # ------------------------------------------------------------------ recording
-
-    @contextmanager
-    def _calls(
-        self, action: Action, keys: Sequence[str], level: str, timeout_s: float, *,
-        values: Sequence[str] = (), **asked: Any,
-    ) -> Iterator["_Calls"]:  # fmt: skip
-        """Record an operation for each key.
-
-        If the block raises, those without an outcome get the error.
-        """
-        level = level or self._level
-        if level not in Level.__members__:
-            raise ScenarioError(f"there is no level {level!r:.80}; there are {LEVELS}")
-        if not all(isinstance(value, str) for value in values):
-            raise ScenarioError("values are text, so that they can be told apart in the history")
-        recorder, timeout_s = self._recorder, timeout_s or self._timeout_s
-        calls = _Calls(self.name, self.cache, recorder, action, Level[level], timeout_s)
-        written: Sequence[str | None] = values or [None] * len(keys)
-        for key, value in zip(keys, written, strict=True):
-            fields = {"at_s": recorder.now_s(), "level": level, "value": value, **asked}
-            try:
-                calls.open[key] = recorder.history.begin(self.name, action, key, **fields)
-            except ValueError as error:
-                raise ScenarioError(f"{self.name}: {error}") from None
-        try:
-            yield calls
-        except BaseException as error:
-            calls.ended_by(error)
-            raise
-
-
-@attrs.define(eq=False)
-class _Calls:
-    """One call of a client.
-
-    `open` has the numbers of its operations that have not ended, by key.
-    """
-
-    client: str
-    cache: Cache
-    recorder: Recorder
-    action: Action
-    level: Level
-    timeout_s: float
-    open: dict[str, int] = attrs.field(factory=dict)
-
-    @property
-    def how(self) -> dict[str, Any]:
-        """Level and timeout as arguments for the cache."""
-        return {"consistency": self.level, "timeout": self.timeout_s}
-
-    def ok(self, key: str, **answer: Any) -> None:
-        """Record that the operation on this key succeeded, and what it answered."""
-        self._end(key, OperationOutcome.OK, **answer)
-
-    def ended_by(self, error: BaseException) -> None:
-        """Record how the remaining operations ended, according to an error."""
-        is_read = self.action is Action.GET
-        for key in list(self.open):
-            why = error.errors.get(key) if isinstance(error, BatchError) else error
-            if why is not None:
-                is_certain = is_read or (isinstance(why, ClusterError) and why.executed is False)
-                outcome = OperationOutcome.FAILED if is_certain else OperationOutcome.UNKNOWN
-                self._end(key, outcome, error=f"{type(why).__name__}: {why}")
-            elif isinstance(error, BatchError):
-                answer = error.results.get(key) if is_read else error.results[key]
-                self.ok(key, **{"value" if is_read else "stamp": _text(answer)})
-
-    def _end(self, key: str, outcome: OperationOutcome, **fields: Any) -> None:
-        """Record the end of an operation, as its caller learns it."""
-        chain = self.cache.last_chain
-        self.recorder.sessions[self.client] = chain >> CHAIN_HALF_BITS
-        number, now_s = self.open.pop(key), self.recorder.now_s()
-        self.recorder.history.end(number, now_s, outcome, chain=chain, **fields)
-
 
 def _stored(value: str) -> str | int:
     """Return what to store for a value of the history: an int for a number, so that incr works."""
     is_number = value.isdecimal() and str(int(value)) == value
     return int(value) if is_number else value
-
-
-def _text(value: Any) -> str | None:
-    """Convert a stored value to text for the history; a counter's is an int."""
-    return None if value is None else str(value)

@@ -94,6 +94,7 @@ class Operation:
         final: whether it is a read made after the faults ended and the cluster had time to settle.
         near_s: how long the client keeps values in its own memory, in seconds, if this read may
             have been served from there; else 0.
+        watched_s: when WATCH was answered, if it is a write of a transaction that watched the key.
     """
 
     number: int
@@ -117,6 +118,7 @@ class Operation:
     batch: int = 0
     final: bool = False
     near_s: float = 0.0
+    watched_s: float = 0.0
 
     @property
     def is_write(self) -> bool:
@@ -170,6 +172,7 @@ class History:
         batch: int = 0,
         final: bool = False,
         near_s: float = 0.0,
+        watched_s: float = 0.0,
     ) -> int:
         """Record that a client invokes an operation, and return its number.
 
@@ -202,6 +205,7 @@ class History:
             "batch": batch,
             "final": final,
             "near_s": near_s,
+            "watched_s": watched_s,
         }
         return self._count
 

@@ -20,6 +20,7 @@ from chaos.faults import MS, NetworkFault
 from chaos.forgetting import Forgetting
 from chaos.gauges import FRAMES, REPAIR_COUNTERS, REPAIRED
 from chaos.names import EVERYONE, NotPossible, ScenarioError, Selection
+from chaos.redis.link import RedisLink
 from chaos.simulated_cluster import ASK_TIMEOUT_S, POLL_S, Life, SimulatedCluster
 from chaos.watch import (
     PERIOD_S,
@@ -256,6 +257,12 @@ class SimulatedWorld(World):
     ) -> AbstractAsyncContextManager[Cache]:
         """Connect a client of that name, which knows all nodes."""
         return self.cluster.client_at(name, *self.nodes, timeout=timeout_s, near=near_s)
+
+    def redis_link(self, name: str) -> AbstractAsyncContextManager[RedisLink]:
+        """Return the connection of a Redis client, which knows all nodes."""
+        if self._options.get("resp") is None:
+            return super().redis_link(name)
+        return self.cluster.redis_link(name, lambda: self.nodes)
 
     # ------------------------------------------------------------------ faults
 

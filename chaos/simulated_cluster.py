@@ -10,7 +10,7 @@ happens when, and checkers what must hold.
 import hashlib
 import math
 from collections import deque
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Any, Final, TypeAlias, get_args
 
@@ -21,6 +21,8 @@ from loguru import logger
 from actors import CrashReport
 from actors.testing import VirtualClock
 from actors.tracing import Record
+from chaos.redis.link import RedisLink
+from chaos.redis.stream import MemoryPort
 from cluster.assembly.node import Node
 from cluster.client import Cache, connect
 from cluster.config import Config
@@ -34,6 +36,8 @@ from cluster.environment import (
     random_stream,
 )
 from cluster.errors import NodeFailed
+from cluster.gateway.resp.parsing import check_parser
+from cluster.net.addresses import parse_address
 from cluster.net.memory import MemoryNetwork
 from cluster.services.journal.loading import LoadedJournal, load_journal, set_journal_aside
 from cluster.services.journal.memory_files import MemoryFiles
@@ -305,7 +309,13 @@ class SimulatedCluster:
         above: BootId,
         journal: LoadedJournal | None,
     ) -> Node:
-        node = Node(config, world, above=above, emit_span=self.emit_span, journal=journal)
+        port = None
+        if config.resp is not None:  # any address stands for port 6379 of the node's host
+            check_parser()
+            port = MemoryPort(world.transport, parse_address(config.bind)[0], world.random("port"))
+        node = Node(
+            config, world, resp_port=port, above=above, emit_span=self.emit_span, journal=journal
+        )
         node.system.on_crash.add(lambda report: self._crashed(node, report))
         return node
 
@@ -483,6 +493,18 @@ class SimulatedCluster:
             async with connect(*seeds, environment=world, **options) as cache:
                 yield cache
         finally:
+            self.network.kill(host)
+
+    @asynccontextmanager
+    async def redis_link(
+        self, host: str, nodes: Callable[[], Sequence[str]]
+    ) -> AsyncIterator[RedisLink]:
+        """Give a Redis client a host of its own. The nodes need the option `resp`."""
+        link = RedisLink(self.network.transport(host), nodes, random_stream(self.seed, host))
+        try:
+            yield link
+        finally:
+            await link.close()
             self.network.kill(host)
 
     # ------------------------------------------------------------------ what is left

@@ -26,6 +26,12 @@ APPLIED_ONCE: Final = "applied once"
 """A write is coordinated once: one node versions it, and never again after it was answered."""
 FENCING: Final = "fencing"
 """Each write of a key at level LINEARIZABLE has a higher stamp than all earlier ones."""
+WATCH: Final = "watch"
+"""A transaction of a Redis client fails if its watched key was written."""
+CHANNELS: Final = "channels"
+"""A subscriber gets every message in order, or loses its connection."""
+REDIS_ANSWERS: Final = "Redis answers"
+"""Each answer is one that Redis could give to the command, or an error that the manual lists."""
 CONVERGENCE: Final = "convergence"
 CONVERGENCE_AFTER_READS: Final = "convergence after reads"
 OWNERS_ONLY: Final = "owners only"
@@ -54,6 +60,9 @@ PROPERTIES: Final = (
     NEAR_READS,
     LINEARIZABLE,
     FENCING,
+    WATCH,
+    CHANNELS,
+    REDIS_ANSWERS,
     CONVERGENCE,
     CONVERGENCE_AFTER_READS,
     OWNERS_ONLY,

@@ -8,7 +8,7 @@ up for.
 
 import math
 import random
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Any, Final, Self
 
@@ -16,13 +16,17 @@ import attrs
 import trio
 
 from actors import Alarm, new_alarm
-from chaos.client import ATOMIC, LEVELS, Client
+from chaos.client import Client
 from chaos.names import ScenarioError
+from chaos.recording import ATOMIC, LEVELS
+from chaos.redis.client import RedisClient
 from cluster.core.values import Level
 from cluster.environment import random_stream
 from cluster.errors import ClusterError
 
 __all__ = ["Client", "Workload", "WorkloadPlan"]
+
+AnyClient = Client | RedisClient
 
 DEFAULT_MIX: Final[Mapping[str, float]] = {"get": 5, "set": 4, "delete": 1}
 KINDS: Final = (
@@ -69,6 +73,9 @@ class WorkloadPlan:
             these sums, `counter-`.
         near_s: how long clients serve reads from their own memory, in seconds; 0: they do not.
         tasks: how many operations each client performs at a time.
+        redis: whether they are Redis clients; see `chaos.redis.client`. These have no levels, near
+            cache, tasks or touch.
+        subscribers: how many further Redis clients listen to what these publish.
     """
 
     clients: int = attrs.field(default=5, validator=_positive)
@@ -84,6 +91,8 @@ class WorkloadPlan:
     mixed: bool = False
     near_s: float = 0.0
     tasks: int = attrs.field(default=1, validator=_positive)
+    redis: bool = False
+    subscribers: int = 0
 
     def __attrs_post_init__(self) -> None:
         unknown = [kind for kind in self.mix if kind not in KINDS]
@@ -95,6 +104,10 @@ class WorkloadPlan:
                 f"workload: levels are {LEVELS} or {MIXED.join(('ONE', 'QUORUM'))}, "
                 f"not {self.levels!r:.80}"
             )
+        if self.redis and (self.near_s or self.tasks > 1 or "touch" in self.mix):
+            raise ScenarioError("workload: Redis clients have no near_s, tasks or touch")
+        if self.subscribers and not self.redis:
+            raise ScenarioError("workload: subscribers need redis=True")
 
     def draw_kind(self, rng: random.Random) -> str:
         """Draw the kind of the next operation."""
@@ -105,7 +118,7 @@ class WorkloadPlan:
         """Whether keys are incremented."""
         return "incr" in self.mix
 
-    def new_value(self, client: Client) -> str:
+    def new_value(self, client: AnyClient) -> str:
         """Return a value that no other operation writes."""
         return client.new_number() if self.mixed and self.counts else client.new_value()
 
@@ -129,7 +142,9 @@ class WorkloadPlan:
         return round(rng.uniform(*self.ttl_s), 3)
 
 
-MakeClient = Callable[..., AbstractAsyncContextManager[Client]]
+MakeClient = Callable[..., AbstractAsyncContextManager[AnyClient]]
+Listen = Callable[[trio.Event], Awaitable[None]]
+"""Runs a subscriber, which ends some time after the event is set."""
 
 
 class Workload:
@@ -148,6 +163,7 @@ class Workload:
         seed: int,
         client: MakeClient,
         spawn: Callable[..., None],
+        subscribers: Sequence[Listen] = (),
     ) -> None:
         """Prepare the workload; entering the block starts it.
 
@@ -157,6 +173,7 @@ class Workload:
             seed: seeds all choices.
             client: creates a recorded client.
             spawn: runs a task beside the scenario.
+            subscribers: run beside the clients, and end after them.
         """
         self.plan: Final = plan
         self.clients: Final = tuple(clients)
@@ -168,6 +185,8 @@ class Workload:
         self._began_s = 0.0
         self._stopping = trio.Event()
         self._runners: Final[list[_Runner]] = []
+        self._published = trio.Event()
+        self._subscribers: Final = [(listen, trio.Event()) for listen in subscribers]
 
     async def __aenter__(self) -> Self:
         """Start the clients; they connect while the block runs."""
@@ -177,6 +196,8 @@ class Workload:
             alarms = [new_alarm() for _ in range(self.plan.tasks)]
             self._runners.append(runner := _Runner(name, level, alarms))
             self._spawn(self._run, runner)
+        for listen, ended in self._subscribers:
+            self._spawn(self._listen, listen, ended)
         await trio.lowlevel.checkpoint()
         return self
 
@@ -189,6 +210,15 @@ class Workload:
             if not runner.is_connected:
                 runner.scope.cancel("the workload is over")
             await runner.ended.wait()
+        self._published.set()
+        for _listen, ended in self._subscribers:
+            await ended.wait()
+
+    async def _listen(self, listen: Listen, ended: trio.Event) -> None:
+        try:
+            await listen(self._published)
+        finally:
+            ended.set()
 
     async def _run(self, runner: "_Runner") -> None:
         try:
@@ -208,7 +238,7 @@ class Workload:
             runner.ended.set()
 
     async def _work(
-        self, client: Client, levels: Sequence[str], alarms: Sequence[Alarm], number: int = 0
+        self, client: AnyClient, levels: Sequence[str], alarms: Sequence[Alarm], number: int = 0
     ) -> None:
         """Perform operations at their times until the workload ends, each at one of the levels."""
         plan, alarm = self.plan, alarms[number]
@@ -247,7 +277,7 @@ class _Runner:
 
 async def _perform(
     plan: WorkloadPlan,
-    client: Client,
+    client: AnyClient,
     choices: random.Random,
     keys: random.Random,
     level: str,
@@ -273,6 +303,7 @@ async def _perform(
         case "delete":
             await client.delete(key, level=level)
         case "touch":
+            assert isinstance(client, Client), "checked by the plan"
             await client.touch(key, plan.draw_ttl_s(choices), level=level)
         case "expire":
             ttl_s = None if choices.random() < FOR_EVER_SHARE else plan.draw_ttl_s(choices)
@@ -283,7 +314,7 @@ async def _perform(
 
 
 async def _perform_atomic(
-    plan: WorkloadPlan, client: Client, choices: random.Random, kind: str, key: str
+    plan: WorkloadPlan, client: AnyClient, choices: random.Random, kind: str, key: str
 ) -> bool:
     """Perform an operation that only exists at LINEARIZABLE; return False if it is none."""
     match kind:
@@ -302,7 +333,7 @@ async def _perform_atomic(
 
 
 async def _perform_many(
-    plan: WorkloadPlan, client: Client, kind: str, keys: Sequence[str], level: str
+    plan: WorkloadPlan, client: AnyClient, kind: str, keys: Sequence[str], level: str
 ) -> None:
     """Perform one batch."""
     match kind:

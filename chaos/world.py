@@ -6,23 +6,28 @@ scenario may use. Plain calls start a fault immediately and return a handle; cal
 are awaited.
 """
 
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager
+from functools import partial
 from itertools import count
 from typing import Any, Final
 
 import trio
 
 from chaos.changes import Changes
-from chaos.checkers import bounds, shares, undisturbed
+from chaos.checkers import bounds, channels, shares, undisturbed
 from chaos.checkers.key_history import CLOCK_ERROR_S
 from chaos.checkers.promises import check_history
 from chaos.client import Client
 from chaos.faults import FaultHandle, Faults
 from chaos.gauges import BASELINE, INSIDE_ONLY, LIMITS
 from chaos.names import NotPossible, ScenarioError, UnknownName
+from chaos.redis.client import RedisClient
+from chaos.redis.subscriber import Subscriber
 from chaos.settling import NOT_LOOKED_AT, Settling
 from chaos.workload import Workload, WorkloadPlan
 from chaos.world_base import CRASHED, FAILED, PAUSED, STARTING, STOPPED, UP
+from cluster.environment import random_stream
 
 __all__ = [
     "Client",
@@ -179,7 +184,7 @@ class World(Faults, Changes, Settling):
 
         Args:
             options: fields of `chaos.workload.WorkloadPlan`: clients, keys, rate, mix, levels,
-                ttl_s, batch, timeout_s, key_prefix.
+                ttl_s, batch, timeout_s, key_prefix, redis, subscribers.
 
         Raises:
             ScenarioError: one of them is unknown or makes no sense.
@@ -189,7 +194,23 @@ class World(Faults, Changes, Settling):
         except TypeError as error:
             raise ScenarioError(f"workload: {error}") from None
         clients = [self.new_client() for _ in range(plan.clients)]
-        return Workload(plan, clients, self.seed, self.client, self.spawn)
+        if not plan.redis:
+            return Workload(plan, clients, self.seed, self.client, self.spawn)
+        listen = [partial(self._listen, self.new_client(), n) for n in range(plan.subscribers)]
+        return Workload(plan, clients, self.seed, self._redis_client, self.spawn, listen)
+
+    @asynccontextmanager
+    async def _redis_client(
+        self, *, name: str, timeout_s: float, **_: Any
+    ) -> AsyncIterator[RedisClient]:
+        async with self.redis_link(name) as link:
+            ways = random_stream(self.seed, f"ways/{name}")
+            yield RedisClient(name, link, self._recorder, ways, timeout_s)
+
+    async def _listen(self, name: str, number: int, stopping: trio.Event) -> None:
+        async with self.redis_link(name) as link:
+            subscriber = Subscriber(name, link, self._recorder, is_pattern=bool(number % 2))
+            await subscriber.listen(stopping)
 
     # ------------------------------------------------------------------ what must hold
 
@@ -211,6 +232,8 @@ class World(Faults, Changes, Settling):
                 doubts=self.doubts(),
             )
         )
+        self.found(self._recorder.wrong)
+        self.found(channels.check(self._recorder.published, self._recorder.subscriptions))
         if self.at_rest is not None:
             self.found(shares.check(self.planned, self.at_rest))
         self._check_bounds()

@@ -16,10 +16,12 @@ import trio
 from chaos.checkers.bounds import GaugeSample
 from chaos.checkers.power_cuts import Doubt
 from chaos.checkers.shares import AtRest, Planned
-from chaos.client import Client, Recorder
+from chaos.client import Client
 from chaos.evictions import Evictions
 from chaos.history import History
 from chaos.names import Names, NotPossible, ScenarioError, Selection, UnknownName, select
+from chaos.recording import Recorder
+from chaos.redis.link import RedisLink
 from chaos.run import RunEvent
 from chaos.violation import NO_CRASH, Violation
 from cluster.client import Cache
@@ -260,6 +262,10 @@ class WorldBase(abc.ABC):
                 if self.now_s() >= deadline_s:
                     raise
             await trio.sleep(CONNECT_AGAIN_S)
+
+    def redis_link(self, name: str) -> AbstractAsyncContextManager[RedisLink]:
+        """Return the connection of a Redis client, if this world has such clients."""
+        raise NotPossible(f"Redis clients such as {name} need simulated nodes with the option resp")
 
     # ------------------------------------------------------------------ what differs
 

@@ -5,7 +5,7 @@
 | all | no invented value; failed never happens; applied once; no value is read after its expiry |
 | `ONE` | session guarantees; and what follows from the levels where ONE meets ALL |
 | `QUORUM`, `ALL` | durability, no resurrection, regular reads, reads never go back |
-| `LINEARIZABLE` | as QUORUM; linearizable; and fencing |
+| `LINEARIZABLE` | as QUORUM; linearizable; fencing; WATCH sees every change |
 
 Reads that a client may have served from its own memory have promises of their own (`near`).
 
@@ -30,6 +30,7 @@ from chaos.checkers import (
     resurrection,
     sessions,
     versions,
+    watches,
 )
 from chaos.checkers.as_sets_and_deletes import plain
 from chaos.checkers.key_history import CLOCK_ERROR_S, KeyHistory, histories
@@ -132,6 +133,7 @@ def _found(
     yield from versions.check(simple)
     yield from linearizability.check(operations, clock_error_s=clock_error_s)
     yield from fencing.check(operations)
+    yield from watches.check(operations)
     by_key = histories(simple, clock_error_s, restarts_s)
     for check in _TIMED:
         for history in by_key:

@@ -11,6 +11,7 @@ import random
 import sys
 import tempfile
 import time
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Final
 
@@ -104,7 +105,7 @@ def _order(arguments: argparse.Namespace) -> BatchOrder:
     if first is None:
         # With the time, since machines cloned from one image start with the same randomness.
         first = (random.SystemRandom().randrange(SEED_MAX) ^ time.time_ns()) % SEED_MAX
-    kinds = chosen_kinds(arguments.faults) if arguments.faults else DEFAULT_KINDS
+    kinds = _playable(chosen_kinds(arguments.faults) if arguments.faults else DEFAULT_KINDS)
     if arguments.report and arguments.seeds != 1:
         raise ValueError("--report is for one run: add --seeds 1")
     if arguments.report and (why := why_no_file(Path(arguments.report))):
@@ -125,6 +126,21 @@ def _order(arguments: argparse.Namespace) -> BatchOrder:
         keep=_folder(first) if arguments.seeds == 1 else "",
         report=arguments.report or "",
     )
+
+
+def _playable(kinds: tuple[str, ...]) -> tuple[str, ...]:
+    """Leave out Redis clients if their extras are not installed, and say so.
+
+    Raises:
+        ValueError: no other kind is left.
+    """
+    if "redis" not in kinds or all(map(find_spec, ("hiredis", "lupa"))):
+        return kinds
+    why = "the kind redis needs pip install 'hypercache-cluster[redis,lua]'"
+    if kinds == ("redis",):
+        raise ValueError(why)
+    sys.stderr.write(f"no Redis clients take part: {why}\n")
+    return tuple(kind for kind in kinds if kind != "redis")
 
 
 def _folder(seed: int) -> str:

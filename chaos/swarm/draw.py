@@ -81,6 +81,9 @@ UNPACED_SHARE: Final = 0.2
 NEAR_SHARE: Final = 0.25
 """Part of the plans in which some clients have a near cache."""
 
+BESIDE_REDIS_SHARE: Final = 0.5
+"""Part of their usual rate at which the other clients work beside Redis clients."""
+
 MIXED_LEVELS: Final = (
     ("QUORUM", "LINEARIZABLE"),
     ("QUORUM+LINEARIZABLE",),
@@ -158,6 +161,10 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS) -> Plan:
         random_stream(seed, "plan/mixed")
     )
     loads += _near(random_stream(seed, "plan/leases"))
+    if "redis" in on:
+        options["resp"] = "0.0.0.0:6379"
+        loads = [load | {"rate": round(load["rate"] * BESIDE_REDIS_SHARE)} for load in loads]
+        loads += _redis(random_stream(seed, "plan/redis"))
     if has_disks:
         loads = [load | {"rate": round(load["rate"] * DISK_LOAD_SHARE)} for load in loads]
         loads += _cold(random_stream(seed, "plan/cold"))
@@ -299,6 +306,36 @@ def _near(rng: random.Random) -> list[dict[str, Any]]:
     return [load]
 
 
+def _redis(rng: random.Random) -> list[dict[str, Any]]:
+    """Draw Redis clients and subscribers. Python clients may use their keys, too."""
+    mix = {"get": rng.randint(2, 5), "set": rng.randint(1, 3), "replace": rng.randint(1, 4)}
+    shares = {
+        "add": 0.6, "delete": 0.6, "expire": 0.3, "set_ttl": 0.3, "incr": 0.5, "get_many": 0.6,
+        "set_many": 0.7, "delete_many": 0.3,
+    }  # fmt: skip
+    mix |= {kind: rng.randint(1, 3) for kind, share in shares.items() if rng.random() < share}
+    keys = {
+        "keys": rng.choice((2, 3, 6)),
+        "key_prefix": "r",
+        "fresh_s": rng.choice((0.0, 0.5, 2.0)),
+        "ttl_s": (0.05, 2.0),
+        "mixed": True,
+    }
+    load = keys | {
+        "redis": True,
+        "clients": rng.randint(3, 5),
+        "subscribers": rng.randint(0, 3),
+        "rate": rng.randint(40, 60),
+        "mix": mix,
+        "levels": ("QUORUM+LINEARIZABLE",),
+        "batch": (2, 3),
+        "timeout_s": rng.choice((0.5, 2.0, 6.0)),
+    }
+    if "incr" in mix or rng.random() < 0.5:  # noqa: PLR2004 - a share
+        return [load]
+    return [load, keys | {"clients": 2, "rate": 10, "levels": ("QUORUM",)}]
+
+
 def _cold(rng: random.Random) -> list[dict[str, Any]]:
     """Draw clients whose keys are rarely written again, so that a lost write stays visible."""
     load = {
@@ -350,7 +387,7 @@ def _steps(
     skewed: list[object] = []
     for kind in on:
         rng = random_stream(seed, f"plan/kind/{kind}")
-        scene = Scene(rng=rng, names=names, victim=victim)
+        scene = Scene(rng=rng, names=names, victim=victim, has_redis="redis" in on)
         for _ in range(rng.randint(1, OUTAGES_MAX if kind == "outage" else OCCURRENCES_MAX)):
             at_s = rng.choice(moments) + rng.gauss(0.0, SPREAD_S)
             for draft in KINDS[kind](scene):

@@ -43,11 +43,13 @@ class Scene:
         names: all nodes.
         victim: the only node that may lose its disk, or stay away after a power cut. So a majority
             of the owners of each key keeps its disks.
+        has_redis: whether nodes serve Redis clients, for which they are clients of each other.
     """
 
     rng: random.Random
     names: tuple[str, ...]
     victim: str = ""
+    has_redis: bool = False
 
     def node(self) -> str:
         """Draw a node."""
@@ -118,7 +120,9 @@ def _duplicate(scene: Scene) -> list[PlanStep]:
     ends = scene.ends()
     if ends[0] == CLIENTS:
         ends = ends[1], ends[0]
-    options = {"rate": scene.rate(0.05, 0.6)}
+    options: dict[str, Any] = {"rate": scene.rate(0.05, 0.6)}
+    if scene.has_redis and ends[1] != CLIENTS:
+        options["message"] = scene.rng.choice((*MESSAGES, *VOTES))
     return [PlanStep(method="duplicate", subjects=ends, options=options, for_s=scene.span())]
 
 
@@ -210,6 +214,12 @@ def _freeze(scene: Scene) -> list[PlanStep]:
 def _squeeze(scene: Scene) -> list[PlanStep]:
     subjects = (scene.node(), scene.rng.choice(ACTORS))
     return [PlanStep(method="fill_mailbox", subjects=subjects, for_s=scene.span(0.2, 3.0))]
+
+
+def _redis(scene: Scene) -> list[PlanStep]:
+    """Freeze the actor of the Redis port, or fill its mailbox. `draw` adds the clients."""
+    method, subjects = scene.rng.choice(("freeze_actor", "fill_mailbox")), (scene.node(), "resp")
+    return [PlanStep(method=method, subjects=subjects, for_s=scene.span(0.2, 3.0))]
 
 
 def _skew(scene: Scene) -> list[PlanStep]:
@@ -373,6 +383,7 @@ KINDS: Final[Mapping[str, Callable[[Scene], list[PlanStep]]]] = {
     "duplicate_requests": _duplicate_requests,
     "outage": _outage,
     "bad_disks": _bad_disks,
+    "redis": _redis,
 }
 """Functions that draw a fault, by kind, in the order in which they are called."""
 

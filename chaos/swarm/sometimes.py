@@ -46,6 +46,7 @@ RARE_PATHS: Final[Mapping[str, str]] = {
     "hypercache_dist_hints_dropped_total": "a hint is too many or too old",
     "hypercache_dist_copies_dropped_total": "the ring changes, and a node drops what others own",
     "hypercache_dist_transfer_throttled_total": "copies move slower, for clients or by option",
+    "hypercache_dist_resp_transactions_total": "a Redis client executes a transaction",
 }
 """Counters, with what has happened if they are above 0."""
 

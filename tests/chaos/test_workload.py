@@ -5,8 +5,8 @@ from contextlib import AsyncExitStack
 import pytest
 import trio
 
-from chaos.client import ATOMIC
 from chaos.history import Action, OperationOutcome
+from chaos.recording import ATOMIC
 from chaos.world import ScenarioError
 from cluster.errors import BatchError, ClusterError, Unavailable
 from tests.chaos.playing import play

@@ -98,7 +98,11 @@ def is_atomic(load):
 
 
 def is_mixed(load):
-    return load.options.get("mixed", False) and not is_cold(load)
+    return load.options.get("mixed", False) and not is_cold(load) and not is_for_redis(load)
+
+
+def is_for_redis(load):
+    return load.options.get("key_prefix") == "r"
 
 
 def is_cold(load):
@@ -123,13 +127,19 @@ def test_in_the_other_plans_all_levels_meet_on_the_same_keys():
     assert {kind for load in mixed for kind in load["mix"]} == set(KINDS_OF_OPERATIONS)
 
 
+def test_a_third_of_the_plans_has_redis_clients_and_most_of_these_have_subscribers():
+    redis = [one.options for seed in SEEDS for one in draw(seed).loads if "redis" in one.options]
+    assert 0.25 < len(redis) / len(SEEDS) < 0.45
+    assert sum(load["subscribers"] > 0 for load in redis) > len(redis) / 2
+
+
 def test_in_a_third_of_the_plans_nothing_ends_and_in_some_touches_outlive_values():
     lasting = outliving = 0
     for seed in SEEDS:
         loads = [
             load.options
             for load in draw(seed).loads
-            if not (is_atomic(load) or is_mixed(load) or is_cold(load))
+            if not (is_atomic(load) or is_mixed(load) or is_cold(load) or is_for_redis(load))
         ]
         kinds = {kind for load in loads for kind in load["mix"]}
         lasting += kinds.isdisjoint({"set_ttl", "touch", "delete", "delete_many"})

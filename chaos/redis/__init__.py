@@ -1,0 +1,1 @@
+"""Redis clients of the simulated world: their connections, recorded commands and subscriptions."""
