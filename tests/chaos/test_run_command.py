@@ -101,6 +101,7 @@ def test_a_file_system_for_reading_only_is_noticed_before_the_run(written, tmp_p
     assert report == f"chaos: --report: cannot write {tmp_path}/report.html: Read-only file system"
 
 
+@pytest.mark.process
 @pytest.mark.parametrize(
     "arguments", [["run", "SCENARIO", "--json"], ["swarm", "--from", "0", "--seeds", "1", "--plan"]]
 )
@@ -223,6 +224,7 @@ async def scenario(world):
 """
 
 
+@pytest.mark.process
 @pytest.mark.parametrize("delay_s", [0.0, 0.05, 0.3])
 @pytest.mark.parametrize("step", ["await world.sleep(1)", "pass"])
 def test_an_interrupt_ends_a_run_at_once(written, step, delay_s):

@@ -115,6 +115,7 @@ def test_a_scenario_that_only_sleeps_is_not_stuck(written):
     assert run_of(text, written).verdict is Verdict.HELD
 
 
+@pytest.mark.swarm
 def test_tasks_that_never_rest_end_as_not_live(written):
     text = "import trio\nasync def scenario(world):\n    while True: await trio.sleep(0)\n"
     run = run_of(text, written)

@@ -53,6 +53,7 @@ def play(seed, nodes=3):
     return world, world.check()
 
 
+@pytest.mark.swarm
 @pytest.mark.parametrize("block", range(4))
 def test_quorums_hold_under_random_trouble(block):
     done = begun = handed_over = 0
@@ -112,6 +113,7 @@ def test_quorums_hold_while_clients_work_out_the_next_ring():
     assert sum(play_changes(seed)[1] for seed in range(5)) > 250, "too little succeeded"
 
 
+@pytest.mark.swarm
 @pytest.mark.usefixtures("at_once")
 def test_quorums_hold_while_the_ring_changes():
     done = begun = epochs = 0

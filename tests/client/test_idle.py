@@ -46,6 +46,7 @@ def watches():
     return [each for each in threading.enumerate() if each.name == "cluster.client while idle"]
 
 
+@pytest.mark.swarm
 def test_a_client_that_nobody_uses_follows_nodes_that_move():
     with nodes_beside(2) as town, connect(*town.addresses, timeout=PATIENCE_S) as cache:
         cache.set("k", 1)

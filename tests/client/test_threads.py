@@ -304,6 +304,7 @@ def load(cache):
     cache.get_or_load("report", lambda: 1, ttl=60)
 
 
+@pytest.mark.swarm
 @may_be_noisy
 @pytest.mark.parametrize("use", [take_lock, load])
 def test_wherever_a_lock_is_interrupted_nobody_goes_on_to_renew_it(town, use):

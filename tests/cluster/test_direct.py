@@ -1,5 +1,6 @@
 """Clients on the direct path, with whole nodes: the messages sent, and the cases left to a node."""
 
+import pytest
 import trio
 
 from actors.testing import virtual
@@ -80,6 +81,7 @@ async def test_a_node_that_ends_is_not_noticed():
             await trio.sleep(0.01)
 
 
+@pytest.mark.swarm
 @virtual()
 async def test_a_node_that_says_nothing_is_given_no_write_that_would_wait_for_it():
     async with memory_cluster(3) as cluster, cluster.client(host="far") as cache:

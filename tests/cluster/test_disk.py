@@ -3,6 +3,7 @@
 import errno
 from unittest.mock import patch
 
+import pytest
 import trio
 
 from actors.testing import virtual
@@ -94,6 +95,7 @@ async def test_a_restarted_node_pulls_only_what_it_has_missed():
         assert cluster["n3"].counter(LOSSES) == 0
 
 
+@pytest.mark.swarm
 @virtual()
 async def test_a_cluster_that_has_grown_comes_back_as_it_was():
     async with empty_cluster() as cluster:
@@ -129,6 +131,7 @@ async def test_a_ring_that_moves_no_record_is_kept_too():
         assert (await ring_of(cluster, "n1")).epoch == 3
 
 
+@pytest.mark.swarm
 @virtual()
 async def test_a_journal_stays_small_and_its_oldest_segments_go_first():
     small = {"SMALL_BYTES": 10_000, "SEGMENT_BYTES": 20_000}
@@ -210,6 +213,7 @@ async def test_a_journal_without_its_first_files_does_not_claim_to_be_whole():
         assert cluster.logged("n1", "error", "the first files of the journal are missing")
 
 
+@pytest.mark.swarm
 @virtual()
 async def test_with_an_interval_of_0_nothing_is_acknowledged_before_it_is_saved():
     """All crash at once, while clients write at all levels; nothing was given time to be saved."""

@@ -56,6 +56,7 @@ async def restart(cluster, *names, **options):
         await cluster.start(name, seeds=("n1", "n2", "n3"), **options)
 
 
+@pytest.mark.swarm
 @WITH_THE_RULE
 @virtual(horizon_s=1000)
 async def test_nothing_is_purged_while_an_owner_has_it_in_memory_only(holds):
@@ -71,6 +72,7 @@ async def test_nothing_is_purged_while_an_owner_has_it_in_memory_only(holds):
             assert await cache.get_many(KEYS, consistency=ALL) == ({} if holds else OLD)
 
 
+@pytest.mark.swarm
 @WITH_THE_RULE
 @pytest.mark.parametrize("all_crash", [False, True], ids=["one restarts", "all restart"])
 @virtual(horizon_s=1000)
@@ -97,6 +99,7 @@ async def test_a_disk_that_its_node_ran_without_is_not_used_again(holds, all_cra
                 assert await cache.get_many(KEYS, consistency=ALL) == ({} if holds else OLD)
 
 
+@pytest.mark.swarm
 @WITH_THE_RULE
 @virtual(horizon_s=1000)
 async def test_a_copy_of_a_disk_from_the_same_boot_is_not_used(holds):
@@ -118,6 +121,7 @@ async def test_a_copy_of_a_disk_from_the_same_boot_is_not_used(holds):
             assert await cache.get_many(KEYS, consistency=ALL) == ({} if holds else OLD)
 
 
+@pytest.mark.swarm
 @WITH_THE_RULE
 @virtual(horizon_s=1000)
 async def test_copies_from_before_a_change_of_the_ring_are_dropped(holds):

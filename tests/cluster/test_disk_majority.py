@@ -67,6 +67,7 @@ async def only_n3_saves(cluster, values):
     await write(cluster, values)
 
 
+@pytest.mark.swarm
 @pytest.mark.parametrize("interval_s", [0.0, 1.0, 3600.0])
 @pytest.mark.parametrize(("nodes", "away"), [(3, 1), (5, 2)])
 @virtual(horizon_s=200)
@@ -179,6 +180,7 @@ async def test_an_empty_disk_does_not_count_for_the_majority():
         assert await read(cluster) == OLD
 
 
+@pytest.mark.swarm
 @pytest.mark.parametrize("change", [{"replace": "n3=n4"}, {"remove": "n3", "force": True}])
 @virtual(horizon_s=200)
 async def test_the_absent_node_can_be_replaced_or_removed(change):
@@ -238,6 +240,7 @@ async def test_no_change_begins_while_most_disks_are_full():
         assert (await ring_of(cluster, "n3")).epoch == 1
 
 
+@pytest.mark.swarm
 @WITH_THE_RULE
 @virtual(horizon_s=200)
 async def test_an_empty_node_takes_nothing_from_a_disk_that_another_node_refuses(holds):

@@ -54,6 +54,7 @@ async def test_it_does_not_wait_for_a_long_interval():
         assert cluster["n3"].counter(RECOVERING) == 0
 
 
+@pytest.mark.swarm
 @virtual(horizon_s=200)
 async def test_a_new_member_that_was_left_behind_gets_the_ring_after_the_announcements():
     tell = Ref.tell_control

@@ -135,6 +135,7 @@ def soon(monkeypatch):
     monkeypatch.setattr(core_membership, "FORGET_AFTER_S", 100.0)
 
 
+@pytest.mark.swarm
 @pytest.mark.usefixtures("soon")
 @virtual()
 @pytest.mark.parametrize(("end", "membership"), [("kill", "swim"), ("stop", "static")])
@@ -326,6 +327,7 @@ async def test_founders_that_expect_different_numbers_and_one_that_is_missing_ar
         )
 
 
+@pytest.mark.swarm
 @virtual()
 async def test_a_link_that_flaps_is_told_of_a_few_times_and_how_it_ended():
     async with memory_cluster(3) as cluster:

@@ -1,5 +1,6 @@
 """Nodes whose memory is full of counters: counters are evicted like other keys, locks never are."""
 
+import pytest
 import trio
 
 from actors.testing import virtual
@@ -19,6 +20,7 @@ async def count(cache, numbers):
             await trio.sleep(0.02)
 
 
+@pytest.mark.swarm
 @virtual(horizon_s=2_000)
 async def test_new_counters_are_taken_and_no_lock_is_lost():
     """At a rate at which the markers of the old ones can be purged."""
@@ -38,6 +40,7 @@ async def test_new_counters_are_taken_and_no_lock_is_lost():
         assert set(again) == {1, 2}, "some were evicted, and begin anew"
 
 
+@pytest.mark.swarm
 @virtual()
 async def test_without_a_majority_other_records_make_room():
     async with memory_cluster(3, **OPTIONS) as cluster, cluster.client() as cache:

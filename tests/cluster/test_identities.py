@@ -129,6 +129,7 @@ async def test_a_token_that_is_taken_out_ends_what_is_open(identities):
             await old.get("k")
 
 
+@pytest.mark.swarm
 @pytest.mark.parametrize("direct", [False, True])
 @virtual()
 async def test_who_is_taken_out_while_it_writes_hears_so_soon_and_knows_what_was_done(
@@ -259,6 +260,7 @@ class Vouches:
         return {"id": token, "scopes": ["read", "write"]} if token in self.known else None
 
 
+@pytest.mark.swarm
 @virtual()
 @pytest.mark.parametrize("is_told", [False, True])
 async def test_a_token_that_its_provider_revokes_is_good_for_minutes_at_most(
@@ -284,6 +286,7 @@ async def test_a_token_that_its_provider_revokes_is_good_for_minutes_at_most(
                 await cache.get("n")
 
 
+@pytest.mark.swarm
 @virtual()
 async def test_the_secret_of_the_nodes_changes_while_they_serve(identities):
     """No request fails, whichever nodes have already read the new file."""

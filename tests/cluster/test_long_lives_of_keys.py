@@ -80,6 +80,7 @@ async def disturb(cluster, rng):
         await cluster.start(name, seeds=("n1",))
 
 
+@pytest.mark.swarm
 @pytest.mark.parametrize("seed", [1, 2])
 @virtual()
 async def test_operations_are_answered_as_those_before_them_say(seed):

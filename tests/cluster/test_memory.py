@@ -64,6 +64,7 @@ async def test_churn_stays_within_the_limit_and_what_is_popular_stays():
 SMALL, LARGE = 50, 59_000
 
 
+@pytest.mark.swarm
 @pytest.mark.parametrize(
     ("before", "after", "ttl"),
     [(SMALL, SMALL, None), (SMALL, LARGE, None), (LARGE, SMALL, None), (SMALL, SMALL, 3600)],
@@ -155,6 +156,7 @@ async def test_what_was_evicted_stays_so_though_all_that_evicted_it_restart():
                 assert await cache.get_many(keys) == left
 
 
+@pytest.mark.swarm
 @virtual()
 async def test_what_is_popular_stays_though_its_first_owner_restarts():
     """The restarted owner learns from the others what is popular, and takes no missing key for
@@ -321,6 +323,7 @@ async def test_writers_that_are_too_fast_are_slowed_and_the_limit_holds():
         assert all(held <= 110_000 for held in await metric(cluster, "memory_bytes"))
 
 
+@pytest.mark.swarm
 @virtual(horizon_s=1000)
 async def test_comparing_copies_does_not_fill_a_node_beyond_its_limit():
     """The third node has half the memory of the others, and does not evict."""

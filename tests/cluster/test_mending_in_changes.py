@@ -1,5 +1,6 @@
 """Repair while the ring changes: no owner stays behind, and no old value returns."""
 
+import pytest
 import trio
 
 from actors.testing import virtual
@@ -47,6 +48,7 @@ async def test_what_an_owner_missed_before_a_change_comes_to_it_afterwards():
         assert await are_equal(cluster)
 
 
+@pytest.mark.swarm
 @virtual()
 async def test_who_is_yet_to_take_over_is_compared_with_the_others():
     options = {"no_hints": True, "sync_interval_s": 1.0}

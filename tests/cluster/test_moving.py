@@ -1,5 +1,6 @@
 """Nodes restart at other addresses, one after the other, while a client works."""
 
+import pytest
 import trio
 
 from actors.testing import virtual
@@ -29,6 +30,7 @@ async def connected(cache, addresses):
             await trio.sleep(0.05)
 
 
+@pytest.mark.swarm
 @virtual()
 async def test_a_client_follows_nodes_that_move():
     async with memory_cluster(3) as cluster, cluster.client(timeout=CALL_S) as cache:

@@ -120,6 +120,7 @@ async def test_an_old_report_of_what_is_missing_does_not_replace_a_newer_one():
         assert {each["id"]: each["to_go"] for each in change["nodes"]}["n4"] == 1
 
 
+@pytest.mark.swarm
 @virtual()
 @pytest.mark.parametrize("joins", [True, False])
 async def test_hardly_more_moves_than_has_to(joins):

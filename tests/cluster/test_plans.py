@@ -103,6 +103,7 @@ async def test_a_ring_that_changes_shows_what_is_to_go():
         assert "n4 joins" in await refusal(cluster, Unavailable, leave="n3")
 
 
+@pytest.mark.swarm
 @virtual()
 async def test_a_change_that_stands_still_says_for_whom_it_waits():
     async with memory_cluster(4) as cluster, cluster.client(timeout=2.0) as cache:
@@ -184,6 +185,7 @@ async def test_nodes_that_are_told_to_join_do_so_one_after_the_other():
         assert (await cluster.ask("n5", "status"))["role"] == "coordinator", "it was told to leave"
 
 
+@pytest.mark.swarm
 @virtual()
 async def test_who_is_away_for_too_long_is_removed_if_nothing_is_lost():
     async with memory_cluster(5, remove_dead_after_s=120.0) as cluster:

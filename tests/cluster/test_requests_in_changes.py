@@ -28,6 +28,7 @@ async def use(cache, level, waits):
         round_ += 1
 
 
+@pytest.mark.swarm
 @virtual()
 @pytest.mark.parametrize("at", ["n1", "n4"])
 async def test_no_request_fails_while_nodes_join_and_leave(at):

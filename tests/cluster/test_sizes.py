@@ -132,6 +132,7 @@ async def raw(cluster, name, check, codec="msgpack"):
     cluster.network.kill("raw")
 
 
+@pytest.mark.swarm
 @virtual()
 async def test_a_frame_full_of_the_smallest_keys_does_not_outgrow_the_frames_between_nodes():
     async with memory_cluster(3) as cluster:

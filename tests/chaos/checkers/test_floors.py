@@ -51,6 +51,7 @@ def histories(seed, **how):
             yield operations
 
 
+@pytest.mark.swarm
 @pytest.mark.parametrize(
     ("seed", "how"),
     [
@@ -82,6 +83,7 @@ def test_in_sessions():
     assert HISTORIES / 20 < bad < HISTORIES * 19 / 20
 
 
+@pytest.mark.swarm
 def test_touches_that_find_a_value_nothing_good_is_blamed_and_most_that_is_bad():
     how = {"levels": ("QUORUM", "QUORUM", "ALL", "ONE"), "touches": 0.5, "found": 0.6, "ttl": 0.4}
     bad = seen = 0
@@ -96,6 +98,7 @@ def test_touches_that_find_a_value_nothing_good_is_blamed_and_most_that_is_bad()
     assert seen > 0.9 * bad, f"{seen} of {bad}"
 
 
+@pytest.mark.swarm
 @pytest.mark.parametrize("left_out", ["all", "some"])
 def test_by_time_alone_nothing_good_is_blamed_and_most_that_is_bad(left_out):
     rng = random.Random(7)

@@ -101,6 +101,7 @@ def random_operations(rng, *, deletes, atomic=False):
     return maker.ordered()
 
 
+@pytest.mark.swarm
 @pytest.mark.parametrize("atomic", [False, True])
 @pytest.mark.parametrize(("seed", "deletes"), [(1, False), (2, True)])
 def test_agrees_with_trying_all_orders(seed, deletes, atomic):
@@ -288,6 +289,7 @@ def test_what_was_there_though_it_is_said_not_to_be():
     assert "c2's replace of 'a' by 'b' did not find that at 3.000 s" in violation.text
 
 
+@pytest.mark.swarm
 @pytest.mark.parametrize(("count", "unknown"), [(20_000, 0.02), (3_000, 0.2)])
 def test_many_atomic_operations(count, unknown):
     operations = AtomicStore(random.Random(4), unknown=unknown).history(count)

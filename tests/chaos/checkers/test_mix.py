@@ -47,6 +47,7 @@ def counting_operations(rng, *, ttls):
     return make.ordered()
 
 
+@pytest.mark.swarm
 @pytest.mark.parametrize("ttls", [False, True])
 def test_agrees_with_trying_all_orders_of_what_is_set_and_counted(ttls):
     rng = random.Random(1)

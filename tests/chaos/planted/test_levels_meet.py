@@ -24,12 +24,14 @@ async def scenario(world):
     world.check_all()
 
 
+@pytest.mark.swarm
 def test_all_of_it_has_one_order():
     run = play(scenario)
     assert not run.violations
     assert run.counters["register_upgrades"] > 20
 
 
+@pytest.mark.swarm
 @pytest.mark.parametrize(
     "bug",
     [bugs.ordinary_writes_pass_promises, bugs.what_was_tried_is_forgotten],

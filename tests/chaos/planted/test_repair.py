@@ -2,6 +2,8 @@
 
 from contextlib import suppress
 
+import pytest
+
 from chaos.violation import REGULAR_READS
 from cluster.errors import ClusterError
 from tests.chaos.planted import bugs
@@ -34,6 +36,7 @@ def test_it_is_still_there_when_the_other_one_is_gone():
     assert run.counters["hypercache_dist_repair_keys_total"] > 10
 
 
+@pytest.mark.swarm
 def test_a_repair_that_removes_it_is_found():
     with bugs.repair_removes_what_the_peer_lacks():
         run = play(scenario, options={"no_hints": True})

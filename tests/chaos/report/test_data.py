@@ -2,6 +2,7 @@ import json
 import math
 
 import attrs
+import pytest
 
 from chaos.history import Action, History, OperationOutcome
 from chaos.report.data import EVENTS_MAX, TEXT_MAX, VIOLATIONS_MAX, page_data
@@ -50,6 +51,7 @@ def test_everything_of_a_short_run_is_shown():
     assert data["head"]["faults"] == 5
 
 
+@pytest.mark.swarm
 def test_operations_of_violations_are_there_even_if_others_were_left_out():
     run = sample_run(30_000)
     data = page_data(run)

@@ -180,6 +180,7 @@ def test_equal_runs_make_equal_pages():
     assert render(sample_run(300)) == render(sample_run(300))
 
 
+@pytest.mark.swarm
 def test_a_long_run_makes_a_page_of_bounded_size():
     assert len(render(sample_run(40_000)).encode()) < SIZE_MAX_BYTES
 

@@ -115,6 +115,7 @@ def test_who_has_refuted_since_a_probe_began_is_not_accused_by_it():
     assert swim.members.known["b"].observed_state is SUSPECT, "now it has had its time"
 
 
+@pytest.mark.swarm
 @pytest.mark.parametrize(("count", "seed"), [(3, 1), (3, 2), (5, 3)])
 def test_with_a_fifth_of_all_messages_lost_and_a_node_that_lags_nobody_dies(count, seed):
     world = World(count, seed)
@@ -125,6 +126,7 @@ def test_with_a_fifth_of_all_messages_lost_and_a_node_that_lags_nobody_dies(coun
     assert world.nodes[A].swim.counters.refutations > 0, "it was accused, and refuted"
 
 
+@pytest.mark.swarm
 @pytest.mark.parametrize("length_s", [3, 30, 300, 3000])
 def test_a_split_of_any_length_heals(length_s):
     world = World(5, measure=False)

@@ -10,6 +10,7 @@ def first_wrong(kind, seeds):
     return next((seed for seed in seeds if problems(drawn(seed, kind))), None)
 
 
+@pytest.mark.swarm
 @pytest.mark.parametrize(("kind", "seeds"), [(Kind.MIXED, 300), (Kind.LATE, 100)])
 def test_every_history_has_an_order(kind, seeds):
     assert first_wrong(kind, range(seeds)) is None

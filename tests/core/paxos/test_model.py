@@ -143,6 +143,7 @@ VAST_CASES = {
 }
 
 
+@pytest.mark.swarm
 @pytest.mark.parametrize("case", CASES)
 def test_there_is_one_history(case):
     assert explore(**CASES[case]) > 1000, "the model has gone somewhere"
@@ -169,6 +170,7 @@ SET_CASES = {
 SET_AND_CRASH = {"attempts": (1, 1), "crashes": True, "merges": False}
 
 
+@pytest.mark.swarm
 @pytest.mark.parametrize("case", SET_CASES)
 def test_an_ordinary_write_is_a_part_of_it(case):
     assert explore_set(**SET_CASES[case]) > 1000, "the model has gone somewhere"
@@ -210,6 +212,7 @@ def explore_replaced(by, **world):
     return world.explore(is_counted_once)
 
 
+@pytest.mark.swarm
 @pytest.mark.parametrize("by", REPLACEMENTS)
 def test_a_write_that_was_read_and_replaced_is_not_written_again(by):
     assert explore_replaced(by) > 1000, "the model has gone somewhere"
@@ -223,6 +226,7 @@ def test_whoever_writes_again_what_was_replaced_is_found(by, monkeypatch):
         explore_replaced(by)
 
 
+@pytest.mark.swarm
 def test_stamps_of_two_coordinators_do_not_tell_that_a_write_was_done(monkeypatch):
     monkeypatch.setattr(ancestry, "_is_followed", ancestry.is_replaced)
     with pytest.raises(UnsoundError, match="lost"):
@@ -236,6 +240,7 @@ def test_a_write_that_was_replaced_stays_so_in_larger_worlds(by, world):
     assert explore_replaced(by, **world) > 30_000, "the model has gone somewhere"
 
 
+@pytest.mark.swarm
 @pytest.mark.parametrize(
     ("left_out", "case"),
     [

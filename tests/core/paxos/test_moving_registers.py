@@ -39,6 +39,7 @@ def run(seed):
     return checker.counts | {"epochs": cluster.view.epoch}
 
 
+@pytest.mark.swarm
 @pytest.mark.parametrize("block", range(2))
 def test_registers_are_linearizable_while_the_ring_changes(block):
     totals = {}

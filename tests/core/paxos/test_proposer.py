@@ -423,6 +423,7 @@ def test_completed_steps_hold_few_values(monkeypatch):
     assert sum(len(step.body) for _, _, steps in deadlines for step in steps) < 10_000
 
 
+@pytest.mark.swarm
 def test_nothing_is_left_behind():
     """Not even while one step waits for long: the later ones have completed and left no memory."""
     cluster = RegisterCluster(5)

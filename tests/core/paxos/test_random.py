@@ -48,6 +48,7 @@ def run(seed, nodes):
     return checker.counts
 
 
+@pytest.mark.swarm
 @pytest.mark.parametrize("nodes", [3, 5])
 @pytest.mark.parametrize("block", range(3))
 def test_registers_are_linearizable_under_random_trouble(nodes, block):

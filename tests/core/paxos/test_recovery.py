@@ -9,6 +9,7 @@ here, and the accepts of one node are late.
 from unittest.mock import patch
 
 import attrs
+import pytest
 
 from cluster.core.messages.operations import AtomicKind, AtomicReply
 from cluster.core.messages.paxos import RegisterAccept
@@ -128,6 +129,7 @@ def is_counted_once(seed):
     return len(set(sums)) == len(sums)
 
 
+@pytest.mark.swarm
 def test_random_runs_show_it():
     with promises_are_forgotten():
         found = next((seed for seed in range(SEEDS_MAX) if not is_counted_once(seed)), None)

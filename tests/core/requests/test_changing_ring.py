@@ -35,6 +35,7 @@ def run(seed):
     return checker.counts | {"epochs": cluster.view.epoch}
 
 
+@pytest.mark.swarm
 @pytest.mark.parametrize(("block", "slice_"), [(0, rounds.RESTART_SLICE), (1, 1)])
 def test_quorums_hold_while_the_ring_changes(monkeypatch, block, slice_):
     monkeypatch.setattr(rounds, "RESTART_SLICE", slice_)

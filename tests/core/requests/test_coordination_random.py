@@ -40,6 +40,7 @@ def run(seed, nodes):
     return checker.counts
 
 
+@pytest.mark.swarm
 @pytest.mark.parametrize("nodes", [3, 5])
 @pytest.mark.parametrize("block", range(4))
 def test_quorum_holds_under_random_trouble(nodes, block):

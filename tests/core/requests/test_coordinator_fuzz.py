@@ -4,6 +4,7 @@ An exception in the replicator ends the node, so no message from outside may cau
 here have the right types, as the codec ensures, and any content.
 """
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -80,6 +81,7 @@ steps = st.lists(
 )
 
 
+@pytest.mark.swarm
 @settings(max_examples=300, deadline=None)
 @given(steps, st.randoms(use_true_random=False))
 def test_nothing_that_is_said_raises(said, rng):

@@ -116,6 +116,7 @@ def play(seed, steps=40, *, with_suspicions=False):
     return history
 
 
+@pytest.mark.swarm
 @pytest.mark.parametrize("block", range(4))
 def test_quorum_has_one_order(block):
     known = 0
@@ -126,6 +127,7 @@ def test_quorum_has_one_order(block):
     assert known > 1000, "too little succeeded"
 
 
+@pytest.mark.swarm
 def test_it_has_one_order_though_nodes_take_others_for_unreachable():
     for seed in (*range(100), AGE_MATTERS):
         history = play(seed, with_suspicions=True)

@@ -178,6 +178,7 @@ def member_sets(draw):
 STUCK = [Member(f"n{n}", 100.0 if n % 5 else 0.01, "ab"[n % 3 == 0]) for n in range(12)]
 
 
+@pytest.mark.swarm
 @settings(max_examples=60, deadline=None)
 @given(
     members=member_sets(),

@@ -27,6 +27,7 @@ LARGE_CASES = {
 GUEST_AND_MEMBER = {"guests": "d", "wishes": (("d", "abcd"), ("a", "ab")), "restarts": "b"}
 
 
+@pytest.mark.swarm
 @pytest.mark.parametrize("case", CASES)
 def test_one_ring_is_decided_and_nobody_goes_back(case):
     assert World(**CASES[case]).explore() > 1000, "the model has gone somewhere"

@@ -45,6 +45,7 @@ def settled(own, ring):
     return made
 
 
+@pytest.mark.swarm
 @pytest.mark.parametrize("expect", [1, 2, 3, 4, 5])
 def test_no_node_is_in_two_first_rings_however_many_there_are(expect):
     """Five nodes, which may be more than they expect, as after a full outage."""

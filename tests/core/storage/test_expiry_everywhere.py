@@ -2,6 +2,7 @@
 
 import random
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -44,6 +45,7 @@ def change(held, kind, what):
     return rec.prolonged(held, what) if kind == "touch" else eviction_marker(held, what)
 
 
+@pytest.mark.swarm
 @settings(max_examples=300)
 @given(steps, st.randoms(use_true_random=False), st.integers(-10, 10))
 def test_replicas_that_got_the_same_agree_on_every_version(some, rng, skew_ms):

@@ -100,6 +100,7 @@ def built_from(records, partitions=PARTITIONS):
     return table
 
 
+@pytest.mark.swarm
 @settings(max_examples=300, deadline=None)
 @given(STEPS)
 def test_digests_are_those_of_a_table_built_from_what_is_held(steps):
@@ -121,6 +122,7 @@ def test_digests_are_those_of_a_table_built_from_what_is_held(steps):
             assert below == inner
 
 
+@pytest.mark.swarm
 @settings(max_examples=200, deadline=None)
 @given(
     st.dictionaries(st.sampled_from(KEYS), st.lists(RECORDS, min_size=1, max_size=3)), st.randoms()

@@ -1,5 +1,6 @@
 import random
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -97,6 +98,7 @@ def test_a_counted_table_is_a_table_that_notes_what_is_used():
     assert all(counted.popularity.of(key) > 0 for key in KEYS)
 
 
+@pytest.mark.swarm
 def test_the_figures_for_which_it_was_chosen_hold():
     rng = random.Random(7)
     count = 60_000

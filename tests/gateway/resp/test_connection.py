@@ -5,6 +5,7 @@ import tracemalloc
 from collections import Counter
 
 import hiredis
+import pytest
 import trio
 from redis.lock import Lock
 
@@ -220,6 +221,7 @@ class SlowReader:
             self.error = str(error)
 
 
+@pytest.mark.swarm
 @virtual()
 async def test_large_answers_wait_for_room_without_taking_memory():
     size, room = 300_000, 16
@@ -318,6 +320,7 @@ async def test_a_write_is_answered_though_large_answers_follow():
         assert found == [900_001, *[value + b"y"] * 10]
 
 
+@pytest.mark.swarm
 @virtual()
 async def test_a_large_answer_has_its_turn_among_smaller_ones():
     size = 400_000
