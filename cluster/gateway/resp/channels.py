@@ -7,7 +7,8 @@ that is not connected misses them, as with Redis.
   request at a time. PUBLISH succeeds once a majority of the ring has the message.
 * A node that sees a gap in these numbers cuts off its listeners.
 * The last message leaves no gap. So a node with listeners asks a majority for the highest numbers
-  that they have seen. It cuts off its listeners if it stays behind, or if no majority answers.
+  that they have seen. It cuts off its listeners if it stays behind, or if no majority answers. Nodes
+  that have restarted since it last asked have forgotten their numbers, and do not count.
 
 Nodes of release 0.1.0 send and take single messages without numbers; earlier ones have no channels.
 """
@@ -107,9 +108,15 @@ class ChannelListener:
 
 
 class Channels:
-    """The clients of one node that listen to channels."""
+    """The clients of one node that listen to channels.
 
-    def __init__(self) -> None:
+    Args:
+        now: the clock of the node.
+    """
+
+    def __init__(self, now: Callable[[], float]) -> None:
+        self._now: Final = now
+        self._began_at: Final = now()
         self._by_name: Final[dict[bytes, dict[ChannelListener, None]]] = {}
         self._with_patterns: Final[dict[ChannelListener, None]] = {}
         self._numbers: Final[dict[str, int]] = {}
@@ -231,7 +238,8 @@ class Channels:
     async def _asked(self, given: Arguments, _: float) -> Any:
         """The highest known numbers of messages; with `names`, what `survey` finds, in base64."""
         if not given.has("names"):
-            return {"numbers": dict([*self._numbers.items()][-ORIGINS_MAX // 2 :])}
+            numbers = dict([*self._numbers.items()][-ORIGINS_MAX // 2 :])
+            return {"numbers": numbers, "age_s": self._now() - self._began_at}
         try:
             names = [_decoded(each) for each in str(given.given["names"]).split(",")[1:]]
             found = self.survey(given.raw("pattern") if given.has("pattern_b64") else None, names)
@@ -303,6 +311,8 @@ class Publisher:
         self._peers: dict[str, _Peer] = {}
         self._checked_at = -inf
         """When this node last had all messages that a majority knew of."""
+        self._unchecked_from = -inf
+        """Its listeners may lack messages from this time on, and no earlier ones."""
 
     async def publish(self, channel: bytes, message: bytes) -> int:
         """Publish a message; returns how many times it was heard, as far as that is known.
@@ -395,30 +405,36 @@ class Publisher:
     async def prepare_to_listen(self) -> None:
         """Learn which messages are past, so that the first listener is not cut off for them."""
         if not self.channels.has_listeners and trio.current_time() > self._checked_at + CHECK_S:
-            numbers = await self._numbers()
+            numbers = await self._numbers(inf)
             if numbers is not None and not self.channels.has_listeners:
                 self.channels.skip_to(numbers)
                 self._checked_at = trio.current_time()
+        if not self.channels.has_listeners:
+            self._unchecked_from = trio.current_time()
 
     async def watch(self) -> None:
         """Cut off the listeners of this node whenever it may have missed a message."""
         while True:
             await trio.sleep(CHECK_S)
-            if not self.channels.has_listeners:
-                continue
-            numbers = await self._numbers()
-            if numbers is None:
-                await trio.sleep(LATE_S)
-                if await self._numbers() is None:
-                    self.channels.cut_off(NO_MAJORITY)
-            elif self.channels.lacks(numbers):
-                await trio.sleep(LATE_S)
-                self.channels.skip_to(numbers)
-            else:
-                self._checked_at = trio.current_time()
+            if self.channels.has_listeners:
+                await self._check()
 
-    async def _numbers(self) -> dict[str, int] | None:
-        """The highest numbers that a majority knows of; None if none answers."""
+    async def _check(self) -> None:
+        asked_at, numbers = trio.current_time(), await self._numbers(self._unchecked_from)
+        if numbers is None:
+            await trio.sleep(LATE_S)
+            asked_at, numbers = trio.current_time(), await self._numbers(self._unchecked_from)
+        if numbers is None:
+            self.channels.cut_off(NO_MAJORITY)
+        elif self.channels.lacks(numbers):
+            await trio.sleep(LATE_S)
+            self.channels.skip_to(numbers)
+        else:
+            self._checked_at = trio.current_time()
+        self._unchecked_from = max(self._unchecked_from, asked_at)
+
+    async def _numbers(self, since: float) -> dict[str, int] | None:
+        """The highest numbers known to a majority that has run since this time; None: none did."""
         numbers: dict[str, int] = {}
 
         async def ask_for_numbers(member: MemberStatus) -> None:
@@ -426,6 +442,8 @@ class Publisher:
                 answer = await self._store.ask("channels", member.id)
                 for origin, number in answer["numbers"].items():
                     numbers[origin] = max(number, numbers.get(origin, 0))
+                if trio.current_time() - answer["age_s"] > since:
+                    raise Unavailable(f"{member.id} has restarted")
 
         try:
             members = await ask(self._node, "peers", GetMembers(), PUBLISH_S)

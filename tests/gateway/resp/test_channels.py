@@ -193,6 +193,19 @@ async def test_a_listener_that_has_missed_a_message_is_cut_off(then):
 
 
 @virtual()
+async def test_a_node_that_has_restarted_is_no_witness_that_nothing_was_missed():
+    async with listening_at_n3() as (cluster, services, listener):
+        await listener("SUBSCRIBE news")
+        lose_messages_to_n3(services)
+        assert await (await talker(services))("PUBLISH news lost") == 0
+        cluster.kill("n1")
+        cluster.kill("n2")
+        await cluster.start("n2", seeds=("n3",), bootstrap_expect=3)
+        await trio.sleep(15)
+        assert listener.connection._listener.why_cut_off == channels.NO_MAJORITY
+
+
+@virtual()
 async def test_a_listener_stays_if_it_misses_nothing():
     async with listening_at_n3() as (cluster, services, listener):
         say = await talker(services)
