@@ -31,7 +31,7 @@ from cluster.assembly.wiring import Wiring
 from cluster.client.drivers.trio_block import real_environment
 from cluster.config import Config
 from cluster.core.spans import EndedSpan
-from cluster.core.values import BootId, is_fence, new_boot_id
+from cluster.core.values import BootId, fence_above, is_fence, new_boot_id
 from cluster.environment import Environment, SimulatedEnvironment
 from cluster.errors import NodeFailed
 from cluster.gateway.bodies import STATE_ALIVE
@@ -327,8 +327,17 @@ class Node:
         self._outdated = reason
         self.system.stop()
 
-    def _on_fenced(self, peer: str, fence: BootId) -> None:
-        self._on_outdated(fence, f"{peer} and a majority of the owners have gone on without it")
+    def _on_fenced(self, peer: str, known: BootId) -> None:
+        """Start again above a fence, or above a later boot that peers know at second hand.
+
+        They accept its connections then, but count none of its answers. A node that has served
+        stays: that boot is more likely one of another node with its id.
+        """
+        if is_fence(known):
+            self._on_outdated(known, f"{peer} and a majority of the owners have gone on without it")
+        elif not self.serving.is_set():
+            why = f"{peer} has heard of its boot {known:016x}: its clock was ahead in that life"
+            self._on_outdated(fence_above(known), why)
 
     def _on_crash(self, report: CrashReport) -> None:
         at_the_door = report.path == self._wiring.actor("front_door").path

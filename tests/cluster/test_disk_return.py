@@ -165,3 +165,20 @@ async def test_a_node_with_a_wrong_clock_recovers_after_slow_first_answers():
             each.stop()
         await trio.sleep(30)
         assert cluster["n3"].counter(RECOVERING) == 0
+
+
+@virtual(horizon_s=200)
+async def test_a_node_starts_again_if_peers_have_only_heard_of_its_later_boot():
+    """Seed 720013 of the swarm: they accepted its connections, and ignored it for good."""
+    async with with_disks() as cluster:
+        await write(cluster, OLD)
+        earlier = cluster.kill("n1").node.boot
+        for name in ("n3", "n2"):  # each hears of that boot from the other
+            await cluster.stop(name)
+            await start(cluster, name)
+            await trio.sleep(1)
+        cluster.set_disk("n1")
+        await start(cluster, "n1", skew_ms=-60_000)
+        await trio.sleep(15)
+        assert cluster["n1"].node.boot > earlier
+        assert await read(cluster) == OLD

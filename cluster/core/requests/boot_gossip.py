@@ -39,7 +39,7 @@ class BootGossip:
         self._x: Final = context
         self._learn: Final = learn
         self.on_fenced: Callable[[NodeId, BootId], None] = lambda *_: None
-        """Called with a peer that names a fence above the boot of this node, and that fence."""
+        """Called with a peer that names a fence or later boot of this node, and with that."""
 
     def learn_from(self, sender: NodeId, boots: Sequence[tuple[NodeId, BootId]]) -> bool:
         """Take over the boots that a peer names, as far as they are believed.
@@ -49,7 +49,8 @@ class BootGossip:
         """
         is_all = True
         for node, boot in boots:
-            if is_fence(boot) and node == self._x.settings.node_id and boot > self._x.settings.boot:
+            is_later = node == self._x.settings.node_id and boot > self._x.settings.boot
+            if is_later and (is_fence(boot) or self._x.routes.view is not None):
                 self.on_fenced(sender, boot)
             if self._is_believed(sender, node, boot):
                 self._learn(node, boot)
