@@ -131,7 +131,7 @@ class ControlApi:
         self.http_address: Final = http_address
         self.access_control: Final = access_control
         self.web_names: Final = WebNames(config)
-        self.channels: Final = Channels(node.environment.now)
+        self.channels: Final = Channels(node.environment.now, config.clock_offset_max_ms)
         self._started_at = node.environment.now()
         self._faults: Final = faults
         self._log: Final = ThrottledLog()

@@ -7,8 +7,10 @@ that is not connected misses them, as with Redis.
   request at a time. PUBLISH succeeds once a majority of the ring has the message.
 * A node that sees a gap in these numbers cuts off its listeners.
 * The last message leaves no gap. So a node with listeners asks a majority for the highest numbers
-  that they have seen. It cuts off its listeners if it stays behind, or if no majority answers. Nodes
-  that have restarted since it last asked have forgotten their numbers, and do not count.
+  that they have seen. It cuts off its listeners if it stays behind, or if no majority answers.
+  Nodes that have restarted since it last asked have forgotten their numbers, and do not count.
+* PUBLISH waits only `PUBLISH_S` for a slow node, where a later message of another node may then
+  overtake its own. That node sees this by the times of both, and cuts off its listeners.
 
 Nodes of release 0.1.0 send and take single messages without numbers; earlier ones have no channels.
 """
@@ -52,6 +54,7 @@ as many, so that it reports none that others have forgotten."""
 
 TOO_SLOW: Final = "it read the messages of its channels too slowly"
 MISSED: Final = "this node has missed messages of channels"
+OVERTAKEN: Final = "a message of channels has reached this node after a later one"
 NO_MAJORITY: Final = "this node reaches too few others to get all messages of channels"
 
 
@@ -112,9 +115,13 @@ class Channels:
 
     Args:
         now: the clock of the node.
+        offset_max_ms: how much the wall clocks of nodes may differ.
     """
 
-    def __init__(self, now: Callable[[], float]) -> None:
+    def __init__(self, now: Callable[[], float], offset_max_ms: int) -> None:
+        self._overtaken_ms: Final = max(offset_max_ms, PUBLISH_S * 1000 / 2)
+        self._newest = 0, ""
+        """Time and origin of the newest message that was passed on."""
         self._now: Final = now
         self._began_at: Final = now()
         self._by_name: Final[dict[bytes, dict[ChannelListener, None]]] = {}
@@ -177,12 +184,20 @@ class Channels:
         """The highest known number of the messages of a boot; 0 if there was none."""
         return self._numbers.get(origin, 0)
 
-    def deliver_in_order(self, origin: str, number: int, channel: bytes, message: bytes) -> int:
+    def deliver_in_order(
+        self, origin: str, number: int, at_ms: int, channel: bytes, message: bytes
+    ) -> int:
         """Pass on a numbered message, unless it comes again or too late; see `deliver`."""
         if number <= self.number_of(origin):
             return 0
         self.skip_to({origin: number - 1})
         self._note(origin, number)
+        newest_ms, newest_origin = self._newest
+        is_overtaken = at_ms <= newest_ms - self._overtaken_ms
+        if is_overtaken and origin != newest_origin:
+            self.cut_off(OVERTAKEN)
+        if is_overtaken or at_ms > newest_ms:  # clocks may have been set back
+            self._newest = at_ms, origin
         return self.deliver(channel, message)
 
     def lacks(self, numbers: Mapping[str, int]) -> bool:
@@ -228,7 +243,8 @@ class Channels:
                 return {"heard": self.deliver(*map(_decoded, words))}
             rows = [text.split(",") for text in str(given.given["messages"]).split(";")]
             messages = [
-                (int(number), _decoded(name), _decoded(data)) for number, name, data in rows
+                (int(number), int(at_ms), _decoded(name), _decoded(data))
+                for number, at_ms, name, data in rows
             ]
         except (KeyError, TypeError, ValueError):
             raise InvalidValue("publish: needs channel and message in base64") from None
@@ -274,6 +290,7 @@ class _Message:
     """A message while its publisher waits; channel and content are in base64."""
 
     number: int
+    at_ms: int
     channel: str
     content: str
     heard: int
@@ -282,7 +299,7 @@ class _Message:
     @property
     def text(self) -> str:
         """As it is sent."""
-        return f"{self.number},{self.channel},{self.content}"
+        return f"{self.number},{self.at_ms},{self.channel},{self.content}"
 
 
 @attrs.define(eq=False)
@@ -326,9 +343,10 @@ class Publisher:
             raise Unavailable("a message needs a majority of the nodes: nothing was done")
         self._peers = {each.id: self._peers.get(each.id) or _Peer() for each in members}
         peers, number = self._peers, self.channels.number_of(self._origin) + 1
-        heard = self.channels.deliver_in_order(self._origin, number, channel, message)
+        at_ms = self._node.environment.wall_ms()
+        heard = self.channels.deliver_in_order(self._origin, number, at_ms, channel, message)
         own = self._under_way[number] = _Message(
-            number, _encoded(channel), _encoded(message), heard
+            number, at_ms, _encoded(channel), _encoded(message), heard
         )
         try:
             is_known = await self._reaches_majority(
@@ -473,9 +491,12 @@ class Publisher:
 
         async def call_for(member: MemberStatus) -> None:
             nonlocal missing
-            with suppress(ClusterError):  # that node finds out itself what it has missed
+            try:
                 await call(member)
                 missing -= member.is_owner
+            except ClusterError as error:  # that node finds out itself what it has missed
+                if error.executed is not False:  # the request may still be on its way
+                    await trio.sleep_until(until)
             if missing <= 0:
                 nursery.cancel_scope.deadline = until
 

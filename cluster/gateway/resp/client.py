@@ -34,7 +34,7 @@ class RespClient:
         name: which it has given to this connection.
         library: name and version of its library, if it has sent them.
         is_leaving: whether the connection ends with the answers so far.
-        entered_at: when it connected, or last reset its connection.
+        entered_at: when it connected, or gave up its identity by RESET.
         subscriptions: returns to how many channels and patterns it listens.
     """
 
@@ -75,8 +75,10 @@ class RespClient:
 
     async def enter(self) -> None:
         """Begin as new: known by its certificate, or anonymous, if that is enough."""
+        if self.principal is not None:  # a stranger gets no more time by RESET
+            self.entered_at = trio.current_time()
         self.protocol, self.database, self.name, self.principal = RESP2, 0, b"", None
-        self._shown, self.entered_at = None, trio.current_time()
+        self._shown = None
         names, access_control = self._certificate_names, self._access_control
         if names or access_control.authority.accepts_anonymous():
             with suppress(Unauthorized, Overloaded, Unavailable):

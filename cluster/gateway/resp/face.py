@@ -381,10 +381,13 @@ class RespFace(Behaviour[Any]):
         """Receive the rest of a large command, while the node has room for it.
 
         Returns why the connection has to end, or nothing.
+
+        Raises:
+            trio.BrokenResourceError: it has lost its room while commands were executed.
         """
         kept = self._services.access_control.kept
         party = client.remote if client.principal is None else client.principal.party
-        problem = ""
+        problem, is_executing = "", False
         while not problem and (size_bytes := parser.unfinished_bytes) >= KEPT_BYTES_MIN:
             async with kept.keeping(party, size_bytes) as keeping:
                 while not problem and 0 < parser.unfinished_bytes <= size_bytes:
@@ -393,8 +396,12 @@ class RespFace(Behaviour[Any]):
                         data = await pipeline.receive_some()
                     if not data:
                         return "ERR Protocol error: the rest of a command did not come"
+                    is_executing = True
                     problem = await _execute(client, connection, parser, data)
+                    is_executing = False
                     await trio.lowlevel.checkpoint()
+            if is_executing:  # no error is true of it, and an answer may be sent in part
+                raise trio.BrokenResourceError("others needed the room of a large command")
             if keeping.cancelled_caught:
                 return "TRYAGAIN a large command took long, and others needed the room"
         return problem

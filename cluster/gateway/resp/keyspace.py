@@ -32,7 +32,7 @@ from cluster.core.commands.patterns import glob
 from cluster.core.identity.identity import Identity
 from cluster.core.storage import record as rec
 from cluster.core.values import partition_of, partition_shift, quorum
-from cluster.errors import ClusterError, Unavailable
+from cluster.errors import ClusterError, Timeout, Unavailable
 from cluster.gateway.bodies import bytes_of
 from cluster.gateway.record_topics import FIRST_CURSOR
 from cluster.gateway.resp.local_requests import LocalCall
@@ -302,7 +302,18 @@ class Keyspace:
         return found
 
     async def flush(self, database: int | None, identity: Identity) -> None:
-        """Delete the keys of a database, or of all, that an identity may use."""
+        """Delete the keys of a database, or of all, that an identity may use.
+
+        Raises:
+            Timeout: it has failed, maybe after some deletes.
+        """
+        try:
+            await self._flush(database, identity)
+        except ClusterError as error:
+            what = "the command was executed in part, so that some keys may be deleted"
+            raise Timeout(f"{what}; for others: {error}") from error
+
+    async def _flush(self, database: int | None, identity: Identity) -> None:
         prefix = prefix_of(database or 0)
         for each in identity.within(prefix):
             await self._delete_all(

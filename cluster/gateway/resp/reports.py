@@ -128,8 +128,9 @@ class Reports:
         return wrong_subcommand("config", word, ("get", "resetstat"))
 
     async def sentinel(self, arguments: Sequence[bytes]) -> Answer:
-        """Answer as a sentinel whose only master is this node, which is down unless it is ready.
+        """Answer as a sentinel whose only master is this node.
 
+        That is down unless it is ready, and reaches a quorum for half of the keys or more.
         A client asks its addresses in turn, so no node has to know the ports of the others.
         """
         word, *names = arguments
@@ -149,13 +150,14 @@ class Reports:
             status = {"ready": False, "address": self._address}
         if is_wildcard(self._address):
             host = parse_address(status["address"])[0]
+        is_up = status["ready"] and 2 * status["partitions_without_quorum"] <= status["partitions"]
         if what == "get-master-addr-by-name":
-            return [host.encode(), b"%d" % port] if status["ready"] else NO_LIST
+            return [host.encode(), b"%d" % port] if is_up else NO_LIST
         master: Answer = {
             b"name": name,
             b"ip": host.encode(),
             b"port": b"%d" % port,
-            b"flags": b"master" if status["ready"] else b"s_down,master",
+            b"flags": b"master" if is_up else b"s_down,master",
             b"role-reported": b"master",
             b"num-slaves": b"0",
             b"num-other-sentinels": b"0",

@@ -7,7 +7,7 @@ import trio
 
 from actors.testing import virtual
 from cluster.core.commands.answers import decoded
-from cluster.errors import Timeout
+from cluster.errors import Timeout, Unavailable
 from cluster.gateway.resp import channels
 from tests.cluster.memory_cluster import memory_cluster
 from tests.gateway.identities import known, rules
@@ -142,13 +142,13 @@ async def listening_at_n3():
         nursery.cancel_scope.cancel()
 
 
-def lose_messages_to_n3(services):
+def lose_messages_to_n3(services, error=Timeout):
     """Let requests to n3 fail; returns a function that ends this."""
     ask = services.store.ask
 
     async def lossy(topic, node, **arguments):
         if node == "n3":
-            raise Timeout("lost")
+            raise error("lost")
         return await ask(topic, node, **arguments)
 
     services.store.ask = lossy
@@ -196,7 +196,7 @@ async def test_a_listener_that_has_missed_a_message_is_cut_off(then):
 async def test_a_node_that_has_restarted_is_no_witness_that_nothing_was_missed():
     async with listening_at_n3() as (cluster, services, listener):
         await listener("SUBSCRIBE news")
-        lose_messages_to_n3(services)
+        lose_messages_to_n3(services, Unavailable)
         assert await (await talker(services))("PUBLISH news lost") == 0
         cluster.kill("n1")
         cluster.kill("n2")

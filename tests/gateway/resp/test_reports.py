@@ -92,7 +92,7 @@ async def test_a_node_names_itself_as_the_master_while_it_is_ready():
         async def ask(self, *_):
             return self
 
-    store = Store(ready=True, address="10.0.0.7:7946")
+    store = Store(ready=True, address="10.0.0.7:7946", partitions=8, partitions_without_quorum=4)
     ask = reports.Reports(store, "n1", trio.current_time, master=("web", "0.0.0.0:6379")).sentinel
     where = [b"GET-MASTER-ADDR-BY-NAME", b"web"]
     assert await ask(where) == [b"10.0.0.7", b"6379"]

@@ -20,6 +20,7 @@ from cluster.gateway.resp.keyspace import prefix_of
 from cluster.gateway.resp.parsing import WORDS_MAX, bytes_max
 from cluster.gateway.resp.store import problem_of
 from cluster.gateway.resp.transactions.execution import (
+    IN_PART,
     SCRIPT_LIMITS,
     Execution,
     StoppedError,
@@ -48,6 +49,10 @@ UNQUEUED: Final = frozenset(("discard", "exec", "multi", "quit", "reset", "watch
 _UNQUEUEABLE: Final = frozenset(("psubscribe", "punsubscribe", "subscribe", "unsubscribe"))
 _AT_ONCE: Final = frozenset(("script", "select"))
 """Commands that are executed while the plan is made, since those behind them depend on them."""
+
+_FLUSHED_IN_PART: Final = "ERR the command was executed in part"
+_RETRIED: Final = ("CLUSTERDOWN", "TRYAGAIN")
+"""Errors after which programs send a whole transaction again."""
 
 _Queue: TypeAlias = list[tuple[RedisCommand, Sequence[bytes]]]
 
@@ -105,6 +110,8 @@ class TransactionCommands:
         if name == "exec":
             self.reset()
             return discarded(problem)
+        if name == "watch" and not self.is_open:
+            self._watch.until = -inf
         self._queued.is_spoilt |= self.is_open
         return problem
 
@@ -248,7 +255,7 @@ class TransactionCommands:
                 answers.append(entry.answer if isinstance(entry, Answered) else answer_of(entry))
             if not number % HANDLED_AT_ONCE:
                 await trio.lowlevel.checkpoint()
-        return answers
+        return [_after_execution(each) if isinstance(each, Problem) else each for each in answers]
 
     async def _with_all_keys(self, part: Part, room: AnswerRoom) -> list[Entry]:
         """Answer the commands of a part that concern all keys; returns its entries."""
@@ -259,7 +266,10 @@ class TransactionCommands:
                 x = attrs.evolve(self._x, keyspace=EarlierKeyspace(self._x.keyspace, types))
                 entries[at] = Answered(await self._answer(entry, x, room))
             elif isinstance(entry, Keyless) and entry.name in FLUSHES:
-                entries[at] = Answered(await self._answer(entry, self._x, room))
+                answer = await self._answer(entry, self._x, room)
+                if isinstance(answer, Problem) and answer.startswith(_FLUSHED_IN_PART):
+                    raise StoppedError(Problem(IN_PART + answer.removeprefix("ERR ")), "partial")
+                entries[at] = Answered(answer)
         return entries
 
     async def _answer(self, entry: Keyless, services: Services, room: AnswerRoom) -> Answer:
@@ -268,3 +278,10 @@ class TransactionCommands:
         room.add(answer)
         is_short = isinstance(answer, int | str)  # as are those of all commands with an effect
         return answer if is_short or room.problem is None else room.problem
+
+
+def _after_execution(problem: Problem) -> Problem:
+    """The error of one command, as it stands among the answers of an executed transaction."""
+    if problem.startswith(_RETRIED):
+        return Problem(f"ERR the transaction was executed, but not this command: {problem}")
+    return problem
