@@ -10,7 +10,8 @@
 4. A new client can read every key at QUORUM (the history's final reads).
 5. Keys whose owners all live are read at ALL. After that their copies are equal: "convergence after
    reads".
-6. Without requests, no frames are sent and nothing is repaired: "idle silence".
+6. Each Redis port does transactions, scripts, pipelines and channels, and names itself as master.
+7. Without requests, no frames are sent and nothing is repaired: "idle silence".
 
 A failed check becomes a violation, never an exception. If too many owners are lost for good,
 nothing is promised. Checks that are skipped for that reason are recorded as events; if none is
@@ -32,6 +33,7 @@ from chaos.client import Client
 from chaos.gauges import FRAMES, frames_of_comparisons
 from chaos.history import OperationOutcome
 from chaos.names import ScenarioError
+from chaos.redis import probe
 from chaos.violation import (
     CONVERGENCE,
     CONVERGENCE_AFTER_READS,
@@ -92,6 +94,7 @@ class Settling(WorldBase):
             await self.hints_drained(timeout)
             await self._agrees(timeout)
             await self._looks_at_shares()
+            await self._redis_works()
             if idle_s:
                 await self._falls_silent(idle_s)
         await self.take_evictions()
@@ -405,6 +408,19 @@ class Settling(WorldBase):
                 await client.get(key, level=level, final=True)
             except ClusterError as error:
                 refused.setdefault(key, f"{type(error).__name__}: {error}")
+
+    async def _redis_works(self) -> None:
+        """Check that the Redis port of each node that is ready does all that clients were doing."""
+        if not self.has_redis or not await self._with_owners_up([probe.KEY], _is_quorum):
+            return
+        ready = [node for node in self.up() if (await self.ask(node, "status"))["ready"]]
+        async with (
+            self.redis_link(self.new_client()) as link,
+            self.redis_link(self.new_client()) as subscriber,
+        ):
+            for node in ready:
+                if fault := await probe.fault_at(node, link, subscriber):
+                    self._not_live(f"the Redis port of {node} does not work at rest: {fault}")
 
     # ------------------------------------------------------------------ silence
 

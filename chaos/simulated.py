@@ -129,6 +129,7 @@ class SimulatedWorld(World):
         super().__init__(seed, tuple(cluster.names), nursery)
         self.may_evict = bool(options.get("memory_max_bytes"))
         self.has_disks = options.get("data_dir") is not None
+        self.has_redis = options.get("resp") is not None
         self.sync_interval_s = options.get("sync_interval_s", self.sync_interval_s)
         defaults = Config()
         self._interval_s: Final = options.get("fsync_interval_s", defaults.fsync_interval_s)
@@ -260,7 +261,7 @@ class SimulatedWorld(World):
 
     def redis_link(self, name: str) -> AbstractAsyncContextManager[RedisLink]:
         """Return the connection of a Redis client, which knows all nodes."""
-        if self._options.get("resp") is None:
+        if not self.has_redis:
             return super().redis_link(name)
         return self.cluster.redis_link(name, lambda: self.nodes)
 

@@ -101,6 +101,8 @@ class WorldBase(abc.ABC):
         """Whether nodes have a memory limit, so that they are asked for their evictions."""
         self.has_disks = False
         """Whether nodes have disks, so that they are not empty after a restart."""
+        self.has_redis = False
+        """Whether nodes serve Redis clients."""
         self.sync_interval_s = SYNC_INTERVAL_S
         """The longest time between two comparisons of copies."""
         self._recorder: Final = Recorder(self.history, self.now_s)

@@ -3,6 +3,7 @@
 * A message is heard at most once, and only if it was published. If its command was answered as not
   executed, it is never heard.
 * The messages of one connection are heard in their order, without a gap.
+* No message is heard after one that was sent when it had been acknowledged, by whichever client.
 * A subscriber that lacks an acknowledged message is cut off within `CUT_OFF_S`.
 """
 
@@ -81,6 +82,7 @@ def _wrongly_heard(
     published: Mapping[str, Publication], subscription: Subscription
 ) -> Iterator[tuple[float, str]]:
     last: dict[tuple[str, int], str] = {}
+    newest = -math.inf, ""
     for at_s, text in subscription.heard:
         own = published.get(text)
         if own is None:
@@ -93,7 +95,9 @@ def _wrongly_heard(
             yield at_s, f"heard {text!r} twice"
         elif before is not None and published[before].invoke_s > own.invoke_s:
             yield at_s, f"heard {text!r} after the later message {before!r}"
-        last[own.connection] = text
+        elif own.outcome is OperationOutcome.OK and own.complete_s < newest[0]:
+            yield at_s, f"heard {text!r} after the later message {newest[1]!r}"
+        last[own.connection], newest = text, max(newest, (own.invoke_s, text))
 
 
 def _missed(

@@ -1,7 +1,7 @@
 """WATCH sees every change, also one that was undone before EXEC.
 
-A transaction on a key has not succeeded if another client has written a value to that key after
-the answer to WATCH, and was acknowledged before EXEC was sent.
+A transaction on a key has not succeeded if another client has given that key a value or an expiry
+after the answer to WATCH, and was acknowledged before EXEC was sent.
 """
 
 from collections.abc import Sequence
@@ -16,7 +16,8 @@ def check(operations: Sequence[Operation]) -> list[Violation]:
     """Return a violation for each transaction that has missed a change of its watched key."""
     writes: dict[str, list[Operation]] = {}
     for one in operations:
-        if one.is_write and one.outcome is OperationOutcome.OK and share_of(one) > ONE_OWNER:
+        is_change = one.is_write or (one.found and one.ttl_s is not None)
+        if is_change and one.outcome is OperationOutcome.OK and share_of(one) > ONE_OWNER:
             writes.setdefault(one.key, []).append(one)
     found = []
     for some in writes.values():

@@ -5,7 +5,8 @@ script, WATCH with a read and a transaction, a pipeline. Transactions and script
 message, too. A subscriber that hears it proves the write, so the write counts as done from then on.
 
 The history gets what docs/redis.md lets a program conclude from an answer. Nil and some errors say
-that nothing was written: these are `failed`. All other errors are `unknown`.
+that nothing was written: these are `failed`. Those that leave it open are `unknown`. Any other
+answer is a violation.
 """
 
 import hashlib
@@ -43,6 +44,8 @@ THINK_S: Final = (0.0, 0.0, 0.0, 0.0, 0.02, 0.1, 0.6)
 """Times between WATCH and EXEC."""
 NOTHING_DONE: Final = ("CLUSTERDOWN", "TRYAGAIN", "OOM", "EXECABORT", "NOSCRIPT")
 """The first words of errors after which nothing was written."""
+UNSURE: Final = ("may or may not", "in time", "was executed")
+"""Words in the other errors that faults may cause."""
 
 _ANNOUNCE: Final = f"if ARGV[1] ~= '' then redis.call('publish', '{CHANNEL}', ARGV[1]) end "
 _READ: Final = "return redis.call('get', KEYS[1])"
@@ -77,6 +80,7 @@ class RedisClient(RecordingClient):
         self._rng: Final = rng
         self._seen: Final[dict[str, str]] = {}
         self._loaded: Final[set[str]] = set()
+        self._is_watching = False
 
     def seen(self, key: str) -> str | None:
         """Return the last value that this client has read by a single-key call."""
@@ -246,6 +250,7 @@ class RedisClient(RecordingClient):
             await self._link.close()  # so that later transactions watch nothing
             raise
         await trio.sleep(self._rng.choice(THINK_S))
+        self._is_watching = True
         return found, watched_s
 
     async def _watch_and_set(self, items: Mapping[str, str]) -> None:
@@ -312,10 +317,11 @@ class RedisClient(RecordingClient):
             queued, at = list(commands), self._rng.randint(0, len(commands))
             if text:
                 queued.insert(at, ["PUBLISH", CHANNEL, text])
+            is_watching, self._is_watching = self._is_watching, False
             *noted, answers = await self._ask([["MULTI"], *queued, ["EXEC"]])
             self._expect(noted, ["OK", *["QUEUED"] * len(queued)])
             if self._unless_error(answers) is None:
-                raise Unavailable("EXEC has answered nil")
+                raise (Unavailable if is_watching else self._wrong)("EXEC has answered nil")
             if text and isinstance(heard := answers.pop(at), ErrorReply):
                 self._recorder.published[text].outcome = _outcome_of(self._error_of(heard))
                 self._recorder.published[text].complete_s = self._recorder.now_s()
@@ -368,7 +374,7 @@ class RedisClient(RecordingClient):
             self._loaded.clear()
         if answer.text.startswith(NOTHING_DONE) or answer.text.endswith("nothing was written"):
             return Unavailable(answer.text)
-        if answer.text.startswith("ERR "):
+        if answer.text.startswith("ERR ") and any(words in answer.text for words in UNSURE):
             return Timeout(answer.text)
         return self._wrong(f"a command has failed with {answer.text!r}")
 

@@ -54,15 +54,15 @@ class RedisLink:
         self._buffer = b""
         self.count = 0
 
-    async def open(self) -> None:
-        """Connect, unless it is connected.
+    async def open(self, node: str = "") -> None:
+        """Connect to this node or a random one, unless it is connected.
 
         Raises:
             Unavailable: the chosen node does not accept the connection.
         """
         if self._stream is not None:
             return
-        address = f"{self._rng.choice(self._nodes())}:{RESP_PORT}"
+        address = f"{node or self._rng.choice(self._nodes())}:{RESP_PORT}"
         try:
             dial = self._transport.dial(address, timeout_s=DIAL_S)
             end = await self._stack.enter_async_context(dial)

@@ -27,11 +27,12 @@ LONG_S = 7 + CUT_OFF_S
     ("heard", "alive_s", "wrong"),
     [
         ("a b other", LONG_S, ""),
-        ("early other a maybe b", LONG_S, ""),
+        ("early a maybe b other", LONG_S, ""),
         ("a", 10, ""),
         ("a b", LONG_S, "stayed connected, but never heard 'other'"),
         ("b", 10, "heard 'b', but not the earlier message 'a'"),
         ("b a", 10, "heard 'a' after the later message 'b'"),
+        ("a other b", 10, "heard 'b' after the later message 'other'"),
         ("a a", 10, "heard 'a' twice"),
         ("a refused", 10, "heard 'refused', whose command was answered as not executed"),
         ("x", 10, "heard 'x', which nobody has published"),
