@@ -33,6 +33,7 @@ from cluster.gateway.ring_automation import RING_TENDER, RingAutomation
 from cluster.net.certificates import Certificates
 from cluster.process.descriptors import ConnectionBudget
 from cluster.services.history.history_keeper import HistoryKeeper
+from cluster.services.messages.peers import GetMembers
 from cluster.services.ring.ring_keeper import FIRST_STARTUP_WAIT_S
 
 
@@ -129,6 +130,7 @@ def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort) -> RespFace:
         config.read_consistency,
         config.write_consistency,
         local,
+        lambda: ask(wiring.node, "peers", GetMembers(), config.request_timeout_s),
     )
     places = ClientSlots(config.node_id, gateway.budget.resp, wiring.access_control.usages)
     address = advertised(config.resp or "", port.address)

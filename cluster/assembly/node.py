@@ -126,6 +126,8 @@ class Node:
         self._log: Final = self._wiring.log
         self.config: Final = config
         self.environment: Final = environment
+        self.wall_ms: Final = self._wiring.environment.wall_ms
+        """Returns the time by which it goes: that of most members, if its own clock is off."""
         self.registry: Final = self._wiring.registry
         self.events: Final = self._wiring.events
         self.outdated_by: BootId = 0

@@ -42,7 +42,8 @@ class Driver(Protocol):
     """Runs a `ClientCore` for the callers of one cache.
 
     Attributes:
-        core: the machine; callers may read its plain attributes, but change nothing.
+        core: the machine; callers may read its plain attributes, but change nothing, except that a
+            node's own client may `seek` before it runs an operation.
         rng: randomness of this client.
         now: seconds on the client's clock.
     """

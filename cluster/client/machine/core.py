@@ -309,6 +309,15 @@ class ClientCore:
         for part in self._requests.waiting_for(request_id):
             self._operations.fail(part, InvalidValue(reason))
 
+    def seeks(self, node_id: str) -> bool:
+        """Whether the client keeps a connection to this node, or tries to."""
+        return node_id in self._links.members or node_id in self._links.outsiders
+
+    def seek(self, node_id: str, address: str, now: float) -> None:
+        """Keep a connection to a node outside the ring, for control requests."""
+        self._links.outsiders[node_id] = address
+        self._dial(now)
+
     def tick(self, now: float) -> None:
         """Do everything that is due by now."""
         actions, links = self.actions, self._links
@@ -440,7 +449,7 @@ class ClientCore:
         """Update the routes after a change of the ring, the connected nodes or their health."""
         strays = self._links.outside_ring()
         for link in strays:
-            if not link.outstanding and not link.outbox:
+            if not (link.outstanding or link.outbox or link.node_id in self._links.outsiders):
                 self._close(link, f"node {link.node_id} is not a member of the ring")
         up = self._links.up.values()
         self._operations.silent_since = self._links.note_silence()

@@ -184,6 +184,9 @@ class Links:
         """The addresses of each ring member by id, the newest first. This mapping is replaced,
         never changed, so that other threads and forked processes may read it.
         """
+        self.outsiders: Final[dict[str, str]] = {}
+        """By id, the addresses of nodes outside the ring that get control requests. Each stays
+        until a dial fails."""
         self._lost_at = -inf
         """When the last connection was lost."""
         self._silent_since = inf
@@ -261,6 +264,9 @@ class Links:
         was_dialled = link.state is LinkState.DIALLING
         if not was_dialled:
             self._lost_at = now
+        for node_id, address in list(self.outsiders.items()) if was_dialled else ():
+            if address == link.address:
+                del self.outsiders[node_id]
         self.withdraw(link)
         link.state, link.lost_at = LinkState.DOWN, now
         delay_s = 0.0 if link.was_forgotten else link.backoff.next_delay()
@@ -326,6 +332,7 @@ class Links:
     def _sought(self) -> list[ClientLink]:
         """Return the links to the addresses of ring members and seeds that should be dialled."""
         away = [self.members[node_id] for node_id in self.members if node_id not in self.up]
+        away += [(each,) for node_id, each in self.outsiders.items() if node_id not in self.up]
         addresses = dict.fromkeys(chain(*away, () if self.up else self._seeds))
         for address in addresses:
             if address not in self.by_address:
@@ -335,7 +342,7 @@ class Links:
 
     def _prune(self) -> None:
         """Forget unused addresses that belong to neither a seed nor a ring member."""
-        kept = {*self._seeds, *chain(*self.members.values())}
+        kept = {*self._seeds, *self.outsiders.values(), *chain(*self.members.values())}
         for address, link in list(self.by_address.items()):
             if link.state is LinkState.DOWN and address not in kept:
                 del self.by_address[address]

@@ -41,6 +41,7 @@ from cluster.gateway.resp.local_requests import (
     LocalRequests,
 )
 from cluster.gateway.resp.shared_steps import SharedSteps, StepOutcome
+from cluster.services.messages.peers import Members
 
 LOOKED_AT_ONCE: Final = 16
 """Keys that are read at a time, if only something about each value matters."""
@@ -74,6 +75,7 @@ class RecordStore:
         read_level: consistency of reads.
         write_level: consistency of writes that do not depend on what a key holds.
         local: coordinates requests at this node; None: the client does everything.
+        members: returns the nodes that this one knows, so that those outside the ring can be asked.
     """
 
     def __init__(
@@ -83,7 +85,9 @@ class RecordStore:
         read_level: Consistency = Consistency.QUORUM,
         write_level: Consistency = Consistency.QUORUM,
         local: LocalRequests | None = None,
+        members: Callable[[], Awaitable[Members]] | None = None,
     ) -> None:
+        self._members: Final = members
         self._driver: Final = driver
         self._timeout_s: Final = timeout_s
         self._read_level: Final = read_level
@@ -266,6 +270,10 @@ class RecordStore:
             ClusterError: there is no answer.
         """
         driver = await self._driver()
+        if node is not None and self._members is not None and not driver.core.seeks(node):
+            for each in await self._members():
+                if each.id == node:
+                    driver.core.seek(node, each.address, driver.deadline(0.0))
         deadline = driver.deadline(self._timeout_s if timeout_s is None else timeout_s)
         operation = ControlOperation(
             Consistency.ONE, deadline, [b"control"], topic, arguments, node

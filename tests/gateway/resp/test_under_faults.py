@@ -118,3 +118,18 @@ async def test_reset_gives_a_stranger_no_more_time():
         await trio.sleep(face.UNKNOWN_S)
         await client.enter()
         assert client.entered_at + face.UNKNOWN_S <= trio.current_time()
+
+
+@virtual()
+async def test_a_node_outside_the_ring_serves_subscribers_and_is_a_master():
+    """Seed 730011 of the swarm: clients of nodes connected to ring members only."""
+    async with ports() as (cluster, connect):
+        await cluster.start("n4", seeds=("n1",), resp="0.0.0.0:6379")
+        await cluster.serving()
+        publisher, subscriber = await connect("n1"), await connect("n4")
+        assert await say(subscriber, "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster") == ["n4", "6379"]
+        await say(subscriber, "SUBSCRIBE ch")
+        for text in "ab":
+            assert await say(publisher, f"PUBLISH ch {text}") == 1
+            assert await subscriber.receive() == ["message", "ch", text]
+            await trio.sleep(10)
