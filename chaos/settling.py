@@ -411,7 +411,7 @@ class Settling(WorldBase):
 
     async def _redis_works(self) -> None:
         """Check that the Redis port of each node that is ready does all that clients were doing."""
-        if not self.has_redis or not await self._with_owners_up([probe.KEY], _is_quorum):
+        if not self.has_redis:
             return
         ready = [node for node in self.up() if (await self.ask(node, "status"))["ready"]]
         async with (
@@ -419,6 +419,8 @@ class Settling(WorldBase):
             self.redis_link(self.new_client()) as subscriber,
         ):
             for node in ready:
+                if not await self._with_owners_up([probe.key_of(node)], _is_quorum):
+                    continue
                 if fault := await probe.fault_at(node, link, subscriber):
                     self._not_live(f"the Redis port of {node} does not work at rest: {fault}")
 

@@ -235,8 +235,7 @@ class SimulatedWorld(World):
             held = await replicator.ask(GetRecord(key.encode()), timeout_s=ASK_TIMEOUT_S)
         except (AskError, NoSuchActor) as error:
             raise InternalError(f"{node} does not tell its record of {key}: {error}") from error
-        wall_ms = life.node.environment.wall_ms() - self._wrong_ms.get(node, 0)
-        if held is None or records.is_expired(held, wall_ms):
+        if held is None or records.is_expired(held, life.node.wall_ms()):
             return None
         kind = " deleted" if records.is_tombstone(held) else ""
         expiry_ms = records.expiry_of(held)

@@ -44,7 +44,7 @@ THINK_S: Final = (0.0, 0.0, 0.0, 0.0, 0.02, 0.1, 0.6)
 """Times between WATCH and EXEC."""
 NOTHING_DONE: Final = ("CLUSTERDOWN", "TRYAGAIN", "OOM", "EXECABORT", "NOSCRIPT")
 """The first words of errors after which nothing was written."""
-UNSURE: Final = ("may or may not", "in time", "was executed")
+UNSURE: Final = ("may or may not", "in time", "is unknown", "gave no answer", "was executed")
 """Words in the other errors that faults may cause."""
 
 _ANNOUNCE: Final = f"if ARGV[1] ~= '' then redis.call('publish', '{CHANNEL}', ARGV[1]) end "

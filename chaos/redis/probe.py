@@ -9,23 +9,27 @@ from chaos.redis.link import Command, RedisLink
 from chaos.redis.stream import RESP_PORT
 from cluster.errors import ClusterError
 
-KEY: Final = "probe-redis"
 TIMEOUT_S: Final = 5.0
+
+
+def key_of(node: str) -> str:
+    """Return the key that is used at a node."""
+    return f"probe-redis-{node}"
 
 
 async def fault_at(node: str, link: RedisLink, subscriber: RedisLink) -> str:
     """Return the first wrong answer of a node, or an empty text; both links are closed again."""
-    script = "return redis.call('incr', KEYS[1])"
+    key, script = key_of(node), "return redis.call('incr', KEYS[1])"
     dialogue: list[tuple[Command, Any]] = [
-        (["SET", KEY, 1], "OK"),
-        (["INCR", KEY], 2),
-        (["WATCH", KEY], "OK"),
+        (["SET", key, 1], "OK"),
+        (["INCR", key], 2),
+        (["WATCH", key], "OK"),
         (["MULTI"], "OK"),
-        (["INCR", KEY], "QUEUED"),
+        (["INCR", key], "QUEUED"),
         (["PUBLISH", node, "news"], "QUEUED"),
         (["EXEC"], [3, 1]),
-        (["EVAL", script, 1, KEY], 4),
-        (["GET", KEY], "4"),
+        (["EVAL", script, 1, key], 4),
+        (["GET", key], "4"),
         (["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"], [node, str(RESP_PORT)]),
     ]
     try:
