@@ -13,7 +13,7 @@ TIMEOUT_S: Final = 5.0
 
 
 def key_of(node: str) -> str:
-    """Return the key that is used at a node."""
+    """Return the key and channel that are used at a node."""
     return f"probe-redis-{node}"
 
 
@@ -26,7 +26,7 @@ async def fault_at(node: str, link: RedisLink, subscriber: RedisLink) -> str:
         (["WATCH", key], "OK"),
         (["MULTI"], "OK"),
         (["INCR", key], "QUEUED"),
-        (["PUBLISH", node, "news"], "QUEUED"),
+        (["PUBLISH", key, "news"], "QUEUED"),
         (["EXEC"], [3, 1]),
         (["EVAL", script, 1, key], 4),
         (["GET", key], "4"),
@@ -35,7 +35,7 @@ async def fault_at(node: str, link: RedisLink, subscriber: RedisLink) -> str:
     try:
         await link.open(node)
         await subscriber.open(node)
-        await subscriber.ask([["SUBSCRIBE", node]], TIMEOUT_S)
+        await subscriber.ask([["SUBSCRIBE", key]], TIMEOUT_S)
         answers = await link.ask([command for command, _ in dialogue], TIMEOUT_S)
         for (command, wanted), answer in zip(dialogue, answers, strict=True):
             if answer != wanted:
@@ -46,4 +46,4 @@ async def fault_at(node: str, link: RedisLink, subscriber: RedisLink) -> str:
     finally:
         await link.close()
         await subscriber.close()
-    return "" if heard == ["message", node, "news"] else f"a subscriber got {heard!r} for a message"
+    return "" if heard == ["message", key, "news"] else f"a subscriber got {heard!r} for a message"

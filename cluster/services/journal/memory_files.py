@@ -146,7 +146,10 @@ class MemoryFiles:
     async def create(self, number: int, content: bytes) -> None:
         """See `JournalFiles`."""
         await self._wait()
-        await self._name(number, _File(bytearray(b"" if self.failure else content)))
+        failure = self.failure
+        await self._name(number, _File(bytearray(b"" if failure else content)))
+        if failure:  # though it has ended meanwhile
+            raise OSError(failure, os.strerror(failure))
 
     async def append(self, number: int, content: bytes) -> None:
         """See `JournalFiles`."""
