@@ -85,7 +85,8 @@ class NodeAnswers:
 
     def metric(self, name: str, **labels: str) -> float:
         """Return the sum of the series with these labels; 0 if the node has no such metric."""
-        some = (each for each in self._series(name) if labels.items() <= each["labels"].items())
+        series = self._series(name)
+        some = (each for each in series if all(each["labels"][k] == v for k, v in labels.items()))
         return float(sum(each["value"] for each in some))
 
     def in_an_hour(self, name: str) -> float:
