@@ -193,6 +193,8 @@ class World(Faults, Changes, Settling):
             plan = WorkloadPlan(**options)
         except TypeError as error:
             raise ScenarioError(f"workload: {error}") from None
+        if plan.redis and not self.has_redis:
+            raise ScenarioError("workload: Redis clients need simulated nodes with the option resp")
         clients = [self.new_client() for _ in range(plan.clients)]
         if not plan.redis:
             return Workload(plan, clients, self.seed, self.client, self.spawn)

@@ -5,6 +5,7 @@ from chaos.run import Verdict
 from chaos.simulated import SimulatedWorld
 from chaos.swarm.draw import draw
 from chaos.swarm.judge import judge, play_plan
+from chaos.swarm.kinds import chosen_kinds
 from chaos.swarm.plan import DEMAND_S, GRACE_S, SAFETY_S, Load, Outcast, PlanSelection, PlanStep
 from chaos.swarm.work import Task, work
 from chaos.violation import CONVERGENCE, LIVENESS
@@ -16,7 +17,8 @@ pytestmark = pytest.mark.swarm
 
 def quiet(seed, **options):
     options = {"virtual_nodes": 256, "replication_factor": 3, **options}
-    return attrs.evolve(draw(seed), steps=(), sites=(), outcast=None, nodes=3, options=options)
+    plan = draw(seed, chosen_kinds("-redis"))
+    return attrs.evolve(plan, steps=(), sites=(), outcast=None, nodes=3, options=options)
 
 
 QUIET_PLAN = quiet(3)
