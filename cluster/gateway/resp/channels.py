@@ -338,7 +338,10 @@ class Publisher:
             Unavailable: too few nodes can be reached; nothing was done.
             Timeout: too few nodes have answered.
         """
-        members = await ask(self._node, "peers", GetMembers(), PUBLISH_S)
+        try:
+            members = await ask(self._node, "peers", GetMembers(), PUBLISH_S)
+        except Timeout as error:
+            raise Unavailable(f"{error}: nothing was done") from error
         if sum(each.is_owner for each in self._others(members)) < self._needed(members):
             raise Unavailable("a message needs a majority of the nodes: nothing was done")
         self._peers = {each.id: self._peers.get(each.id) or _Peer() for each in members}

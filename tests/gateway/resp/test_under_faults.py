@@ -133,3 +133,13 @@ async def test_a_node_outside_the_ring_serves_subscribers_and_is_a_master():
             assert await say(publisher, f"PUBLISH ch {text}") == 1
             assert await subscriber.receive() == ["message", "ch", text]
             await trio.sleep(10)
+
+
+@virtual()
+async def test_a_message_that_was_never_sent_is_answered_as_such():
+    """Seed 760050 of the swarm: the error did not say whether it was published."""
+    async with ports() as (cluster, connect):
+        cluster["n1"].node.system.suspend("peers")
+        answer = await say(await connect("n1"), "PUBLISH ch x")
+        cluster["n1"].node.system.resume("peers")
+        assert answer.text.startswith("CLUSTERDOWN")
