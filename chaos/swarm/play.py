@@ -44,7 +44,7 @@ from chaos.workload import Client
 from chaos.world import World
 from chaos.world_base import CRASHED, FAILED, PAUSED, STOPPED, UP
 from cluster.environment import BuggifySites, random_stream
-from cluster.errors import ClusterError
+from cluster.errors import ClusterError, Unavailable
 
 DEMAND_TIMEOUT_S: Final = 1.0
 DEMAND_PAUSE_S: Final = 0.1
@@ -298,11 +298,16 @@ async def _end_changes(world: World) -> None:
     if not await world.rings_apart():
         return
     gone = [node for node, state in world.states.items() if state in (CRASHED, STOPPED, FAILED)]
-    if gone:
+    until_s = world.now_s() + CHANGE_TRIED_S
+    while gone:
         try:
             await world.cancel_change()
         except ClusterError as error:
+            if isinstance(error, Unavailable) and world.now_s() < until_s:
+                await world.sleep(DEMAND_PAUSE_S)  # the outcast has only just been let in again
+                continue
             world.event("phase", f"nothing to cancel: {error}")
+        break
     await world.changed(timeout=SETTLE_S)
 
 
