@@ -27,7 +27,7 @@ BACK_S: Final = 15.0
 """Seconds within which a majority of nodes with their disks has to serve, once no fault is left."""
 
 ALONE_S: Final = 6.0
-"""How long a late node reaches only the node with the empty disk."""
+"""Time for restarted nodes to do harm while other owners are out of their reach."""
 
 LOOK_S: Final = 0.2
 READ_BACK_S: Final = 2.0
@@ -100,6 +100,19 @@ async def play_outage(
         await _start_late(world, outage, rng)
     await _served(world, is_calm)
     await _read_back(world, cut_s)
+
+
+async def play_partial_cut(
+    world: World, nodes: Sequence[str], outage: Outage, rng: random.Random
+) -> None:
+    """Cut these nodes from power, and read what they serve afterwards; they need not serve."""
+    cut_s = world.now_s()
+    down = await world.power_cut(*nodes)
+    await world.sleep(outage.down_s)
+    await _start(world, down, outage, rng)
+    await world.sleep(ALONE_S)
+    with trio.move_on_after(READ_BACK_S):
+        await _read_back(world, cut_s)
 
 
 async def _start(world: World, nodes: Sequence[str], outage: Outage, rng: random.Random) -> None:

@@ -26,7 +26,7 @@ import trio
 from chaos.faults import FaultHandle
 from chaos.names import NotPossible, UnknownName
 from chaos.scenario import Scenario
-from chaos.swarm.outage import BACK_S, NEVER, Outage, play_outage, take_locks
+from chaos.swarm.outage import BACK_S, NEVER, Outage, play_outage, play_partial_cut, take_locks
 from chaos.swarm.plan import (
     DEMAND_S,
     ENDS_A_NODE,
@@ -118,6 +118,7 @@ class _Steps:
         self._beside = 0
         """How many outages, shutdowns and restarts are under way beside the other steps."""
         self._outages: Final = trio.Lock()
+        self._partial_cuts = 0
         self._stopping: Final[list[str]] = []
         self._has_ended = False
         self._held_back = ""
@@ -178,12 +179,17 @@ class _Steps:
     async def _outage(self, step: PlanStep) -> None:
         """Play a power cut; one that strikes during another one's return only cuts the power."""
         world, outage = self._world, Outage(**step.options)
-        # Beside a node that is away, a minority that restarts has to wait for it.
-        nodes = () if self._plan.lost or self._held_back else tuple(map(str, step.subjects))
+        nodes = tuple(map(str, step.subjects))
         rng = random_stream(self._plan.seed, f"outage/{step.number}")
+        if nodes and (self._plan.lost or self._held_back):
+            # Beside a node that is away, those that restart may have to wait until all have.
+            self._partial_cuts += 1
+            await play_partial_cut(world, nodes, outage, rng)
+            self._partial_cuts -= 1
+            nodes = ()
         if self._outages.locked():
             outage = Outage(down_s=outage.down_s, apart_s=outage.apart_s)
-            await play_outage(world, nodes, outage, rng, lambda: self._has_ended)
+            await play_outage(world, nodes, outage, rng, self._is_calm)
             return
         if self._loses_another_disk:
             outage = attrs.evolve(outage, emptied="")
@@ -191,10 +197,13 @@ class _Steps:
             self._held_back = outage.victim
             if outage.fate == NEVER and world.states[outage.victim] in (UP, PAUSED):
                 self._gone.add(outage.victim)
-            await play_outage(world, nodes, outage, rng, lambda: self._has_ended)
+            await play_outage(world, nodes, outage, rng, self._is_calm)
             self._held_back = ""
         if outage.victim:
             await self._restart(outage.victim)
+
+    def _is_calm(self) -> bool:
+        return self._has_ended and not self._partial_cuts
 
     @property
     def _loses_another_disk(self) -> bool:
