@@ -12,7 +12,7 @@ import trio
 
 from chaos.checkers.rings import SeenRing, differences
 from chaos.checkers.shares import Planned
-from chaos.names import ScenarioError, UnknownName
+from chaos.errors import ScenarioError, UnknownName
 from chaos.violation import LIVENESS, Violation
 from chaos.world_base import RING, WorldBase
 from cluster.errors import ClusterError, Unavailable

@@ -3,8 +3,8 @@
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+from chaos.errors import ScenarioError
 from chaos.history import Action
-from chaos.names import ScenarioError
 from chaos.recording import ATOMIC, RecordedCall, Recorder, RecordingClient, text_of
 from cluster.client import Cache, Stamp
 

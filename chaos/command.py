@@ -17,7 +17,7 @@ from typing import Any, Final
 
 import attrs
 
-from chaos.names import ScenarioError
+from chaos.errors import ScenarioError
 from chaos.run import Run, Verdict
 from chaos.run_files import why_no_file, why_no_folder
 from chaos.scenario import Scenario, load, run_simulated

@@ -13,7 +13,8 @@ from typing import Any, Final
 import attrs
 import trio
 
-from chaos.names import EVERYONE, Names, NotPossible, ScenarioError, Selection
+from chaos.errors import NotPossible, ScenarioError
+from chaos.names import EVERYONE, Names, Selection
 from chaos.world_base import CRASHED, PAUSED, STOPPED, UP, DiskFault, Stop, WorldBase
 from cluster.net.fault_rules import FaultRule
 

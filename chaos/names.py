@@ -10,24 +10,14 @@ from typing import Any, Final, TypeAlias
 
 import attrs
 
+from chaos.errors import UnknownName
+
 Names: TypeAlias = str | Iterable[str]
 """A name, a pattern, or several of them."""
 
 EVERYONE: Final = "*"
 _OPEN_PATTERNS: Final = ("*", "n*", "c*")
 """Patterns that need not match anything yet."""
-
-
-class ScenarioError(Exception):
-    """The scenario asks for something impossible; the message says what."""
-
-
-class UnknownName(ScenarioError):
-    """There is no node or client of this name."""
-
-
-class NotPossible(ScenarioError):
-    """This kind of world cannot do that, or not now."""
 
 
 @attrs.frozen

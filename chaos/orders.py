@@ -14,7 +14,7 @@ from typing import Final, TypeAlias
 import attrs
 import trio
 
-from chaos.names import NotPossible
+from chaos.errors import NotPossible
 from cluster.errors import ClusterError, InvalidValue
 from cluster.launch import NodeProcess
 

@@ -23,7 +23,7 @@ import trio
 
 from chaos import process_watch
 from chaos.checkers.bounds import GaugeSample
-from chaos.names import NotPossible
+from chaos.errors import NotPossible
 from chaos.orders import PAUSE, RESUME, Arguments, OrderQueue
 from chaos.world import World
 from chaos.world_base import Stop

@@ -16,7 +16,7 @@ from typing import Any, Final
 import attrs
 import trio
 
-from chaos.names import ScenarioError
+from chaos.errors import ScenarioError
 from chaos.process_world import TRACE_SUFFIX, ProcessWorld
 from chaos.run import Run, Verdict
 from chaos.run_files import is_worth_keeping

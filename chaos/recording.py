@@ -13,8 +13,8 @@ import attrs
 
 from chaos.checkers.channels import Publication, Subscription
 from chaos.counter_values import COUNT_SPAN
+from chaos.errors import ScenarioError
 from chaos.history import Action, History, OperationOutcome
-from chaos.names import ScenarioError
 from chaos.violation import Violation
 from cluster.core.values import Level
 from cluster.errors import BatchError, ClusterError

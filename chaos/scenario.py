@@ -25,9 +25,9 @@ from loguru import logger
 
 from actors import CrashReport
 from actors.testing import Deadlock, HorizonPassed, Spinning, run_virtual
+from chaos.errors import ScenarioError
 from chaos.faults import Faults
 from chaos.flows import flows_of
-from chaos.names import ScenarioError
 from chaos.run import Run, Verdict, verdict_of
 from chaos.run_files import is_worth_keeping, keep
 from chaos.settling import Settling

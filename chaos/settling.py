@@ -30,9 +30,9 @@ from chaos.checkers.levels import LINEARIZABLE_LEVEL
 from chaos.checkers.rings import SeenRing, differences
 from chaos.checkers.shares import AtRest
 from chaos.client import Client
+from chaos.errors import ScenarioError
 from chaos.gauges import FRAMES, frames_of_comparisons
 from chaos.history import OperationOutcome
-from chaos.names import ScenarioError
 from chaos.redis import probe
 from chaos.violation import (
     CONVERGENCE,

@@ -16,10 +16,11 @@ import trio
 
 from actors import AskError, CrashReport, NoSuchActor
 from chaos.checkers.power_cuts import Doubt
+from chaos.errors import NotPossible, ScenarioError
 from chaos.faults import MS, NetworkFault
 from chaos.forgetting import Forgetting
 from chaos.gauges import FRAMES, REPAIR_COUNTERS, REPAIRED
-from chaos.names import EVERYONE, NotPossible, ScenarioError, Selection
+from chaos.names import EVERYONE, Selection
 from chaos.redis.link import RedisLink
 from chaos.simulated_cluster import ASK_TIMEOUT_S, POLL_S, Life, SimulatedCluster
 from chaos.watch import (

@@ -17,7 +17,7 @@ import trio
 
 from actors import Alarm, new_alarm
 from chaos.client import Client
-from chaos.names import ScenarioError
+from chaos.errors import ScenarioError
 from chaos.recording import ATOMIC, LEVELS
 from chaos.redis.client import RedisClient
 from cluster.core.values import Level

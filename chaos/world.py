@@ -19,9 +19,9 @@ from chaos.checkers import bounds, channels, shares, undisturbed
 from chaos.checkers.key_history import CLOCK_ERROR_S
 from chaos.checkers.promises import check_history
 from chaos.client import Client
+from chaos.errors import NotPossible, ScenarioError, UnknownName
 from chaos.faults import FaultHandle, Faults
 from chaos.gauges import BASELINE, INSIDE_ONLY, LIMITS
-from chaos.names import NotPossible, ScenarioError, UnknownName
 from chaos.redis.client import RedisClient
 from chaos.redis.subscriber import Subscriber
 from chaos.settling import NOT_LOOKED_AT, Settling

@@ -17,9 +17,10 @@ from chaos.checkers.bounds import GaugeSample
 from chaos.checkers.power_cuts import Doubt
 from chaos.checkers.shares import AtRest, Planned
 from chaos.client import Client
+from chaos.errors import NotPossible, ScenarioError, UnknownName
 from chaos.evictions import Evictions
 from chaos.history import History
-from chaos.names import Names, NotPossible, ScenarioError, Selection, UnknownName, select
+from chaos.names import Names, Selection, select
 from chaos.recording import Recorder
 from chaos.redis.link import RedisLink
 from chaos.run import RunEvent

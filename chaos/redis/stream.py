@@ -16,8 +16,8 @@ from cluster.core.metrics import Counter
 from cluster.errors import ConnectionLost
 from cluster.gateway.resp.port import Handle
 from cluster.net.base import Connection, Transport
+from cluster.net.close_codes import CLOSE_NORMAL
 from cluster.net.memory_connection import MemoryConnection
-from cluster.net.websocket_frames import CLOSE_NORMAL
 
 RESP_PORT: Final = 6379
 CUT_RATE: Final = 0.15

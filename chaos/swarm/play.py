@@ -23,8 +23,8 @@ from typing import Final
 import attrs
 import trio
 
+from chaos.errors import NotPossible, UnknownName
 from chaos.faults import FaultHandle
-from chaos.names import NotPossible, UnknownName
 from chaos.scenario import Scenario
 from chaos.swarm.outage import BACK_S, NEVER, Outage, play_outage, play_partial_cut, take_locks
 from chaos.swarm.plan import (

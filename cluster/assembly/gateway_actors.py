@@ -19,12 +19,12 @@ from cluster.gateway.http import HttpActor
 from cluster.gateway.http_app import make_app
 from cluster.gateway.http_data_client import HttpDataClient, OwnDriver
 from cluster.gateway.lag_injector import LAG_INJECTOR, LagInjector
-from cluster.gateway.resp.channels import Publisher
 from cluster.gateway.resp.face import RespFace
 from cluster.gateway.resp.handlers import Services
 from cluster.gateway.resp.keyspace import Keyspace
 from cluster.gateway.resp.local_requests import LocalRequests
 from cluster.gateway.resp.port import RespPort
+from cluster.gateway.resp.publisher import Publisher
 from cluster.gateway.resp.reports import Reports, settings_of
 from cluster.gateway.resp.scripts import Scripts
 from cluster.gateway.resp.store import RecordStore

@@ -34,14 +34,12 @@ from cluster.core.spans import EndedSpan
 from cluster.core.values import BootId, fence_above, is_fence, new_boot_id
 from cluster.environment import Environment, SimulatedEnvironment
 from cluster.errors import NodeFailed
-from cluster.gateway.bodies import STATE_ALIVE
 from cluster.gateway.control import ControlApi
 from cluster.gateway.faults import NodeFaults
-from cluster.gateway.http import bound_address
 from cluster.gateway.identity_file import Identities, identities_of
 from cluster.gateway.resp.port import RespPort
 from cluster.net.certificates import Certificates, TrustInItself
-from cluster.net.listening import fix_of
+from cluster.net.listening import bound_address, fix_of
 from cluster.net.lookup import addresses_of
 from cluster.process.descriptors import BUDGET_MAX, ConnectionBudget
 from cluster.recording import last_lines, recording
@@ -50,7 +48,7 @@ from cluster.services.loop_lag import LoopLag
 from cluster.services.messages.failure_detector import Leave
 from cluster.services.messages.front_door import DisconnectClients, Drain
 from cluster.services.messages.hint_queue import WaitDrained
-from cluster.services.messages.peers import GetMembers
+from cluster.services.messages.peers import STATE_ALIVE, GetMembers
 from cluster.services.messages.replicator import WaitIdle
 from cluster.services.messages.ring_keeper import WaitRingHeard
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import attrs
 
+from cluster.core.events import Event
 from cluster.core.storage import record as records
 from cluster.core.values import Stamp
 from cluster.errors import ClusterError
@@ -18,7 +19,7 @@ from cluster.services.messages.peers import Members, UnreachableAddress
 if TYPE_CHECKING:
     from actors.tracing import TraceRecord
 
-STATE_ALIVE: Final = "alive"
+EVENT_NUMBER_MAX: Final = (1 << 63) - 1
 ENCODING_NAMES: Final[Mapping[int, str]] = {
     records.BYTES: "bytes",
     records.STR: "str",
@@ -95,3 +96,8 @@ def trace_row(record: "TraceRecord") -> dict[str, Any]:
     """A trace record with its ids in hexadecimal, like everywhere that traces are printed."""
     row = attrs.asdict(record)
     return row | {name: f"{row[name]:x}" for name in ("message_id", "cause_id", "chain_id")}
+
+
+def event_body(event: Event) -> dict[str, Any]:
+    """An event as JSON."""
+    return attrs.asdict(event)

@@ -42,7 +42,7 @@ from cluster.errors import (
     Unavailable,
 )
 from cluster.net.base import Connection, Keep
-from cluster.net.websocket_frames import CLOSE_REFUSED
+from cluster.net.close_codes import CLOSE_REFUSED
 from cluster.services.membership.outbox import Outbox
 from cluster.services.membership.traffic import Traffic
 from cluster.services.messages.followers import OVER, SendInvalidations

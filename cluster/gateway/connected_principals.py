@@ -15,8 +15,8 @@ from cluster.errors import Unauthorized
 from cluster.gateway.access_control import AccessControl, Principal
 from cluster.gateway.session_owners import SessionOwners
 from cluster.net.base import Connection
+from cluster.net.close_codes import CLOSE_REFUSED
 from cluster.net.handshaking import Admit, Ask, Seal
-from cluster.net.websocket_frames import CLOSE_REFUSED
 from cluster.wire.handshake import ROLE_CLIENT, Hello, Reject
 
 PEER_DISCONNECT_PAUSE_S: Final = 1.0

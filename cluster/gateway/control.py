@@ -27,7 +27,8 @@ from cluster.gateway.access_control import AccessControl, Principal
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.asking import ask
 from cluster.gateway.bodies import (
-    STATE_ALIVE,
+    EVENT_NUMBER_MAX,
+    event_body,
     members_body,
     silent_rows,
     trace_row,
@@ -35,7 +36,6 @@ from cluster.gateway.bodies import (
 from cluster.gateway.console.overview import Overview
 from cluster.gateway.console.sequence import SequenceTopic
 from cluster.gateway.drain_topic import DrainTopic
-from cluster.gateway.event_stream import EVENT_NUMBER_MAX, event_body
 from cluster.gateway.faults import FaultsTopic, NodeFaults
 from cluster.gateway.live_topics import LiveTopics
 from cluster.gateway.metrics_bodies import latency_body, stats_body
@@ -53,7 +53,13 @@ from cluster.options import release
 from cluster.services.messages.anti_entropy import SyncNow
 from cluster.services.messages.hint_queue import GetHints, HintStatus, WaitDrained
 from cluster.services.messages.journal import GetJournal
-from cluster.services.messages.peers import GetMembers, GetUnreachable, Members, UnreachableAddress
+from cluster.services.messages.peers import (
+    STATE_ALIVE,
+    GetMembers,
+    GetUnreachable,
+    Members,
+    UnreachableAddress,
+)
 from cluster.services.messages.replicator import (
     AcknowledgeLoss,
     GetRecovery,

@@ -14,8 +14,7 @@ from cluster.client import connect
 from cluster.errors import ClusterError, Unavailable
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.asking import ask
-from cluster.gateway.bodies import STATE_ALIVE
-from cluster.services.messages.peers import GetMembers
+from cluster.services.messages.peers import STATE_ALIVE, GetMembers
 from cluster.services.node_context import NodeContext
 
 ANSWER_TIMEOUT_S: Final = 1.0

@@ -9,15 +9,15 @@ that are still remembered.
 import json
 import math
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
-import attrs
 import trio
 from starlette.responses import Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from cluster.core.events import Event, EventLog
 from cluster.core.identity.shared_capacity import SharedCapacity
+from cluster.gateway.bodies import event_body
 
 STREAMS_MAX: Final = 16
 """Most streams open at a time. Beyond it, the party with the most makes room, or the new one is
@@ -25,13 +25,7 @@ refused."""
 
 KEEP_ALIVE_S: Final = 15.0
 
-EVENT_NUMBER_MAX: Final = (1 << 63) - 1
 CONTENT_TYPE: Final = "text/event-stream"
-
-
-def event_body(event: Event) -> dict[str, Any]:
-    """An event as JSON."""
-    return attrs.asdict(event)
 
 
 class EventStreams:

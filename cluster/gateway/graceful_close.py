@@ -23,7 +23,7 @@ from actors import AskError, Ref
 from cluster.gateway.client_writer import WriteAndClose
 from cluster.gateway.readers import ClientReader, ReaderContext
 from cluster.net.base import Connection
-from cluster.net.websocket_frames import CLOSE_GOING_AWAY, CLOSE_REFUSED
+from cluster.net.close_codes import CLOSE_GOING_AWAY, CLOSE_REFUSED
 
 REFUSAL_READ_S: Final = 0.1
 """Time after which a refused client has read the refusal, and sends to other nodes."""

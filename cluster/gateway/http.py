@@ -16,7 +16,6 @@ from actors import Behaviour, Context
 from cluster.core.metrics import Registry
 from cluster.gateway.http_data_client import HttpDataClient
 from cluster.gateway.serving import BACKLOG, CONNECTIONS_MAX, HttpServer
-from cluster.net.addresses import format_address
 from cluster.net.certificates import Certificates
 from cluster.net.listening import open_port
 
@@ -31,12 +30,6 @@ async def open_http(address: str) -> list[socket.socket]:
         OSError: the port is taken, or the name is unknown; `strerror` is a message for users.
     """
     return await open_port(address, BACKLOG, "HTTP", "--http")
-
-
-def bound_address(listener: socket.socket) -> str:
-    """The address of a listener, as `host:port`."""
-    host, port = listener.getsockname()[:2]
-    return format_address(host, port)
 
 
 class HttpActor(Behaviour[Any]):

@@ -53,7 +53,7 @@ from cluster.gateway.batch_endpoints import (
     SET_MANY_PATH,
     BatchEndpoints,
 )
-from cluster.gateway.bodies import error_body, stamp_text
+from cluster.gateway.bodies import EVENT_NUMBER_MAX, error_body, stamp_text
 from cluster.gateway.console.pages import console_routes
 from cluster.gateway.control import ControlApi
 from cluster.gateway.data_endpoints import (
@@ -64,7 +64,7 @@ from cluster.gateway.data_endpoints import (
 )
 from cluster.gateway.endpoints import ENDPOINTS, Endpoint
 from cluster.gateway.event_stream import CONTENT_TYPE as EVENT_STREAM
-from cluster.gateway.event_stream import EVENT_NUMBER_MAX, STREAMS_MAX, EventStreams
+from cluster.gateway.event_stream import STREAMS_MAX, EventStreams
 from cluster.gateway.http_in_flight import HttpInFlight, Page
 from cluster.gateway.http_principal import is_known, keys_of, permission_for, principal_of_request
 from cluster.gateway.http_request import arguments_of, query_of, standing_clock

@@ -18,8 +18,7 @@ from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.values import NodeId
 from cluster.errors import ClusterError
 from cluster.gateway.asking import ask
-from cluster.gateway.bodies import STATE_ALIVE
-from cluster.services.messages.peers import GetMembers, GetUnreachable
+from cluster.services.messages.peers import STATE_ALIVE, GetMembers, GetUnreachable
 from cluster.services.node_context import NodeContext
 
 ANSWER_TIMEOUT_S: Final = 1.0

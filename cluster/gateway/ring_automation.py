@@ -17,8 +17,7 @@ from cluster.core.membership.absent_members import AbsentMembers
 from cluster.core.ring.ring import RingView
 from cluster.errors import ClusterError, Unavailable
 from cluster.gateway.asking import ask
-from cluster.gateway.bodies import STATE_ALIVE
-from cluster.services.messages.peers import GetMembers
+from cluster.services.messages.peers import STATE_ALIVE, GetMembers
 from cluster.services.messages.ring_keeper import GetRing
 from cluster.services.node_context import NodeContext
 

@@ -16,12 +16,11 @@ from cluster.core.ring.ring_spec import EPOCH_MAX
 from cluster.errors import InvalidValue, Unavailable
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.asking import ask
-from cluster.gateway.bodies import STATE_ALIVE
 from cluster.gateway.node_reports import reports_of
 from cluster.gateway.record_topics import Topic
 from cluster.gateway.ring_bodies import plan_body, ring_body
 from cluster.services.background_work import run_in_slices
-from cluster.services.messages.peers import GetMembers
+from cluster.services.messages.peers import STATE_ALIVE, GetMembers
 from cluster.services.messages.ring_keeper import CancelChange, ChangeAnswer, ChangeRing, GetRing
 from cluster.services.node_context import NodeContext
 

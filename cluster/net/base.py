@@ -14,7 +14,7 @@ import attrs
 import trio
 
 from cluster.errors import ConnectionLost, ProtocolError
-from cluster.net.websocket_frames import CLOSE_NORMAL
+from cluster.net.close_codes import CLOSE_NORMAL
 
 if TYPE_CHECKING:
     from cluster.core.metrics import Counter

@@ -16,10 +16,10 @@ import trio
 
 from cluster.errors import ConnectionLost
 from cluster.net.base import CLOSE_TIMEOUT_S, Connection
+from cluster.net.close_codes import CLOSE_NORMAL
 from cluster.net.fault_rules import FaultTable, Host
 from cluster.net.frame_delivery import FrameDelivery
 from cluster.net.memory_connection import WINDOW_BYTES, MemoryConnection
-from cluster.net.websocket_frames import CLOSE_NORMAL
 
 FLUSH_S: Final = CLOSE_TIMEOUT_S / 2
 """Longest time that closing waits for frames that are still under way."""

@@ -15,8 +15,8 @@ import trio
 
 from cluster.errors import ConnectionLost, HandshakeRefused, ProtocolError
 from cluster.net.base import AcceptedConnection, Connection
+from cluster.net.close_codes import CLOSE_PROTOCOL_ERROR, CLOSE_REFUSED
 from cluster.net.dialler_handshake import DiallerHandshake, single
-from cluster.net.websocket_frames import CLOSE_PROTOCOL_ERROR, CLOSE_REFUSED
 from cluster.wire.client_messages import FrameHeader, ProtocolFailure
 from cluster.wire.codec import Codec, CodecName, codec_of
 from cluster.wire.credentials import Credential

@@ -18,16 +18,10 @@ import trio_websocket
 
 from cluster.errors import ConnectionLost
 from cluster.net.base import CLOSE_TIMEOUT_S
+from cluster.net.close_codes import CLOSE_NORMAL, CLOSE_TOO_BIG, CLOSE_UNSUPPORTED
 from cluster.net.forking import FORKED, notify_after_fork
 from cluster.net.websocket_connection import STREAM_ERRORS
-from cluster.net.websocket_frames import (
-    BINARY,
-    CLOSE_NORMAL,
-    CLOSE_TOO_BIG,
-    CLOSE_UNSUPPORTED,
-    frame_of,
-    mask_for,
-)
+from cluster.net.websocket_frames import BINARY, frame_of, mask_for
 from cluster.net.websocket_protocol import REASON_BYTES_MAX
 
 if TYPE_CHECKING:

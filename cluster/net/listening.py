@@ -13,7 +13,7 @@ from typing import Any, Final, TypeAlias
 
 import trio
 
-from cluster.net.addresses import parse_address
+from cluster.net.addresses import format_address, parse_address
 
 ATTEMPTS_MAX: Final = 16
 """Most free ports to try until one is free at every address of a name."""
@@ -115,3 +115,9 @@ def reason_of(error: OSError) -> str:
 def fix_of(error: OSError, option: str) -> str:
     """How to fix the error, as the end of a sentence; empty if that is not known."""
     return _MENDS.get(error.errno or 0, "").format(option)
+
+
+def bound_address(listener: socket.socket) -> str:
+    """The address of a listener, as `host:port`."""
+    host, port = listener.getsockname()[:2]
+    return format_address(host, port)

@@ -24,11 +24,11 @@ from cluster.errors import ConnectionLost
 from cluster.net.accepting import turned_away
 from cluster.net.addresses import format_address, parse_address
 from cluster.net.base import DEFAULT_LIMITS, Connection, ConnectionLimits, Handler, OnError
+from cluster.net.close_codes import CLOSE_GOING_AWAY
 from cluster.net.fault_rules import FaultTable
 from cluster.net.frame_delivery import FrameDelivery, LatencyS, Scheduler
 from cluster.net.memory_connection import MemoryConnection
 from cluster.net.serving import ErrorLog, run_handler
-from cluster.net.websocket_frames import CLOSE_GOING_AWAY
 
 LATENCY_S_DEFAULT: Final[LatencyS] = (0.0002, 0.001)
 _EPHEMERAL_PORT_MIN: Final = 49_152

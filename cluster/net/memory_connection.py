@@ -11,7 +11,7 @@ import trio
 
 from cluster.errors import ConnectionLost
 from cluster.net.base import SEND_TIMEOUT_S, Keep
-from cluster.net.websocket_frames import CLOSE_NORMAL, CLOSE_TOO_BIG
+from cluster.net.close_codes import CLOSE_NORMAL, CLOSE_TOO_BIG
 
 WINDOW_BYTES: Final = 1024 * 1024
 """Most bytes of frames that are sent but not received yet; beyond it the sender waits."""

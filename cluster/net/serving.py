@@ -5,14 +5,14 @@ from typing import Final
 
 from cluster.errors import ConnectionLost, HandshakeRefused, ProtocolError
 from cluster.net.base import AcceptedConnection, BadFrame, Handler, OnError
-from cluster.net.throttled_log import ThrottledLog
-from cluster.net.websocket_frames import (
+from cluster.net.close_codes import (
     CLOSE_GOING_AWAY,
     CLOSE_INTERNAL_ERROR,
     CLOSE_NORMAL,
     CLOSE_PROTOCOL_ERROR,
     CLOSE_REFUSED,
 )
+from cluster.net.throttled_log import ThrottledLog
 
 
 async def run_handler(

@@ -16,8 +16,8 @@ import trio
 
 from cluster.errors import ConnectionLost
 from cluster.net.base import CLOSE_TIMEOUT_S, BadFrame, Keep
+from cluster.net.close_codes import CLOSE_NORMAL
 from cluster.net.forking import FORKED, notify_after_fork
-from cluster.net.websocket_frames import CLOSE_NORMAL
 from cluster.net.websocket_protocol import WebSocketProtocol
 
 if TYPE_CHECKING:

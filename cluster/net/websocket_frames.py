@@ -20,14 +20,6 @@ TWO_BYTES: Final = 126
 EIGHT_BYTES: Final = 127
 CONTROL_BYTES_MAX: Final = 125
 
-CLOSE_NORMAL: Final = 1000
-CLOSE_GOING_AWAY: Final = 1001
-CLOSE_PROTOCOL_ERROR: Final = 1002
-CLOSE_UNSUPPORTED: Final = 1003
-CLOSE_REFUSED: Final = 1008
-CLOSE_TOO_BIG: Final = 1009
-CLOSE_INTERNAL_ERROR: Final = 1011
-"""Reasons to close a connection (RFC 6455, section 7.4.1); used by every transport."""
 
 _LARGE_BYTES: Final = 4096
 _NO_MASK: Final = bytes(KEY_BYTES)

@@ -14,14 +14,16 @@ import math
 import sys
 from typing import ClassVar, Final
 
-from cluster.net.websocket_frames import (
-    BINARY,
-    CLOSE,
+from cluster.net.close_codes import (
     CLOSE_NORMAL,
     CLOSE_PROTOCOL_ERROR,
     CLOSE_REFUSED,
     CLOSE_TOO_BIG,
     CLOSE_UNSUPPORTED,
+)
+from cluster.net.websocket_frames import (
+    BINARY,
+    CLOSE,
     CONTINUED,
     CONTROL_BYTES_MAX,
     EIGHT_BYTES,

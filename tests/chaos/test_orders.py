@@ -4,7 +4,7 @@ import attrs
 import pytest
 import trio
 
-from chaos.names import NotPossible
+from chaos.errors import NotPossible
 from chaos.orders import PAUSE, RESUME, OrderFailed, OrderQueue
 from cluster.errors import InvalidValue, Timeout
 

@@ -8,8 +8,8 @@ import trio
 
 from chaos import violation
 from chaos.checkers import bounds
+from chaos.errors import ScenarioError
 from chaos.gauges import BASELINE, FRAMES, INSIDE_ONLY, LIMITS, REPAIR_COUNTERS, REPAIRED
-from chaos.names import ScenarioError
 from chaos.process_watch import counters, crashes, gauges, lasting, traffic
 from chaos.process_world import ProcessWorld
 from chaos.processes import _ProcessStage, flags_of, run_processes

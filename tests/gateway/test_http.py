@@ -15,11 +15,12 @@ from cluster.core.storage.clock import stamp
 from cluster.gateway import event_stream, http_app
 from cluster.gateway.data_endpoints import DataEndpoints
 from cluster.gateway.endpoints import ENDPOINTS
-from cluster.gateway.http import HttpActor, bound_address, open_http
+from cluster.gateway.http import HttpActor, open_http
 from cluster.gateway.http_app import make_app, time_limit
 from cluster.gateway.http_data_client import HttpDataClient
 from cluster.gateway.openapi import openapi
 from cluster.gateway.serving import http_exchange, server
+from cluster.net.listening import bound_address
 from cluster.services.messages.ring_keeper import RingStatus
 from tests.gateway.fake_node import WALL_MS, fake_node, member
 from tests.gateway.identities import known

@@ -26,8 +26,8 @@ from cluster.client.machine.operation import BatchOperation
 from cluster.client.machine.output import Flush
 from cluster.errors import HandshakeRefused, ProtocolError, Unauthorized
 from cluster.net.client_websocket import ClientWebSocket
+from cluster.net.close_codes import CLOSE_NORMAL, CLOSE_PROTOCOL_ERROR
 from cluster.net.dialler_handshake import DiallerHandshake
-from cluster.net.websocket_frames import CLOSE_NORMAL, CLOSE_PROTOCOL_ERROR
 from cluster.wire.client_messages import FrameHeader
 from cluster.wire.codec import SAME_MOMENT_S, Codec, CodecName
 from cluster.wire.handshake import client_hello

@@ -4,7 +4,7 @@ from typing import Final
 
 from cluster.client.machine.core import ClientCore
 from cluster.client.machine.output import Flush
-from cluster.net.websocket_frames import CLOSE_NORMAL
+from cluster.net.close_codes import CLOSE_NORMAL
 from cluster.wire.codec import Codec
 
 

@@ -18,9 +18,9 @@ from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.errors import ClusterError, Forbidden, Unauthorized
 from cluster.gateway.access_control import AccessControl
 from cluster.gateway.permissions import Keys, Permission
-from cluster.gateway.resp.channels import Publisher
 from cluster.gateway.resp.client import DEFAULT_USER, RespClient
 from cluster.gateway.resp.keyspace import DATABASES, Keyspace, matching, prefix_of, slices
+from cluster.gateway.resp.publisher import Publisher
 from cluster.gateway.resp.reports import Reports
 from cluster.gateway.resp.scripts import Script, ScriptChannels, Scripts, keys_of_script
 from cluster.gateway.resp.store import RecordStore, problem_of

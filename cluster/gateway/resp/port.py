@@ -8,9 +8,8 @@ from typing import Final, Protocol, TypeAlias
 import trio
 
 from cluster.core.metrics import Counter
-from cluster.gateway.http import bound_address
 from cluster.net.accepting import Listeners
-from cluster.net.listening import open_port
+from cluster.net.listening import bound_address, open_port
 
 BACKLOG: Final = 511
 """Most connections that the system queues until they are accepted, as at Redis."""

@@ -1,12 +1,14 @@
 """Messages to and from `peers`: which members exist, and which of them are reachable."""
 
-from typing import Any, TypeAlias
+from typing import Any, Final, TypeAlias
 
 import attrs
 
 from actors import Ref, Request
 from cluster.core.membership.peer_directory import MemberEntry
 from cluster.wire.client_messages import FrameHeader
+
+STATE_ALIVE: Final = "alive"
 
 
 @attrs.frozen

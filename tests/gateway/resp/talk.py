@@ -10,12 +10,12 @@ from cluster.core.metrics import Registry
 from cluster.gateway.access_control import AccessControl
 from cluster.gateway.asking import ask
 from cluster.gateway.identity_file import Identities
-from cluster.gateway.resp.channels import Publisher
 from cluster.gateway.resp.client import RespClient
 from cluster.gateway.resp.connection import RespConnection
 from cluster.gateway.resp.handlers import Services
 from cluster.gateway.resp.keyspace import Keyspace
 from cluster.gateway.resp.local_requests import LocalRequests
+from cluster.gateway.resp.publisher import Publisher
 from cluster.gateway.resp.reports import Reports
 from cluster.gateway.resp.scripts import Scripts
 from cluster.gateway.resp.store import RecordStore

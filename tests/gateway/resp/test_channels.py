@@ -8,7 +8,7 @@ import trio
 from actors.testing import virtual
 from cluster.core.commands.answers import decoded
 from cluster.errors import Timeout, Unavailable
-from cluster.gateway.resp import channels
+from cluster.gateway.resp import channels, publisher
 from tests.cluster.memory_cluster import memory_cluster
 from tests.gateway.identities import known, rules
 from tests.gateway.resp.talk import services_on, talker
@@ -188,7 +188,7 @@ async def test_a_listener_that_has_missed_a_message_is_cut_off(then):
         else:
             if then == "its publisher dies":
                 cluster.kill("n1")
-            await trio.sleep(2 * channels.CHECK_S + channels.LATE_S)
+            await trio.sleep(2 * publisher.CHECK_S + publisher.LATE_S)
         assert (own.why_cut_off, own.take()) == (channels.MISSED, b"")
 
 
@@ -202,7 +202,7 @@ async def test_a_node_that_has_restarted_is_no_witness_that_nothing_was_missed()
         cluster.kill("n2")
         await cluster.start("n2", seeds=("n3",), bootstrap_expect=3)
         await trio.sleep(15)
-        assert listener.connection._listener.why_cut_off == channels.NO_MAJORITY
+        assert listener.connection._listener.why_cut_off == publisher.NO_MAJORITY
 
 
 @virtual()
@@ -227,7 +227,7 @@ async def test_without_a_majority_listeners_are_cut_off_and_publishers_are_told(
             cluster.network.faults.partition(host, ["n1", "n2"])
         assert "may or may not" in await listener("PUBLISH other a")
         await trio.sleep(15)
-        assert listener.connection._listener.why_cut_off == channels.NO_MAJORITY
+        assert listener.connection._listener.why_cut_off == publisher.NO_MAJORITY
     async with listening_at_n3() as (cluster, _, listener):
         await cluster.stop("n1")
         await cluster.stop("n2")

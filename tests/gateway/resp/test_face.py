@@ -12,20 +12,20 @@ from redis.retry import Retry
 from actors import ChildSpec
 from cluster.core.identity.proofs import digest_of
 from cluster.gateway.client_slots import ClientSlots
-from cluster.gateway.http import bound_address
 from cluster.gateway.http_data_client import OwnDriver
 from cluster.gateway.resp import face, pipelines
-from cluster.gateway.resp.channels import Publisher
 from cluster.gateway.resp.face import RespFace
 from cluster.gateway.resp.handlers import Services
 from cluster.gateway.resp.keyspace import Keyspace
 from cluster.gateway.resp.local_requests import LocalRequests
 from cluster.gateway.resp.port import SocketPort, open_resp
+from cluster.gateway.resp.publisher import Publisher
 from cluster.gateway.resp.reports import Reports
 from cluster.gateway.resp.scripts import Scripts
 from cluster.gateway.resp.store import RecordStore
 from cluster.gateway.resp.transactions.execution import Transactions
 from cluster.net.certificates import Certificates
+from cluster.net.listening import bound_address
 from cluster.services.messages.front_door import GetClients
 from tests.certificate_kit import local_files
 from tests.client.town import town_of
