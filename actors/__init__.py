@@ -51,10 +51,6 @@ five files of the actor itself import each other: a `Behaviour` gets a `Context`
 one `Incarnation` of a `Cell` in an `ActorSystem`, which creates its cells for behaviours.
 """
 
-from actors._alarm import Alarm, new_alarm
-from actors._behaviour import Behaviour, ChildSpec, RestartLimits, Spec, SupervisorSpec
-from actors._context import Context
-from actors._dead_letters import DeadLetter, DeadLetters, DeadReason
 from actors._errors import (
     ActorError,
     ActorStopped,
@@ -75,14 +71,18 @@ from actors._errors import (
     TraceFormatError,
     single,
 )
-from actors._hooks import CrashReport, SlowHandler
-from actors._incarnation import BATCH
-from actors._mailbox import MailboxSpec, Overflow
-from actors._outcome import Outcome
-from actors._ref import ASK_TIMEOUT_S, Ref
-from actors._reply import Reply, Request
-from actors._restart import Backoff, Restart, Strategy
-from actors._system import ActorSystem
+from actors._messaging.dead_letters import DeadLetter, DeadLetters, DeadReason
+from actors._messaging.hooks import CrashReport, SlowHandler
+from actors._messaging.mailbox import MailboxSpec, Overflow
+from actors._messaging.ref import ASK_TIMEOUT_S, Ref
+from actors._messaging.reply import Reply, Request
+from actors._runtime.alarm import Alarm, new_alarm
+from actors._runtime.behaviour import Behaviour, ChildSpec, RestartLimits, Spec, SupervisorSpec
+from actors._runtime.context import Context
+from actors._runtime.incarnation import BATCH
+from actors._runtime.outcome import Outcome
+from actors._runtime.restart import Backoff, Restart, Strategy
+from actors._runtime.system import ActorSystem
 from actors._trace import TraceLog
 
 __all__ = [

@@ -15,19 +15,17 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from typing import Final
 
-from actors import (
-    _show_follow,
-    _show_lines,
-    _show_perfetto,
-    _show_sequence,
-    _show_slow,
-    _show_stats,
-    _show_tree,
-)
-from actors._entries import Entry, Filter, entries_of, merged
 from actors._errors import TraceFormatError
-from actors._show_options import parse
-from actors._trace_reader import TraceReader
+from actors._trace_files.entries import Entry, Filter, entries_of, merged
+from actors._trace_files.reader import TraceReader
+from actors._views import follow as _show_follow
+from actors._views import lines as _show_lines
+from actors._views import perfetto as _show_perfetto
+from actors._views import sequence as _show_sequence
+from actors._views import slow as _show_slow
+from actors._views import stats as _show_stats
+from actors._views import tree as _show_tree
+from actors._views.options import parse
 
 EXIT_NOTHING_FOUND: Final = 1
 EXIT_BAD_FILE: Final = 2

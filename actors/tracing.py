@@ -6,12 +6,12 @@
     system.trace.chain(chain_id)
 """
 
-from actors._ids import ids_of
-from actors._show_lines import line_of
-from actors._show_sequence import diagram as sequence_diagram
 from actors._trace import CAPACITY, FIELDS, Kind, Record, TraceLog, TraceRecord
-from actors._trace_file import FORMAT, VERSION, TraceWriter, sampled, write_ring
-from actors._trace_reader import TraceHeader, TraceReader
+from actors._trace_files.ids import ids_of
+from actors._trace_files.reader import TraceHeader, TraceReader
+from actors._trace_files.writer import FORMAT, VERSION, TraceWriter, sampled, write_ring
+from actors._views.lines import line_of
+from actors._views.sequence import diagram as sequence_diagram
 
 __all__ = [
     "CAPACITY",

@@ -50,7 +50,7 @@ def _act(arguments: Sequence[str] | None) -> int:
     # These imports take half a second. In here, an interrupt during them is handled like any other.
     from loguru import logger  # noqa: PLC0415 - see above
 
-    from chaos.command import add_run_parser  # noqa: PLC0415 - see above
+    from chaos.runner.command import add_run_parser  # noqa: PLC0415 - see above
     from chaos.swarm.command import add_parser  # noqa: PLC0415 - see above
 
     parser = argparse.ArgumentParser(

@@ -15,7 +15,7 @@ from typing import Final, Protocol
 
 import trio
 
-from cluster.net.base import Transport
+from cluster.net.interface import Transport
 
 _SEED_BYTES: Final = 8
 

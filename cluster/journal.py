@@ -15,7 +15,7 @@ from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.record import expiry_of, is_tombstone, value_of
 from cluster.core.storage.unsaved import Portion
 from cluster.core.values import CoreError
-from cluster.option_values import with_home
+from cluster.parsing.values import with_home
 from cluster.services.journal import exports
 from cluster.services.journal.contents import head_of, states_of
 from cluster.services.journal.paged_file import PagedFile

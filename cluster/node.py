@@ -32,27 +32,28 @@ import trio
 from loguru import logger
 
 from cluster.assembly.node import Node
-from cluster.collector import collector_watched, leave_alone
 from cluster.config import Config, load
-from cluster.core.spans import EndedSpan
+from cluster.core.telemetry.spans import EndedSpan
 from cluster.core.values import COUNTER_BITS, WALL_MS_MAX, BootId
 from cluster.environment import MachineClock, RealEnvironment
 from cluster.errors import ClusterError, ConfigError, NodeFailed
-from cluster.gateway.exposed_files import exposure
-from cluster.gateway.faults import NodeFaults
-from cluster.gateway.http import open_http
-from cluster.gateway.identity_file import Identities, IdentityFile, identities_of
-from cluster.gateway.resp.parsing import check_parser
-from cluster.gateway.resp.port import SocketPort, open_resp
-from cluster.net.base import ConnectionLimits
-from cluster.net.certificates import Certificates
-from cluster.net.fault_rules import FaultTable
-from cluster.net.faults import FaultyTransport
-from cluster.net.tls_files import TlsFiles
-from cluster.net.websocket import LinkTransport
+from cluster.gateway.access.exposed_files import exposure
+from cluster.gateway.access.identity_file import Identities, IdentityFile, identities_of
+from cluster.gateway.control.fault_topic import NodeFaults
+from cluster.gateway.http.actor import open_http
+from cluster.gateway.redis.parsing import check_parser
+from cluster.gateway.redis.port import SocketPort, open_resp
+from cluster.net.interface import ConnectionLimits
+from cluster.net.simulation.fault_rules import FaultTable
+from cluster.net.simulation.faulty_transport import FaultyTransport
+from cluster.net.tls.certificates import Certificates
+from cluster.net.tls.files import TlsFiles
+from cluster.net.websocket.transport import LinkTransport
 from cluster.process.descriptors import ConnectionBudget, make_budget
+from cluster.process.gc_pauses import collector_watched, leave_alone
 from cluster.process.huge_pages import use_huge_pages
 from cluster.process.log import set_up_logging
+from cluster.process.loop_steps import steps_watched
 from cluster.process.otlp import check_exporter, exported
 from cluster.process.output import count_dropped, output_in_threads
 from cluster.process.reloaded_files import ReloadedFiles
@@ -60,9 +61,8 @@ from cluster.process.service_manager import EXIT_UNSAVED, READY, STOPPING, notif
 from cluster.process.signals import follow_signals, receive_signals
 from cluster.services.journal.files import Directory
 from cluster.services.journal.loading import LoadedJournal, load_journal, set_journal_aside
-from cluster.step_watch import steps_watched
-from cluster.wire import rows  # noqa: F401 - loaded now, so that no request has to wait for it
-from cluster.wire.limits import offered
+from cluster.wire.formats import rows  # noqa: F401 - loaded now, so that no request has to wait for it
+from cluster.wire.formats.limits import offered
 
 EXIT_FAILED: Final = 1
 EXIT_USAGE: Final = 2

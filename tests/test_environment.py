@@ -7,8 +7,8 @@ import trio
 
 from actors.testing import VirtualClock, run_virtual
 from cluster.environment import BuggifySites, RealEnvironment, SimulatedEnvironment, random_stream
-from cluster.net.memory import MemoryNetwork
-from cluster.net.websocket import WebSocketTransport
+from cluster.net.simulation.network import MemoryNetwork
+from cluster.net.websocket.transport import WebSocketTransport
 
 DRAW = "from cluster.environment import random_stream as r; print(r(7, 'swim').getrandbits(64))"
 

@@ -10,7 +10,7 @@ from cluster.journal import main
 from cluster.services.journal.contents import packed, packed_head
 
 FORMAT_1 = Path(__file__).parent / "services" / "journal" / "format-1"
-EXPORT_1 = Path(__file__).parent / "cli" / "export-1"
+EXPORT_1 = Path(__file__).parent / "cli" / "backups" / "export-1"
 FIRST, SECOND, *_ = sorted(map(str, FORMAT_1.iterdir()))
 
 

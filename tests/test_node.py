@@ -13,8 +13,8 @@ from cluster import node
 from cluster.assembly.node import Node
 from cluster.config import Config
 from cluster.errors import ClusterError
-from cluster.net.faults import FaultyTransport
-from cluster.net.websocket import LinkTransport
+from cluster.net.simulation.faulty_transport import FaultyTransport
+from cluster.net.websocket.transport import LinkTransport
 from cluster.process.descriptors import ConnectionBudget
 
 

@@ -8,14 +8,14 @@ from typing import Any, TypeVar, cast
 
 import attrs
 
-from actors._active import ACTIVE, Active
-from actors._behaviour import ChildSpec
-from actors._context import Context
 from actors._errors import AskError, AskFailed
-from actors._outcome import Outcome
-from actors._ref import ASK_TIMEOUT_S, Ref
-from actors._reply import Reply, Request
-from actors._system import ActorSystem
+from actors._messaging.current_actor import ACTIVE, Active
+from actors._messaging.ref import ASK_TIMEOUT_S, Ref
+from actors._messaging.reply import Reply, Request
+from actors._runtime.behaviour import ChildSpec
+from actors._runtime.context import Context
+from actors._runtime.outcome import Outcome
+from actors._runtime.system import ActorSystem
 from actors._trace import Record, TraceLog
 
 M = TypeVar("M")

@@ -9,9 +9,9 @@ import random
 from collections.abc import Awaitable, Callable, Hashable, Sequence
 from typing import Any, Generic, TypeVar
 
-from actors._behaviour import Behaviour
 from actors._errors import NoReply
-from actors._outcome import Outcome
+from actors._runtime.behaviour import Behaviour
+from actors._runtime.outcome import Outcome
 from actors.testing._fake_context import (
     FakeContext,
     FakeRef,

@@ -6,12 +6,12 @@ from typing import Any, Final, Generic, TypeVar
 
 import trio
 
-from actors._behaviour import Behaviour, ChildSpec
-from actors._context import Context
 from actors._errors import single
-from actors._mailbox import MailboxSpec
-from actors._reply import Request
-from actors._system import ActorSystem
+from actors._messaging.mailbox import MailboxSpec
+from actors._messaging.reply import Request
+from actors._runtime.behaviour import Behaviour, ChildSpec
+from actors._runtime.context import Context
+from actors._runtime.system import ActorSystem
 
 M = TypeVar("M")
 

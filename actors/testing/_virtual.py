@@ -170,7 +170,7 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
         return self.call_at(self._now + delay_s, fn)
 
     def alarm(self) -> ClockAlarm:
-        """An alarm that needs no cancel scope; see `actors._alarm`."""
+        """An alarm that needs no cancel scope; see `actors._runtime.alarm`."""
         return ClockAlarm(self)
 
     def interrupt(self) -> None:

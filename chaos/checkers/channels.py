@@ -14,8 +14,8 @@ from typing import Final
 import attrs
 
 from chaos.checkers.phrases import moment
-from chaos.history import OperationOutcome
-from chaos.violation import CHANNELS, Violation
+from chaos.history.operations import OperationOutcome
+from chaos.history.violation import CHANNELS, Violation
 
 CUT_OFF_S: Final = 15.0
 """A node without a majority needs longest: two questions that time out, and the pause between."""

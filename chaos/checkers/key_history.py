@@ -34,7 +34,7 @@ from typing import Final
 import attrs
 
 from chaos.checkers.levels import ONE_OWNER, meets, weight_of
-from chaos.history import LIFE, Action, Operation, OperationOutcome
+from chaos.history.operations import LIFE, Action, Operation, OperationOutcome
 
 CLOCK_ERROR_S: Final = 0.1
 """How early or late a value may expire, in seconds, if all clocks agree.

@@ -9,7 +9,7 @@ sees which write follow from this, and from the rule that an owner never returns
 
 from typing import Final
 
-from chaos.history import Operation, OperationOutcome
+from chaos.history.operations import Operation, OperationOutcome
 
 LINEARIZABLE_LEVEL: Final = "LINEARIZABLE"
 

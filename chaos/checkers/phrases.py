@@ -1,6 +1,6 @@
 """Describes operations in words, so that all violations use the same wording."""
 
-from chaos.history import LIFE, WRITERS, Action, Operation, OperationOutcome
+from chaos.history.operations import LIFE, WRITERS, Action, Operation, OperationOutcome
 
 
 def moment(at_s: float) -> str:

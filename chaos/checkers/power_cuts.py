@@ -17,8 +17,8 @@ from typing import Final
 import attrs
 
 from chaos.checkers.levels import ONE_OWNER, share_of
-from chaos.history import LIFE, Action, Operation, OperationOutcome
-from chaos.violation import Violation
+from chaos.history.operations import LIFE, Action, Operation, OperationOutcome
+from chaos.history.violation import Violation
 
 Judge = Callable[[Sequence[Operation]], list[Violation]]
 

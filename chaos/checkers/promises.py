@@ -18,26 +18,25 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 import attrs
 
-from chaos.checkers import (
+from chaos.checkers import power_cuts, watches
+from chaos.checkers.key_history import CLOCK_ERROR_S, KeyHistory, histories
+from chaos.checkers.linearizable import linearizability
+from chaos.checkers.power_cuts import Doubt
+from chaos.checkers.reads_and_writes import (
     durability,
     fencing,
     invented,
-    linearizability,
     monotonic,
     near,
-    power_cuts,
     regularity,
     resurrection,
     sessions,
     versions,
-    watches,
 )
-from chaos.checkers.as_sets_and_deletes import plain
-from chaos.checkers.key_history import CLOCK_ERROR_S, KeyHistory, histories
-from chaos.checkers.power_cuts import Doubt
-from chaos.evictions import with_evictions
-from chaos.history import History, Operation, check_unique_values
-from chaos.violation import Violation
+from chaos.checkers.reads_and_writes.as_sets_and_deletes import plain
+from chaos.history.evictions import with_evictions
+from chaos.history.operations import History, Operation, check_unique_values
+from chaos.history.violation import Violation
 
 _TIMED: Sequence[Callable[[KeyHistory], list[Violation]]] = (
     durability.check,
@@ -62,7 +61,7 @@ def check_history(
         history: the history of a run that has ended (`close` was called).
         clock_error_s: largest difference between the clocks of two nodes, in seconds: values may
             expire too early or too late by this much.
-        evictions: evictions of the nodes, as operations (see `chaos.evictions`).
+        evictions: evictions of the nodes, as operations (see `chaos.history.evictions`).
         restarts_s: when nodes were restarted empty, in order: records that only one owner had may
             be lost then.
         doubts: the spans before crashes of a majority in which acknowledged writes may be lost, in

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 
 from chaos.checkers.levels import ONE_OWNER, share_of
 from chaos.checkers.phrases import done, moment
-from chaos.history import Action, Operation, OperationOutcome
-from chaos.violation import WATCH, Violation
+from chaos.history.operations import Action, Operation, OperationOutcome
+from chaos.history.violation import WATCH, Violation
 
 
 def check(operations: Sequence[Operation]) -> list[Violation]:

@@ -12,7 +12,9 @@ from typing import Any, Final
 
 import attrs
 
-from chaos.history import Operation
+from chaos.history.operations import Operation
+from chaos.history.result import Flow, Run, RunEvent
+from chaos.history.violation import Violation
 from chaos.report.selection import (
     choose_flows,
     choose_operations,
@@ -20,8 +22,6 @@ from chaos.report.selection import (
     thinned,
 )
 from chaos.report.summary import activity, finite, latency_rows, member_spans
-from chaos.run import Flow, Run, RunEvent
-from chaos.violation import Violation
 
 VIOLATIONS_MAX: Final = 100
 VIOLATION_OPERATIONS_MAX: Final = 60

@@ -16,8 +16,8 @@ from os import PathLike
 from pathlib import Path
 from typing import Any, Final
 
+from chaos.history.result import Run
 from chaos.report.data import page_data
-from chaos.run import Run
 
 SCRIPTS: Final = (
     "base.js",

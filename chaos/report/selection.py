@@ -11,9 +11,9 @@ from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from typing import Final, TypeVar
 
-from chaos.history import Operation, OperationOutcome
-from chaos.run import Flow
-from chaos.violation import CONVERGENCE, Violation
+from chaos.history.operations import Operation, OperationOutcome
+from chaos.history.result import Flow
+from chaos.history.violation import CONVERGENCE, Violation
 
 OPERATIONS_MAX: Final = 12_000
 FLOWS_MAX: Final = 12_000

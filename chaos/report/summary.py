@@ -7,7 +7,7 @@ import math
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
-from chaos.history import Action, Operation, OperationOutcome
+from chaos.history.operations import Action, Operation, OperationOutcome
 
 BUCKETS: Final = 240
 """Columns of the overview: about four pixels each on a wide page."""

@@ -10,7 +10,7 @@ from typing import Any, Final, Protocol
 
 import attrs
 
-from chaos.run import Verdict
+from chaos.history.result import Verdict
 from chaos.swarm.judge import RunResult
 from chaos.swarm.plan import PlanSelection
 from chaos.swarm.pool import Lost, Pool

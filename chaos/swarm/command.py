@@ -18,8 +18,8 @@ from typing import Any, Final
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
-from chaos.run import Verdict
-from chaos.run_files import why_no_file
+from chaos.history.result import Verdict
+from chaos.runner.files import why_no_file
 from chaos.swarm import show
 from chaos.swarm.batch import Batch, BatchOrder, Race
 from chaos.swarm.draw import draw

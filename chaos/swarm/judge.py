@@ -12,12 +12,12 @@ from typing import Final
 
 import attrs
 
-from chaos.history import OperationOutcome
-from chaos.run import Run, Verdict, verdict_of
-from chaos.scenario import run_simulated
+from chaos.history.operations import OperationOutcome
+from chaos.history.result import Run, Verdict, verdict_of
+from chaos.history.violation import DURABILITY, PROPERTIES, Violation
+from chaos.runner.scenario import run_simulated
 from chaos.swarm.plan import SAFETY_S, Plan
 from chaos.swarm.play import CORE_WORKS, scenario_of
-from chaos.violation import DURABILITY, PROPERTIES, Violation
 from cluster.environment import BuggifySites
 
 LOSSES: Final = "hypercache_dist_possible_data_loss_total"

@@ -15,9 +15,9 @@ from typing import Final
 import attrs
 import trio
 
-from chaos.violation import FENCING, LIVENESS, Violation
+from chaos.history.violation import FENCING, LIVENESS, Violation
 from chaos.world import World
-from chaos.world_base import CRASHED
+from chaos.world.base import CRASHED
 from cluster.errors import ClusterError
 
 LATE, NEVER, EMPTY, OLD = "late", "never", "empty", "old"

@@ -23,9 +23,10 @@ from typing import Final
 import attrs
 import trio
 
+from chaos.clients.workload import Client
 from chaos.errors import NotPossible, UnknownName
-from chaos.faults import FaultHandle
-from chaos.scenario import Scenario
+from chaos.history.violation import LIVENESS, Violation
+from chaos.runner.scenario import Scenario
 from chaos.swarm.outage import BACK_S, NEVER, Outage, play_outage, play_partial_cut, take_locks
 from chaos.swarm.plan import (
     DEMAND_S,
@@ -39,10 +40,9 @@ from chaos.swarm.plan import (
     Plan,
     PlanStep,
 )
-from chaos.violation import LIVENESS, Violation
-from chaos.workload import Client
 from chaos.world import World
-from chaos.world_base import CRASHED, FAILED, PAUSED, STOPPED, UP
+from chaos.world.base import CRASHED, FAILED, PAUSED, STOPPED, UP
+from chaos.world.faults import FaultHandle
 from cluster.environment import BuggifySites, random_stream
 from cluster.errors import ClusterError, Unavailable
 

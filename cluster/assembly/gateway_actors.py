@@ -10,30 +10,30 @@ from cluster.assembly.membership_actors import is_first
 from cluster.assembly.wiring import Wiring, advertised
 from cluster.client.drivers.limits import SESSION_ID_BITS
 from cluster.environment import Environment
-from cluster.gateway.asking import ask
-from cluster.gateway.client_slots import ClientSlots
-from cluster.gateway.control import ControlApi
-from cluster.gateway.data_endpoints import DataEndpoints
-from cluster.gateway.front_door import FrontDoor, FrontDoorOptions
-from cluster.gateway.http import HttpActor
-from cluster.gateway.http_app import make_app
-from cluster.gateway.http_data_client import HttpDataClient, OwnDriver
-from cluster.gateway.lag_injector import LAG_INJECTOR, LagInjector
-from cluster.gateway.resp.face import RespFace
-from cluster.gateway.resp.handlers import Services
-from cluster.gateway.resp.keyspace import Keyspace
-from cluster.gateway.resp.local_requests import LocalRequests
-from cluster.gateway.resp.port import RespPort
-from cluster.gateway.resp.publisher import Publisher
-from cluster.gateway.resp.reports import Reports, settings_of
-from cluster.gateway.resp.scripts import Scripts
-from cluster.gateway.resp.store import RecordStore
-from cluster.gateway.resp.transactions.execution import Transactions
-from cluster.gateway.ring_automation import RING_TENDER, RingAutomation
-from cluster.net.certificates import Certificates
+from cluster.gateway.access.client_slots import ClientSlots
+from cluster.gateway.control.api import ControlApi
+from cluster.gateway.control.lag_injector import LAG_INJECTOR, LagInjector
+from cluster.gateway.http.actor import HttpActor
+from cluster.gateway.http.app import make_app
+from cluster.gateway.http.data_endpoints import DataEndpoints
+from cluster.gateway.own_client import HttpDataClient, OwnDriver
+from cluster.gateway.redis.actor import RespFace
+from cluster.gateway.redis.handlers import Services
+from cluster.gateway.redis.keyspace import Keyspace
+from cluster.gateway.redis.local_requests import LocalRequests
+from cluster.gateway.redis.port import RespPort
+from cluster.gateway.redis.publisher import Publisher
+from cluster.gateway.redis.reports import Reports, settings_of
+from cluster.gateway.redis.scripts import Scripts
+from cluster.gateway.redis.store import RecordStore
+from cluster.gateway.redis.transactions.execution import Transactions
+from cluster.gateway.websocket.front_door import FrontDoor, FrontDoorOptions
+from cluster.net.tls.certificates import Certificates
 from cluster.process.descriptors import ConnectionBudget
+from cluster.services.asking import ask
 from cluster.services.history.history_keeper import HistoryKeeper
 from cluster.services.messages.peers import GetMembers
+from cluster.services.ring.automation import RING_TENDER, RingAutomation
 from cluster.services.ring.ring_keeper import FIRST_STARTUP_WAIT_S
 
 

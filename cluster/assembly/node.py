@@ -30,19 +30,19 @@ from cluster.assembly.replicator_actor import journal_spec, replicator_spec
 from cluster.assembly.wiring import Wiring
 from cluster.client.drivers.trio_block import real_environment
 from cluster.config import Config
-from cluster.core.spans import EndedSpan
+from cluster.core.telemetry.spans import EndedSpan
 from cluster.core.values import BootId, fence_above, is_fence, new_boot_id
 from cluster.environment import Environment, SimulatedEnvironment
 from cluster.errors import NodeFailed
-from cluster.gateway.control import ControlApi
-from cluster.gateway.faults import NodeFaults
-from cluster.gateway.identity_file import Identities, identities_of
-from cluster.gateway.resp.port import RespPort
-from cluster.net.certificates import Certificates, TrustInItself
-from cluster.net.listening import bound_address, fix_of
-from cluster.net.lookup import addresses_of
+from cluster.gateway.access.identity_file import Identities, identities_of
+from cluster.gateway.control.api import ControlApi
+from cluster.gateway.control.fault_topic import NodeFaults
+from cluster.gateway.redis.port import RespPort
+from cluster.net.tcp.bind import bound_address, fix_of
+from cluster.net.tcp.dns_seeds import addresses_of
+from cluster.net.tls.certificates import Certificates, TrustInItself
 from cluster.process.descriptors import BUDGET_MAX, ConnectionBudget
-from cluster.recording import last_lines, recording
+from cluster.process.trace_recording import last_lines, recording
 from cluster.services.journal.loading import LoadedJournal
 from cluster.services.loop_lag import LoopLag
 from cluster.services.messages.failure_detector import Leave

@@ -8,23 +8,23 @@ from loguru import logger
 
 from actors import ActorSystem, Ref
 from cluster.config import Config
-from cluster.core.events import EventLog
 from cluster.core.hints.store import HintLedger
 from cluster.core.journal.ledger import JournalLedger
-from cluster.core.known_boots import KnownBoots
-from cluster.core.log_throttle import LogThrottle
-from cluster.core.metrics import Registry
-from cluster.core.spans import EndedSpan
+from cluster.core.owners.known_boots import KnownBoots
+from cluster.core.telemetry.events import EventLog
+from cluster.core.telemetry.log_throttle import LogThrottle
+from cluster.core.telemetry.metrics import Registry
+from cluster.core.telemetry.spans import EndedSpan
 from cluster.core.values import BootId
 from cluster.environment import Environment
-from cluster.gateway.access_control import AccessControl
-from cluster.gateway.identity_file import Identities
+from cluster.gateway.access.access_control import AccessControl
+from cluster.gateway.access.identity_file import Identities
 from cluster.net.addresses import format_address, parse_address
 from cluster.services.node_clock import NodeClock
 from cluster.services.node_context import NodeContext
 from cluster.services.spans import Spans
+from cluster.wire.formats.limits import FrameLimits
 from cluster.wire.handshake import LocalNode
-from cluster.wire.limits import FrameLimits
 
 
 class Wiring:

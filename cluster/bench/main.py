@@ -16,18 +16,23 @@ import trio
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 
-from cluster.bench.atomic import AtomicPlan, run_atomic
-from cluster.bench.contest import ContestPlan, run
-from cluster.bench.disk import DiskPlan, run_disk
-from cluster.bench.elastic import ElasticPlan, run_elastic
 from cluster.bench.findings import Findings
-from cluster.bench.isolation import IsolationPlan, run_isolation
-from cluster.bench.kpi import OUTAGE_S, KpiPlan, run_kpi
 from cluster.bench.load.workload import Access, Measurement
-from cluster.bench.option_costs import CompressionPlan, TlsPlan, run_compression, run_tls
+from cluster.bench.measurements.atomic import AtomicPlan, run_atomic
+from cluster.bench.measurements.contest import ContestPlan, run
+from cluster.bench.measurements.disk import DiskPlan, run_disk
+from cluster.bench.measurements.elastic import ElasticPlan, run_elastic
+from cluster.bench.measurements.isolation import IsolationPlan, run_isolation
+from cluster.bench.measurements.kpi import OUTAGE_S, KpiPlan, run_kpi
+from cluster.bench.measurements.option_costs import (
+    CompressionPlan,
+    TlsPlan,
+    run_compression,
+    run_tls,
+)
+from cluster.bench.measurements.resilience import PARTS, ResiliencePlan, run_resilience
 from cluster.bench.parsing import Parser, address, directory, seconds, whole
 from cluster.bench.report import print_findings, print_report
-from cluster.bench.resilience import PARTS, ResiliencePlan, run_resilience
 from cluster.bench.results import Results
 from cluster.errors import ClusterError
 

@@ -5,7 +5,7 @@ import math
 from pathlib import Path
 from typing import Final, NoReturn
 
-from cluster.option_values import with_home
+from cluster.parsing.values import with_home
 
 EXIT_USAGE: Final = 2
 PORT_MAX: Final = 65_535

@@ -15,8 +15,8 @@ import attrs
 import trio
 
 from cluster.cli.shell import Shell
-from cluster.client.control_link import OtherNode
-from cluster.client.machine.explain import is_silence
+from cluster.client.control.link import OtherNode
+from cluster.client.machine.in_flight.explain import is_silence
 from cluster.diagnosis.answers import Answer, SurveyedMember
 from cluster.errors import (
     ClusterError,

@@ -17,7 +17,7 @@ import attrs
 import trio
 
 from cluster.cli.asking import bytes_argument
-from cluster.client.ring_answer import copies_per_key
+from cluster.client.control.ring_answer import copies_per_key
 from cluster.errors import ClusterError, Forbidden, Unauthorized, Unavailable
 from cluster.gateway.bodies import bytes_of
 

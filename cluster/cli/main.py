@@ -14,11 +14,18 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from cluster.cli.exits import DONE, INTERRUPTED, exit_code
-from cluster.cli.output import write
 from cluster.cli.parsing import Commands, split_line
 from cluster.cli.shell import ClientOptions, Shell
+from cluster.cli.terminal.output import write
 from cluster.errors import ClusterError, ConfigError
-from cluster.options import LineParser, add_options, options_of, release, resolve, unknown_variables
+from cluster.parsing.option_table import (
+    LineParser,
+    add_options,
+    options_of,
+    release,
+    resolve,
+    unknown_variables,
+)
 
 PROGRAMS: Final[Mapping[str, tuple[str, str]]] = {
     "node": ("cluster.node", "run one node in the foreground"),
@@ -171,7 +178,7 @@ def _help() -> str:
 def _declared(modules: Iterable[str]) -> Commands:
     commands = Commands()
     for each in modules:
-        importlib.import_module(f"cluster.cli.{each}").add_commands(commands)
+        importlib.import_module(f"cluster.cli.commands.{each}").add_commands(commands)
     return commands
 
 

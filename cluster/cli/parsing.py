@@ -14,10 +14,10 @@ from typing import Any, Final, TypeAlias
 
 import attrs
 
-from cluster.cli.output import write
 from cluster.cli.shell import ClientOptions, Shell
+from cluster.cli.terminal.output import write
 from cluster.errors import ConfigError
-from cluster.options import LineParser, add_options, options_of, similar
+from cluster.parsing.option_table import LineParser, add_options, options_of, similar
 
 Run: TypeAlias = Callable[[Shell, argparse.Namespace], Awaitable[int]]
 

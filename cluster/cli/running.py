@@ -12,13 +12,13 @@ from typing import Any, BinaryIO
 
 import trio
 
-from cluster.cli.output import Printer
 from cluster.cli.shell import ClientOptions, Shell
+from cluster.cli.terminal.output import Printer
 from cluster.client import connect
-from cluster.client.control_link import ask_node
+from cluster.client.control.link import ask_node
 from cluster.errors import ConfigError
-from cluster.net.tls_files import TlsFiles, dialling_context
-from cluster.net.trust import ClientTrust
+from cluster.net.tls.files import TlsFiles, dialling_context
+from cluster.net.tls.trust import ClientTrust
 
 
 def run(
@@ -33,7 +33,7 @@ def run(
             too.
     """
     if arguments.run is None:
-        module = importlib.import_module(f"cluster.cli.{arguments.command}")
+        module = importlib.import_module(f"cluster.cli.commands.{arguments.command}")
         return _alone(module.run, arguments)
     context = _encryption(options)
     trust = None if context is None else ClientTrust(context)

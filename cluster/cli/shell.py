@@ -10,10 +10,10 @@ from typing import Any, Final, Protocol
 
 import attrs
 
-from cluster.cli.output import Printer
+from cluster.cli.terminal.output import Printer
 from cluster.core.values import Level
-from cluster.option_values import choice, duration_s, either, host_fixed_port, path
-from cluster.options import option, switch
+from cluster.parsing.option_table import option, switch
+from cluster.parsing.values import choice, duration_s, either, host_fixed_port, path
 
 PORT_DEFAULT: Final = 7946
 TARGET_DEFAULT: Final = f"127.0.0.1:{PORT_DEFAULT}"

@@ -18,19 +18,19 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
-    from cluster.client._cache import Cache
     from cluster.client.entry import Consistency, Entry, Stamp
-    from cluster.client.lock import Lock
+    from cluster.client.methods.cache import Cache
+    from cluster.client.methods.lock import Lock
     from cluster.client.near.options import Near
     from cluster.client.trio import connect
 
 __all__ = ["Cache", "Consistency", "Entry", "Lock", "Near", "Stamp", "connect"]
 
 _HOMES: Final = {
-    "Cache": "_cache",
+    "Cache": "methods.cache",
     "Consistency": "entry",
     "Entry": "entry",
-    "Lock": "lock",
+    "Lock": "methods.lock",
     "Near": "near.options",
     "Stamp": "entry",
     "connect": "trio",

@@ -13,13 +13,13 @@ A program that cannot run inside such a block calls `cache = await connect(...)`
 from collections.abc import Generator
 from typing import TYPE_CHECKING, Any, Final
 
-from cluster.client import _cache
-from cluster.client._arguments import TIMEOUT_S_DEFAULT, check_arguments, near_cache
-from cluster.client._loops import LoopKind, NotConnected, already_open, elsewhere, loop_here
 from cluster.client.drivers.access import ClientAccess
+from cluster.client.drivers.loops import LoopKind, NotConnected, already_open, elsewhere, loop_here
 from cluster.client.drivers.on_asyncio import AsyncioDriver
 from cluster.client.entry import Consistency, Entry, Stamp
-from cluster.client.lock import Lock
+from cluster.client.methods import cache as _cache
+from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT, check_arguments, near_cache
+from cluster.client.methods.lock import Lock
 from cluster.client.near.options import Near
 from cluster.client.values import Serializer
 

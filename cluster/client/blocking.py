@@ -31,20 +31,20 @@ from typing import (
     TypeVar,
 )
 
-from cluster.client import _cache
-from cluster.client._arguments import TIMEOUT_S_DEFAULT, check_arguments, near_cache
-from cluster.client._cache import LOCK_TTL_S, WAIT_S
-from cluster.client._loops import LoopKind, elsewhere, loop_here
 from cluster.client.drivers.access import ClientAccess
 from cluster.client.drivers.background import IdleWatch, result_of
+from cluster.client.drivers.loops import LoopKind, elsewhere, loop_here
 from cluster.client.drivers.on_threads import ThreadsDriver
 from cluster.client.entry import Consistency, Entry, Stamp
-from cluster.client.lock import Lock, LockBlock
 from cluster.client.machine.statistics import Statistics
+from cluster.client.methods import cache as _cache
+from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT, check_arguments, near_cache
+from cluster.client.methods.cache import LOCK_TTL_S, WAIT_S
+from cluster.client.methods.lock import Lock, LockBlock
 from cluster.client.near.options import Near
 from cluster.client.values import Key, Serializer
 from cluster.errors import InvalidValue
-from cluster.net import host_lookup
+from cluster.net.tcp import dns_threads as host_lookup
 
 if TYPE_CHECKING:
     import ssl

@@ -21,11 +21,11 @@ import inspect
 from collections.abc import Callable
 from typing import Any, Generic, ParamSpec, Protocol, TypeVar, cast
 
-from cluster.client import _cache
-from cluster.client._runtimes import CacheSource, cache_from, is_awaited, run_with
-from cluster.client._warnings import warn
-from cluster.client.call_keys import CallKeys, name_of
-from cluster.client.loading import Loading
+from cluster.client.adapters.call_keys import CallKeys, name_of
+from cluster.client.adapters.runtimes import CacheSource, cache_from, is_awaited, run_with
+from cluster.client.methods import cache as _cache
+from cluster.client.methods.error_log import warn
+from cluster.client.methods.load_request import Loading
 from cluster.client.values import TIMEOUT_S_MAX, Key, check_timeout
 from cluster.errors import ClusterError, Contended, InvalidKey, InvalidValue, WrongContext
 

@@ -29,11 +29,11 @@ from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
 
 from cluster.client import blocking
-from cluster.client._arguments import TIMEOUT_S_DEFAULT
-from cluster.client._warnings import warn
-from cluster.client.clearing import delete_prefixed
-from cluster.client.framework_store import FrameworkStore, loaded
-from cluster.client.objects import Objects
+from cluster.client.adapters.clearing import delete_prefixed
+from cluster.client.adapters.framework_store import FrameworkStore, loaded
+from cluster.client.adapters.objects import Objects
+from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT
+from cluster.client.methods.error_log import warn
 from cluster.client.values import Serializer
 from cluster.core.values import Level
 from cluster.errors import BatchError, ClusterError

@@ -13,10 +13,10 @@ from typing import Any, Final
 from cachelib import BaseCache
 
 from cluster.client import blocking
-from cluster.client._arguments import TIMEOUT_S_DEFAULT
-from cluster.client.clearing import delete_prefixed
-from cluster.client.framework_store import FrameworkStore, loaded
-from cluster.client.objects import Objects
+from cluster.client.adapters.clearing import delete_prefixed
+from cluster.client.adapters.framework_store import FrameworkStore, loaded
+from cluster.client.adapters.objects import Objects
+from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT
 from cluster.errors import ConfigError
 
 _ABSENT: Final = object()

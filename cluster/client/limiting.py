@@ -21,11 +21,11 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, overload
 
 import attrs
 
-from cluster.client import _cache
-from cluster.client._loads import cluster_time_s
-from cluster.client._runtimes import CacheSource, cache_from, run_with
-from cluster.client._waiting import PASSING
-from cluster.client._warnings import warn
+from cluster.client.adapters.runtimes import CacheSource, cache_from, run_with
+from cluster.client.methods import cache as _cache
+from cluster.client.methods.error_log import warn
+from cluster.client.methods.loads import cluster_time_s
+from cluster.client.methods.retry_pauses import PASSING
 from cluster.client.values import Key, check_timeout, encode_key, ttl_to_ms
 from cluster.errors import ClusterError, InvalidValue, StoreFull
 

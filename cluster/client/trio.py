@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from cluster.client._arguments import TIMEOUT_S_DEFAULT, check_arguments, near_cache
-from cluster.client._cache import Cache
-from cluster.client._loops import Connecting, elsewhere
 from cluster.client.drivers import host
+from cluster.client.drivers.loops import Connecting, elsewhere
 from cluster.client.entry import Consistency, Entry, Stamp
-from cluster.client.lock import Lock
+from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT, check_arguments, near_cache
+from cluster.client.methods.cache import Cache
+from cluster.client.methods.lock import Lock
 from cluster.client.near.options import Near
 from cluster.client.values import Serializer
 from cluster.errors import ConfigError

@@ -364,7 +364,7 @@ def _unpacked(data: bytes) -> Any:
     such lists may be nested. So large values are checked first: see `wire.msgpack_format`.
     """
     if len(data) >= _SKIMMED_BYTES_MIN:
-        from cluster.wire.msgpack_format import flaw_of  # noqa: PLC0415 - loaded once connected
+        from cluster.wire.formats.msgpack_format import flaw_of  # noqa: PLC0415 - loaded once connected
 
         if flaw := flaw_of(data, strict=False, what="it"):
             raise ValueError(flaw)

@@ -7,12 +7,12 @@ hold. Then both are estimated from what they do report.
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from cluster.client.ring_answer import copies_per_key
+from cluster.client.control.ring_answer import copies_per_key
 from cluster.core.values import quorum
 from cluster.diagnosis.answers import Answer, memory_of, span_text
 from cluster.diagnosis.findings import Finding, Survey, judged, named
 from cluster.diagnosis.node_answers import DAY_S, NodeAnswers, age_text
-from cluster.option_values import size_text
+from cluster.parsing.values import size_text
 
 LOSS_TOLD_S: Final = DAY_S
 """How long a possible loss counts as wrong. Nothing can repair it, so afterwards it is a
@@ -66,7 +66,7 @@ def ring_advice(survey: Survey) -> str:
     )
     return (
         f"{mount}start all nodes again with --bootstrap-expect and their exact number "
-        f"({known} are known here); see docs/outage.md"
+        f"({known} are known here); see docs/operating/outage.md"
     )
 
 
@@ -265,7 +265,7 @@ def _set_aside(nodes: Sequence[NodeAnswers]) -> Finding:
         names and f"records that the cluster may lack were set aside in .old files on {names}",
         "if keys are missing, hypercache restore DIR adds them from the --data-dir of these nodes, "
         "and deleted ones too; if none are, delete the .old files "
-        "(docs/disk.md#records-that-were-set-aside)",
+        "(docs/operating/disk.md#records-that-were-set-aside)",
         "as far as the nodes know",
         is_warning=True,
     )
@@ -286,7 +286,7 @@ def _certificates(nodes: Sequence[NodeAnswers]) -> Finding:
     return judged(
         "certificates last",
         wrong,
-        "renew them (docs/tls.md), and nothing has to be restarted; nodes and "
+        "renew them (docs/operating/tls.md), and nothing has to be restarted; nodes and "
         "clients refuse a node whose certificate has ended",
         "for a week at least" if left_s else "there are none",
         is_warning=min(left_s.values(), default=0.0) > EXPIRY_WRONG_S,

@@ -123,7 +123,7 @@ def _connections(nodes: Sequence[NodeAnswers]) -> Finding:
     ]
     advice = (
         "let programs keep one client for each process, add nodes, or let these open more files "
-        "(docs/memory.md)"
+        "(docs/operating/memory.md)"
     )
     return _warning("there is room for connections", seen, advice, "at all nodes")
 

@@ -11,10 +11,10 @@ from typing import Annotated, Any, Final, TypeAlias, TypeVar
 import attrs
 
 from actors.tracing import ids_of
-from cluster.converter import FieldError, exact, strict_converter, structure
 from cluster.core.identity.identity import UNRESTRICTED, Identity
 from cluster.core.values import CoreError, check_key
 from cluster.errors import InvalidKey, InvalidValue
+from cluster.parsing.converter import FieldError, exact, strict_converter, structure
 
 N = TypeVar("N", int, float)
 T = TypeVar("T")

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import attrs
 
-from cluster.core.events import Event
 from cluster.core.storage import record as records
+from cluster.core.telemetry.events import Event
 from cluster.core.values import Stamp
 from cluster.errors import ClusterError
 from cluster.services.messages.peers import Members, UnreachableAddress

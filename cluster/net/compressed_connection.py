@@ -4,8 +4,8 @@ import threading
 from functools import lru_cache
 from typing import Final
 
-from cluster.net.base import Connection
-from cluster.wire.frame_compression import FrameCompressor
+from cluster.net.interface import Connection
+from cluster.wire.formats.frame_compression import FrameCompressor
 
 
 class CompressedConnection:

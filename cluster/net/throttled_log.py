@@ -4,7 +4,7 @@ from typing import Final
 
 import trio
 
-from cluster.core.log_throttle import LogThrottle
+from cluster.core.telemetry.log_throttle import LogThrottle
 
 
 class ThrottledLog:

@@ -12,7 +12,7 @@ from typing import Final
 import attrs
 from loguru import logger
 
-from cluster.core.metrics import Registry
+from cluster.core.telemetry.metrics import Registry
 from cluster.errors import NodeFailed
 
 CONNECTIONS_MAX: Final = "hypercache_dist_connections_max"

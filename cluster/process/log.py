@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from loguru import logger
 
 from cluster.config import Config
-from cluster.core.log_throttle import LogThrottle
+from cluster.core.telemetry.log_throttle import LogThrottle
 
 if TYPE_CHECKING:
     from loguru import Message, Record

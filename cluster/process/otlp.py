@@ -15,9 +15,9 @@ from typing import Any, Final
 import trio
 from loguru import logger
 
-from cluster.core.spans import SPAN_ID_BYTES, TRACE_ID_BYTES, EndedSpan
+from cluster.core.telemetry.spans import SPAN_ID_BYTES, TRACE_ID_BYTES, EndedSpan
 from cluster.errors import ConfigError
-from cluster.options import release
+from cluster.parsing.option_table import release
 
 LIBRARY: Final = "opentelemetry.exporter.otlp.proto.http"
 PATH: Final = "/v1/traces"

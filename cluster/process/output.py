@@ -21,7 +21,7 @@ from typing import Final, TextIO
 
 from loguru import logger
 
-from cluster.core.metrics import Counter, Registry
+from cluster.core.telemetry.metrics import Counter, Registry
 
 DROPPED: Final = "hypercache_dist_output_lines_dropped_total"
 

@@ -8,7 +8,7 @@ was due. So they show every long pause, and a sample of the short ones.
 
 from typing import Final
 
-from cluster.core.metrics import Registry
+from cluster.core.telemetry.metrics import Registry
 
 
 class LoopLag:

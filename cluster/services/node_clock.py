@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from cluster.core.membership.agreed_time import AgreedTime
-from cluster.core.metrics import Registry
+from cluster.core.telemetry.metrics import Registry
 from cluster.core.values import NodeId
 from cluster.environment import Environment
 

@@ -6,7 +6,7 @@ from typing import Any, Protocol
 import attrs
 
 from actors import Ref
-from cluster.core.metrics import Registry
+from cluster.core.telemetry.metrics import Registry
 from cluster.core.values import BootId, NodeId
 from cluster.services.node_clock import NodeClock
 from cluster.services.spans import Spans

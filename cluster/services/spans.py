@@ -4,7 +4,7 @@ import random
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from cluster.core.spans import (
+from cluster.core.telemetry.spans import (
     SPAN_ID_BYTES,
     TRACE_ID_BYTES,
     Attribute,

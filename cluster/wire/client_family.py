@@ -5,8 +5,8 @@ from typing import Final
 from cluster.core.messages import operations as op
 from cluster.wire.client_messages import CLIENT_MESSAGES
 from cluster.wire.family import MessageFamily
+from cluster.wire.formats.values import Columns
 from cluster.wire.handshake import Hello
-from cluster.wire.values import Columns
 
 CLIENT_FAMILY: Final = MessageFamily(
     types=CLIENT_MESSAGES,

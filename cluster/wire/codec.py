@@ -24,13 +24,13 @@ from cluster.errors import ProtocolError
 from cluster.wire.client_family import CLIENT_FAMILY
 from cluster.wire.client_messages import DEADLINE_FIELD, Frame, FrameHeader
 from cluster.wire.family import MessageFamily, Reader, Writer
+from cluster.wire.formats.limits import FrameLimits
+from cluster.wire.formats.msgpack_format import FIRST_BYTES, MsgpackFormat
+from cluster.wire.formats.values import U64_MAX
 from cluster.wire.handshake import PROTOCOL_VERSION, PROTOCOL_VERSION_MIN
-from cluster.wire.limits import FrameLimits
-from cluster.wire.msgpack_format import FIRST_BYTES, MsgpackFormat
-from cluster.wire.values import U64_MAX
 
 if TYPE_CHECKING:
-    from cluster.wire.json_format import JsonFormat
+    from cluster.wire.formats.json_format import JsonFormat
 
 CodecName: TypeAlias = Literal["msgpack", "json"]
 
@@ -56,7 +56,7 @@ _DEFAULT_LIMITS: Final = FrameLimits()
 
 
 def _json_format(limits: FrameLimits) -> "JsonFormat":
-    from cluster.wire.json_format import JsonFormat  # noqa: PLC0415 - for those who watch the wire
+    from cluster.wire.formats.json_format import JsonFormat  # noqa: PLC0415 - for those who watch the wire
 
     return JsonFormat(limits)
 

@@ -28,8 +28,8 @@ from typing import Any, Final, get_args, get_origin
 
 import attrs
 
-from cluster.wire import values
 from cluster.wire.client_messages import DEADLINE_FIELD
+from cluster.wire.formats import values
 
 _AN_ID: Final = "type({0}) is int and 0 <= {0} <= U64_MAX"
 _ITEMS: Final = "type({{0}}) is list and (not {{0}} or len({{0}}) == 1 and {} or {}({{0}}))"

@@ -208,6 +208,6 @@ def _is_of_provider(given: str) -> bool:
 
 
 def _is_local(remote: str) -> bool:
-    from cluster.option_values import is_local  # noqa: PLC0415 - few clients get here
+    from cluster.parsing.values import is_local  # noqa: PLC0415 - few clients get here
 
     return is_local(remote)

@@ -13,7 +13,7 @@ from typing import Any, Final
 import attrs
 import msgpack
 
-from cluster.wire.frame_compression import decompressed
+from cluster.wire.formats.frame_compression import decompressed
 from cluster.wire.messages import MESSAGE_TYPES
 
 _HEADER_FIELDS: Final = 4

@@ -12,7 +12,7 @@ import attrs
 
 from cluster.wire.client_messages import DEADLINE_FIELD
 from cluster.wire.compiled import compile_reader, compile_writer
-from cluster.wire.values import Columns
+from cluster.wire.formats.values import Columns
 
 RowReader: TypeAlias = Callable[[list[Any]], Any]
 Reader: TypeAlias = tuple[type[Any], int, RowReader]
@@ -57,7 +57,7 @@ class MessageFamily:
         columns = self.columns.get(kind)
 
         def read(row: list[Any]) -> Any:
-            from cluster.wire.rows import read_row  # noqa: PLC0415 - few clients get here
+            from cluster.wire.formats.rows import read_row  # noqa: PLC0415 - few clients get here
 
             return read_row(row, kind, columns)
 

@@ -7,8 +7,8 @@ from cluster.core.messages import operations as op
 from cluster.core.messages import paxos as register
 from cluster.core.transfer.source import TransferReply
 from cluster.wire.family import MessageFamily
+from cluster.wire.formats.values import Columns
 from cluster.wire.messages import NODE_MESSAGES
-from cluster.wire.values import Columns
 
 NODE_FAMILY: Final = MessageFamily(
     types=NODE_MESSAGES,

@@ -12,7 +12,7 @@ import pytest
 from actors import TraceLog
 from actors.__main__ import main
 from actors.tracing import write_ring
-from tests.actors.trace_kit import add, run
+from tests.actors.kit.trace_files import add, run
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -220,7 +220,7 @@ def test_ctrl_c_ends_it_without_a_traceback(capsys, files, monkeypatch):
     def interrupt(*_):
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("actors._show_stats.sum_up", interrupt)
+    monkeypatch.setattr("actors._views.stats.sum_up", interrupt)
     assert run(capsys, *files, "--stats") == (130, [], "")
 
 

@@ -6,7 +6,7 @@ import trio
 
 from actors import ActorStopped, AskFailed, Behaviour, ChildSpec, NoReply, NotAnAsk, Outcome
 from actors.testing import FakeReply, Harness, HarnessError, Told
-from tests.actors.actor_kit import Get
+from tests.actors.kit.small_actors import Get
 
 
 class Everything(Behaviour):

@@ -5,7 +5,7 @@ import trio
 from actors import AskTimeout
 from actors.introspection import actors, render
 from actors.testing import running, virtual
-from tests.actors.actor_kit import Get, boom, child, group, system
+from tests.actors.kit.small_actors import Get, boom, child, group, system
 
 
 @virtual()

@@ -11,9 +11,10 @@ import msgpack
 import pytest
 import trio
 
-from actors import TraceFormatError, TraceLog, _trace_file
-from actors._trace_file import GATHER_S
-from actors._trace_reader import READ_BYTES
+from actors import TraceFormatError, TraceLog
+from actors._trace_files import writer as _trace_file
+from actors._trace_files.reader import READ_BYTES
+from actors._trace_files.writer import GATHER_S
 from actors.testing import run_virtual, running, virtual
 from actors.tracing import (
     FIELDS,
@@ -23,8 +24,8 @@ from actors.tracing import (
     sampled,
     write_ring,
 )
-from tests.actors.actor_kit import boom, child, system
-from tests.actors.world import live
+from tests.actors.kit.small_actors import boom, child, system
+from tests.actors.kit.world import live
 
 PATIENCE_S = 30.0
 

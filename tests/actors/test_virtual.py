@@ -27,15 +27,15 @@ from actors.testing import (
     seeded_scheduler,
     virtual,
 )
-from tests.actors.actor_kit import Get, system
-from tests.actors.world import trace_of
+from tests.actors.kit.small_actors import Get, system
+from tests.actors.kit.world import trace_of
 
 ROOT = Path(__file__).resolve().parents[2]
 
 
 def in_process(seed, hash_seed):
     done = subprocess.run(
-        [sys.executable, "-m", "tests.actors.world", str(seed)],
+        [sys.executable, "-m", "tests.actors.kit.world", str(seed)],
         cwd=ROOT, env={**os.environ, "PYTHONHASHSEED": hash_seed},
         capture_output=True, text=True, check=True,
     )  # fmt: skip

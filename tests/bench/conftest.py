@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.bench.nodes import stage
-from tests.process.raw import PATIENCE_S
+from tests.process.kit.raw import PATIENCE_S
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from cluster.bench.nodes.accounting import (
+from cluster.bench.accounting import (
     AccountingError,
     cpu_seconds,
     own_cpu_seconds,

@@ -6,9 +6,9 @@ import sys
 import pytest
 import trio
 
-from cluster.bench import contest
 from cluster.bench.load.generator import SideName, open_generator
 from cluster.bench.main import main
+from cluster.bench.measurements import contest
 from cluster.errors import Unavailable
 from cluster.launch import launch_cluster
 

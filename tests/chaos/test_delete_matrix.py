@@ -12,11 +12,11 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from chaos.simulated_cluster import WALL_START_MS
+from chaos.simulated.cluster import WALL_START_MS
 from cluster.core.anti_entropy.differences import ABSENT, PurgeAges
 from cluster.core.storage import record as rec
 from cluster.services.messages.replicator import GetRecord
-from tests.cluster.memory_cluster import ALL, ONE, QUORUM, memory_cluster
+from tests.cluster.kit.memory_cluster import ALL, ONE, QUORUM, memory_cluster
 
 pytestmark = pytest.mark.swarm
 

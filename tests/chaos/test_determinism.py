@@ -13,7 +13,7 @@ import pytest
 pytestmark = pytest.mark.swarm
 
 ROOT = Path(__file__).parent.parent.parent
-SCENARIO = "tests/chaos/eventful.py"
+SCENARIO = "tests/chaos/kit/eventful.py"
 TIMEOUT_S = 600
 OPERATIONS_MIN = 150
 

@@ -8,9 +8,8 @@ session check works.
 
 import pytest
 
-from chaos.history import Action, OperationOutcome
-from chaos.scenario import load, run_simulated
-from chaos.violation import (
+from chaos.history.operations import Action, OperationOutcome
+from chaos.history.violation import (
     APPLIED_ONCE,
     BOUNDED_QUEUES,
     CONVERGENCE,
@@ -25,8 +24,9 @@ from chaos.violation import (
     REGULAR_READS,
     SESSION_GUARANTEES,
 )
+from chaos.runner.scenario import load, run_simulated
+from tests.chaos.kit.playing import play
 from tests.chaos.planted import bugs
-from tests.chaos.playing import play
 
 pytestmark = pytest.mark.swarm
 

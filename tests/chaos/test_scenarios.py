@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from chaos import violation
-from chaos.run import Verdict
-from chaos.scenario import SCENARIOS, Scenario, load, run_simulated
+from chaos.history import violation
+from chaos.history.result import Verdict
+from chaos.runner.scenario import SCENARIOS, Scenario, load, run_simulated
 from chaos.swarm.kinds import KINDS, OFF
 
 pytestmark = pytest.mark.swarm

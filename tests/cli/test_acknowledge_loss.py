@@ -7,10 +7,10 @@ import trio
 from actors.testing import virtual
 from cluster.diagnosis.answers import time_text
 from cluster.errors import InvalidValue, Unavailable
-from tests.cli.test_backup import run
-from tests.cli.test_survey import three_nodes
-from tests.cluster.memory_cluster import empty_cluster
-from tests.cluster.test_disk import NAMES, start
+from tests.cli.backups.test_backup import run
+from tests.cli.commands.test_survey import three_nodes
+from tests.cluster.kit.memory_cluster import empty_cluster
+from tests.cluster.storage.test_disk import NAMES, start
 
 UNTIL = "hypercache_dist_possible_data_loss_until_timestamp_seconds"
 

@@ -9,7 +9,7 @@ import trio
 from actors.testing import virtual
 from cluster.cli.asking import PATIENCE_S
 from cluster.errors import Forbidden, Timeout, Unavailable
-from tests.cli.test_survey import RING, status, three_nodes
+from tests.cli.commands.test_survey import RING, status, three_nodes
 
 
 def forwarded(*, node="n1"):

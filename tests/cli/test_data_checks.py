@@ -6,8 +6,8 @@ import pytest
 from cluster.diagnosis.answers import Answer
 from cluster.diagnosis.checks import diagnose
 from cluster.diagnosis.data_checks import check_data
-from tests.cli.test_doctor import NODES, survey
-from tests.cli.test_survey import RING, status, three_nodes
+from tests.cli.commands.test_doctor import NODES, survey
+from tests.cli.commands.test_survey import RING, status, three_nodes
 
 DAY_S = 24 * 3600
 MIB = 1 << 20

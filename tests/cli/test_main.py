@@ -7,7 +7,7 @@ import pytest
 
 from cluster.cli import foreign_commands
 from cluster.cli import main as cli
-from cluster.cli.dev import pick_binds
+from cluster.cli.commands.dev import pick_binds
 from cluster.cli.main import parse_line
 from cluster.errors import ConfigError
 

@@ -5,9 +5,9 @@ import pytest
 
 from cluster.core.identity.identity import ALL_SCOPES, Scope
 from cluster.errors import InvalidValue
-from cluster.gateway.permissions import permission_of_topic
-from tests.cli.fake_shell import World
-from tests.cli.test_survey import three_nodes
+from cluster.gateway.access.permissions import permission_of_topic
+from tests.cli.commands.test_survey import three_nodes
+from tests.cli.kit.fake_shell import World
 
 READ = frozenset({Scope.READ})
 NEEDS = {

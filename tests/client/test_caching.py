@@ -12,13 +12,14 @@ import pytest
 import trio
 import uvloop
 
-from cluster.client import _warnings, blocking
 from cluster.client import asyncio as on_asyncio
+from cluster.client import blocking
 from cluster.client.caching import cached
-from cluster.core.log_throttle import LogThrottle
+from cluster.client.methods import error_log as _warnings
+from cluster.core.telemetry.log_throttle import LogThrottle
 from cluster.errors import Contended, InvalidKey, InvalidValue, Unavailable, WrongContext
-from tests.client.fakes import WALL_MS
-from tests.client.town import NODES, PATIENCE_S, in_both, in_time, run_in, until
+from tests.client.kit.fake_cluster import NODES, PATIENCE_S, in_both, in_time, run_in, until
+from tests.client.kit.fakes import WALL_MS
 
 
 @contextmanager

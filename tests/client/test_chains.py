@@ -1,7 +1,7 @@
 """The chain id by which a caller finds its last request in the traces of the nodes."""
 
 from cluster.core.messages.operations import Read, Write, chain_of
-from tests.client.town import everywhere, until
+from tests.client.kit.fake_cluster import everywhere, until
 
 
 @everywhere()

@@ -8,7 +8,7 @@ import trio
 from cluster.client import asyncio as asyncio_client
 from cluster.client import connect
 from cluster.errors import Unavailable, WrongContext
-from tests.client.town import everywhere, town_of
+from tests.client.kit.fake_cluster import everywhere, town_of
 
 
 async def enter() -> None:

@@ -1,7 +1,7 @@
 """The modules that are loaded by a program with the client, and by a short command.
 
 They are listed by name, because each further module costs every program that uses the cache.
-`tests/cli/measure_start.py` measures the cost of all of them together.
+`tests/measure/start_time.py` measures the cost of all of them together.
 """
 
 import subprocess
@@ -11,13 +11,13 @@ import pytest
 
 CLIENT = {
     "cluster": ["errors"],
-    "cluster.client": [
-        "_arguments", "_atomic", "_cache", "_calls", "_data", "_lease", "_loads", "_loops",
-        "_waiting",
-        "entry", "loading", "lock", "trio", "values",
+    "cluster.client": ["entry", "trio", "values"],
+    "cluster.client.methods": [
+        "arguments", "atomic", "cache", "calls", "data", "lease", "load_request", "loads", "lock",
+        "retry_pauses",
     ],
     "cluster.client.machine": ["operation", "statistics"],
-    "cluster.client.drivers": ["host"],
+    "cluster.client.drivers": ["host", "loops"],
     "cluster.client.near": ["options", "outcomes"],
     "cluster.core": ["backoff", "values"],
     "cluster.core.messages": ["operations"],
@@ -31,9 +31,9 @@ LIBRARIES = {"msgpack", "xxhash"}
 
 SERVER = [
     "actors", "asyncio", "cattrs", "hypercorn", "loguru", "rich", "starlette",
-    "cluster.core.replication.context", "cluster.core.ring.placement",
+    "cluster.core.replication.context", "cluster.core.ring.placement.assign",
     "cluster.core.storage.table", "cluster.core.transfer.source", "cluster.gateway",
-    "cluster.node_options", "cluster.services", "cluster.wire.messages",
+    "cluster.config", "cluster.services", "cluster.wire.messages",
 ]  # fmt: skip
 """Modules that `hypercache get` does not need."""
 
@@ -43,7 +43,7 @@ OTHERS = [
 ]  # fmt: skip
 """Modules that a program without trio does not need."""
 
-MODULES_MAX = 81
+MODULES_MAX = 90
 """The most modules of this project in a client without trio. Each delays the start of every
 program.
 """
@@ -73,8 +73,8 @@ def test_importing_the_client_loads_what_it_needs_and_no_more():
 
 def test_a_short_command_loads_no_server():
     found = loaded(
-        "import cluster.cli.running, cluster.cli.data, cluster.client.drivers.trio_block\n"
-        "import cluster.net.websocket"
+        "import cluster.cli.running, cluster.cli.commands.data, cluster.client.drivers.trio_block\n"
+        "import cluster.net.websocket.transport"
     )
     assert "cluster.client.machine.core" in found
     assert [name for name in SERVER if name in found] == []

@@ -6,7 +6,7 @@ import trio
 from cluster.client import blocking
 from cluster.client.limiting import Hit, RateLimit
 from cluster.errors import InvalidKey, InvalidValue, Unavailable
-from tests.client.town import NODES, PATIENCE_S, in_time, run_in
+from tests.client.kit.fake_cluster import NODES, PATIENCE_S, in_time, run_in
 
 
 @in_time

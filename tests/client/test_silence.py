@@ -2,12 +2,12 @@
 
 import pytest
 
-from cluster.client.machine.operations_in_flight import SIGN_S, SILENT_MIN_S
-from cluster.client.machine.slow_nodes import CLOSE_AFTER_S, LATE_MIN_S
+from cluster.client.machine.in_flight.operations import SIGN_S, SILENT_MIN_S
+from cluster.client.machine.in_flight.slow_nodes import CLOSE_AFTER_S, LATE_MIN_S
 from cluster.core.messages.operations import FailureCode, Read, Refused
 from cluster.errors import Overloaded, Timeout, Unavailable
-from tests.client.fakes import FakeNode, address_of
-from tests.client.world import World, cluster
+from tests.client.kit.fakes import FakeNode, address_of
+from tests.client.kit.world import World, cluster
 
 NAMES = ["n1", "n2", "n3", "n4", "n5"]
 READS = 10

@@ -34,7 +34,7 @@ from cluster.client.values import (
 from cluster.core.storage import record as rec
 from cluster.core.values import KEY_BYTES_MAX
 from cluster.errors import InvalidKey, InvalidValue, ProtocolError
-from tests.client.fakes import stamp_at
+from tests.client.kit.fakes import stamp_at
 
 STAMP = stamp_at(7)
 PLAIN = st.recursive(

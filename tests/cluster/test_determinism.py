@@ -17,7 +17,7 @@ def runs(*seeds_and_hash_seeds):
     """Digest and size of each run, all at the same time, each in a process of its own."""
     processes = [
         subprocess.Popen(
-            [sys.executable, "-m", "tests.cluster.history", str(seed)],
+            [sys.executable, "-m", "tests.cluster.kit.history", str(seed)],
             cwd=ROOT,
             env=os.environ | {"PYTHONHASHSEED": str(hash_seed)},
             stdout=subprocess.PIPE,
@@ -33,5 +33,7 @@ def runs(*seeds_and_hash_seeds):
 def test_equal_seeds_give_equal_traces_in_two_processes_and_other_seeds_do_not():
     first, second, other = runs((11, 1), (11, 2), (12, 1))
     assert int(first[1]) > TRACE_BYTES_MIN
-    assert first == second, "python -m tests.cluster.history 11 --keep FILE shows the difference"
+    assert first == second, (
+        "python -m tests.cluster.kit.history 11 --keep FILE shows the difference"
+    )
     assert other[0] != first[0]

@@ -4,7 +4,7 @@ import trio
 
 from actors import introspection
 from actors.testing import virtual
-from tests.cluster.memory_cluster import ALL, QUIET, memory_cluster
+from tests.cluster.kit.memory_cluster import ALL, QUIET, memory_cluster
 
 QUIET_S = 600
 

@@ -5,13 +5,13 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.core.sampling.history import STEP_S
+from cluster.core.telemetry.history import STEP_S
 from cluster.diagnosis.answers import Answer, SurveyedMember
 from cluster.errors import InvalidValue
-from cluster.gateway.console.overview import INTERVAL_S, findings_of, row_of, sample_of, shown
-from tests.cli.test_survey import RING
-from tests.cluster.memory_cluster import memory_cluster
-from tests.core.sampling.test_history import sample
+from cluster.gateway.control.overview import INTERVAL_S, findings_of, row_of, sample_of, shown
+from tests.cli.commands.test_survey import RING
+from tests.cluster.kit.memory_cluster import memory_cluster
+from tests.core.telemetry.test_history import sample
 
 
 @virtual()

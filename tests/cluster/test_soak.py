@@ -15,11 +15,11 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from chaos.watch import replicator_counters, sample_of
-from cluster.core.metrics import Histogram
+from chaos.simulated.watch import replicator_counters, sample_of
+from cluster.core.telemetry.metrics import Histogram
 from cluster.errors import ClusterError
-from cluster.net.fault_rules import FaultRule
-from tests.cluster.memory_cluster import generator, memory_cluster
+from cluster.net.simulation.fault_rules import FaultRule
+from tests.cluster.kit.memory_cluster import generator, memory_cluster
 
 NAMES = ("n1", "n2", "n3")
 CYCLES = 6

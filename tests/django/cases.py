@@ -14,7 +14,7 @@ from django.core.cache import cache, caches
 from django.core.exceptions import ImproperlyConfigured
 from django.test import SimpleTestCase, TestCase, override_settings
 
-from cluster.client.clearing import KEYS_PAGE
+from cluster.client.adapters.clearing import KEYS_PAGE
 from cluster.client.django import Cache
 from cluster.errors import Unavailable, WrongValue
 

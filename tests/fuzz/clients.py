@@ -20,10 +20,10 @@ from cluster.core.messages.following import Changed
 from cluster.core.storage import record as records
 from cluster.core.values import Level
 from cluster.errors import InvalidValue, ProtocolError
-from cluster.net.websocket_frames import BINARY, frame_of
+from cluster.net.websocket.frames import BINARY, frame_of
 from cluster.wire.client_messages import ProtocolFailure, RingState
 from cluster.wire.control import ControlReply
-from tests.client.fakes import address_of, ring_of
+from tests.client.kit.fakes import address_of, ring_of
 from tests.fuzz.changes import changed, spoilt
 from tests.fuzz.parser import Parser
 from tests.fuzz.samples import KEYS, content_of, rows, stamp_of

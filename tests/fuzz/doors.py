@@ -20,8 +20,8 @@ import trio
 from cluster.client import connect
 from cluster.core.identity.proofs import digest_of
 from cluster.launch import launch_cluster
-from cluster.net.client_websocket import ClientWebSocket
 from cluster.net.dialler_handshake import DiallerHandshake
+from cluster.net.websocket.dialled_opening import ClientWebSocket
 from cluster.wire.client_messages import FrameHeader, RingRequest, RingState
 from cluster.wire.codec import Codec
 from cluster.wire.credentials import TokenCredential
@@ -29,7 +29,7 @@ from cluster.wire.handshake import client_hello
 from tests.fuzz.changes import spoilt
 from tests.fuzz.rooms import request
 from tests.fuzz.wire import REQUEST, REQUESTS, frame, stream
-from tests.process.raw import PATIENCE_S, PATIENT_HTTP
+from tests.process.kit.raw import PATIENCE_S, PATIENT_HTTP
 
 TOKENS = {"visitor": ["read", "write"], "watcher": ["read", "write", "admin"]}
 """The names of identities, which are also their tokens, and their permissions. Only the visitor

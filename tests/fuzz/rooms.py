@@ -13,15 +13,15 @@ import trio
 from actors.testing import run_virtual
 from cluster.client.values import PassOn
 from cluster.errors import ConnectionLost, HandshakeRefused, ProtocolError
-from cluster.gateway.data_endpoints import DataEndpoints
-from cluster.gateway.endpoints import ENDPOINTS
-from cluster.gateway.http_app import make_app
-from cluster.gateway.serving.http1 import serve_http1
-from cluster.gateway.serving.http_connection import Disconnected, HttpConnection
-from cluster.net.handshaking import dial_handshake
+from cluster.gateway.http.app import make_app
+from cluster.gateway.http.data_endpoints import DataEndpoints
+from cluster.gateway.http.endpoints import ENDPOINTS
+from cluster.gateway.http.server.http1 import serve_http1
+from cluster.gateway.http.server.http_connection import Disconnected, HttpConnection
+from cluster.net.handshake import dial_handshake
 from cluster.wire.codec import Codec
 from cluster.wire.handshake import client_hello
-from tests.cluster.memory_cluster import ALL, memory_cluster
+from tests.cluster.kit.memory_cluster import ALL, memory_cluster
 from tests.fuzz.changes import spoilt
 from tests.fuzz.parser import Parser
 from tests.fuzz.samples import WALL_MS

@@ -9,15 +9,15 @@ from pathlib import Path
 
 from actors.__main__ import main as show
 from cluster.config import Config
+from cluster.config.file import options_in
+from cluster.config.structuring import structured
 from cluster.core.identity.rules import RulesError
-from cluster.core.spans import context_of
+from cluster.core.telemetry.spans import context_of
 from cluster.errors import ConfigError
-from cluster.gateway.identity_rules import parse_rules
-from cluster.node_options.file import options_in
-from cluster.node_options.structuring import structured
-from cluster.node_options.text_file import text_of
-from cluster.options import options_of
-from tests.actors.trace_kit import add, batched, handled, log, save
+from cluster.gateway.access.identity_rules import parse_rules
+from cluster.parsing.option_table import options_of
+from cluster.parsing.text_file import text_of
+from tests.actors.kit.trace_files import add, batched, handled, log, save
 from tests.fuzz.changes import spoilt
 from tests.fuzz.parser import Parser
 

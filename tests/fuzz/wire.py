@@ -19,17 +19,17 @@ from cluster.core.messages.operations import (
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.values import CoreError
 from cluster.errors import HandshakeRefused, ProtocolError
-from cluster.net.client_websocket import ClientWebSocket
 from cluster.net.dialler_handshake import DiallerHandshake
-from cluster.net.first_bytes import objection
-from cluster.net.websocket_frames import BINARY, CLOSE, CONTINUED, PING, PONG, TEXT, frame_of
-from cluster.net.websocket_protocol import ServerWebSocket
+from cluster.net.websocket.accepted_opening import objection
+from cluster.net.websocket.dialled_opening import ClientWebSocket
+from cluster.net.websocket.frames import BINARY, CLOSE, CONTINUED, PING, PONG, TEXT, frame_of
+from cluster.net.websocket.protocol import ServerWebSocket
 from cluster.wire.client_messages import DEADLINE_FIELD, RingRequest, RingState
 from cluster.wire.codec import Codec, codec_of
 from cluster.wire.control import ControlRequest
 from cluster.wire.credentials import NodeCredential, TokenCredential
 from cluster.wire.dissect import dissect
-from cluster.wire.frame_compression import FrameCompressor
+from cluster.wire.formats.frame_compression import FrameCompressor
 from cluster.wire.handshake import (
     Challenge,
     Hello,
@@ -44,7 +44,7 @@ from cluster.wire.messages import NODE_MESSAGES
 from tests.fuzz.changes import changed, spoilt
 from tests.fuzz.parser import Parser
 from tests.fuzz.samples import content_of, rows
-from tests.net.test_websocket_protocol import received
+from tests.net.websocket.test_protocol import received
 
 CODECS = {name: Codec(name) for name in ("msgpack", "json")}
 HANDSHAKE = (Hello, Welcome, Reject, Challenge, Proof)

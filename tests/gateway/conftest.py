@@ -2,8 +2,8 @@
 
 import pytest
 
-from cluster.gateway import http_app
-from cluster.gateway.serving import http1, http2, http_connection, http_exchange, server
+from cluster.gateway.http import app as http_app
+from cluster.gateway.http.server import http1, http2, http_connection, http_exchange, server
 
 PATIENCE_S = 60.0
 AT_WORK_S = 0.01

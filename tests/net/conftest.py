@@ -2,7 +2,8 @@
 
 import pytest
 
-from cluster.net import tls_accepting, websocket_listener
+from cluster.net.websocket import listener as websocket_listener
+from cluster.net.websocket import tls_accepting
 from tests.net.worlds import DIAL_S
 
 

@@ -8,13 +8,13 @@ import pytest
 import trio
 
 from cluster.errors import ConnectionLost, HandshakeRefused, ProtocolError
-from cluster.net.base import CLOSE_TIMEOUT_S
 from cluster.net.dialler_handshake import DialledSelfError, DuplicateNodeIdError
-from cluster.net.handshaking import HELLO_BYTES_MAX, accept_handshake, dial_handshake
+from cluster.net.handshake import HELLO_BYTES_MAX, accept_handshake, dial_handshake
+from cluster.net.interface import CLOSE_TIMEOUT_S
 from cluster.wire.client_messages import FrameHeader, RingRequest
 from cluster.wire.codec import Codec
+from cluster.wire.formats.limits import FrameLimits
 from cluster.wire.handshake import LocalNode, client_hello, judge
-from cluster.wire.limits import FrameLimits
 from tests.net.worlds import (
     DIAL_S,
     KINDS,

@@ -7,8 +7,8 @@ import pytest
 import trio
 
 from cluster.net import forking
-from cluster.net.websocket import WebSocketTransport
-from tests.forks import run_and_fork
+from cluster.net.websocket.transport import WebSocketTransport
+from tests.kit.forks import run_and_fork
 
 GUARD_S = 30
 STEPS = 25

@@ -9,13 +9,13 @@ from collections.abc import Awaitable, Callable
 import trio
 
 from actors.testing import run_virtual
-from cluster.net.base import ConnectionLimits, Transport
-from cluster.net.certificates import Certificates
-from cluster.net.fault_rules import FaultTable
-from cluster.net.faults import FaultyTransport
-from cluster.net.memory import MemoryNetwork
-from cluster.net.websocket import LinkTransport, WebSocketTransport
-from tests.certificate_kit import local_files
+from cluster.net.interface import ConnectionLimits, Transport
+from cluster.net.simulation.fault_rules import FaultTable
+from cluster.net.simulation.faulty_transport import FaultyTransport
+from cluster.net.simulation.network import MemoryNetwork
+from cluster.net.tls.certificates import Certificates
+from cluster.net.websocket.transport import LinkTransport, WebSocketTransport
+from tests.kit.certificates import local_files
 
 LIMITS = ConnectionLimits(
     frame_bytes_max=1024 * 1024, connections_max=8, handshakes_max=4, handshake_timeout_s=30.0

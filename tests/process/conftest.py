@@ -13,7 +13,7 @@ import pytest
 import trio
 
 from cluster.launch import LocalCluster, launch_cluster
-from tests.process.raw import PATIENCE_S, UNHURRIED
+from tests.process.kit.raw import PATIENCE_S, UNHURRIED
 
 
 @pytest.fixture(autouse=True)

@@ -29,8 +29,8 @@ sys.path.insert(0, str(Path(__file__).parents[2]))
 from cluster.client import connect
 from cluster.errors import ClusterError
 from cluster.launch import launch_cluster
-from cluster.net.tls_files import TlsFiles, dialling_context
-from cluster.process.own_certificate import make_certificate
+from cluster.launch.certificate import make_certificate
+from cluster.net.tls.files import TlsFiles, dialling_context
 from tests.prometheus.faults import plays
 from tests.prometheus.files import ALERTS, CONFIG, RULES, metrics_in, queries
 

@@ -10,8 +10,8 @@ import pytest
 
 from cluster.diagnosis.answers import Answer
 from cluster.diagnosis.checks import diagnose
+from tests.cli.commands.test_doctor import NO_RING, survey
 from tests.cli.test_data_checks import MIB, seen_by
-from tests.cli.test_doctor import NO_RING, survey
 from tests.prometheus.faults import FAULTS
 from tests.prometheus.test_files import PAGES
 

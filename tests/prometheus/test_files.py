@@ -4,11 +4,11 @@ import re
 
 import pytest
 
-from cluster.gateway.endpoints import ENDPOINTS
-from cluster.gateway.http import HEALTH_CHECKS
+from cluster.gateway.http.actor import HEALTH_CHECKS
+from cluster.gateway.http.endpoints import ENDPOINTS
+from tests.docs.test_metrics import documented
 from tests.prometheus.faults import FAULTS
 from tests.prometheus.files import BOARD, DEPLOY, RULES, metrics_in, queries
-from tests.test_metrics_doc import documented
 
 GROUPING = re.compile(r"\b(?:by|on) \(([^)]*)\)")
 ADDED = {"job", "instance", "le", "alertname", "alertstate"}

@@ -3,8 +3,8 @@
 import trio
 
 from actors.testing import virtual
-from tests.cli.simulated_shell import SimulatedShell
-from tests.cluster.memory_cluster import memory_cluster
+from tests.cli.kit.simulated_shell import SimulatedShell
+from tests.cluster.kit.memory_cluster import memory_cluster
 
 WITHOUT_DELAY = ("possible_data_loss_total", "ring_conflicts_total", "refutations_total")
 """Counters whose alerts fire at once; all other alerts wait some minutes."""

@@ -27,8 +27,8 @@ from typing import Any, TypeAlias
 
 import trio
 
-from cluster.core.commands.syntax import SYNTAX
-from cluster.core.commands.table import COMMANDS, Join
+from cluster.core.redis.syntax import SYNTAX
+from cluster.core.redis.table import COMMANDS, Join
 from cluster.launch import launch_cluster
 
 Words: TypeAlias = Sequence[str]

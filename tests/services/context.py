@@ -2,9 +2,9 @@
 
 import itertools
 
-from cluster.core.metrics import Registry
-from cluster.gateway.access_control import AccessControl
-from cluster.gateway.identity_file import Identities
+from cluster.core.telemetry.metrics import Registry
+from cluster.gateway.access.access_control import AccessControl
+from cluster.gateway.access.identity_file import Identities
 from cluster.services.node_clock import NodeClock
 from cluster.services.node_context import NodeContext
 

@@ -1,6 +1,6 @@
 """The lag of the event loop, measured by timers."""
 
-from cluster.core.metrics import Registry
+from cluster.core.telemetry.metrics import Registry
 from cluster.services.loop_lag import LoopLag
 
 

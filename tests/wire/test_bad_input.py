@@ -14,13 +14,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.converter import FieldError
 from cluster.core.messages import operations as op
 from cluster.errors import ProtocolError
+from cluster.parsing.converter import FieldError
 from cluster.wire.client_family import CLIENT_FAMILY
 from cluster.wire.client_messages import FrameHeader
 from cluster.wire.codec import Codec, codec_of
-from cluster.wire.limits import FrameLimits
+from cluster.wire.formats.limits import FrameLimits
 from cluster.wire.node_family import NODE_FAMILY
 from tests.wire.strategies import MESSAGES, TAGS
 

@@ -10,8 +10,8 @@ from cluster.core.messages.operations import Failure, FailureCode, Read, Refused
 from cluster.errors import ProtocolError
 from cluster.wire.client_messages import DEADLINE_FIELD, Frame, FrameHeader, RingRequest
 from cluster.wire.codec import BUDGET_MS_MAX, KEPT_BYTES_MAX, Codec, codec_of
+from cluster.wire.formats.limits import FrameLimits
 from cluster.wire.handshake import Reject
-from cluster.wire.limits import FrameLimits
 from cluster.wire.messages import MESSAGE_TYPES, MembersUpdate
 from cluster.wire.node_family import NODE_FAMILY
 from tests.wire.strategies import MESSAGES, TAGS, U64, objects

@@ -9,8 +9,8 @@ import zstandard
 from actors.testing import virtual
 from cluster.errors import ProtocolError
 from cluster.net.compressed_connection import CompressedConnection
-from cluster.wire.frame_compression import COMPRESS_BYTES_MIN, FrameCompressor
-from tests.cluster.memory_cluster import memory_cluster
+from cluster.wire.formats.frame_compression import COMPRESS_BYTES_MIN, FrameCompressor
+from tests.cluster.kit.memory_cluster import memory_cluster
 
 LIMIT = 100_000
 TEXT = b'{"name": "Ada", "mail": "ada@example.org"} '

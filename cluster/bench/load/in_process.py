@@ -14,10 +14,10 @@ from loguru import logger
 
 from cluster.assembly.node import Node
 from cluster.client import Cache, connect
-from cluster.collector import leave_alone
 from cluster.config import Config
 from cluster.environment import RealEnvironment, random_stream
-from cluster.net.memory import MemoryNetwork
+from cluster.net.simulation.network import MemoryNetwork
+from cluster.process.gc_pauses import leave_alone
 
 NODES: Final = 3
 PORT: Final = 7946

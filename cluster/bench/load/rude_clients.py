@@ -30,10 +30,10 @@ from cluster.core.values import Level
 from cluster.environment import RealEnvironment
 from cluster.errors import ClusterError
 from cluster.net.addresses import parse_address
-from cluster.net.base import Connection
-from cluster.net.handshaking import dial_handshake
-from cluster.net.trust import ClientTrust
-from cluster.net.websocket import WebSocketTransport
+from cluster.net.handshake import dial_handshake
+from cluster.net.interface import Connection
+from cluster.net.tls.trust import ClientTrust
+from cluster.net.websocket.transport import WebSocketTransport
 from cluster.wire.client_messages import FrameHeader
 from cluster.wire.codec import Codec
 from cluster.wire.handshake import client_hello

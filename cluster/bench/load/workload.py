@@ -14,8 +14,8 @@ from typing import Any, Protocol
 import attrs
 import trio
 
+from cluster.bench.accounting import cpu_seconds, own_cpu_seconds
 from cluster.bench.load.counts import SliceCounts
-from cluster.bench.nodes.accounting import cpu_seconds, own_cpu_seconds
 
 VALUE_POOL = 1_000
 FILL_BATCH_KEYS = 1_000

@@ -13,14 +13,14 @@ from cluster.wire.handshake import NONCE_BYTES, Unnamed
 if TYPE_CHECKING:
     import ssl
 
-    from cluster.net.trust import Trust
+    from cluster.net.tls.trust import Trust
     from cluster.wire.credentials import Credential, Token
 
 
 def _trust_in(tls: "str | os.PathLike[str] | ssl.SSLContext | None") -> "Trust | None":
     if tls is None:
         return None
-    from cluster.net.trust import ClientTrust  # noqa: PLC0415 - most clients do without
+    from cluster.net.tls.trust import ClientTrust  # noqa: PLC0415 - most clients do without
 
     return ClientTrust(tls)
 

@@ -20,21 +20,21 @@ from cluster.client.drivers.limits import (
     SESSION_ID_BITS,
 )
 from cluster.client.machine.core import ClientCore
-from cluster.client.machine.explain import no_node
+from cluster.client.machine.in_flight.explain import no_node
 from cluster.client.machine.links import NotAccepted
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.machine.output import Flush
 from cluster.errors import HandshakeRefused, ProtocolError, Unauthorized
-from cluster.net.client_websocket import ClientWebSocket
 from cluster.net.close_codes import CLOSE_NORMAL, CLOSE_PROTOCOL_ERROR
 from cluster.net.dialler_handshake import DiallerHandshake
+from cluster.net.websocket.dialled_opening import ClientWebSocket
 from cluster.wire.client_messages import FrameHeader
 from cluster.wire.codec import SAME_MOMENT_S, Codec, CodecName
+from cluster.wire.formats.limits import FrameLimits, offered
 from cluster.wire.handshake import client_hello
-from cluster.wire.limits import FrameLimits, offered
 
 if TYPE_CHECKING:
-    from cluster.wire.frame_compression import FrameCompressor
+    from cluster.wire.formats.frame_compression import FrameCompressor
 
 
 class Sockets(Protocol):
@@ -327,7 +327,7 @@ class ClientConnections:
             self._codec, self._compressor = Codec(self._codec_name, limits), None
         channel.codec = self._codec
         if welcome.compression:
-            from cluster.wire.frame_compression import FrameCompressor  # noqa: PLC0415 - most clusters do without
+            from cluster.wire.formats.frame_compression import FrameCompressor  # noqa: PLC0415 - most clusters do without
 
             channel.compressor = self._compressor = self._compressor or FrameCompressor(
                 limits.frame_bytes_max

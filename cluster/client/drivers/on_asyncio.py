@@ -27,8 +27,8 @@ from cluster.client.machine.statistics import Statistics
 from cluster.client.machine.trace_context import current_context
 from cluster.errors import Unavailable, WrongContext
 from cluster.net.addresses import parse_address
-from cluster.net.host_lookup import LookupResult, SocketAddress, find
-from cluster.net.keep_alive import keep_alive
+from cluster.net.tcp.dns_threads import LookupResult, SocketAddress, find
+from cluster.net.tcp.keep_alive import keep_alive
 from cluster.wire.codec import CodecName
 
 _CLOSED: Final = "the client is closed"
@@ -442,7 +442,7 @@ class AsyncioDriver:
 
 def _reason_of(error: Exception) -> str:
     if isinstance(error, ssl.SSLError):
-        from cluster.net.tls_errors import why_not  # noqa: PLC0415 - most clients do without
+        from cluster.net.tls.errors import why_not  # noqa: PLC0415 - most clients do without
 
         return why_not(error)
     number = getattr(error, "errno", None)

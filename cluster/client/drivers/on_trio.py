@@ -16,18 +16,18 @@ from typing import Any, Final
 
 import trio
 
-from cluster.client._loops import elsewhere
 from cluster.client.drivers.access import ClientAccess
 from cluster.client.drivers.client_connections import ClientConnections
 from cluster.client.drivers.framing import WholeFrames
 from cluster.client.drivers.limits import DIAL_TIMEOUT_S
+from cluster.client.drivers.loops import elsewhere
 from cluster.client.machine.core import ClientCore
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.machine.trace_context import current_context
 from cluster.environment import Environment
 from cluster.errors import ConnectionLost, Unavailable, WrongContext
-from cluster.net.base import Connection
 from cluster.net.forking import notify_after_fork
+from cluster.net.interface import Connection
 from cluster.wire.codec import CodecName
 
 DIRECT_RATE: Final = 0.5

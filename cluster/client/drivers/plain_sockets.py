@@ -17,13 +17,13 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 from cluster.client.drivers import host
 from cluster.client.drivers.limits import ATTEMPT_S
 from cluster.net.addresses import parse_address
-from cluster.net.host_lookup import LookupResult, SocketAddress, find
-from cluster.net.keep_alive import keep_alive
+from cluster.net.tcp.dns_threads import LookupResult, SocketAddress, find
+from cluster.net.tcp.keep_alive import keep_alive
 
 if TYPE_CHECKING:
     from cluster.client.drivers.client_connections import ClientConnections
-    from cluster.net.tls_session import TlsSession
-    from cluster.net.trust import Trust
+    from cluster.net.tls.session import TlsSession
+    from cluster.net.tls.trust import Trust
 
 RECEIVE_BYTES: Final = 64 * 1024
 _UNDER_WAY: Final = (0, errno.EINPROGRESS, errno.EWOULDBLOCK)
@@ -275,7 +275,7 @@ class PlainSockets:
         if self._trust is None:
             connections.opened(line.address)
             return
-        from cluster.net.tls_session import TlsSession  # noqa: PLC0415 - most clients do without
+        from cluster.net.tls.session import TlsSession  # noqa: PLC0415 - most clients do without
 
         host, _ = parse_address(line.address)
         line.session = TlsSession(self._trust.context_for(line.address), host)
@@ -315,7 +315,7 @@ class PlainSockets:
         data: bytes,
         connections: "ClientConnections",
     ) -> None:
-        from cluster.net.tls_session import TlsFailed  # noqa: PLC0415 - already imported
+        from cluster.net.tls.session import TlsFailed  # noqa: PLC0415 - already imported
 
         was_open, plain, failure = session.is_open, b"", ""
         try:

@@ -10,11 +10,11 @@ from cluster.client.drivers.access import ClientAccess
 from cluster.client.drivers.limits import FRAME_BYTES_MAX
 from cluster.client.drivers.on_trio import TrioDriver
 from cluster.environment import Environment, RealEnvironment
-from cluster.net.base import ConnectionLimits
+from cluster.net.interface import ConnectionLimits
 from cluster.wire.codec import CodecName
 
 if TYPE_CHECKING:
-    from cluster.net.trust import Trust
+    from cluster.net.tls.trust import Trust
 
 
 @asynccontextmanager
@@ -47,7 +47,7 @@ async def opened(
 
 def real_environment(trust: "Trust | None") -> Environment:
     """Return the real environment, with websockets; simulations do not need it."""
-    from cluster.net.websocket import WebSocketTransport  # noqa: PLC0415 - see above
+    from cluster.net.websocket.transport import WebSocketTransport  # noqa: PLC0415 - see above
 
     limits = ConnectionLimits(frame_bytes_max=FRAME_BYTES_MAX)
     return RealEnvironment(None, WebSocketTransport(limits, trust=trust))

@@ -18,17 +18,22 @@ from math import inf
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final
 
-from cluster.client.machine.answers import REPLY_TYPES, Answers
-from cluster.client.machine.bundles import BYTES_MAX, FRAME_SHARE
 from cluster.client.machine.heartbeat import ASLEEP_S, Heartbeat, is_forgotten
+from cluster.client.machine.in_flight.answers import REPLY_TYPES, Answers
+from cluster.client.machine.in_flight.bundles import BYTES_MAX, FRAME_SHARE
+from cluster.client.machine.in_flight.operations import IN_FLIGHT_MAX, OperationsInFlight
+from cluster.client.machine.in_flight.refusals import RefusedKey
+from cluster.client.machine.in_flight.slow_nodes import (
+    CLOSE_AFTER_S,
+    SlowNodes,
+    WaitDecision,
+    avoided_until,
+)
 from cluster.client.machine.links import ClientLink, Links, LinkState, NotAccepted
 from cluster.client.machine.operation import BatchOperation
-from cluster.client.machine.operations_in_flight import IN_FLIGHT_MAX, OperationsInFlight
 from cluster.client.machine.output import Actions, Flush
-from cluster.client.machine.refusals import RefusedKey
 from cluster.client.machine.routing import Router
 from cluster.client.machine.seen_stamps import SeenStamps
-from cluster.client.machine.slow_nodes import CLOSE_AFTER_S, SlowNodes, WaitDecision, avoided_until
 from cluster.client.machine.statistics import Statistics, of_link
 from cluster.core.messages.following import Changed
 from cluster.core.messages.operations import Settled, chain_of
@@ -39,8 +44,8 @@ from cluster.wire.client_messages import FrameHeader, ProtocolFailure, RingReque
 from cluster.wire.handshake import Welcome
 
 if TYPE_CHECKING:
-    from cluster.client.machine.direct import DirectQuorums
-    from cluster.client.near.feed import Feed
+    from cluster.client.machine.direct.path import DirectQuorums
+    from cluster.client.machine.near_feed import Feed
     from cluster.core.ring.ring import RingView
 
 FORGOTTEN: Final = f"nothing was said for {ASLEEP_S:.0f} s: this client stood still"
@@ -381,7 +386,7 @@ class ClientCore:
 
     def _ask_owners(self, *, always: bool) -> None:
         """Use the direct path from now on."""
-        from cluster.client.machine.direct import DirectQuorums  # noqa: PLC0415 - see above
+        from cluster.client.machine.direct.path import DirectQuorums  # noqa: PLC0415 - see above
 
         self._direct = direct = DirectQuorums(
             self._session_id,

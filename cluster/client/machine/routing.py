@@ -32,7 +32,7 @@ from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.values import Level, hash_of, partition_shift
 
 if TYPE_CHECKING:
-    from cluster.core.ring.placement import Table
+    from cluster.core.ring.placement.assign import Table
     from cluster.core.ring.ring import RingView
     from cluster.core.slices import Steps
 

@@ -8,7 +8,7 @@ import sys
 from contextvars import ContextVar
 from typing import Any, Final
 
-from cluster.core.spans import SPAN_ID_BYTES, TRACE_ID_BYTES
+from cluster.core.telemetry.spans import SPAN_ID_BYTES, TRACE_ID_BYTES
 
 CONTEXT: Final = "opentelemetry.context"
 TRACE: Final = "opentelemetry.trace"

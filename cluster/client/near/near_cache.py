@@ -24,6 +24,7 @@ from math import inf
 from sys import getsizeof
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from cluster.client.machine.near_feed import Feed
 from cluster.client.machine.operation import (
     AtomicOperation,
     BatchOperation,
@@ -34,7 +35,6 @@ from cluster.client.machine.operation import (
     WriteOperation,
 )
 from cluster.client.machine.statistics import NearStatistics
-from cluster.client.near.feed import Feed
 from cluster.client.near.options import Near
 from cluster.client.near.outcomes import ABSENT, MISSED
 from cluster.client.near.store import NOTHING, Asked, Ended, NearEntry, NearStore, has_value

@@ -53,7 +53,7 @@ from cluster.core.messages.digests import (
     RecordsReply,
     RecordsRequest,
 )
-from cluster.core.replication.voting_copies import bits_of
+from cluster.core.owners.voting_copies import bits_of
 from cluster.core.storage.merkle import DIGEST_BYTES, FAN_OUT, LEAVES, unpacked
 
 SECOND_LOOK_S: Final = 1.0

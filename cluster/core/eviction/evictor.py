@@ -37,9 +37,9 @@ from cluster.core.replication.writes import WriteCoordinator
 from cluster.core.ring.ring import RingView
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import is_ballot
-from cluster.core.storage.evicting_table import EvictingTable
-from cluster.core.storage.memory_limit import MemoryLimit
-from cluster.core.storage.popularity import Popularity
+from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.storage.memory.limit import MemoryLimit
+from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.values import NodeId, partition_of
 

@@ -23,7 +23,7 @@ from typing import Final, TypeAlias
 from cluster.core.replication.context import CoordinatorContext
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import above, is_ballot
-from cluster.core.storage.evicting_table import EvictingTable
+from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.values import Level, Stamp
 

@@ -23,7 +23,7 @@ from typing import Final
 
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import EVICTED_ABOVE, READING_BYTES, above, is_ballot, reading_of
-from cluster.core.storage.popularity import Popularity
+from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import COUNTER_BITS
 

@@ -13,10 +13,10 @@ import attrs
 from cluster.core.journal.replay import Replay
 from cluster.core.journal.saved_state import SavedCopies, SavedState
 from cluster.core.journal.upkeep import Upkeep
-from cluster.core.known_boots import KnownBoots
+from cluster.core.owners.known_boots import KnownBoots
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.storage.clock import HybridClock
-from cluster.core.storage.evicting_table import EvictingTable
+from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.table import RecordTable
 from cluster.core.storage.unsaved import Unsaved
 

@@ -36,7 +36,7 @@ from itertools import islice
 from typing import Any, Final
 
 from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES, is_ballot
-from cluster.core.storage.evicting_table import EvictingTable
+from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.promises import Promises
 from cluster.core.storage.record import stamp_of
 from cluster.core.storage.table import RecordTable

@@ -15,17 +15,6 @@ from typing import Final
 
 import attrs
 
-from cluster.core.commands.calls import (
-    answer_body,
-    calls_of_body,
-    discarded,
-    execute,
-    has_version,
-    limit_in,
-    limited,
-    unchanged,
-)
-from cluster.core.commands.cell import cell_of
 from cluster.core.messages.operations import (
     AtomicKind,
     ClientRequest,
@@ -36,6 +25,17 @@ from cluster.core.messages.operations import (
     Write,
 )
 from cluster.core.paxos.ancestry import is_of
+from cluster.core.redis.calls import (
+    answer_body,
+    calls_of_body,
+    discarded,
+    execute,
+    has_version,
+    limit_in,
+    limited,
+    unchanged,
+)
+from cluster.core.redis.cell import cell_of
 from cluster.core.replication.request import EXPIRE, GET, TOUCH, PendingRequest
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES

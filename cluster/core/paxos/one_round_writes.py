@@ -16,6 +16,7 @@ import attrs
 
 from cluster.core.messages.operations import Delete, Origin, Write
 from cluster.core.messages.paxos import RegisterAccept, RegisterAccepted
+from cluster.core.owners.routes import Route
 from cluster.core.paxos.acceptor import STRIDE, Acceptor, drop_oldest
 from cluster.core.paxos.ancestry import ancestry_after
 from cluster.core.paxos.late_accepts import LateAccepts
@@ -23,7 +24,6 @@ from cluster.core.replication.context import CoordinatorContext, NodeReply, size
 from cluster.core.replication.quorum import Round
 from cluster.core.replication.request import PendingRequest
 from cluster.core.replication.rounds import ROUND_KEYS_MAX, RoundHandler, Rounds
-from cluster.core.replication.routes import Route
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import READING_BYTES, STAMP_BYTES, ballot, hlc_of
 from cluster.core.storage.table import RecordTable

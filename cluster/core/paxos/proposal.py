@@ -32,6 +32,7 @@ from typing import Final, TypeAlias
 
 import attrs
 
+from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.paxos.acceptor import STRIDE
 from cluster.core.paxos.ancestry import (
     adopting,
@@ -41,7 +42,6 @@ from cluster.core.paxos.ancestry import (
     ordinary_of,
 )
 from cluster.core.paxos.atomic import ENDINGS, Act, AtomicStep, StepResult, execute_steps
-from cluster.core.replication.joint_quorum import JointQuorum
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import boot_of, hlc_of, is_ballot
 from cluster.core.values import COUNTER_BITS, SUCCESSOR_MAX_MS, BootId, NodeId, Stamp

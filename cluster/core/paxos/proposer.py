@@ -33,6 +33,7 @@ import attrs
 
 from cluster.core.backoff import ExponentialBackoff
 from cluster.core.messages.operations import ClientRequest, Delete, FailureCode, Write
+from cluster.core.owners.routes import Route
 from cluster.core.paxos.acceptor import STRIDE, Acceptor
 from cluster.core.paxos.ancestry import ancestry_after
 from cluster.core.paxos.atomic import ACT_OF_ENDING, Act, AtomicStep, StepResult, step_of, steps_of
@@ -44,7 +45,6 @@ from cluster.core.replication.context import CoordinatorContext
 from cluster.core.replication.reads import ReadCoordinator
 from cluster.core.replication.request import SET, UPKEEP, PendingRequest, RequestPart
 from cluster.core.replication.rounds import Rounds
-from cluster.core.replication.routes import Route
 from cluster.core.replication.writes import WriteCoordinator
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import READING_BYTES, STAMP_BYTES, ballot, hlc_of, is_ballot

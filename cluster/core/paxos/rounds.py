@@ -40,9 +40,9 @@ from cluster.core.replication.reads import ReadCoordinator
 from cluster.core.replication.rounds import RoundHandler, Rounds, refusals
 from cluster.core.replication.writes import WriteCoordinator
 from cluster.core.storage import record as rec
-from cluster.core.storage.evicting_table import EvictingTable
+from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT
-from cluster.core.storage.watermarks import is_watermark
 from cluster.core.values import BootId, NodeId, Stamp
 
 SILENCE_MAX_S: Final = 0.05

@@ -8,7 +8,6 @@ refusal of an owner does not prove that nothing was done: another owner may have
 from collections.abc import Sequence
 from typing import Final
 
-from cluster.core.commands.calls import OVERHEAD_BYTES_MAX, CallError, calls_of_body
 from cluster.core.messages.operations import (
     Atomic,
     AtomicKind,
@@ -21,13 +20,14 @@ from cluster.core.messages.operations import (
     Touch,
     Write,
 )
+from cluster.core.owners.routes import Route, recovering
+from cluster.core.redis.calls import OVERHEAD_BYTES_MAX, CallError, calls_of_body
 from cluster.core.replication.context import CoordinatorContext
 from cluster.core.replication.request import GET, PendingRequest
-from cluster.core.replication.routes import Route, recovering
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES, is_ballot, stamps_in
 from cluster.core.storage.integers import integer_of_body
-from cluster.core.storage.memory_limit import MemoryLimit
+from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.values import KEY_BYTES_MAX, Level
 
 RETRY_AFTER_MS: Final = 50

@@ -16,11 +16,11 @@ from cluster.core.messages.operations import (
     ReplicaRequest,
 )
 from cluster.core.messages.paxos import RegisterReply, RegisterRequest
-from cluster.core.replication.left_out import LeftOutOwners
+from cluster.core.owners.routes import Routes
+from cluster.core.owners.skipped_owners import LeftOutOwners
 from cluster.core.replication.request import PendingRequest
-from cluster.core.replication.routes import Routes
 from cluster.core.storage.clock import HybridClock, hlc_of
-from cluster.core.storage.memory_limit import MemoryLimit
+from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.promises import Promises
 from cluster.core.storage.record import is_lease, value_stamp_of
 from cluster.core.storage.table import RecordTable

@@ -8,8 +8,8 @@ keys that were found evicted, and tells the client that they do not exist.
 
 from cluster.core.replication.context import CoordinatorContext
 from cluster.core.replication.quorum import ReadOutcome, ReadRound
-from cluster.core.storage.evicting_table import EvictingTable
-from cluster.core.storage.watermarks import is_watermark
+from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.storage.memory.watermarks import is_watermark
 
 
 def fill_in_markers(x: CoordinatorContext, round_: ReadRound) -> None:

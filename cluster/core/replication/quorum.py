@@ -38,12 +38,12 @@ from typing import TYPE_CHECKING, Final
 import attrs
 
 from cluster.core.messages.operations import FailureCode, ReplicaRead, ReplicaWrite, Uncounted
-from cluster.core.replication.joint_quorum import JointQuorum
-from cluster.core.replication.left_out import YOUNG_MS
+from cluster.core.owners.joint_quorum import JointQuorum
+from cluster.core.owners.skipped_owners import YOUNG_MS
 from cluster.core.replication.request import PendingRequest, RequestPart
 from cluster.core.storage.clock import is_ballot, stamp
+from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT, are_plain, version
-from cluster.core.storage.watermarks import is_watermark
 from cluster.core.values import COUNTER_BITS, BootId, Level, NodeId, quorum
 
 if TYPE_CHECKING:  # clients count answers, too, and load no coordinator for it

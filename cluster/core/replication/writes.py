@@ -17,6 +17,8 @@ from types import MappingProxyType
 from typing import Final
 
 from cluster.core.messages.operations import FailureCode, Origin, ReplicaWriteReply
+from cluster.core.owners.joint_quorum import JointQuorum
+from cluster.core.owners.skipped_owners import DECIDES_S
 from cluster.core.replication.admission import why_unavailable, with_room
 from cluster.core.replication.context import (
     CoordinatorContext,
@@ -24,8 +26,6 @@ from cluster.core.replication.context import (
     pieces,
     size_of,
 )
-from cluster.core.replication.joint_quorum import JointQuorum
-from cluster.core.replication.left_out import DECIDES_S
 from cluster.core.replication.quorum import WriteRound, locate
 from cluster.core.replication.request import DELETE, DELIVER, SET, PendingRequest, RequestPart
 from cluster.core.replication.rounds import RequestHandler, Rounds, why_late

@@ -35,7 +35,7 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.replication.context import CoordinatorContext
 from cluster.core.requests.reply_cache import SessionReplies
-from cluster.core.storage.memory_limit import MemoryLimit
+from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.record import EXPIRY_BYTES, HEADER_BYTES
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable
 from cluster.core.values import Level

@@ -28,6 +28,7 @@ from cluster.core.messages.operations import (
     Touch,
     Write,
 )
+from cluster.core.owners.routes import Routes
 from cluster.core.paxos.abandoned_promises import PromiseCleaner
 from cluster.core.paxos.acceptor import Acceptor
 from cluster.core.paxos.one_round_writes import OneRoundWrite
@@ -55,7 +56,6 @@ from cluster.core.replication.request import (
     PendingRequest,
 )
 from cluster.core.replication.rounds import Rounds
-from cluster.core.replication.routes import Routes
 from cluster.core.replication.write_back import WriteBack
 from cluster.core.replication.writes import WriteCoordinator
 from cluster.core.requests.backlog import Backlog
@@ -66,8 +66,8 @@ from cluster.core.requests.touching import touch_registers, write_expiries
 from cluster.core.ring.ring import RingView
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import HybridClock, hlc_of, stamp, stamps_in
-from cluster.core.storage.memory_limit import MemoryLimit
-from cluster.core.storage.popularity import Popularity
+from cluster.core.storage.memory.limit import MemoryLimit
+from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import COUNTER_BITS, BootId, Level, NodeId, Stamp
 

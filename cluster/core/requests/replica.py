@@ -18,16 +18,16 @@ from cluster.core.messages.operations import (
     ReplicaWrite,
     ReplicaWriteReply,
 )
+from cluster.core.owners.voting_copies import VotingCopies
 from cluster.core.replication.context import ITEM_BYTES, CoordinatorContext
-from cluster.core.replication.voting_copies import VotingCopies
 from cluster.core.storage.clock import (
     STAMP_BYTES,
     highest_reading,
     hlc_of,
     is_ballot,
 )
-from cluster.core.storage.evicting_table import EvictingTable
-from cluster.core.storage.memory_limit import NoRoomError
+from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.storage.memory.limit import NoRoomError
 from cluster.core.storage.record import InvalidRecordError, check_many, version
 from cluster.core.values import (
     COUNTER_BITS,

@@ -25,7 +25,7 @@ from cluster.core.ring.change_request import (
     target_of,
 )
 from cluster.core.ring.decisions import begin
-from cluster.core.ring.placement import moves
+from cluster.core.ring.placement.assign import moves
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import InvalidRingError, RingMember, RingSpec
 from cluster.core.ring.waiting import waiting_advice, waiting_text

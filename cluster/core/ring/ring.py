@@ -19,7 +19,7 @@ from typing import Any, Final, TypeAlias
 
 import attrs
 
-from cluster.core.ring.placement import Member, Table, place, placing
+from cluster.core.ring.placement.assign import Member, Table, place, placing
 from cluster.core.ring.ring_spec import RingMember, RingSpec
 from cluster.core.slices import Steps, run_all
 from cluster.core.values import NodeId, partition_of, partition_shift, quorum

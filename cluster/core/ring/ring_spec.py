@@ -14,7 +14,7 @@ from typing import Any, Final, Literal, TypeAlias
 import attrs
 import xxhash
 
-from cluster.core.ring.limits import (
+from cluster.core.ring.placement.limits import (
     PLACEMENT_VERSION,
     WEIGHT_MAX,
     WEIGHT_MIN,

@@ -57,7 +57,7 @@ from cluster.core.values import (
 
 RECORD_OVERHEAD_BYTES: Final = 128
 """Memory that a record takes beside the bytes of key and record: two objects and their place in a
-dict, as measured at 1,000,000 records (`tests/core/storage/measure_table.py`)."""
+dict, as measured at 1,000,000 records (`tests/measure/record_table.py`)."""
 
 DELETED_TOGETHER_MIN: Final = 16
 """From this many keys on, deletes with one stamp are merged by a loop of their own."""

@@ -12,8 +12,8 @@ from typing import Final
 from cluster.core.journal.ledger import CEILING_MS, JournalLedger
 from cluster.core.journal.saved_state import SavedCopies
 from cluster.core.messages.copies import NO_COPY, CopyState, DiskNews, DiskReport
-from cluster.core.replication.local_copies import bitmap
-from cluster.core.replication.voting_copies import PulledFrom, VotingCopies, VotingRule, bits_of
+from cluster.core.owners.local_copies import bitmap
+from cluster.core.owners.voting_copies import PulledFrom, VotingCopies, VotingRule, bits_of
 from cluster.core.requests.coordinator import Coordinator
 from cluster.core.ring.ring import RingView
 from cluster.core.transfer.loaded_copies import LoadedCopies

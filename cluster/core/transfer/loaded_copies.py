@@ -11,7 +11,7 @@ from typing import Final
 
 from cluster.core.journal.saved_state import SavedCopies
 from cluster.core.messages.copies import NO_COPY, CopyState, DiskNews, highest_fences
-from cluster.core.replication.local_copies import Copies, begin
+from cluster.core.owners.local_copies import Copies, begin
 from cluster.core.ring.ring import RingView
 from cluster.core.values import BootId, NodeId, quorum
 

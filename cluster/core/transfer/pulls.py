@@ -26,7 +26,7 @@ import attrs
 
 from cluster.core.backoff import ExponentialBackoff
 from cluster.core.messages.copies import CopyState
-from cluster.core.replication.voting_copies import PulledFrom, is_enough
+from cluster.core.owners.voting_copies import PulledFrom, is_enough
 from cluster.core.ring.ring import RingView
 from cluster.core.transfer.local_digests import ROOTS_AHEAD, LocalDigests
 from cluster.core.transfer.pace import MovePace

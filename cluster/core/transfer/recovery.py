@@ -20,14 +20,14 @@ import attrs
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.messages.copies import NO_COPY, DiskReport
 from cluster.core.messages.operations import FailureCode
+from cluster.core.owners.voting_copies import PulledFrom, VotingCopies, VotingRule, bits_of
 from cluster.core.paxos.acceptor import check_promise
-from cluster.core.replication.voting_copies import PulledFrom, VotingCopies, VotingRule, bits_of
 from cluster.core.requests.coordinator import Coordinator
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.clock import ballot, highest_reading, hlc_of, is_ballot
-from cluster.core.storage.evicting_table import EvictingTable
+from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.storage.memory.watermarks import highest_of
 from cluster.core.storage.record import check_many
-from cluster.core.storage.watermarks import highest_of
 from cluster.core.transfer.announcements import Announcements
 from cluster.core.transfer.disk_recovery import DiskRecovery, present_owner
 from cluster.core.transfer.majority import PossibleLoss, PresentOwner, doubt_since_ms, superseded_by

@@ -37,9 +37,9 @@ import attrs
 
 from cluster.core.messages.copies import CopyRow, DiskNews, DiskReport
 from cluster.core.messages.operations import FailureCode
+from cluster.core.owners.voting_copies import VotingCopies
 from cluster.core.replication.context import ITEM_BYTES
-from cluster.core.replication.voting_copies import VotingCopies
-from cluster.core.storage.evicting_table import EvictingTable
+from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.merkle import DIGEST_BYTES, FAN_OUT, packed, unpacked
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import BootId, NodeId, Stamp, hash_of

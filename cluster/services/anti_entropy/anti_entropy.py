@@ -23,7 +23,7 @@ from cluster.core.anti_entropy.repair_session import RepairSession
 from cluster.core.anti_entropy.schedule import RepairSchedule
 from cluster.core.messages.digests import Compared
 from cluster.core.ring.ring import RingView
-from cluster.core.spans import Attribute
+from cluster.core.telemetry.spans import Attribute
 from cluster.services.anti_entropy.forced_syncs import UNREACHABLE, ForcedSync, ForcedSyncs
 from cluster.services.anti_entropy.metrics import AntiEntropyMetrics
 from cluster.services.anti_entropy.repair_actions import RepairActions

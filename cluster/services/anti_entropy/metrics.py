@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Final
 
 from cluster.core.anti_entropy.comparison import SessionResult
-from cluster.core.metrics import Registry
+from cluster.core.telemetry.metrics import Registry
 
 _KEYS: Final = ("repair_keys", "Records repaired.", "direction")
 _BYTES: Final = (

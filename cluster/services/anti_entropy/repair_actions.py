@@ -19,7 +19,7 @@ from cluster.core.anti_entropy.digest_queries import (
 from cluster.core.anti_entropy.repair_session import RepairSession
 from cluster.core.messages.digests import DigestReply, DigestRequest, RecordsReply
 from cluster.core.messages.operations import FailureCode, Origin
-from cluster.core.storage.memory_limit import NoRoomError
+from cluster.core.storage.memory.limit import NoRoomError
 from cluster.core.values import CoreError
 from cluster.services.messages.replicator import (
     Deliver,

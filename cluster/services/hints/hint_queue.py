@@ -17,7 +17,7 @@ from cluster.core.hints.handoff import DELIVERY_S, HintedHandoff, HintOutput
 from cluster.core.hints.pace import WINDOW_MAX
 from cluster.core.hints.store import HintLedger, HintLimits
 from cluster.core.messages.operations import DirectMissed, FailureCode, Origin
-from cluster.core.spans import Attribute
+from cluster.core.telemetry.spans import Attribute
 from cluster.services.hints.metrics import HintMetrics
 from cluster.services.messages.anti_entropy import MarkDirty
 from cluster.services.messages.hint_queue import GetHints, HintStatus, WaitDrained

@@ -5,7 +5,7 @@ from functools import partial
 from typing import Final
 
 from cluster.core.hints.handoff import HintCounts, HintedHandoff
-from cluster.core.metrics import Registry
+from cluster.core.telemetry.metrics import Registry
 
 _P: Final = "hypercache_dist_"
 _BY_LABEL: Final = {

@@ -8,7 +8,7 @@ from typing import Any, Final
 import attrs
 
 from actors import Behaviour, Context
-from cluster.core.sampling.history import STEP_S, SampleHistory
+from cluster.core.telemetry.history import STEP_S, SampleHistory
 from cluster.services.messages.history import GetHistory
 from cluster.services.node_context import NodeContext
 

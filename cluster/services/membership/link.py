@@ -21,10 +21,10 @@ from cluster.core.backoff import RetryDelays
 from cluster.core.messages.operations import ReplicaReadReply, ReplicaWrite
 from cluster.core.messages.paxos import RegisterAccept, RegisterPromise
 from cluster.errors import ClusterError, HandshakeRefused
-from cluster.net.base import Connection
 from cluster.net.compressed_connection import compressed
 from cluster.net.dialler_handshake import DialledSelfError, DuplicateNodeIdError, OutdatedBootError
-from cluster.net.handshaking import dial_handshake
+from cluster.net.handshake import dial_handshake
+from cluster.net.interface import Connection
 from cluster.services.membership.outbox import Outbox
 from cluster.services.membership.traffic import Traffic
 from cluster.services.messages.link import (

@@ -5,7 +5,7 @@ from typing import Final
 
 from cluster.core.membership.detector import Swim
 from cluster.core.membership.members import Members, ObservedState
-from cluster.core.metrics import Registry
+from cluster.core.telemetry.metrics import Registry
 
 _COUNTERS: Final = {
     "probes_answered": ("heartbeat_successes", "Probes that were answered."),

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from cluster.errors import ConnectionLost
-from cluster.net.base import Connection
+from cluster.net.interface import Connection
 from cluster.services.membership.traffic import Traffic
 from cluster.wire.client_messages import FrameHeader
 from cluster.wire.codec import Codec

@@ -5,7 +5,7 @@ The code that sends or receives frames adds to them.
 
 from typing import Final
 
-from cluster.core.metrics import Registry
+from cluster.core.telemetry.metrics import Registry
 
 
 class Traffic:

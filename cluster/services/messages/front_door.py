@@ -4,7 +4,7 @@ import attrs
 
 from actors import Request
 from cluster.core.messages.operations import ClientReply, ReplicaReply
-from cluster.core.sampling.hot_keys import HotKey
+from cluster.core.telemetry.hot_keys import HotKey
 from cluster.wire.client_messages import FrameHeader
 
 

@@ -3,7 +3,7 @@
 import attrs
 
 from actors import Request
-from cluster.core.sampling.history import Sample
+from cluster.core.telemetry.history import Sample
 
 
 @attrs.frozen

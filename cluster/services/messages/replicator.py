@@ -14,7 +14,7 @@ from cluster.core.messages.operations import (
     ReplicaMessage,
     Settled,
 )
-from cluster.core.sampling.slow_requests import SlowRequest
+from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.core.transfer.majority import PossibleLoss
 from cluster.wire.client_messages import FrameHeader
 

@@ -12,8 +12,8 @@ from typing import Any, Final
 from actors import Context, Ref
 from cluster.core.journal.ledger import CEILING_MS, JournalLedger
 from cluster.core.journal.saved_state import SavedState
-from cluster.core.replication.availability import partitions_without_quorum
-from cluster.core.replication.voting_copies import VotingCopies
+from cluster.core.owners.availability import partitions_without_quorum
+from cluster.core.owners.voting_copies import VotingCopies
 from cluster.core.requests.coordinator import Coordinator
 from cluster.core.ring.ring import RingView
 from cluster.core.transfer.loaded_copies import MAJORITY_WAIT_S

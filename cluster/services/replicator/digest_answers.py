@@ -18,8 +18,8 @@ from cluster.core.anti_entropy.digest_responder import DigestResponder
 from cluster.core.anti_entropy.tombstone_gc import TombstoneGc
 from cluster.core.messages.digests import DigestReply, DigestRequest, RecordsReply, RecordsRequest
 from cluster.core.messages.operations import FailureCode
+from cluster.core.owners.voting_copies import VotingCopies
 from cluster.core.replication.context import CoordinatorContext
-from cluster.core.replication.voting_copies import VotingCopies
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.merkle import BURST_CHECK_S, FAN_OUT
 from cluster.services.messages.anti_entropy import Burst

@@ -17,9 +17,9 @@ import attrs
 
 from actors import Context, Ref
 from cluster.core.messages.following import Changed
-from cluster.core.metrics import Registry
 from cluster.core.storage.changes import KeyChanges
 from cluster.core.storage.table import RecordTable
+from cluster.core.telemetry.metrics import Registry
 from cluster.services.messages.followers import OVER, Followed, SendInvalidations
 
 AT_ONCE: Final = 20

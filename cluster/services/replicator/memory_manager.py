@@ -10,12 +10,12 @@ import attrs
 
 from actors import Context
 from cluster.core.eviction.evictor import MARKER_KEPT_MS, Evictor
-from cluster.core.metrics import Registry
 from cluster.core.requests.coordinator import Coordinator
 from cluster.core.storage.clock import STAMP_BYTES
-from cluster.core.storage.evicting_table import EvictingTable
-from cluster.core.storage.memory_limit import MemoryLimit
+from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.table import RecordTable
+from cluster.core.telemetry.metrics import Registry
 from cluster.services.messages.replicator import Eviction, EvictionPage, GetEvictions
 from cluster.services.node_context import NodeContext
 

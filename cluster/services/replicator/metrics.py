@@ -3,11 +3,11 @@
 from collections.abc import Sequence
 from typing import Final
 
-from cluster.core.metrics import Counter, Histogram, Registry
 from cluster.core.replication.context import Counters
 from cluster.core.replication.request import GET, PendingRequest
-from cluster.core.sampling.slow_requests import KEYS_MAX, SlowRequest, SlowRequests
 from cluster.core.storage.record import is_visible
+from cluster.core.telemetry.metrics import Counter, Histogram, Registry
+from cluster.core.telemetry.slow_requests import KEYS_MAX, SlowRequest, SlowRequests
 
 OPERATION_SECONDS: Final = "hypercache_dist_operation_seconds"
 

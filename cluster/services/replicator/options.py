@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection
 import attrs
 
 from cluster.core.journal.ledger import JournalLedger
-from cluster.core.known_boots import KnownBoots
+from cluster.core.owners.known_boots import KnownBoots
 from cluster.core.replication.context import Settings
 
 

@@ -41,7 +41,7 @@ from cluster.core.requests.replica import Replica
 from cluster.core.requests.reply_cache import without_values
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.clock import HybridClock
-from cluster.core.storage.memory_limit import make_memory_limit, make_table
+from cluster.core.storage.memory.limit import make_memory_limit, make_table
 from cluster.services.messages.failure_detector import ProbeNow
 from cluster.services.messages.front_door import CloseSlowClient, Replies
 from cluster.services.messages.journal import ChangesSaved

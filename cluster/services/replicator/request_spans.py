@@ -25,7 +25,7 @@ from cluster.core.messages.operations import (
     Write,
     chain_of,
 )
-from cluster.core.spans import SPAN_ID_BYTES, TRACE_ID_BYTES, EndedSpan, SpanKind, checked
+from cluster.core.telemetry.spans import SPAN_ID_BYTES, TRACE_ID_BYTES, EndedSpan, SpanKind, checked
 from cluster.core.values import Level
 from cluster.services.spans import Spans
 

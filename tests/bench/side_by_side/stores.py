@@ -21,9 +21,9 @@ from raft_member import join
 import cluster.client.asyncio
 import cluster.client.blocking
 import cluster.client.trio
+from cluster.bench.accounting import cpu_seconds, own_cpu_seconds
 from cluster.bench.load.counts import SliceCounts
 from cluster.bench.load.workload import call_of, measure
-from cluster.bench.nodes.accounting import cpu_seconds, own_cpu_seconds
 
 WARM_S = 0.15
 STARTED_WITHIN_S = 60.0

@@ -5,8 +5,8 @@ import pytest
 
 from chaos.checkers import channels, watches
 from chaos.checkers.channels import CUT_OFF_S, Publication, Subscription
-from chaos.history import OperationOutcome
-from tests.chaos.checkers.made import Maker, numbers
+from chaos.history.operations import OperationOutcome
+from tests.chaos.checkers.kit.histories import Maker, numbers
 
 OK, FAILED, UNKNOWN = OperationOutcome
 PUBLISHED = {

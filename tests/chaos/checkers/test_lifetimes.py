@@ -7,12 +7,12 @@ import random
 import attrs
 import pytest
 
-from chaos.checkers import regularity, resurrection
 from chaos.checkers.key_history import KeyHistory
 from chaos.checkers.promises import check_history
-from chaos.history import History
-from chaos.violation import NO_RESURRECTION, REGULAR_READS
-from tests.chaos.checkers.made import Maker, found_by, kinds
+from chaos.checkers.reads_and_writes import regularity, resurrection
+from chaos.history.operations import History
+from chaos.history.violation import NO_RESURRECTION, REGULAR_READS
+from tests.chaos.checkers.kit.histories import Maker, found_by, kinds
 
 ERROR_S = 1.0
 

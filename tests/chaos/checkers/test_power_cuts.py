@@ -4,9 +4,9 @@ import pytest
 
 from chaos.checkers.power_cuts import Doubt
 from chaos.checkers.promises import check_history
-from chaos.history import History
-from chaos.violation import FENCING
-from tests.chaos.checkers.made import Maker, kinds
+from chaos.history.operations import History
+from chaos.history.violation import FENCING
+from tests.chaos.checkers.kit.histories import Maker, kinds
 
 CUT = Doubt(9.0, 10.0)
 

@@ -7,8 +7,8 @@ import attrs
 import pytest
 
 from chaos.checkers.promises import check_history
-from chaos.history import Action, History, OperationOutcome
-from chaos.violation import (
+from chaos.history.operations import Action, History, OperationOutcome
+from chaos.history.violation import (
     DURABILITY,
     FAILED_NEVER_HAPPENS,
     LINEARIZABLE,
@@ -18,7 +18,7 @@ from chaos.violation import (
     REGULAR_READS,
     SESSION_GUARANTEES,
 )
-from tests.chaos.checkers.made import Maker, kinds
+from tests.chaos.checkers.kit.histories import Maker, kinds
 
 
 def history_of(operations):

@@ -2,15 +2,22 @@
 
 import pytest
 
-from chaos.checkers import durability, invented, monotonic, regularity, resurrection, sessions
-from chaos.violation import (
+from chaos.checkers.reads_and_writes import (
+    durability,
+    invented,
+    monotonic,
+    regularity,
+    resurrection,
+    sessions,
+)
+from chaos.history.violation import (
     FAILED_NEVER_HAPPENS,
     NO_INVENTED_VALUE,
     NO_RESURRECTION,
     READS_NEVER_GO_BACK,
     REGULAR_READS,
 )
-from tests.chaos.checkers.made import Maker, found_by, kinds, numbers
+from tests.chaos.checkers.kit.histories import Maker, found_by, kinds, numbers
 
 CHECKERS = (durability, resurrection, regularity, monotonic, sessions)
 

@@ -15,13 +15,14 @@ import attrs
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.machine.seen_stamps import SeenStamps
 from cluster.core.messages.operations import Origin
+from cluster.core.owners import routes
+from cluster.core.owners.voting_copies import VotingCopies
 from cluster.core.paxos import acceptor, proposer
 from cluster.core.paxos.acceptor import Acceptor
 from cluster.core.paxos.proposal import Next, Proposal
 from cluster.core.paxos.proposer import Proposer
-from cluster.core.replication import quorum, routes
+from cluster.core.replication import quorum
 from cluster.core.replication.request import TOUCH
-from cluster.core.replication.voting_copies import VotingCopies
 from cluster.core.replication.write_back import WriteBack
 from cluster.core.requests import coordinator
 from cluster.core.storage import record

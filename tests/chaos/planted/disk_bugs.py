@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from unittest.mock import PropertyMock, patch
 
-from cluster.core.known_boots import KnownBoots
+from cluster.core.owners.known_boots import KnownBoots
 from cluster.core.ring.ring_consensus import RingConsensus
 from cluster.core.transfer.disk_recovery import DiskRecovery
 from cluster.core.transfer.loaded_copies import LoadedCopies

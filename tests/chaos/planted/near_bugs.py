@@ -11,7 +11,7 @@ from unittest.mock import patch
 
 import attrs
 
-from cluster.client.near.feed import Feed
+from cluster.client.machine.near_feed import Feed
 from cluster.client.near.near_cache import NearCache
 from cluster.client.near.store import Asked, NearStore
 

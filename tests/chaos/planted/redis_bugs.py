@@ -3,13 +3,13 @@
 from contextlib import contextmanager
 from unittest.mock import patch
 
-from cluster.core.commands import calls
-from cluster.gateway.resp import batches, scripts
-from cluster.gateway.resp.channels import Channels
-from cluster.gateway.resp.transactions import commands, execution, watches
-from cluster.gateway.resp.transactions.commands import TransactionCommands
-from cluster.gateway.resp.transactions.execution import Execution
-from cluster.gateway.resp.transactions.plan import Keyless
+from cluster.core.redis import calls
+from cluster.gateway.control.channels import Channels
+from cluster.gateway.redis import batches, scripts
+from cluster.gateway.redis.transactions import commands, execution, watches
+from cluster.gateway.redis.transactions.commands import TransactionCommands
+from cluster.gateway.redis.transactions.execution import Execution
+from cluster.gateway.redis.transactions.plan import Keyless
 
 
 def watch_guards_no_write():

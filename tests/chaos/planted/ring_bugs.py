@@ -10,9 +10,9 @@ from unittest.mock import patch
 
 import attrs
 
-from cluster.core.replication import voting_copies
-from cluster.core.replication.joint_quorum import JointQuorum
-from cluster.core.replication.local_copies import Copies, carry_over
+from cluster.core.owners import voting_copies
+from cluster.core.owners.joint_quorum import JointQuorum
+from cluster.core.owners.local_copies import Copies, carry_over
 from cluster.core.requests.replica import Replica
 from cluster.core.transfer.pulls import Pulled, Pulls
 from cluster.core.values import Level

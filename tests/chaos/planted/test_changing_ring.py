@@ -2,8 +2,7 @@
 
 import pytest
 
-from chaos.scenario import load, run_simulated
-from chaos.violation import (
+from chaos.history.violation import (
     DURABILITY,
     LIVENESS,
     OWNERS_ONLY,
@@ -11,6 +10,7 @@ from chaos.violation import (
     PLANNED_SHARES,
     REGULAR_READS,
 )
+from chaos.runner.scenario import load, run_simulated
 from tests.chaos.planted import ring_bugs as bugs
 from tests.core.ring import left_out
 

@@ -2,15 +2,15 @@
 
 import pytest
 
-from chaos.swarm.draw import draw
-from chaos.swarm.judge import judge, play_plan
-from chaos.violation import (
+from chaos.history.violation import (
     BOUNDED_QUEUES,
     DURABILITY,
     FENCING,
     LIVENESS,
     NO_INVENTED_VALUE,
 )
+from chaos.swarm.draw import draw
+from chaos.swarm.judge import judge, play_plan
 from tests.chaos.planted import disk_bugs
 
 pytestmark = pytest.mark.swarm

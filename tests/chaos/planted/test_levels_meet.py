@@ -2,9 +2,9 @@
 
 import pytest
 
-from chaos.violation import LINEARIZABLE
+from chaos.history.violation import LINEARIZABLE
+from tests.chaos.kit.playing import NO_IDLING, play
 from tests.chaos.planted import bugs
-from tests.chaos.playing import NO_IDLING, play
 
 MIX = {"get": 3, "set": 4, "incr": 4}
 LEVELS = ("QUORUM", "LINEARIZABLE")

@@ -2,10 +2,10 @@
 
 from contextlib import suppress
 
-from chaos.violation import READS_NEVER_GO_BACK
+from chaos.history.violation import READS_NEVER_GO_BACK
 from cluster.errors import ClusterError
+from tests.chaos.kit.playing import NO_IDLING, play
 from tests.chaos.planted import bugs
-from tests.chaos.playing import NO_IDLING, play
 
 KEYS = [f"k{number}" for number in range(8)]
 NO_HINTS = {"no_hints": True}

@@ -4,10 +4,10 @@ from contextlib import nullcontext
 
 import pytest
 
+from chaos.history.violation import NEAR_READS
 from chaos.scenarios import near_clients
-from chaos.violation import NEAR_READS
+from tests.chaos.kit.playing import play
 from tests.chaos.planted import near_bugs
-from tests.chaos.playing import play
 
 pytestmark = pytest.mark.swarm
 

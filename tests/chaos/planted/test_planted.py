@@ -12,10 +12,7 @@ Bugs that hardly any seed triggers have scenarios that always do: `test_levels_m
 import attrs
 import pytest
 
-from chaos.swarm.draw import NEEDS_DISKS, draw
-from chaos.swarm.judge import judge, play_plan
-from chaos.swarm.kinds import DEFAULT_KINDS
-from chaos.violation import (
+from chaos.history.violation import (
     APPLIED_ONCE,
     CONVERGENCE,
     CONVERGENCE_AFTER_READS,
@@ -27,6 +24,9 @@ from chaos.violation import (
     REGULAR_READS,
     SESSION_GUARANTEES,
 )
+from chaos.swarm.draw import NEEDS_DISKS, draw
+from chaos.swarm.judge import judge, play_plan
+from chaos.swarm.kinds import DEFAULT_KINDS
 from tests.chaos.planted import bugs
 
 pytestmark = pytest.mark.swarm

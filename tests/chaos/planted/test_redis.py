@@ -3,9 +3,9 @@
 import attrs
 import pytest
 
+from chaos.history.violation import CHANNELS, FAILED_NEVER_HAPPENS, LINEARIZABLE, WATCH
 from chaos.swarm.draw import draw
 from chaos.swarm.judge import judge, play_plan
-from chaos.violation import CHANNELS, FAILED_NEVER_HAPPENS, LINEARIZABLE, WATCH
 from tests.chaos.planted import redis_bugs
 
 pytestmark = pytest.mark.swarm

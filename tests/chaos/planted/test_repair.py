@@ -4,10 +4,10 @@ from contextlib import suppress
 
 import pytest
 
-from chaos.violation import REGULAR_READS
+from chaos.history.violation import REGULAR_READS
 from cluster.errors import ClusterError
+from tests.chaos.kit.playing import NO_IDLING, play
 from tests.chaos.planted import bugs
-from tests.chaos.playing import NO_IDLING, play
 
 KEYS = [f"k{number}" for number in range(20)]
 

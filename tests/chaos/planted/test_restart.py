@@ -2,10 +2,10 @@
 
 from contextlib import suppress
 
-from chaos.violation import LINEARIZABLE
+from chaos.history.violation import LINEARIZABLE
 from cluster.errors import ClusterError
+from tests.chaos.kit.playing import NO_IDLING, play
 from tests.chaos.planted import bugs
-from tests.chaos.playing import NO_IDLING, play
 
 KEYS = [f"k{number}" for number in range(8)]
 

@@ -4,9 +4,9 @@ import random
 
 import attrs
 
-from chaos.history import Action, History, Operation, OperationOutcome
-from chaos.run import Flow, Run, RunEvent, Verdict
-from chaos.violation import Violation
+from chaos.history.operations import Action, History, Operation, OperationOutcome
+from chaos.history.result import Flow, Run, RunEvent, Verdict
+from chaos.history.violation import Violation
 
 DURATION_S = 60.0
 NODES = ("n1", "n2", "n3", "n4", "n5")

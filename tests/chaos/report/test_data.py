@@ -4,10 +4,10 @@ import math
 import attrs
 import pytest
 
-from chaos.history import Action, History, OperationOutcome
+from chaos.history.operations import Action, History, OperationOutcome
+from chaos.history.result import Flow, Run, RunEvent, Verdict
+from chaos.history.violation import Violation
 from chaos.report.data import EVENTS_MAX, TEXT_MAX, VIOLATIONS_MAX, page_data
-from chaos.run import Flow, Run, RunEvent, Verdict
-from chaos.violation import Violation
 from tests.chaos.report.sample import operation, sample_run
 
 

@@ -1,7 +1,9 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from chaos.history import OperationOutcome
+from chaos.history.operations import OperationOutcome
+from chaos.history.result import Flow
+from chaos.history.violation import Violation
 from chaos.report.selection import (
     choose_flows,
     choose_operations,
@@ -9,8 +11,6 @@ from chaos.report.selection import (
     moments,
     thinned,
 )
-from chaos.run import Flow
-from chaos.violation import Violation
 from tests.chaos.report.sample import operation
 
 

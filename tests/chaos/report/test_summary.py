@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from chaos.history import Action, OperationOutcome
+from chaos.history.operations import Action, OperationOutcome
 from chaos.report.summary import BUCKETS, activity, latency_rows, member_spans, percentile
 from tests.chaos.report.sample import operation
 

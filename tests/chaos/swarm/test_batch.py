@@ -1,7 +1,8 @@
 import attrs
 import pytest
 
-from chaos.run import Verdict
+from chaos.history.result import Verdict
+from chaos.history.violation import DURABILITY, LIVENESS, NO_CRASH, Violation
 from chaos.swarm import show
 from chaos.swarm.batch import SHRUNK_MAX, Batch, BatchOrder, Tally
 from chaos.swarm.judge import QUIET_OPERATIONS, RunResult
@@ -10,7 +11,6 @@ from chaos.swarm.plan import PlanSelection
 from chaos.swarm.pool import Lost
 from chaos.swarm.sometimes import RARE_PATHS, never_taken
 from chaos.swarm.work import Shrunk
-from chaos.violation import DURABILITY, LIVENESS, NO_CRASH, Violation
 
 
 def result(seed, *properties, **fields):

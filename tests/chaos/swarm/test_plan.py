@@ -3,12 +3,12 @@ from pathlib import Path
 
 import pytest
 
-from chaos.faults import Faults
+from chaos.clients.workload import KINDS as KINDS_OF_OPERATIONS
 from chaos.swarm.draw import SITES, draw
 from chaos.swarm.kinds import DEFAULT_KINDS, KINDS, chosen_kinds, text_of
 from chaos.swarm.plan import ENDS_A_NODE, SAFETY_S, PlanSelection
-from chaos.workload import KINDS as KINDS_OF_OPERATIONS
 from chaos.world import World
+from chaos.world.faults import Faults
 
 ALL_KINDS = tuple(KINDS)
 SEEDS = range(300)

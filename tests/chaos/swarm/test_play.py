@@ -1,14 +1,14 @@
 import attrs
 import pytest
 
-from chaos.run import Verdict
-from chaos.simulated import SimulatedWorld
+from chaos.history.result import Verdict
+from chaos.history.violation import CONVERGENCE, LIVENESS
+from chaos.simulated.world import SimulatedWorld
 from chaos.swarm.draw import draw
 from chaos.swarm.judge import judge, play_plan
 from chaos.swarm.kinds import chosen_kinds
 from chaos.swarm.plan import DEMAND_S, GRACE_S, SAFETY_S, Load, Outcast, PlanSelection, PlanStep
 from chaos.swarm.work import Task, work
-from chaos.violation import CONVERGENCE, LIVENESS
 from cluster.errors import Unavailable
 from tests.chaos.planted import bugs
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from chaos.run import Verdict
-from chaos.scenario import Scenario, run_simulated
+from chaos.history.result import Verdict
+from chaos.runner.scenario import Scenario, run_simulated
 from chaos.swarm.draw import SITES
 from cluster.environment import BuggifySites
 

@@ -17,7 +17,7 @@ from cluster.client.values import ValueCodec
 from cluster.core.storage import record as rec
 from cluster.core.values import Level
 from cluster.errors import Timeout
-from tests.client.fakes import WALL_MS, stamp_at
+from tests.client.kit.fakes import WALL_MS, stamp_at
 
 LEASE_S = 10.0
 KEYS = (b"a", b"b")

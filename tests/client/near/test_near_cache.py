@@ -15,14 +15,14 @@ from cluster.client import connect as connect_trio
 from cluster.client.asyncio import connect as connect_asyncio
 from cluster.client.blocking import connect
 from cluster.client.drivers import host
+from cluster.client.machine.near_feed import Feed
 from cluster.client.near import near_cache
-from cluster.client.near.feed import Feed
 from cluster.core.messages.operations import Atomic, AtomicKind, Read, Write
 from cluster.core.ring.ring import RingView
 from cluster.errors import ConfigError, InvalidValue, Timeout, Unavailable
-from tests.client.beside import nodes_beside
-from tests.client.remote import WORLDS
-from tests.client.town import PATIENCE_S, in_both, in_time, mute
+from tests.client.kit.fake_cluster import PATIENCE_S, in_both, in_time, mute
+from tests.client.kit.remote import WORLDS
+from tests.client.kit.threaded_nodes import nodes_beside
 
 LONG = 3600
 

@@ -10,10 +10,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from cluster.client.machine import near_feed as feed
 from cluster.client.machine.links import ClientLink
+from cluster.client.machine.near_feed import Feed
 from cluster.client.machine.operation import WriteOperation
-from cluster.client.near import feed, near_cache
-from cluster.client.near.feed import Feed
+from cluster.client.near import near_cache
 from cluster.client.near.near_cache import NearCache
 from cluster.client.near.store import Asked, Ended, NearStore
 from cluster.client.values import ValueCodec
@@ -23,7 +24,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.changes import KeyChanges
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.values import Level
-from tests.client.fakes import ring_of, stamp_at
+from tests.client.kit.fakes import ring_of, stamp_at
 from tests.client.near.model import KEYS, STEPS, Town, random_steps
 
 RING = ring_of("n1", "n2", "n3")

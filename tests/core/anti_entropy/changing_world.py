@@ -12,8 +12,8 @@ import attrs
 
 from cluster.core.anti_entropy.tombstone_gc import TombstoneGc
 from cluster.core.messages.operations import Origin, ReplicaWrite
+from cluster.core.owners.voting_copies import PulledFrom, VotingCopies
 from cluster.core.replication.context import Settings
-from cluster.core.replication.voting_copies import PulledFrom, VotingCopies
 from cluster.core.requests.coordinator import Coordinator
 from cluster.core.requests.replica import Replica
 from cluster.core.ring.decisions import begin, cancel, finish

@@ -1,6 +1,6 @@
 """The measurement of comparisons still asks as owners do; its figures are not tested."""
 
-from tests.core.anti_entropy.measure_merkle import DIVERGED, measure
+from tests.measure.merkle import DIVERGED, measure
 
 
 def test_comparisons_can_be_measured():

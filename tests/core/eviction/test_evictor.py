@@ -12,7 +12,7 @@ from cluster.core.ring.decisions import begin
 from cluster.core.ring.ring import RingView
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import EVICTED_ABOVE, above, hlc_of, stamp
-from cluster.core.storage.memory_limit import MemoryLimit, make_memory_limit, make_table
+from cluster.core.storage.memory.limit import MemoryLimit, make_memory_limit, make_table
 from cluster.core.storage.record import check, make
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.values import Level

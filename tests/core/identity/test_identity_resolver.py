@@ -24,7 +24,7 @@ from cluster.core.identity.proofs import (
     node_token,
     proof_of,
 )
-from cluster.gateway.identity_rules import parse_rules
+from cluster.gateway.access.identity_rules import parse_rules
 
 OLD, NEW = "o" * 32, "n" * 32
 TALK = Transcript("client", ("", "", ""), 7, (b"a" * 32, b"b" * 32))

@@ -11,8 +11,8 @@ from cluster.core.paxos.acceptor import (
 )
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, stamp
-from cluster.core.storage.evicting_table import EvictingTable
-from cluster.core.storage.popularity import Popularity
+from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.promises import Promises
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import hash_of, partition_of

@@ -9,10 +9,10 @@ from cluster.core.paxos.acceptor import STRIDE
 from cluster.core.paxos.proposer import PROPOSALS_MAX
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import hlc_of
-from cluster.core.storage.memory_limit import make_memory_limit
+from cluster.core.storage.memory.limit import make_memory_limit
 from cluster.core.values import Level
-from tests.core.paxos.mix import MixCluster
-from tests.core.paxos.mix_draw import Kind, drawn, problems
+from tests.core.paxos.models.mix import MixCluster
+from tests.core.paxos.models.mix_draw import Kind, drawn, problems
 from tests.core.paxos.world import RegisterCluster
 
 KEYS = [b"%d" % number for number in range(10)]

@@ -8,9 +8,9 @@ import pytest
 
 from cluster.core.messages.operations import AtomicKind, FailureCode, Read, Write, WriteReply
 from cluster.core.storage.clock import ballot, is_ballot
-from cluster.core.storage.evicting_table import EvictingTable
 from cluster.core.storage.integers import body_of_integer
-from cluster.core.storage.popularity import Popularity
+from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.record import body_of, make
 from cluster.core.values import Level
 from tests.core.paxos.world import RegisterCluster

@@ -13,7 +13,7 @@ from cluster.core.paxos.proposer import SUCCESSOR_MAX_MS
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, hlc_of, is_ballot, stamp
 from cluster.core.storage.integers import body_of_integer, integer_of_body
-from cluster.core.storage.memory_limit import make_memory_limit
+from cluster.core.storage.memory.limit import make_memory_limit
 from cluster.core.values import COUNTER_BITS, Level
 from tests.core.paxos.world import RegisterCluster
 from tests.core.replication.coordination import START_MS

@@ -11,7 +11,7 @@ import attrs
 
 from cluster.core.messages.operations import ReplicaRead, ReplicaWrite
 from cluster.core.messages.paxos import RegisterAccept, RegisterPrepare
-from cluster.core.replication.voting_copies import PulledFrom, VotingCopies
+from cluster.core.owners.voting_copies import PulledFrom, VotingCopies
 from cluster.core.requests.paxos_replica import PaxosReplica
 from cluster.core.requests.replica import Replica
 from cluster.core.transfer.pulls import Pulled, Pulls

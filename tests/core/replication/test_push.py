@@ -2,7 +2,7 @@
 
 from cluster.core.messages.operations import FailureCode, Origin, ReplicaWrite, WriteReply
 from cluster.core.storage.clock import stamp
-from cluster.core.storage.memory_limit import MemoryLimit
+from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.record import make, stamp_of
 from cluster.core.values import Level
 from tests.core.replication.coordination import START_MS, Cluster

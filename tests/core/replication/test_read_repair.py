@@ -12,7 +12,7 @@ from cluster.core.replication.context import CoordinatorContext, Settings
 from cluster.core.replication.read_repair import BATCHES_MAX, FLUSH_S, ReadRepair
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import HybridClock, stamp
-from cluster.core.storage.memory_limit import MemoryLimit
+from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import Level
 from tests.core.replication.coordination import START_MS, Cluster

@@ -3,13 +3,13 @@
 import pytest
 
 from cluster.core.messages.operations import FailureCode, Refused
+from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.replication import rounds
-from cluster.core.replication.joint_quorum import JointQuorum
 from cluster.core.replication.rounds import Rounds
 from cluster.core.ring import decisions
 from cluster.core.values import Level
 from tests.core.replication.changing_ring import ChangingCluster, change_a_little
-from tests.core.requests.checked_requests import Checker, step, trouble
+from tests.core.requests.kit.checked_requests import Checker, step, trouble
 
 STEPS = 200
 LEVELS = (Level.ONE, Level.QUORUM, Level.ALL)

@@ -9,7 +9,7 @@ import pytest
 
 from cluster.core.storage import record as rec
 from tests.core.replication.coordination import Cluster
-from tests.core.requests.checked_requests import Checker, step, trouble
+from tests.core.requests.kit.checked_requests import Checker, step, trouble
 
 STEPS = 120
 

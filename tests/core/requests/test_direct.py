@@ -16,7 +16,7 @@ from cluster.core.messages.operations import (
 from cluster.core.requests.direct import AGE_MAX_MS, DirectOwner
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, boot_of, client_boot, stamp
-from cluster.core.storage.memory_limit import MemoryLimit
+from cluster.core.storage.memory.limit import MemoryLimit
 from tests.core.replication.coordination import CLIENT, START_MS, Cluster
 
 BOOT = client_boot(CLIENT)

@@ -9,11 +9,11 @@ import math
 import attrs
 import pytest
 
-from chaos.checkers.linear_search import SearchVerdict, search
-from chaos.checkers.steps import Need, SearchStep
+from chaos.checkers.linearizable.linear_search import SearchVerdict, search
+from chaos.checkers.linearizable.steps import Need, SearchStep
 from cluster.core.messages.operations import FailureCode, ReadReply, Refused
+from cluster.core.owners.skipped_owners import LeftOutOwners
 from cluster.core.replication import write_back
-from cluster.core.replication.left_out import LeftOutOwners
 from cluster.core.replication.quorum import WriteRound
 from cluster.core.storage import record as rec
 from cluster.core.storage.overwritten import Overwritten

@@ -8,7 +8,7 @@ from cluster.core.requests.coordinator import Coordinator
 from cluster.core.requests.replica import TOMBSTONE_TTL_MS_DEFAULT, Replica
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import HybridClock, stamp
-from cluster.core.storage.memory_limit import MemoryLimit, NoRoomError
+from cluster.core.storage.memory.limit import MemoryLimit, NoRoomError
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import VALUE_BYTES_MAX
 from tests.core.replication.coordination import START_MS, view_of

@@ -4,7 +4,7 @@ import attrs
 import pytest
 
 from cluster.core.ring.decisions import begin, cancel, finish
-from cluster.core.ring.placement import Member, place
+from cluster.core.ring.placement.assign import Member, place
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import InvalidRingError, RingMember, RingSpec
 

@@ -14,7 +14,7 @@ from cluster.core.ring.change_request import (
     NotNowError,
 )
 from cluster.core.ring.decisions import begin, cancel, finish
-from cluster.core.ring.placement import Member, place
+from cluster.core.ring.placement.assign import Member, place
 from cluster.core.ring.plan import change_text, check_ready, planning, ring_spec_of
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember, RingSpec

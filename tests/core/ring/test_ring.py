@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from cluster.core.ring import ring as ring_module
 from cluster.core.ring.decisions import begin, finish
-from cluster.core.ring.placement import Member, place
+from cluster.core.ring.placement.assign import Member, place
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import (
     EPOCH_MAX,

@@ -6,8 +6,8 @@ import pytest
 
 from cluster.core.paxos.acceptor import Acceptor
 from cluster.core.storage.clock import ballot, stamp
-from cluster.core.storage.evicting_table import EvictingTable
-from cluster.core.storage.popularity import Popularity
+from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.promises import Promises
 from cluster.core.storage.record import make, tombstone
 from cluster.core.storage.table import RecordTable

@@ -277,7 +277,7 @@ TestTableMatchesModel.settings = settings(
 
 @pytest.fixture(scope="module")
 def figures():
-    script = Path(__file__).parent / "measure_table.py"
+    script = Path(__file__).parents[2] / "measure" / "record_table.py"
     done = subprocess.run(
         [sys.executable, script, "100000"],
         check=True,

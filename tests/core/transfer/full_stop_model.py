@@ -19,7 +19,7 @@ import attrs
 
 from cluster.core.journal.saved_state import SavedCopies
 from cluster.core.messages.copies import CopyState, DiskNews, DiskReport
-from cluster.core.replication.voting_copies import sources_needed
+from cluster.core.owners.voting_copies import sources_needed
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
 from cluster.core.transfer.loaded_copies import LoadedCopies

@@ -9,11 +9,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from cluster.core.messages.operations import FailureCode
+from cluster.core.owners.voting_copies import PulledFrom, VotingCopies, VotingRule, bits_of
 from cluster.core.paxos.acceptor import Acceptor
-from cluster.core.replication.voting_copies import PulledFrom, VotingCopies, VotingRule, bits_of
 from cluster.core.storage.clock import ballot, stamp
-from cluster.core.storage.evicting_table import EvictingTable
-from cluster.core.storage.popularity import Popularity
+from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.promises import Promises
 from cluster.core.storage.record import make, tombstone
 from cluster.core.storage.table import RecordTable

@@ -8,16 +8,16 @@ from cluster.core.journal.ledger import JournalLedger
 from cluster.core.journal.replay import Replay
 from cluster.core.membership.peer_directory import BOOT_SLACK_MS
 from cluster.core.messages.operations import Origin
-from cluster.core.replication import voting_copies
+from cluster.core.owners import voting_copies
+from cluster.core.owners.voting_copies import PulledFrom, VotingCopies
 from cluster.core.replication.context import Settings
-from cluster.core.replication.voting_copies import PulledFrom, VotingCopies
 from cluster.core.requests.coordinator import Coordinator
 from cluster.core.ring.decisions import begin
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import MEMBERS_MAX, RingMember, RingSpec
 from cluster.core.storage.clock import HybridClock, ballot
-from cluster.core.storage.evicting_table import EvictingTable
-from cluster.core.storage.popularity import Popularity
+from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.record import make
 from cluster.core.storage.table import RecordTable
 from cluster.core.storage.unsaved import Unsaved

@@ -8,7 +8,7 @@ from actors import ActorSystem, ChildSpec, SupervisorSpec
 from actors.testing import virtual
 from cluster.services.history.history_keeper import HistoryKeeper
 from cluster.services.messages.history import GetHistory
-from tests.gateway.fake_node import FakeEnvironment
+from tests.gateway.kit.fake_node import FakeEnvironment
 from tests.services.context import context_of
 
 

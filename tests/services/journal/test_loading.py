@@ -9,8 +9,8 @@ from cluster.core.journal.frames import START, framed
 from cluster.core.journal.replay import Moment, SegmentHead
 from cluster.core.storage import record as r
 from cluster.core.storage.clock import HybridClock, ballot, stamp
-from cluster.core.storage.evicting_table import EvictingTable
-from cluster.core.storage.popularity import Popularity
+from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.unsaved import Portion
 from cluster.core.values import partition_of, partition_shift
 from cluster.errors import ConfigError

@@ -11,8 +11,8 @@ from actors.testing import Probe, virtual
 from cluster.core.messages.operations import ReplicaWrite
 from cluster.environment import SimulatedEnvironment
 from cluster.errors import ConnectionLost
-from cluster.net.handshaking import accept_handshake
-from cluster.net.memory import MemoryNetwork, MemoryTransport
+from cluster.net.handshake import accept_handshake
+from cluster.net.simulation.network import MemoryNetwork, MemoryTransport
 from cluster.services.membership.link import (
     REDIAL_MAX_S,
     REDIAL_REFUSED_MAX_S,
@@ -31,8 +31,8 @@ from cluster.services.messages.link import (
 )
 from cluster.wire.client_messages import FrameHeader, RingRequest
 from cluster.wire.codec import Codec
+from cluster.wire.formats.limits import FrameLimits
 from cluster.wire.handshake import LocalNode, Reject, judge
-from cluster.wire.limits import FrameLimits
 from cluster.wire.messages import MembersUpdate
 from tests.services.context import context_of
 

@@ -4,7 +4,7 @@ import pytest
 
 from cluster.core.messages.operations import ReplicaWrite
 from cluster.core.messages.swim import Ping
-from cluster.core.metrics import Registry
+from cluster.core.telemetry.metrics import Registry
 from cluster.errors import ConnectionLost
 from cluster.services.membership.outbox import SLICE_BYTES, Outbox
 from cluster.services.membership.traffic import Traffic

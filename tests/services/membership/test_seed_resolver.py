@@ -11,7 +11,7 @@ from actors.testing import Probe, running, virtual
 from cluster.assembly.node import Node
 from cluster.config import Config
 from cluster.environment import RealEnvironment, SimulatedEnvironment
-from cluster.net.websocket import WebSocketTransport
+from cluster.net.websocket.transport import WebSocketTransport
 from cluster.services.membership.seed_resolver import LOOK_UP, SeedResolver
 from cluster.services.messages.front_door import Bound
 from cluster.services.messages.link import LinkIsSelf

@@ -3,7 +3,7 @@
 import trio
 
 from actors.testing import virtual
-from tests.cluster.memory_cluster import memory_cluster
+from tests.cluster.kit.memory_cluster import memory_cluster
 
 
 @virtual()

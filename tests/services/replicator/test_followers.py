@@ -3,9 +3,9 @@
 from types import SimpleNamespace
 
 from cluster.core.messages.following import Changed
-from cluster.core.metrics import Registry
 from cluster.core.storage import record as rec
 from cluster.core.storage.table import RecordTable
+from cluster.core.telemetry.metrics import Registry
 from cluster.services.messages.followers import Followed, SendInvalidations
 from cluster.services.replicator.followers import AT_ONCE, Followers
 

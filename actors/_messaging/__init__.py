@@ -1,0 +1,1 @@
+"""How a message reaches an actor: references, mailboxes, replies and dead letters."""

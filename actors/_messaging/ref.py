@@ -1,0 +1,341 @@
+"""References, the only way to reach an actor, and the recipients behind them.
+
+`tell` never waits, so two actors with full mailboxes cannot block each other. `ask` waits for an
+answer and ends in one of five ways: a value, `AskFailed`, `ActorStopped`, `AskTimeout` or
+`AskCycle`. `offer` waits for room. It is for the edge to a network, where the socket passes the
+backpressure on, and is refused inside handlers.
+
+A reference leads to a `Recipient`: an actor as its senders see it, with its mailbox, its records
+and its watchers. A `Cell` is a recipient with a life cycle, which does not matter here.
+"""
+
+from collections.abc import Callable
+from typing import Any, Final, Generic, TypeAlias, TypeVar
+
+import attrs
+import trio
+
+from actors._errors import ActorStopped, AskCycle, AskRefused, MailboxFull, OfferInHandler
+from actors._messaging.current_actor import ACTIVE, Waiter, waits_for
+from actors._messaging.dead_letters import DeadLetter, DeadLetters, DeadReason
+from actors._messaging.envelope import Envelope, FromIncarnation
+from actors._messaging.mailbox import Mailbox, MailboxSpec, Overflow
+from actors._messaging.reply import Reply, Request
+from actors._trace import TraceLog
+
+M_contra = TypeVar("M_contra", contravariant=True)
+R = TypeVar("R")
+
+HandleNow: TypeAlias = Callable[[Envelope, str], None]
+
+ASK_TIMEOUT_S: Final = 5.0
+
+
+class Ref(Generic[M_contra]):
+    """A reference to one actor, valid through all its restarts. There is one per actor."""
+
+    __slots__ = ("_recipient", "path")
+
+    def __init__(self, recipient: "Recipient") -> None:
+        self._recipient = recipient
+        self.path = recipient.path
+
+    def __repr__(self) -> str:
+        return f"Ref({self.path})"
+
+    def tell(self, message: M_contra, *, cause: int = 0, chain: int = 0) -> bool:
+        """Send a message without waiting, and return whether it was accepted.
+
+        False if the mailbox refused it, or the actor has ended (then it is a dead letter).
+        """
+        return self._recipient.post(message, cause, chain)
+
+    def hand_over(self, message: M_contra, *, cause: int = 0, chain: int = 0) -> bool:
+        """Send a message; an idle actor that promises `never_waits` handles it at once.
+
+        The handler then runs in the task of the caller, which saves a pass of the event loop. All
+        else is as with `tell`: the actor handles one message at a time, in the order of sending,
+        with traces, and a crash does not affect the caller. Use it where messages come in from
+        outside, and in `settled`, when no message is half handled. If the caller is an actor that
+        is handling a message, this is a plain `tell`.
+        """
+        recipient, active = self._recipient, ACTIVE.get()
+        is_at_work = active.in_hand is not None and active.blocks is not None
+        if is_at_work or (handle_now := recipient.free()) is None:
+            return recipient.post(message, cause, chain)
+        trace, weigh = recipient.trace, recipient.weigh
+        weight = 0 if weigh is None else weigh(message)
+        handle_now((message, trace.new_id(), cause, chain, trace.clock(), None, weight), "send")
+        return True
+
+    def tell_control(self, message: M_contra, *, cause: int = 0, chain: int = 0) -> bool:
+        """Send on the control lane, which overtakes all user messages and has no limit.
+
+        Only for messages that are few by their nature, such as one notice per rare event.
+        """
+        return self._recipient.post_control(message, cause, chain)
+
+    async def ask(
+        self,
+        request: Request[R],
+        *,
+        timeout_s: float = ASK_TIMEOUT_S,
+        cause: int = 0,
+        chain: int = 0,
+    ) -> R:
+        """Send a request and wait for its answer, no longer than any enclosing deadline allows.
+
+        Raises:
+            AskFailed: The actor failed it, crashed on it, or refused it (`AskRefused`).
+            ActorStopped: The actor has ended, or ended before it answered.
+            AskTimeout: The deadline passed; the request may still be executed.
+            AskCycle: The actor waits for the asking one.
+        """
+        asked = self._recipient
+        now = asked.trace.clock()
+        deadline = min(now + timeout_s, trio.current_effective_deadline())
+        asker = ACTIVE.get().blocks
+        if asker is not None and waits_for(asked, asker):
+            name, message_id = type(request).__name__, asked.trace.new_id()
+            asked.note("reply", name, message_id, chain=chain, outcome="cycle")
+            await trio.lowlevel.checkpoint()
+            raise AskCycle(asker.path, self.path)
+        reply: Reply[R] = Reply(self.path, deadline, now, asked.ask_ended)
+        asked.post(request, cause, chain, reply)
+        if asker is None:
+            return await reply.wait()
+        asker.waiting_on.append(asked)
+        try:
+            return await reply.wait()
+        finally:
+            asker.waiting_on.remove(asked)
+
+    async def offer(self, message: M_contra, *, cause: int = 0, chain: int = 0) -> None:
+        """Send a message, waiting until the mailbox has room.
+
+        Raises:
+            OfferInHandler: When called by a handler.
+            ActorStopped: If the actor has ended.
+        """
+        if ACTIVE.get().blocks is not None:
+            raise OfferInHandler(f"a handler may not wait for room at {self.path}; use tell")
+        await trio.lowlevel.checkpoint()
+        mailbox = self._recipient.mailbox
+        while not self._recipient.post(message, cause, chain, offered=True):
+            if mailbox.closed:
+                raise ActorStopped(self.path)
+            await mailbox.wait_for_room()
+        mailbox.pass_room_on()
+
+
+@attrs.frozen(eq=False)
+class _Watcher:
+    by: "Recipient"
+    incarnation: int
+    message: object
+    cause: int
+    chain: int
+
+
+class Recipient(Waiter):
+    """The address of one actor, shared by all its incarnations.
+
+    Attributes:
+        incarnation: The number of the last one, from 1.
+        handle_now: Handles a message in the task of the caller, and records it with the given kind;
+            None while the actor cannot. For an idle actor only, see `free`.
+        kept: The asks that its handlers have kept to answer them later, by message id.
+        watching: The actors whose end it waits to hear of; in order, unlike a set.
+        weigh: The function of its `MailboxSpec`.
+    """
+
+    __slots__ = (
+        "_dead_letters", "_overflow", "_watchers", "dead", "dropped", "handle_now", "incarnation",
+        "kept", "late_replies", "mailbox", "refused", "trace", "watching", "weigh",
+    )  # fmt: skip
+
+    def __init__(
+        self, path: str, spec: MailboxSpec, trace: TraceLog, dead_letters: DeadLetters
+    ) -> None:
+        super().__init__(path)
+        self._dead_letters = dead_letters
+        self._overflow = spec.overflow
+        self._watchers: list[_Watcher] = []
+        self.weigh = spec.weigh
+        self.mailbox = Mailbox(spec)
+        self.trace = trace
+        self.incarnation = 0
+        self.handle_now: HandleNow | None = None
+        self.kept: dict[int, Reply[Any]] = {}
+        self.watching: dict[Recipient, None] = {}
+        self.refused = self.dropped = self.dead = self.late_replies = 0
+
+    # Posting.
+
+    def post(
+        self,
+        message: object,
+        cause: int,
+        chain: int,
+        reply: Reply[Any] | None = None,
+        *,
+        offered: bool = False,
+    ) -> bool:
+        """Put a message on the user lane; return False if it was not accepted.
+
+        A message that is `offered` then stays with its sender, and is not counted as refused.
+        """
+        trace, mailbox = self.trace, self.mailbox
+        now = trace.clock()
+        message_id = trace.new_id()
+        weight = 0 if self.weigh is None else self.weigh(message)
+        envelope = (message, message_id, cause, chain, now, reply, weight)
+        type_name = type(message).__name__
+        if reply is not None:
+            reply.message_id, reply.chain, reply.type_name = message_id, chain, type_name
+        if not mailbox.put(envelope):
+            return not offered and self._not_accepted(envelope)
+        trace.append((
+            trace.next_seq(), now, "send", self.path, self.incarnation, message_id, cause, chain,
+            type_name, mailbox.length, 0.0, 0.0, "", weight,
+        ))  # fmt: skip
+        return True
+
+    def post_control(
+        self, message: object, cause: int, chain: int, incarnation: int | None = None
+    ) -> bool:
+        """Put a message on the control lane; return False if the actor has ended.
+
+        If an incarnation arranged it for itself, it is void once that incarnation has ended.
+        """
+        trace = self.trace
+        envelope = (message, trace.new_id(), cause, chain, trace.clock(), None, 0)
+        if self.mailbox.closed:
+            if incarnation is None:
+                self.dead_letter(envelope, DeadReason.ENDED)
+            return False
+        own = None if incarnation is None else FromIncarnation(incarnation, envelope)
+        self.mailbox.put_control(own or envelope)
+        self.record("send", envelope)
+        return True
+
+    def free(self) -> HandleNow | None:
+        """Return `handle_now` if the actor is idle, else None.
+
+        An actor that was told to stop or suspend has that order on its control lane, so it is not
+        idle.
+        """
+        mailbox = self.mailbox
+        if mailbox.waiting and not (mailbox.length or mailbox.control_length or mailbox.squeezed):
+            return self.handle_now
+        return None
+
+    def _not_accepted(self, envelope: Envelope) -> bool:
+        if self.mailbox.closed:
+            self.dead_letter(envelope, DeadReason.ENDED)
+            return False
+        if self._overflow is Overflow.DROP_OLD and not self.mailbox.squeezed:
+            for old in self.mailbox.put_newest(envelope):
+                self._turn_away(old)
+            self.record("send", envelope)
+            return True
+        self._turn_away(envelope)
+        return False
+
+    def _turn_away(self, envelope: Envelope) -> None:
+        if self._overflow is Overflow.REJECT:
+            self.refused += 1
+        else:
+            self.dropped += 1
+        self.record("drop", envelope, outcome=self._overflow.value)
+        if (reply := envelope[5]) is not None:
+            full = MailboxFull(f"the mailbox of {self.path} is full ({self.mailbox.length})")
+            reply.end(AskRefused(self.path, full), "refused")
+
+    def dead_letter(
+        self, envelope: Envelope, reason: DeadReason, error: BaseException | None = None
+    ) -> None:
+        """Turn a message into a dead letter, and end its ask if it is still open."""
+        message, message_id, _, chain, _, reply, _ = envelope
+        self.dead += 1
+        self.record("dead", envelope, outcome=reason.value)
+        self._dead_letters.add(
+            DeadLetter(self.trace.clock(), self.path, message, message_id, chain, reason, error)
+        )
+        if reply is not None and reply.open:
+            reply.stop(error)
+
+    # Records.
+
+    def record(
+        self, kind: str, envelope: Envelope, *, waited: float = 0.0, outcome: str = ""
+    ) -> None:
+        """Trace something that happened to a message of this actor."""
+        message, message_id, cause, chain, _, _, weight = envelope
+        self.note(
+            kind, type(message).__name__, message_id, cause, chain,
+            waited=waited, outcome=outcome, size=weight,
+        )  # fmt: skip
+
+    def note(
+        self,
+        kind: str,
+        type_name: str = "",
+        message_id: int = 0,
+        cause: int = 0,
+        chain: int = 0,
+        *,
+        waited: float = 0.0,
+        took: float = 0.0,
+        outcome: str = "",
+        size: int = 0,
+    ) -> None:
+        """Trace something that happened to this actor."""
+        trace = self.trace
+        trace.append((
+            trace.next_seq(), trace.clock(), kind, self.path, self.incarnation, message_id, cause,
+            chain, type_name, self.mailbox.length, waited, took, outcome, size,
+        ))  # fmt: skip
+
+    def ask_ended(self, reply: Reply[Any], kind: str, outcome: str) -> None:
+        """Record that an ask of this actor has ended, or got a late answer."""
+        self.kept.pop(reply.message_id, None)
+        self.late_replies += kind == "late"
+        waited = self.trace.clock() - reply.asked_at
+        self.note(
+            kind, reply.type_name, reply.message_id, chain=reply.chain, waited=waited,
+            outcome=outcome,
+        )  # fmt: skip
+
+    # Watching.
+
+    def watch(self, target: "Recipient", message: object, cause: int, chain: int) -> None:
+        """Get a message when another actor has ended; at once if it has."""
+        watcher = _Watcher(self, self.incarnation, message, cause, chain)
+        if target.mailbox.closed:
+            target.tell_end(watcher)
+        else:
+            self.watching[target] = None
+            target._watchers.append(watcher)  # noqa: SLF001  # of the same class
+
+    def watch_nobody(self) -> None:
+        """End all watches, because the incarnation that set them has ended."""
+        for target in self.watching:
+            target._watchers = [each for each in target._watchers if each.by is not self]  # noqa: SLF001
+        self.watching.clear()
+
+    def close(self) -> None:
+        """End for good: turn waiting messages into dead letters and notify the watchers."""
+        for item in self.mailbox.close():
+            if isinstance(item, tuple):
+                self.dead_letter(item, DeadReason.QUEUED)
+        watchers, self._watchers = self._watchers, []
+        for watcher in watchers:
+            watcher.by.watching.pop(self, None)
+            self.tell_end(watcher)
+
+    def tell_end(self, watcher: _Watcher) -> None:
+        """Notify a watcher that this actor has ended."""
+        by, cause, chain = watcher.by, watcher.cause, watcher.chain
+        self.note("watch", cause=cause, chain=chain, outcome=by.path)
+        by.post_control(watcher.message, cause, chain, watcher.incarnation)

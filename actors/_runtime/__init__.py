@@ -1,0 +1,1 @@
+"""Runs actors: their cells, supervisors, timers, and the system that holds them."""

@@ -1,0 +1,172 @@
+"""The cell of an actor: the part that survives its restarts.
+
+As a `Recipient` it has the path, the mailbox and the watchers; this class adds the life cycle,
+which its supervisor drives. An `Incarnation` owns all that a crash must wipe out. Messages queued
+for a crashed actor wait in the cell for the next incarnation.
+"""
+
+import random
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from actors._messaging.current_actor import ACTIVE
+from actors._messaging.envelope import Directive
+from actors._messaging.hooks import CrashReport
+from actors._messaging.ref import Recipient, Ref
+from actors._runtime.behaviour import ChildSpec
+from actors._runtime.incarnation import Incarnation
+from actors._runtime.lifecycle import LifecycleEvent, State, advance
+from actors.introspection import ActorTree
+
+if TYPE_CHECKING:
+    from actors._runtime.system import ActorSystem
+
+FLIGHT_RECORDS: Final = 50  # the records of its own that a crash report carries
+
+
+class Cell(Recipient):
+    """One actor, from the creation of the system (or `start_child`) to its end.
+
+    Attributes:
+        current: The running incarnation.
+        gate: The event that it waits for while it is suspended.
+        restart: Which of its exits are followed by a restart.
+        slow_s: The duration in seconds beyond which a handler is reported as slow.
+    """
+
+    __slots__ = (
+        "_rng", "_stop_early", "crashes", "current", "gate", "handled", "last_error", "ref",
+        "restart", "restarts", "slow_s", "spec", "state", "system", "took_max_s", "took_total_s",
+        "waited_max_s", "waited_total_s",
+    )  # fmt: skip
+
+    def __init__(self, system: "ActorSystem", spec: ChildSpec, path: str) -> None:
+        super().__init__(path, spec.mailbox, system.trace, system.dead_letters)
+        self._rng: random.Random | None = None
+        self.slow_s = system.slow_handler_s
+        self._stop_early = False
+        self.system = system
+        self.spec = spec
+        self.restart = spec.restart
+        self.ref: Ref[Any] = Ref(self)
+        self.state = State.NEW
+        self.current: Incarnation | None = None
+        self.gate: trio.Event | None = None
+        self.last_error: BaseException | None = None
+        self.handled = self.crashes = self.restarts = 0
+        self.waited_total_s = self.waited_max_s = self.took_total_s = self.took_max_s = 0.0
+
+    @property
+    def rng(self) -> random.Random:
+        """Its stream of randomness, named by its path; made when first used (2.5 kB)."""
+        if self._rng is None:
+            self._rng = self.system.stream(self.path)
+        return self._rng
+
+    # Life: driven by the supervisor.
+
+    async def incarnate(self, on_ready: Callable[[], None]) -> Exception | None:
+        """Run one incarnation; return the error that ended it if it crashed."""
+        self.step(LifecycleEvent.LAUNCH)
+        self.incarnation += 1
+        self.current = incarnation = Incarnation(self)
+        if self._stop_early:
+            incarnation.request_stop()
+        try:
+            await incarnation.run(on_ready)
+        finally:
+            self.current = self.handle_now = None
+            self._stop_early = False
+            self.waiting_on.clear()
+            self.step(LifecycleEvent.EXIT)
+        return incarnation.failure
+
+    def step(self, step: LifecycleEvent) -> None:
+        """Advance the life cycle."""
+        self.state = advance(self.state, step)
+
+    def request_stop(self, *, final: bool) -> None:  # noqa: ARG002  # groups need to know
+        """Begin the ordered stop of the running incarnation, if there is one."""
+        self.resume()
+        if self.current is None:
+            self._stop_early = True  # launched, but its task has not run yet
+        else:
+            self.current.request_stop()
+
+    def crashed(self, error: Exception) -> None:
+        """Count, trace and report the crash of the running incarnation."""
+        self.crashes += 1
+        self.last_error = error
+        envelope = ACTIVE.get().in_hand  # for a helper, the message that it was started for
+        outcome = type(error).__name__
+        if envelope is None:
+            self.note("fail", outcome=outcome)
+        else:
+            self.record("fail", envelope, outcome=outcome)
+        self.system.on_crash(
+            CrashReport(
+                path=self.path,
+                incarnation=self.incarnation,
+                error=error,
+                message_type="" if envelope is None else type(envelope[0]).__name__,
+                chain=0 if envelope is None else envelope[3],
+                records=tuple(self.trace.last_of(self.path, FLIGHT_RECORDS)),
+            )
+        )
+
+    def restarting(self, delay_s: float) -> None:
+        """Count and trace that another incarnation follows."""
+        self.restarts += 1
+        self.note("restart", waited=delay_s)
+
+    def close(self) -> None:
+        """End for good, and free the name."""
+        if self.state is not State.ENDED:
+            self.step(LifecycleEvent.END)
+            super().close()
+            self.system.forget(self)
+
+    def suspend(self) -> None:
+        """Handle no further messages after the current one, until resumed or stopped."""
+        if self.gate is None:
+            self.gate = trio.Event()
+            self.mailbox.put_control(Directive.SUSPEND)
+
+    def resume(self) -> None:
+        """Handle messages again."""
+        if self.gate is not None:
+            self.gate.set()
+            self.gate = None
+
+    def introspect(self) -> ActorTree:
+        """Its statistics and those of its children."""
+        mailbox, current = self.mailbox, self.current
+        group = None if current is None else current.group
+        return ActorTree(
+            path=self.path,
+            state="suspended" if self.gate is not None else self.state.value,
+            incarnation=self.incarnation,
+            restarts=self.restarts,
+            crashes=self.crashes,
+            last_error="" if self.last_error is None else repr(self.last_error),
+            queue_len=mailbox.length,
+            queue_peak=mailbox.peak,
+            queue_capacity=mailbox.capacity,
+            queue_weight=mailbox.weight,
+            control_len=mailbox.control_length,
+            handled=self.handled,
+            refused=self.refused,
+            dropped=self.dropped,
+            dead=self.dead,
+            late_replies=self.late_replies,
+            waited_total_s=self.waited_total_s,
+            waited_max_s=self.waited_max_s,
+            took_total_s=self.took_total_s,
+            took_max_s=self.took_max_s,
+            helpers=0 if current is None else current.helpers,
+            timers=self.system.timers.count(self),
+            waiting_on=tuple(other.path for other in self.waiting_on),
+            children=() if group is None else group.introspect().children,
+        )

@@ -1,0 +1,345 @@
+"""One incarnation of an actor: its behaviour, its task, its helpers, its children.
+
+The actor's task waits for messages and handles up to `BATCH` of them without waiting, or as many as
+take `BATCH_S`. Then it calls `settled` and yields, since an unbounded loop would starve all other
+tasks. The error that ends the incarnation is recorded as data; no exception of an actor ever
+reaches the nursery of its supervisor.
+
+It runs shielded, so that only its own supervisor can end it: by asking for an ordered stop, with a
+grace after which it is cancelled. A cancel from outside makes the supervisors perform an ordered
+stop.
+"""
+
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+import trio
+
+from actors._errors import NoReply, StartFailed
+from actors._messaging.current_actor import ACTIVE, NOBODY, Active, origin
+from actors._messaging.dead_letters import DeadReason
+from actors._messaging.envelope import ControlItem, Directive, Envelope, FromIncarnation, Tick
+from actors._messaging.hooks import SlowHandler
+from actors._messaging.ref import Ref
+from actors._messaging.reply import Reply
+from actors._runtime.behaviour import Behaviour, ChildSpec, SupervisorSpec
+from actors._runtime.context import Context
+from actors._runtime.lifecycle import LifecycleEvent
+from actors._runtime.outcome import Outcome, outcome_of
+from actors._runtime.supervisor import Supervisor
+
+if TYPE_CHECKING:
+    from actors._runtime.cell import Cell
+
+T = TypeVar("T")
+
+BATCH: Final = 64
+BATCH_S: Final = 0.002
+
+
+class Incarnation:
+    """The parts of an actor that a crash wipes out.
+
+    Attributes:
+        group: The supervisor of the children started so far, if any.
+    """
+
+    __slots__ = (
+        "_active", "_behaviour", "_cell", "_context", "_nursery", "_scope", "_settled",
+        "failure", "group", "helpers", "stopping",
+    )  # fmt: skip
+
+    def __init__(self, cell: "Cell") -> None:
+        self._cell = cell
+        self._behaviour: Behaviour[Any]
+        self._nursery: trio.Nursery
+        self._settled: Callable[[Context[Any]], Awaitable[None] | None] | None = None
+        self._active = Active(cell)
+        self._context: Context[Any] = Context(cell, self, self._active)
+        self._scope = trio.CancelScope(shield=True)
+        self.group: Supervisor | None = None
+        self.failure: Exception | None = None
+        self.stopping = False
+        self.helpers = 0
+
+    # From beginning to end.
+
+    async def run(self, on_ready: Callable[[], None]) -> None:
+        """Run to the end. Never raises an Exception; `failure` has the error, if there was one."""
+        ACTIVE.set(self._active)
+        with self._scope:
+            async with trio.open_nursery() as self._nursery:
+                try:
+                    await self._live(on_ready)
+                except Exception as error:  # noqa: BLE001  # turned into data, for the supervisor
+                    self.crash(error)
+                except BaseException:
+                    self._lose_in_hand(DeadReason.CANCELLED)
+                    raise
+                finally:
+                    self._nursery.cancel_scope.cancel("the incarnation of its actor is over")
+        self._end()
+
+    async def _live(self, on_ready: Callable[[], None]) -> None:
+        cell = self._cell
+        if self.stopping:
+            return  # the stop came before the task had run
+        began = cell.trace.clock()
+        self._behaviour = cell.spec.factory()
+        try:
+            with trio.fail_after(cell.spec.start_timeout_s):
+                await self._behaviour.started(self._context)
+        except trio.TooSlowError as error:
+            limit_s = cell.spec.start_timeout_s
+            raise StartFailed(f"{cell.path} was not ready within {limit_s} s") from error
+        cell.step(LifecycleEvent.READY)
+        cell.note("start", took=cell.trace.clock() - began)
+        on_ready()
+        await self._serve()
+        await self._stop_children()
+        await self._behaviour.stopping(self._context)
+
+    def _end(self) -> None:
+        cell = self._cell
+        if self.failure is not None:
+            outcome = type(self.failure).__name__
+        else:
+            outcome = "killed" if self._scope.cancelled_caught else "normal"
+        cell.system.timers.cancel_all(cell)
+        cell.watch_nobody()
+        self._end_kept()
+        cell.note("stop", outcome=outcome)
+
+    def crash(self, error: Exception) -> None:
+        """End the incarnation with an error: of a handler, a helper or the group of children."""
+        if self.failure is None:
+            self.failure = error
+            self._cell.handle_now = None
+            self._cell.crashed(error)
+            self._nursery.cancel_scope.cancel(f"{self._cell.path} crashed")
+        if ACTIVE.get() is self._active:
+            self._lose_in_hand(DeadReason.CRASHED)
+        self._end_kept()
+
+    def _lose_in_hand(self, reason: DeadReason) -> None:
+        envelope, self._active.in_hand = self._active.in_hand, None
+        if envelope is not None:
+            self._cell.dead_letter(envelope, reason, self.failure)
+
+    def _end_kept(self) -> None:
+        """End the kept asks now, so that their askers do not wait until their deadlines."""
+        for reply in tuple(self._cell.kept.values()):
+            reply.stop(self.failure)
+
+    # The ordered stop.
+
+    def request_stop(self) -> None:
+        """Stop after the current message; cancel when the grace has run out."""
+        if self.stopping:
+            return
+        self.stopping = True
+        self._cell.step(LifecycleEvent.STOP)
+        self._set_grace()
+        self._cell.mailbox.put_control(Directive.STOP)
+
+    def _set_grace(self) -> None:
+        cell = self._cell
+        grace_ends = cell.trace.clock() + cell.spec.grace_s
+        self._scope.deadline = min(grace_ends, cell.system.stop_deadline)
+
+    def hurry(self, deadline: float) -> None:
+        """Shorten a grace that has begun, so that it ends by this time."""
+        if self.stopping:
+            self._scope.deadline = min(self._scope.deadline, deadline)
+
+    async def _stop_children(self) -> None:
+        """Stop the children, each with its own grace.
+
+        The parent's grace starts when they have ended.
+        """
+        if self.group is not None:
+            self._scope.deadline = self._cell.system.stop_deadline
+            await self.group.shut_down()
+            self._set_grace()
+
+    # The loop.
+
+    async def _serve(self) -> None:
+        cell, behaviour = self._cell, self._behaviour
+        if type(behaviour).settled is not Behaviour.settled:  # the default costs nothing
+            self._settled = behaviour.settled
+        cell.handle_now = self._handle_now if behaviour.never_waits else None
+        while not self.stopping:
+            if cell.gate is not None:
+                await cell.gate.wait()
+                continue
+            await cell.mailbox.wait()
+            await self._drain()
+            if self._settled is not None and (waiting := self._settled(self._context)) is not None:
+                await waiting
+
+    async def _drain(self) -> None:
+        """Handle the waiting messages, up to the budget.
+
+        The hottest loop: it looks everything up once.
+        """
+        cell, context, active = self._cell, self._context, self._active
+        mailbox, trace, count = cell.mailbox, cell.trace, self._count
+        take, receive = mailbox.take, self._behaviour.receive
+        append, next_seq, clock = trace.append, trace.next_seq, trace.clock
+        path, number = cell.path, cell.incarnation
+        began = clock()
+        until = began + BATCH_S
+        for _ in range(BATCH):
+            item = take()
+            if type(item) is not tuple:
+                if item is None:
+                    break
+                item = self._judge(item)  # the message in it, unless it is void
+                if item is None:
+                    if self.stopping or cell.gate is not None:
+                        break
+                    continue
+            message, message_id, cause, chain, sent_at, reply, weight = item
+            if reply is not None and self._expired(item, reply, began):
+                continue
+            type_name = type(message).__name__
+            waited = began - sent_at
+            append((
+                next_seq(), began, "deliver", path, number, message_id, cause, chain, type_name,
+                mailbox.length, waited, 0.0, "", weight,
+            ))  # fmt: skip
+            active.in_hand = item
+            waiting = receive(context, message)
+            if waiting is not None:
+                await waiting
+            if reply is not None and reply.open and not reply.taken:
+                raise NoReply(f"{path} returned from {type_name} without an answer")
+            active.in_hand = None
+            now = clock()
+            append((
+                next_seq(), now, "handle", path, number, message_id, cause, chain, type_name,
+                mailbox.length, 0.0, now - began, "", weight,
+            ))  # fmt: skip
+            count(now - began, type_name, waited)
+            began = now
+            if now >= until:
+                break
+
+    def _handle_now(self, envelope: Envelope, kind: str) -> None:
+        """Handle one message as `_drain` would, in the task of the caller."""
+        cell, active, handle_now = self._cell, self._active, self._cell.handle_now
+        cell.handle_now = None  # one message at a time
+        message, message_id, cause, chain, sent_at, _, weight = envelope
+        trace, type_name = cell.trace, type(message).__name__
+        append, next_seq, path, number = trace.append, trace.next_seq, cell.path, cell.incarnation
+        for each in (kind, "deliver"):
+            append((
+                next_seq(), sent_at, each, path, number, message_id, cause, chain, type_name,
+                0, 0.0, 0.0, "", weight,
+            ))  # fmt: skip
+        token = ACTIVE.set(active)
+        active.in_hand = envelope
+        try:
+            waiting = self._behaviour.receive(self._context, message)
+            assert waiting is None, f"{path} promised never to wait"
+            active.in_hand = None
+            if self._settled is not None and (waiting := self._settled(self._context)) is not None:
+                # The caller does not wait for this actor: its own task wakes up and settles again.
+                assert isinstance(waiting, Coroutine), "settled returns a coroutine or nothing"
+                waiting.close()  # not begun
+                cell.mailbox.put_control(Directive.SETTLE)
+        except Exception as error:  # noqa: BLE001  # turned into data, as in `run`
+            self.crash(error)
+            return
+        finally:
+            ACTIVE.reset(token)
+        cell.handle_now = handle_now
+        now = trace.clock()
+        took = now - sent_at
+        append((
+            next_seq(), now, "handle", path, number, message_id, cause, chain, type_name,
+            0, 0.0, took, "", weight,
+        ))  # fmt: skip
+        self._count(took, type_name)
+
+    def _count(self, took_s: float, type_name: str, waited_s: float = 0.0) -> None:
+        """Add a handled message to the statistics of the actor."""
+        cell = self._cell
+        cell.handled += 1
+        cell.took_total_s += took_s
+        if took_s > cell.took_max_s:  # noqa: PLR1730  # max() costs three times as much here
+            cell.took_max_s = took_s
+        if waited_s:
+            cell.waited_total_s += waited_s
+            if waited_s > cell.waited_max_s:  # noqa: PLR1730  # as above
+                cell.waited_max_s = waited_s
+        if took_s > cell.slow_s:
+            cell.system.on_slow(SlowHandler(cell.path, type_name, took_s))
+
+    def _judge(self, item: ControlItem) -> Envelope | None:
+        """The message inside a control event, unless the actor has moved on since."""
+        cell = self._cell
+        if isinstance(item, Tick):
+            valid = cell.system.timers.claim(cell, item.key, item.generation)
+            return item.envelope if valid else None
+        if isinstance(item, FromIncarnation):
+            return item.envelope if item.incarnation == cell.incarnation else None
+        return None  # an order is only there to wake the loop, which looks at the flags
+
+    def _expired(self, envelope: Envelope, reply: Reply[Any], now: float) -> bool:
+        """Drop an ask unhandled if its asker has given up, or is about to."""
+        if reply.open and reply.deadline > now:
+            return False
+        self._cell.record("drop", envelope, outcome="expired", waited=now - envelope[4])
+        return True
+
+    # The operations behind `Context`.
+
+    def start_task(
+        self, fn: Callable[[], Awaitable[T]], then: Callable[[Outcome[T]], Any] | None, name: str
+    ) -> None:
+        """Run a helper beside the actor, until the end of the incarnation at most."""
+        self.helpers += 1
+        active = Active(in_hand=ACTIVE.get().in_hand)
+        self._nursery.start_soon(self._help, active, fn, then, name=f"{self._cell.path}#{name}")
+
+    async def _help(
+        self,
+        active: Active,
+        fn: Callable[[], Awaitable[T]],
+        then: Callable[[Outcome[T]], Any] | None,
+    ) -> None:
+        ACTIVE.set(active)
+        try:
+            outcome = await outcome_of(fn)
+            if then is not None:
+                cause, chain = origin()
+                self._cell.post_control(then(outcome), cause, chain, self._cell.incarnation)
+            elif outcome.error is not None:
+                self.crash(outcome.error)
+        except Exception as error:  # noqa: BLE001  # `then` raised: the actor's code, its crash
+            self.crash(error)
+        finally:
+            self.helpers -= 1
+
+    def start_child(self, spec: ChildSpec) -> Ref[Any]:
+        """Create a child in this actor's group; it starts soon, and messages wait for it."""
+        system = self._cell.system
+        if self.group is None:
+            limits = self._behaviour.child_limits
+            group = SupervisorSpec(
+                "", (), intensity=limits.intensity, period_s=limits.period_s,
+                backoff=limits.backoff,
+            )  # fmt: skip
+            self.group = system.make_group(group, self._cell.path, final=True)
+            self._nursery.start_soon(self._run_group, self.group, name=f"{self._cell.path}/*")
+        child = system.make_cell(spec, self._cell.path)
+        self.group.add_now(child)
+        return child.ref
+
+    async def _run_group(self, group: Supervisor) -> None:
+        ACTIVE.set(NOBODY)
+        failure = await group.incarnate(lambda: None)
+        if failure is not None:
+            self.crash(failure)

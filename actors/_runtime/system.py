@@ -1,0 +1,278 @@
+"""The actor system: one supervision tree, its names, its trace, its dead letters.
+
+All cells of the static tree exist as soon as the system is created, so that factories can be given
+references to any of them. `run` then starts them in order. When it ends, for any reason, all have
+been stopped in reverse order.
+"""
+
+import hashlib
+import math
+import random
+import re
+from collections.abc import Callable
+from typing import Any, Final
+
+import trio
+
+from actors._errors import NameTaken, NoSuchActor
+from actors._messaging.current_actor import ACTIVE, NOBODY
+from actors._messaging.dead_letters import DeadLetters
+from actors._messaging.hooks import CrashReport, Hook, SlowHandler, log_crash
+from actors._messaging.ref import Ref
+from actors._runtime.behaviour import ChildSpec, SupervisorSpec
+from actors._runtime.cell import FLIGHT_RECORDS, Cell
+from actors._runtime.restart import RestartPolicy
+from actors._runtime.supervisor import Supervisor
+from actors._runtime.timers import Timers
+from actors._trace import TraceLog, TraceRecord
+from actors.introspection import Tree
+
+STOP_TIMEOUT_S: Final = 10.0
+SLOW_HANDLER_S: Final = 0.05
+NAME: Final = re.compile(r"[A-Za-z0-9._:@\[\]-]{1,128}")
+
+
+class ActorSystem:
+    """All actors of one node.
+
+    Attributes:
+        name: The first part of all paths.
+        trace: The trace ring.
+        dead_letters: Collects messages that no actor will handle.
+        timers: The timers of all actors.
+        on_crash: Called with a `CrashReport` at every crash; without a callback it is logged.
+        on_timers: Called whenever timers fire, with how late the first of them is in seconds: all
+            actors are late by as much, because this thread or machine is busy.
+        stop_deadline: When all graces end, on the trio clock; infinite until the stop begins.
+        on_slow: Called with a `SlowHandler` when one has taken longer than `slow_handler_s`.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        root: SupervisorSpec,
+        *,
+        rng: random.Random,
+        trace: TraceLog | None = None,
+        stop_timeout_s: float = STOP_TIMEOUT_S,
+        on_crash: Callable[[CrashReport], None] | None = None,
+        on_slow: Callable[[SlowHandler], None] | None = None,
+        on_timers: Callable[[float], None] | None = None,
+        slow_handler_s: float = SLOW_HANDLER_S,
+    ) -> None:
+        self.name = name
+        self.trace = TraceLog(name, prefix=0) if trace is None else trace
+        self.dead_letters = DeadLetters()
+        self.on_timers: Hook[float] = Hook("on_timers", on_timers)
+        self.timers = Timers(self.on_timers)
+        self.on_crash: Hook[CrashReport] = Hook("on_crash", on_crash or log_crash)
+        self.on_slow: Hook[SlowHandler] = Hook("on_slow", on_slow)
+        self.slow_handler_s = slow_handler_s if on_slow is not None else math.inf
+        self.stop_deadline = math.inf
+        self._stop_timeout_s = stop_timeout_s
+        self._seed = rng.getrandbits(64)
+        self._cells: dict[str, Cell] = {}  # by path, in the order they were made
+        self._suspended: dict[Cell, None] = {}  # one by one; in order, unlike a set
+        self._all_suspended = False
+        self._has_run = False
+        path = join("", name)
+        self._root = self.make_group(root, path, final=True, stop_begins=self._stop_begins)
+
+    # Making things.
+
+    def make_group(
+        self,
+        spec: SupervisorSpec,
+        path: str,
+        *,
+        final: bool = False,
+        stop_begins: Callable[[], None] = lambda: None,
+    ) -> Supervisor:
+        """Make a group and all cells below it."""
+        policy = RestartPolicy(
+            spec.strategy, spec.intensity, spec.period_s, spec.backoff,
+            self.stream(f"{path}/supervisor"),
+        )  # fmt: skip
+        group = Supervisor(path, policy, final=final, stop_begins=stop_begins)
+        for child in spec.children:
+            if isinstance(child, SupervisorSpec):
+                group.add(self.make_group(child, join(path, child.name)))
+            else:
+                group.add(self.make_cell(child, path))
+        return group
+
+    def make_cell(self, spec: ChildSpec, parent: str) -> Cell:
+        """Create a cell and give it its path.
+
+        Raises:
+            NameTaken: If the path belongs to an actor that has not ended.
+            ValueError: If the name is invalid.
+        """
+        if not spec.name:
+            raise ValueError(f"an actor below {parent} has no name")
+        path = join(parent, spec.name)
+        if path in self._cells:
+            raise NameTaken(f"{path} is the path of an actor that has not ended yet")
+        cell = self._cells[path] = Cell(self, spec, path)
+        if self._all_suspended:
+            cell.suspend()
+        return cell
+
+    def forget(self, cell: Cell) -> None:
+        """Free the path of a cell that has ended."""
+        del self._cells[cell.path]
+        self._suspended.pop(cell, None)
+
+    def stream(self, name: str) -> random.Random:
+        """Return a random stream of its own for this name: more draws from it change no other."""
+        digest = hashlib.blake2b(f"{self._seed}:{name}".encode(), digest_size=16).digest()
+        return random.Random(int.from_bytes(digest, "big"))  # noqa: S311  # reproducible on purpose
+
+    # Using it.
+
+    def ref(self, path: str) -> Ref[Any]:
+        """The reference to an actor, by its absolute path or one relative to the system.
+
+        Raises:
+            NoSuchActor: If there is none.
+        """
+        return self.cell(path).ref
+
+    def find(self, path: str, *, beside: str) -> Ref[Any]:
+        """As `ref`, relative to the siblings of `beside`."""
+        return self.cell(path, beside).ref
+
+    def cell(self, path: str, beside: str = "") -> Cell:
+        """Return the cell behind a reference, for the runtime and for fault injection."""
+        siblings = (beside or f"/{self.name}/").rpartition("/")[0]
+        full = path if path.startswith("/") else f"{siblings}/{path}"
+        cell = self._cells.get(full)
+        if cell is None:
+            raise NoSuchActor(f"there is no actor {full}")
+        return cell
+
+    def new_id(self) -> int:
+        """A message id, unique over all systems whose traces have different prefixes."""
+        return self.trace.new_id()
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Start everything in order, serve until `stop`, stop everything in reverse order.
+
+        A cancel from outside leads to the same ordered stop. A system runs once.
+
+        Raises:
+            StartFailed: If an actor could not start; the ones before it have been stopped.
+            RestartLimit: If crashes went over the limit of the root group.
+        """
+        assert not self._has_run, "an actor system runs once: its cells have ended"
+        self._has_run = True
+        self.trace.bind_clock(trio.lowlevel.current_clock().current_time)
+        async with trio.open_nursery() as nursery:
+            timers = trio.CancelScope(shield=True)  # stopping actors still have timers
+            nursery.start_soon(self._run_timers, timers, name=f"/{self.name}/timers")
+            try:
+                failure = await self._root.incarnate(task_status.started)
+            finally:
+                timers.cancel("all actors have ended")
+        if failure is not None:
+            raise failure
+
+    async def _run_timers(self, scope: trio.CancelScope) -> None:
+        ACTIVE.set(NOBODY)
+        with scope:
+            await self.timers.run()
+
+    def stop(self) -> None:
+        """Begin the ordered stop; `run` returns when it has finished.
+
+        May be called before `run`.
+        """
+        self._root.request_stop(final=True)
+
+    def _stop_begins(self) -> None:
+        """Set the common deadline at which every grace ends."""
+        self.stop_deadline = trio.current_time() + self._stop_timeout_s
+        for cell in self._cells.values():
+            if cell.current is not None:
+                cell.current.hurry(self.stop_deadline)
+
+    # Faults, for tests and simulations.
+
+    def suspend(self, path: str) -> None:
+        """Let an actor handle no further messages after the current one; its mailbox fills.
+
+        Raises:
+            NoSuchActor: If there is none.
+        """
+        cell = self.cell(path)
+        self._suspended[cell] = None
+        cell.suspend()
+
+    def resume(self, path: str) -> None:
+        """Let a suspended actor handle messages again.
+
+        After `suspend_all`, `resume_all` must follow.
+
+        Raises:
+            NoSuchActor: If there is none.
+        """
+        cell = self.cell(path)
+        self._suspended.pop(cell, None)
+        if not self._all_suspended:
+            cell.resume()
+
+    def suspend_all(self) -> None:
+        """Suspend every actor, including children and actors that are created later.
+
+        Helper tasks and timers continue; messages that they send wait.
+        """
+        self._all_suspended = True
+        for cell in self._cells.values():
+            cell.suspend()
+
+    def resume_all(self) -> None:
+        """End `suspend_all`; an actor that was suspended by itself stays so."""
+        self._all_suspended = False
+        for cell in self._cells.values():
+            if cell not in self._suspended:
+                cell.resume()
+
+    def squeeze(self, path: str) -> None:
+        """Let the mailbox of an actor refuse user messages, as if it were full, until released.
+
+        This does not affect its control lane, or messages that wait already.
+
+        Raises:
+            NoSuchActor: If there is none.
+        """
+        self.cell(path).mailbox.squeeze()
+
+    def release(self, path: str) -> None:
+        """Let the mailbox of an actor accept messages again after `squeeze`.
+
+        Raises:
+            NoSuchActor: If there is none.
+        """
+        self.cell(path).mailbox.release()
+
+    def flight_recorder(self, path: str, count: int = FLIGHT_RECORDS) -> list[TraceRecord]:
+        """The last trace records of one actor, oldest first."""
+        return self.trace.last_of(path, count)
+
+    def introspect(self) -> Tree:
+        """The whole tree with states, queues, times and waits, as it is now."""
+        return self._root.introspect()
+
+
+def join(parent: str, name: str) -> str:
+    """The path of a child, like `/n1/peers/n2`. An empty name adds no level.
+
+    Raises:
+        ValueError: If the name holds a slash, a space or anything else that would make a path
+            ambiguous.
+    """
+    if not name:
+        return parent
+    if NAME.fullmatch(name) is None:
+        raise ValueError(f"an actor's name is 1 to 128 of A-Z a-z 0-9 . _ : @ [ ] -, not {name!r}")
+    return f"{parent}/{name}"

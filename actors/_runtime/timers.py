@@ -1,0 +1,192 @@
+"""The timers of all actors of a system, and the one task that fires them.
+
+Timers are keyed. Setting a key again replaces its timer, and voids a tick of the old one that is
+already on its way: each timer has a generation, and a tick is `claim`ed by key and generation when
+it would be handled. So cancelling always works, and at most one valid tick per key exists.
+
+One heap serves all actors. Moving a timer further away leaves its heap entry where it is, to be
+pushed again when it comes up. So an actor that moves its one timer after every batch does not grow
+the heap.
+
+The task waits for an alarm that is moved when an earlier timer is set, so a timer needs neither a
+task nor a scope. An idle actor that promises `never_waits` handles its tick in this task; any other
+gets it on its control lane.
+"""
+
+import heapq
+import math
+from collections.abc import Callable, Hashable
+from typing import Final, TypeAlias
+
+import attrs
+import trio
+
+from actors._messaging.envelope import Tick
+from actors._messaging.ref import Recipient
+from actors._runtime.alarm import Alarm, new_alarm
+
+Payload: TypeAlias = tuple[object, int]  # the message, and the id of the message that set the timer
+
+COMPACT_FROM: Final = 64  # with fewer heap entries, removing dead ones is not worth it
+
+
+@attrs.define(eq=False)
+class _Timer:
+    owner: Recipient
+    key: Hashable
+    generation: int
+    due: float
+    payload: Payload
+    queued_at: float = math.nan
+    """The time of its one valid heap entry; NaN once it has fired or was dropped."""
+
+
+@attrs.frozen
+class Due:
+    """A timer that has come up."""
+
+    owner: Recipient
+    key: Hashable
+    generation: int
+    payload: Payload
+
+
+class TimerTable:
+    """Timers by owner and key; it holds no clock and runs nothing."""
+
+    def __init__(self) -> None:
+        self._timers: dict[Recipient, dict[Hashable, _Timer]] = {}
+        self._heap: list[tuple[float, int, _Timer]] = []
+        self._generation = 0
+        self._queued = 0  # valid heap entries
+
+    def set(self, owner: Recipient, key: Hashable, due: float, payload: Payload) -> None:
+        """Set or move the timer of a key; `due` in seconds on the caller's clock."""
+        self._generation += 1
+        timers = self._timers.setdefault(owner, {})
+        timer = timers.get(key)
+        if timer is None:
+            timer = timers[key] = _Timer(owner, key, self._generation, due, payload)
+        else:
+            timer.generation, timer.due, timer.payload = self._generation, due, payload
+        if not timer.queued_at <= due:  # also true for NaN: there is no entry
+            self._push(timer)
+
+    def cancel(self, owner: Recipient, key: Hashable) -> bool:
+        """Drop the timer of a key, even if its tick is on its way; False if there was none."""
+        timer = self._timers.get(owner, {}).get(key)
+        return timer is not None and self.claim(owner, key, timer.generation)
+
+    def cancel_all(self, owner: Recipient) -> None:
+        """Drop all timers of an owner."""
+        for timer in self._timers.pop(owner, {}).values():
+            self._drop(timer)
+
+    def next_due(self) -> float:
+        """Return a time before which no timer comes up; `math.inf` without timers."""
+        while self._heap and self._stale(self._heap[0]):
+            heapq.heappop(self._heap)
+        return self._heap[0][0] if self._heap else math.inf
+
+    def pop_due(self, now: float) -> list[Due]:
+        """All timers that have come up, in order of time; each stays claimable."""
+        due: list[Due] = []
+        while self.next_due() <= now:
+            timer = heapq.heappop(self._heap)[2]
+            timer.queued_at = math.nan
+            self._queued -= 1
+            if timer.due > now:
+                self._push(timer)
+            else:
+                due.append(Due(timer.owner, timer.key, timer.generation, timer.payload))
+        return due
+
+    def claim(self, owner: Recipient, key: Hashable, generation: int) -> bool:
+        """Whether a tick is still valid; this uses it up."""
+        timers = self._timers.get(owner, {})
+        timer = timers.get(key)
+        if timer is None or timer.generation != generation:
+            return False
+        self._drop(timers.pop(key))
+        if not timers:
+            del self._timers[owner]
+        return True
+
+    def count(self, owner: Recipient) -> int:
+        """How many timers an owner has."""
+        return len(self._timers.get(owner, ()))
+
+    def __len__(self) -> int:
+        return sum(len(timers) for timers in self._timers.values())
+
+    def _push(self, timer: _Timer) -> None:
+        if math.isnan(timer.queued_at):
+            self._queued += 1
+        timer.queued_at = timer.due
+        self._generation += 1  # also the tie-breaker: equal times fire in the order they were set
+        heapq.heappush(self._heap, (timer.due, self._generation, timer))
+        if len(self._heap) > COMPACT_FROM and len(self._heap) > 2 * self._queued:
+            self._heap = [entry for entry in self._heap if not self._stale(entry)]
+            heapq.heapify(self._heap)
+
+    def _drop(self, timer: _Timer) -> None:
+        if not math.isnan(timer.queued_at):
+            timer.queued_at = math.nan
+            self._queued -= 1
+
+    @staticmethod
+    def _stale(entry: tuple[float, int, _Timer]) -> bool:
+        return entry[2].queued_at != entry[0]
+
+
+class Timers(TimerTable):
+    """The timers of one system; times are those of the trio clock."""
+
+    def __init__(self, tell_late: Callable[[float], None]) -> None:
+        """Create the timers.
+
+        `tell_late` is called at each wake-up with how late it is, in seconds.
+        """
+        super().__init__()
+        self._tell_late = tell_late
+        self._alarm: Alarm | None = None
+
+    def set(self, owner: Recipient, key: Hashable, due: float, payload: Payload) -> None:
+        """Set or move a timer."""
+        super().set(owner, key, due, payload)
+        if self._alarm is not None and due < self._alarm.due:
+            self._alarm.move(due)
+
+    def cancel(self, owner: Recipient, key: Hashable) -> bool:
+        """Drop a timer, even if its tick is on its way."""
+        found = super().cancel(owner, key)
+        if self._alarm is not None and self._alarm.due < (due := self.next_due()):
+            self._alarm.move(due)  # nothing to wake up for until then
+        return found
+
+    async def run(self) -> None:
+        """Fire timers until cancelled."""
+        self._alarm = alarm = new_alarm()
+        while True:
+            # next_due() is a lower bound: a timer that was moved away may wake us for nothing.
+            await alarm.wait(self.next_due())
+            now = trio.current_time()
+            self._tell_late(now - alarm.due)
+            took_over = False
+            for due in self.pop_due(now):
+                if took_over:
+                    await trio.lowlevel.checkpoint()  # that took a while: others first
+                took_over = self._fire(due)
+
+    def _fire(self, due: Due) -> bool:
+        """Let an idle actor handle its tick here; return whether it could."""
+        owner, (message, cause), trace = due.owner, due.payload, due.owner.trace
+        envelope = (message, trace.new_id(), cause, 0, trace.clock(), None, 0)
+        handle_now = owner.free()
+        if handle_now is not None and self.claim(owner, due.key, due.generation):
+            handle_now(envelope, "timer")
+            return True
+        owner.record("timer", envelope)
+        if handle_now is None and not owner.mailbox.closed:  # it may have ended a moment ago
+            owner.mailbox.put_control(Tick(due.key, due.generation, envelope))
+        return handle_now is not None

@@ -1,0 +1,108 @@
+"""The stream that all views of traces are made of: entries of any number of files, filtered.
+
+An entry is a plain tuple, not a class: a million of them pass here in a few seconds. Filters work
+on the records of each file before the files are merged, so that only what is shown is merged.
+"""
+
+import heapq
+from collections import deque
+from collections.abc import Iterable, Iterator
+from typing import Final, TypeAlias
+
+import attrs
+
+from actors._errors import TraceFormatError
+from actors._trace import Record
+from actors._trace_files.reader import TraceReader
+
+Entry: TypeAlias = tuple[float, str, Record]
+"""Wall-clock time by the anchor of the node, in seconds; the node; the record."""
+
+# Indices of the fields in a record, for code that needs only one or two of them.
+KIND: Final = 2
+ACTOR: Final = 3
+MESSAGE_ID: Final = 5
+CAUSE_ID: Final = 6
+CHAIN_ID: Final = 7
+TYPE: Final = 8
+QUEUE_LEN: Final = 9
+WAITED: Final = 10
+TOOK: Final = 11
+OUTCOME: Final = 12
+
+
+@attrs.frozen(kw_only=True)
+class Filter:
+    """Which records are shown; None for any."""
+
+    chain: int | None = None
+    actor: str | None = None
+    """A path: this actor and all below it."""
+    type: str | None = None
+    node: str | None = None
+    carriers: bool = False
+    """Whether to include the messages that carried the requests of the chain; see `with_carriers`.
+    """
+
+    def of_file(self, node: str, records: Iterable[Record]) -> Iterable[Record]:
+        """The records of one node that are shown."""
+        if self.node is not None and node != self.node:
+            deque(records, maxlen=0)  # read to the end: damage is reported
+            return ()
+        if self.actor is not None or self.type is not None:
+            records = self._of_actor_and_type(records)
+        if self.chain is None:
+            return records
+        if self.carriers:
+            return with_carriers(records, self.chain)
+        chain = self.chain
+        return (record for record in records if record[CHAIN_ID] == chain)
+
+    def _of_actor_and_type(self, records: Iterable[Record]) -> Iterator[Record]:
+        path = None if self.actor is None else self.actor.rstrip("/")
+        below = f"{path}/"
+        for record in records:
+            if self.type is not None and record[TYPE] != self.type:
+                continue
+            if path is None or record[ACTOR] == path or record[ACTOR].startswith(below):
+                yield record
+
+
+def with_carriers(records: Iterable[Record], chain: int) -> Iterator[Record]:
+    """Yield the records of a chain, and the handling of each message during which it was noted.
+
+    Requests that travel in batches are only noted. But it concerns them, too, if the batch had to
+    wait or took long. An actor makes its notes while it handles the message that it took last.
+    """
+    in_hand: dict[str, Record] = {}  # messages being handled, by actor, if not of this chain
+    shown: dict[str, int] = {}  # the ids of those among them that are shown
+    for record in records:
+        kind, actor = record[KIND], record[ACTOR]
+        if record[CHAIN_ID] == chain:
+            if kind == "deliver":
+                in_hand.pop(actor, None)
+            elif kind == "note" and (carrier := in_hand.pop(actor, None)) is not None:
+                shown[actor] = carrier[MESSAGE_ID]
+                yield carrier
+            yield record
+        elif kind == "deliver":
+            in_hand[actor] = record
+        elif kind in {"handle", "fail"}:
+            in_hand.pop(actor, None)
+            if shown.pop(actor, None) == record[MESSAGE_ID]:
+                yield record
+
+
+def entries_of(reader: TraceReader, wanted: Filter, errors: list[str]) -> Iterator[Entry]:
+    """Yield the wanted entries of one file as far as it is good; add any error to `errors`."""
+    anchor_s, node = reader.header.anchor_s, reader.header.node
+    try:
+        for record in wanted.of_file(node, reader.raw()):
+            yield anchor_s + record[1], node, record
+    except (TraceFormatError, OSError) as error:
+        errors.append(str(error))
+
+
+def merged(streams: list[Iterator[Entry]]) -> Iterator[Entry]:
+    """Yield all entries in order of time, as far as each file is in order."""
+    return streams[0] if len(streams) == 1 else heapq.merge(*streams)

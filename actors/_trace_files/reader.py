@@ -1,0 +1,207 @@
+"""Reads trace files of any size as streams, in the memory of one chunk.
+
+All good records of a file are returned. The rest is refused, with the byte at which it begins:
+wrong types, invalid times, objects of absurd size. `_show_follow` reads growing files with the same
+decoder.
+"""
+
+import itertools
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final, Self
+
+import attrs
+import msgpack
+
+from actors._errors import TraceFormatError
+from actors._trace import Record, TraceRecord
+from actors._trace_files.writer import FORMAT, VERSION
+
+READ_BYTES: Final = 64 << 10
+RECORD_BYTES_MAX: Final = 64 << 10  # for one object
+ITEMS_MAX: Final = 64  # in one array or map
+TIME_MAX_S: Final = 1e11  # longest time, span or anchor: sums stay dates (until the year 6300)
+
+# `at`, `waited` and `took` may be integers; all else has one type, and True is no number.
+_NUMBER: Final = (int, float)
+_TYPES: Final = frozenset(
+    itertools.product(
+        (int,), _NUMBER, (str,), (str,), (int,), (int,), (int,), (int,), (str,), (int,), _NUMBER,
+        _NUMBER, (str,), (int,),
+    )
+)  # fmt: skip
+
+
+@attrs.frozen
+class TraceHeader:
+    """The header of a trace file."""
+
+    node: str
+    boot_id: int
+    anchor_s: float
+    """Wall clock minus the clock of the records, in seconds."""
+
+
+class Decoder:
+    """Decodes the bytes of one file into its header and its records.
+
+    Attributes:
+        name: The file, for messages.
+        header: The header, once it has been decoded.
+        end: The byte at which the last good object ended.
+    """
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.header: TraceHeader | None = None
+        self.end = 0
+        self._fed = 0
+        self._unpacker = msgpack.Unpacker(
+            use_list=False,
+            max_buffer_size=4 * RECORD_BYTES_MAX,
+            max_str_len=RECORD_BYTES_MAX,
+            max_bin_len=RECORD_BYTES_MAX,
+            max_array_len=ITEMS_MAX,
+            max_map_len=ITEMS_MAX,
+            max_ext_len=ITEMS_MAX,
+        )
+
+    @property
+    def whole(self) -> bool:
+        """Whether the data so far ends with a complete object."""
+        return self.end == self._fed
+
+    def feed(self, data: bytes) -> None:
+        """Add at most `READ_BYTES` more of the file; then use up `records`.
+
+        Raises:
+            TraceFormatError: If the file does not begin with the header of a trace.
+        """
+        self._fed += len(data)
+        unpacker = self._unpacker
+        try:
+            unpacker.feed(data)
+            if self.header is None:
+                for raw in unpacker:
+                    self.header = _header_of(self.name, raw)
+                    self.end = unpacker.tell()
+                    break
+        except (ValueError, msgpack.UnpackException) as error:
+            raise self._bad(error) from error
+        if self.header is None and self._fed > RECORD_BYTES_MAX:
+            raise self._bad("no header")
+
+    def records(self) -> Iterator[Record]:
+        """Yield the next complete records.
+
+        Raises:
+            TraceFormatError: After the last good record, if anything else follows it.
+        """
+        if self.header is None:
+            return
+        tell = self._unpacker.tell
+        try:
+            for raw in self._unpacker:
+                if not _is_record(raw):
+                    raise TraceFormatError(f"{self.name}: no trace record at byte {self.end}")
+                self.end = tell()
+                yield raw
+        except (ValueError, msgpack.UnpackException) as error:
+            raise self._bad(error) from error
+        if self._fed - self.end > RECORD_BYTES_MAX:
+            raise self._bad("an object that is too long")
+
+    def finish(self) -> None:
+        """Check that the file may end here.
+
+        Raises:
+            TraceFormatError: If it ends in the middle of a record.
+        """
+        if not self.whole:
+            raise TraceFormatError(
+                f"{self.name}: cut off in the middle of the record at byte {self.end} of "
+                f"{self._fed}"
+            )
+
+    def _bad(self, what: object) -> TraceFormatError:
+        if self.header is None:
+            return TraceFormatError(f"{self.name}: not a trace file")
+        return TraceFormatError(f"{self.name}: bad data at byte {self.end}: {what}")
+
+
+class TraceReader:
+    """Reads one trace file as a stream; close it or use it in a `with`.
+
+    Raises:
+        OSError: If the file cannot be opened.
+        TraceFormatError: If it is no trace file of this version.
+    """
+
+    def __init__(self, path: str | Path) -> None:
+        self.path = Path(path)
+        self._file = self.path.open("rb")
+        self._decoder = Decoder(str(self.path))
+        try:
+            self.header = self._read_header()
+        except (OSError, TraceFormatError):
+            self._file.close()
+            raise
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._file.close()
+
+    def __iter__(self) -> Iterator[TraceRecord]:
+        """Yield the records in the order in which they were written.
+
+        Raises:
+            TraceFormatError: After the last good record, if anything else follows it.
+        """
+        return (TraceRecord(*record) for record in self.raw())
+
+    def raw(self) -> Iterator[Record]:
+        """Yield the records as plain tuples, which is several times cheaper."""
+        decoder, read = self._decoder, self._file.read
+        yield from decoder.records()
+        while chunk := read(READ_BYTES):
+            decoder.feed(chunk)
+            yield from decoder.records()
+        decoder.finish()
+
+    def _read_header(self) -> TraceHeader:
+        decoder = self._decoder
+        while decoder.header is None:
+            chunk = self._file.read(READ_BYTES)
+            if not chunk:
+                decoder.finish()
+                raise TraceFormatError(f"{self.path}: not a trace file")
+            decoder.feed(chunk)
+        return decoder.header
+
+
+def _header_of(name: str, raw: Any) -> TraceHeader:
+    if not isinstance(raw, dict) or raw.get("format") != FORMAT:
+        raise TraceFormatError(f"{name}: not a trace file")
+    if raw.get("version") != VERSION:
+        raise TraceFormatError(
+            f"{name}: version {raw.get('version')!r:.20} of the format; this reads {VERSION}: "
+            "use the release that wrote it"
+        )
+    node, boot_id, anchor_s = raw.get("node"), raw.get("boot_id"), raw.get("anchor_s")
+    if not (isinstance(node, str) and isinstance(boot_id, int) and isinstance(anchor_s, float)):
+        raise TraceFormatError(f"{name}: the header lacks node, boot_id or anchor_s")
+    if not -TIME_MAX_S < anchor_s < TIME_MAX_S:
+        raise TraceFormatError(f"{name}: the anchor {anchor_s} is no time")
+    return TraceHeader(node, boot_id, anchor_s)
+
+
+def _is_record(raw: Any) -> bool:
+    return (
+        raw.__class__ is tuple
+        and tuple(map(type, raw)) in _TYPES
+        and -TIME_MAX_S < raw[1] < TIME_MAX_S
+        and -TIME_MAX_S < raw[10] < TIME_MAX_S
+        and -TIME_MAX_S < raw[11] < TIME_MAX_S
+    )

@@ -1,0 +1,1 @@
+"""The views of trace files that `python -m actors` prints."""

@@ -1,0 +1,151 @@
+"""Trace files while they are written: like `tail -f`, over several files at once.
+
+Files are polled in rounds. The new entries of a round, from all files, are shown in order of time.
+A node writes its records within 100 ms, so the order between rounds may be off by as much. A file
+may not exist yet. A node that restarts overwrites its file, which is then read from its start
+again.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
+from typing import IO, Final
+
+from actors._errors import TraceFormatError
+from actors._trace import Record
+from actors._trace_files.entries import Entry, Filter
+from actors._trace_files.reader import READ_BYTES, Decoder
+
+ROUND_S: Final = 0.2
+LAST: Final = 20  # entries shown at the start, of all that the files hold
+CHUNKS_MAX: Final = 16  # most for one file and round, so that no file delays the others
+HEAD_BYTES: Final = 256  # beginning of a file that shows whether it was overwritten
+
+
+class FollowedFile:
+    """A trace file that is read while it grows; it may be missing, or replaced by a new one.
+
+    Attributes:
+        behind: Whether the last round left something unread, because it had reached its limit.
+    """
+
+    def __init__(self, name: str, wanted: Filter, complain: Callable[[str], None]) -> None:
+        self.name = name
+        self.behind = False
+        self._wanted = wanted
+        self._complain = complain
+        self._file: IO[bytes] | None = None
+        self._head = b""
+        self._decoder = Decoder(name)
+        self._broken = False
+        self._missing = False
+
+    def close(self) -> None:
+        """Close the file, if it is open."""
+        if self._file is not None:
+            self._file.close()
+            self._file = None
+
+    def read(self) -> list[Entry]:
+        """The wanted entries that were written since the last time."""
+        self.behind = False
+        try:
+            if self._file is not None and self._begun_anew():
+                self.close()
+            if self._file is None:
+                self._open()
+            self._missing = False
+            return [] if self._broken else self._read_on()
+        except FileNotFoundError:
+            if not self._missing:
+                self._complain(f"{self.name}: not there yet; waiting for it")
+            self._missing = True
+        except OSError as error:
+            if not self._broken:
+                self._complain(f"{self.name}: {error.strerror}")
+            self._broken = True
+        return []
+
+    def _open(self) -> None:
+        self._file = Path(self.name).open("rb")  # noqa: SIM115  # `close` closes it
+        self._head = b""
+        self._decoder = Decoder(self.name)
+        self._broken = False
+
+    def _begun_anew(self) -> bool:
+        """Whether the file was replaced or overwritten.
+
+        The header has the boot id of the node, so even a new file that has already grown as long as
+        the old one differs in its first bytes.
+        """
+        assert self._file is not None
+        try:
+            with Path(self.name).open("rb") as now:
+                return not now.read(HEAD_BYTES).startswith(self._head)
+        except FileNotFoundError:
+            return False  # removed: the open file may still grow
+
+    def _read_on(self) -> list[Entry]:
+        assert self._file is not None
+        entries: list[Entry] = []
+        try:
+            for _ in range(CHUNKS_MAX):
+                chunk = self._file.read(READ_BYTES)
+                if not chunk:
+                    return entries
+                self._head += chunk[: HEAD_BYTES - len(self._head)]
+                self._decoder.feed(chunk)
+                entries += self._decoded()
+        except TraceFormatError as error:
+            self._complain(str(error))
+            self._broken = True
+            return entries
+        self.behind = True
+        return entries
+
+    def _decoded(self) -> Iterator[Entry]:
+        """The wanted entries that are complete."""
+        records: Iterable[Record] = self._decoder.records()
+        header = self._decoder.header
+        if header is not None:
+            for record in self._wanted.of_file(header.node, records):
+                yield header.anchor_s + record[1], header.node, record
+
+
+def follow(
+    names: list[str],
+    wanted: Filter,
+    wait: Callable[[float], None],
+    complain: Callable[[str], None],
+) -> Iterator[list[Entry]]:
+    """Yield the new entries of all files, round by round, without end.
+
+    Args:
+        names: The files.
+        wanted: Selects the entries to show.
+        wait: Called between rounds, with the seconds to wait.
+        complain: Called once for each file that is missing or bad.
+    """
+    files = [FollowedFile(name, wanted, complain) for name in names]
+    try:
+        yield _catch_up(files)
+        while True:
+            entries = [entry for file in files for entry in file.read()]
+            entries.sort()
+            yield entries
+            if not any(file.behind for file in files):
+                wait(ROUND_S)
+    finally:
+        for file in files:
+            file.close()
+
+
+def _catch_up(files: list[FollowedFile]) -> list[Entry]:
+    """Return the last entries of all files at the start."""
+    last: deque[Entry] = deque(maxlen=LAST)
+    for file in files:
+        while True:
+            last = deque(sorted([*last, *file.read()]), maxlen=LAST)
+            if not file.behind:
+                break
+    return list(last)

@@ -1,0 +1,86 @@
+"""Builds Mermaid sequence diagrams step by step, with any names in them.
+
+Mermaid parses its text with patterns that fail on many characters, some of them anywhere in a line
+(`%%{`, `;`, `#`). So everything except plain letters, digits and a few signs is written as
+character codes, and participants get short ids. A diagram is bounded, because Mermaid refuses more
+than 50,000 characters, and a thousand arrows are unreadable.
+"""
+
+import re
+from collections.abc import Iterator
+from typing import Final
+
+import attrs
+
+from actors._views.lines import printable
+
+STEPS_MAX: Final = 400
+CHARS_MAX: Final = 45_000
+PARTICIPANTS_MAX: Final = 32
+LINE_CHARS: Final = 64  # an upper limit for the text around the names in a line
+TEXT_MAX: Final = 120  # characters of one name or text, before they are coded
+
+_RISKY: Final = re.compile(r"[^A-Za-z0-9 _./+,()=-]")
+
+
+def coded(text: str) -> str:
+    """Escape a text so that it is shown as it is anywhere in a diagram; long texts are cut."""
+    if len(text) > TEXT_MAX:
+        text = text[: TEXT_MAX - 3] + "..."
+    return _RISKY.sub(lambda match: f"#{ord(match[0])};", printable(text))
+
+
+@attrs.define
+class Diagram:
+    """The steps and participants of a diagram.
+
+    Attributes:
+        left_out: How many steps did not fit.
+    """
+
+    title: str
+    left_out: int = 0
+    _names: dict[tuple[str, str], str] = attrs.field(factory=dict)
+    _steps: list[str] = attrs.field(factory=list)
+    _chars: int = 0
+
+    def arrow(self, source: tuple[str, str], sign: str, target: tuple[str, str], text: str) -> None:
+        """Add an arrow from one participant to another, each a box and a name in it."""
+        self._step([source, target], f"%s{sign}%s: {coded(text)}")
+
+    def note(self, over: tuple[str, str], text: str) -> None:
+        """A step that is a note on one participant."""
+        self._step([over], f"Note over %s: {coded(text)}")
+
+    def _step(self, takers: list[tuple[str, str]], form: str) -> None:
+        new = dict.fromkeys(taker for taker in takers if taker not in self._names)
+        chars = self._chars + LINE_CHARS + len(form)
+        chars += sum(LINE_CHARS + len(coded(box)) + len(coded(name)) for box, name in new)
+        if (
+            len(self._names) + len(new) > PARTICIPANTS_MAX
+            or len(self._steps) >= STEPS_MAX
+            or chars > CHARS_MAX
+        ):
+            self.left_out += 1
+            return
+        for taker in new:
+            self._names[taker] = f"p{len(self._names) + 1}"
+        self._steps.append(form % tuple(self._names[taker] for taker in takers))
+        self._chars = chars
+
+    def lines(self) -> Iterator[str]:
+        """The text of the diagram."""
+        yield "sequenceDiagram"
+        yield f"    title {coded(self.title)}"
+        boxes: dict[str, list[tuple[str, str]]] = {"": []}  # who is in none comes first
+        for name, participant in self._names.items():
+            boxes.setdefault(name[0], []).append((participant, name[1]))
+        for box, members in boxes.items():
+            if box:
+                yield f"    box transparent {coded(box)}"
+            yield from (f"    participant {id_} as {coded(name)}" for id_, name in members)
+            if box:
+                yield "    end"
+        yield from (f"    {step}" for step in self._steps)
+        if self.left_out and self._names:
+            yield f"    Note over p1: ... and {self.left_out} more steps that found no room here"

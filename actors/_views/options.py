@@ -1,0 +1,52 @@
+"""The command line of `python -m actors`."""
+
+import argparse
+
+from actors._trace_files.ids import ids_of
+from actors._views.slow import COUNT, COUNT_MAX
+
+
+def parse(argv: list[str] | None = None) -> argparse.Namespace:
+    """The arguments, checked; bad ones end the program with a message and status 2."""
+    parser = _parser()
+    args = parser.parse_args(argv)
+    args.chains = () if args.chain is None else ids_of(args.chain)
+    if args.chain is not None and not args.chains:
+        parser.error(f"argument --chain: {args.chain!r:.80} is no id: ids are hexadecimal")
+    for shape in ("tree", "sequence"):
+        if getattr(args, shape) and args.chain is None:
+            parser.error(f"--{shape} shows one request: say which with --chain ID")
+    for shape in ("sequence", "perfetto"):
+        if getattr(args, shape) and args.json:
+            parser.error(f"--{shape} has a format of its own: leave --json out")
+    return args
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
+        prog="python -m actors", description="Show trace files of actor systems."
+    )
+    add = parser.add_argument
+    add("files", nargs="+", metavar="TRACE", help="trace files, one a node")
+    add("--chain", metavar="ID", help="only this request, in any form that is shown")
+    add("--actor", metavar="PATH", help="only this actor and those below it")
+    add("--type", metavar="T", help="only messages of this type")
+    add("--node", metavar="N", help="only this node")
+    add("--json", action="store_true", help="one JSON object a line")
+    view = parser.add_mutually_exclusive_group().add_argument
+    view("--tree", action="store_true", help="one request as a tree; needs --chain")
+    view("--sequence", action="store_true", help="one request in Mermaid; needs --chain")
+    view("--stats", action="store_true", help="statistics per actor")
+    view(
+        "--slow", type=_count, nargs="?", const=COUNT, metavar="N",
+        help=f"the N longest waits and handlings ({COUNT}); put it after the files",
+    )  # fmt: skip
+    view("--perfetto", metavar="OUT.json", help="write a file for ui.perfetto.dev")
+    view("--follow", action="store_true", help="the last records, and new ones until Ctrl-C")
+    return parser
+
+
+def _count(text: str) -> int:
+    if text.isascii() and text.isdigit() and 1 <= int(text[:7]) <= COUNT_MAX:
+        return int(text)
+    raise argparse.ArgumentTypeError(f"{text!r} is no number from 1 to {COUNT_MAX:,}")

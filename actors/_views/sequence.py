@@ -1,0 +1,208 @@
+"""One request as a Mermaid sequence diagram over nodes and actors.
+
+An arrow leads from the actor that handled the cause to the one that took the message, at the time
+when it was taken. The arrow of a message that no actor took ends in a cross. A note about a request
+is drawn as an arrow if another actor noted its cause, else as a note. Messages that carried the
+request in a batch are notes with their waits.
+
+Nodes have their own clocks. Times are those of the node's clock, but an effect at another node is
+never drawn above its cause.
+"""
+
+import itertools
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+import attrs
+
+from actors._trace import Record
+from actors._trace_files.entries import ACTOR, CAUSE_ID, CHAIN_ID, KIND, MESSAGE_ID, OUTCOME, Entry
+from actors._views.lines import time_text
+from actors._views.mermaid import Diagram
+
+RECORDS_MAX: Final = 20_000  # of one chain that are kept; further ones are only counted
+TICK_S: Final = 1e-6  # added when a clock that is behind is moved forward
+OUTSIDE: Final = ("", "outside")  # the sender of messages whose cause is not in the chain
+HANDLED: Final = "->>"
+LOST: Final = "-x"
+ANSWERED: Final = "-->>"
+UNANSWERED: Final = "--x"
+_ARRIVED: Final = frozenset({"deliver", "drop", "dead"})
+
+Place = tuple[str, str]  # node and actor
+
+
+def diagram(entries: Iterable[Entry], chain: int, nodes: set[str]) -> Iterator[str]:
+    """Return the lines of the diagram of one chain.
+
+    Args:
+        entries: The entries of the chain and of its carriers.
+        chain: Its id.
+        nodes: The nodes whose records are complete. If one of them has no record of a message, the
+            message did not arrive there.
+    """
+    stream = iter(entries)
+    kept = list(itertools.islice(stream, RECORDS_MAX))
+    left_out = sum(1 for _ in stream)
+    if not kept:
+        return iter(())
+    drawing = _Drawing.of(_causes_first(kept), chain, nodes)
+    for entry in drawing.entries:
+        drawing.draw(entry)
+    drawing.diagram.left_out += left_out
+    return drawing.diagram.lines()
+
+
+def _causes_first(entries: list[Entry]) -> list[Entry]:
+    """Sort entries by time, after moving all entries of nodes whose clock is behind."""
+    late_s = _clocks_behind(entries)
+    keyed = [(entry[0] + late_s[entry[1]], number) for number, entry in enumerate(entries)]
+    return [entries[number] for _, number in sorted(keyed)]
+
+
+def _clocks_behind(entries: list[Entry]) -> dict[str, float]:
+    """Return how far each node's clock must move forward so that no effect precedes its cause."""
+    taken: dict[int, Entry] = {}
+    for entry in entries:
+        if entry[2][KIND] in {"deliver", "note"}:
+            taken.setdefault(entry[2][MESSAGE_ID], entry)
+    edges = [
+        (cause[1], cause[0], entry[1], entry[0])
+        for entry in entries
+        if entry[2][CAUSE_ID] and (cause := taken.get(entry[2][CAUSE_ID])) is not None
+    ]
+    late_s = dict.fromkeys((node for _, node, _ in entries), 0.0)
+    for _ in late_s:  # a line of causes passes each node once before it comes back to one
+        for cause_node, cause_s, node, wall_s in edges:
+            missing_s = cause_s + late_s[cause_node] - wall_s - late_s[node]
+            if missing_s > 0 and cause_node != node:
+                late_s[node] += missing_s + TICK_S
+    return late_s
+
+
+@attrs.define
+class _Drawing:
+    """The messages seen so far, while the records are drawn one after the other."""
+
+    chain: int
+    begin_s: float
+    entries: list[Entry]
+    diagram: Diagram
+    arrived: set[int]
+    """Messages that were taken, dropped or dead letters: no arrow is drawn for their `send`."""
+    received: set[tuple[int, str]]
+    """Cause and node of all records: the causes that each node has seen."""
+    nodes: set[str]
+    places: dict[int, Place] = attrs.field(factory=dict)
+    """The actor that handled or noted each message."""
+    senders: dict[int, Place] = attrs.field(factory=dict)
+
+    @classmethod
+    def of(cls, entries: list[Entry], chain: int, nodes: set[str]) -> "_Drawing":
+        begin_s = entries[0][0]
+        records = [(node, record) for _, node, record in entries]
+        return cls(
+            chain=chain,
+            begin_s=begin_s,
+            entries=entries,
+            diagram=Diagram(f"chain {chain:x} at {time_text(begin_s)}"),
+            arrived={record[MESSAGE_ID] for _, record in records if record[KIND] in _ARRIVED},
+            received={(record[CAUSE_ID], node) for node, record in records},
+            nodes=nodes,
+        )
+
+    def draw(self, entry: Entry) -> None:
+        wall_s, node, record = entry
+        place = node, record[ACTOR] or "-"
+        at = f"{(wall_s - self.begin_s) * 1000:+.3f} ms"
+        if record[CHAIN_ID] != self.chain:
+            self._carrier(place, at, record)
+            return
+        if record[CAUSE_ID] in self.places:
+            self.senders.setdefault(record[MESSAGE_ID], self.places[record[CAUSE_ID]])
+        match record[KIND]:
+            case "send":
+                self._send(place, at, record)
+            case "deliver":
+                self._deliver(place, at, record)
+            case "drop" | "dead":
+                self._lost(place, at, record)
+            case "reply" | "expire" | "late":
+                self._answer(place, at, record)
+            case "note":
+                self._note(place, at, record)
+            case "handle":
+                self.diagram.note(place, f"{at} {_words(record, 'handled')}")
+            case _:
+                self.diagram.note(place, f"{at} {_words(record, record[KIND])}")
+
+    def _carrier(self, place: Place, at: str, record: Record) -> None:
+        what = "taken out" if record[KIND] == "deliver" else "handled"
+        self.diagram.note(place, f"{at} {_words(record, what)}")
+
+    def _send(self, place: Place, at: str, record: Record) -> None:
+        if record[MESSAGE_ID] not in self.arrived:
+            self._arrow(LOST, place, f"{at} {_words(record, 'sent, never taken out')}", record)
+
+    def _deliver(self, place: Place, at: str, record: Record) -> None:
+        self._arrow(HANDLED, place, f"{at} {_words(record)}", record)
+        self.places[record[MESSAGE_ID]] = place
+
+    def _lost(self, place: Place, at: str, record: Record) -> None:
+        text = f"{at} {_words(record, record[KIND])}"
+        if record[MESSAGE_ID] in self.places:  # it was being handled
+            self.diagram.note(place, text)
+        else:
+            self._arrow(LOST, place, text, record)
+
+    def _answer(self, place: Place, at: str, record: Record) -> None:
+        asker = self.senders.get(record[MESSAGE_ID], OUTSIDE)
+        sign = ANSWERED if record[KIND] == "reply" else UNANSWERED
+        self.diagram.arrow(place, sign, asker, f"{at} {_words(record, record[KIND])}")
+
+    def _note(self, place: Place, at: str, record: Record) -> None:
+        text = f"{at} {_words(record)}"
+        message_id, cause_id = record[MESSAGE_ID], record[CAUSE_ID]
+        if cause_id not in self.places and message_id == self.chain:
+            self.diagram.arrow(OUTSIDE, HANDLED, place, text)  # the request itself
+        elif self.places.get(cause_id, place) != place:
+            self._arrow(HANDLED, place, text, record)
+        else:
+            self._noted_here(place, text, record)
+        if message_id:
+            self.places.setdefault(message_id, place)
+
+    def _noted_here(self, place: Place, text: str, record: Record) -> None:
+        """Draw a note.
+
+        If it names a node that has noted nothing, the message was lost on the way.
+        """
+        node, message_id, outcome = place[0], record[MESSAGE_ID], record[OUTCOME]
+        known = outcome in self.nodes and outcome != node and message_id
+        if known and (message_id, outcome) not in self.received:
+            there = outcome, _on_node(place[1], node, outcome)
+            self.diagram.arrow(place, LOST, there, f"{text}, no record of it there")
+        else:
+            self.diagram.note(place, text)
+
+    def _arrow(self, sign: str, place: Place, text: str, record: Record) -> None:
+        source = self.senders.get(record[MESSAGE_ID]) if record[MESSAGE_ID] else None
+        source = source or self.places.get(record[CAUSE_ID], OUTSIDE)
+        self.diagram.arrow(source, sign, place, text)
+
+
+def _on_node(actor: str, node: str, other: str) -> str:
+    """The path of the same actor of another node."""
+    head = f"/{node}/"
+    return f"/{other}/{actor.removeprefix(head)}" if actor.startswith(head) else actor
+
+
+def _words(record: Record, what: str = "") -> str:
+    """Describe a record: type, event, times of waiting and handling, and outcome."""
+    _, _, _, _, _, _, _, _, type_name, _, waited, took, outcome, _ = record
+    parts = [type_name, what]
+    if waited:
+        parts.append(f"waited {waited * 1000:.3f} ms")
+    if took:
+        parts.append(f"took {took * 1000:.3f} ms")
+    return " ".join(part for part in [*parts, outcome] if part)

@@ -1,0 +1,103 @@
+"""The slowest messages of a trace: the longest waits, handlings and requests."""
+
+import heapq
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+import attrs
+
+from actors._trace_files.entries import Entry
+from actors._views.columns import aligned
+from actors._views.lines import fields_json, printable, time_text
+
+COUNT: Final = 20
+COUNT_MAX: Final = 100_000
+TITLES: Final = {
+    "wait": "longest waits in a mailbox",
+    "handling": "longest handlings",
+    "note": "longest times noted by the application",
+}
+HEADINGS: Final = ("ms", "since", "node", "actor", "type", "id", "cause", "chain", "outcome")
+LEFT: Final = frozenset(range(1, len(HEADINGS)))
+
+
+@attrs.define
+class Slowest:
+    """The longest entries of one sort, as a heap with the shortest on top."""
+
+    count: int
+    found: list[tuple[float, int, Entry]] = attrs.field(factory=list)
+    _seen: int = 0
+
+    def add(self, length_s: float, entry: Entry) -> None:
+        """Keep the entry if it is one of the longest; of equal ones the first."""
+        self._seen += 1
+        item = (length_s, -self._seen, entry)
+        if len(self.found) < self.count:
+            heapq.heappush(self.found, item)
+        elif item > self.found[0]:
+            heapq.heapreplace(self.found, item)
+
+    @property
+    def least_s(self) -> float:
+        """Entries that are not longer than this need not be added."""
+        return self.found[0][0] if len(self.found) == self.count else 0.0
+
+    def longest_first(self) -> list[tuple[float, Entry]]:
+        """Lengths and entries."""
+        return [(length_s, entry) for length_s, _, entry in sorted(self.found, reverse=True)]
+
+
+def gather(entries: Iterable[Entry], count: int) -> dict[str, Slowest]:
+    """Return the `count` longest entries of each sort in `TITLES`. They may come in any order."""
+    slowest = {sort: Slowest(count) for sort in TITLES}
+    waits, handlings, notes = slowest.values()
+    wait_s = handling_s = note_s = 0.0
+    for entry in entries:
+        _, _, kind, _, _, _, _, _, _, _, waited, took, _, _ = entry[2]
+        if kind == "deliver":
+            if waited > wait_s:
+                waits.add(waited, entry)
+                wait_s = waits.least_s
+        elif kind == "handle":
+            if took > handling_s:
+                handlings.add(took, entry)
+                handling_s = handlings.least_s
+        elif kind == "note" and took > note_s:
+            notes.add(took, entry)
+            note_s = notes.least_s
+    return slowest
+
+
+def tables(slowest: dict[str, Slowest]) -> Iterator[str]:
+    """Yield a table for each sort that has entries."""
+    filled = {sort: found for sort, found in slowest.items() if found.found}
+    for number, (sort, found) in enumerate(filled.items()):
+        if number:
+            yield ""
+        yield TITLES[sort]
+        rows = [_row(length_s, entry) for length_s, entry in found.longest_first()]
+        yield from aligned([HEADINGS, *rows], LEFT)
+
+
+def _row(length_s: float, entry: Entry) -> tuple[str, ...]:
+    wall_s, node, record = entry
+    _, _, _, actor, incarnation, message_id, cause_id, chain_id, type_name, _, _, _, outcome, _ = (
+        record
+    )
+    return (
+        f"{length_s * 1000:.3f}",
+        time_text(wall_s - length_s),
+        printable(node),
+        printable(f"{actor or '-'}.{incarnation}"),
+        printable(type_name or "-"),
+        *(f"{value:x}" if value else "-" for value in (message_id, cause_id, chain_id)),
+        printable(outcome),
+    )
+
+
+def as_json_lines(slowest: dict[str, Slowest]) -> Iterator[str]:
+    """One object each: `slow` (its sort), `seconds`, and the fields of the record."""
+    for sort, found in slowest.items():
+        for length_s, entry in found.longest_first():
+            yield f'{{"slow": "{sort}", "seconds": {length_s}, {fields_json(entry)}}}'

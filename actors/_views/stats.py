@@ -1,0 +1,105 @@
+"""Statistics per actor from a stream of trace records; memory grows with the actors only."""
+
+import json
+from collections.abc import Iterable, Iterator
+from typing import Any, Final
+
+import attrs
+
+from actors._trace_files.entries import Entry
+from actors._views.columns import aligned
+from actors._views.histogram import TimeHistogram
+from actors._views.lines import printable
+
+ACTORS_MAX: Final = 10_000  # that have a line of their own
+FURTHER: Final = "(further actors)"
+PERCENTILES: Final = (("p50", 0.5), ("p90", 0.9), ("p99", 0.99))
+HEADINGS: Final = (
+    "actor", "handled", "wait ms p50", "p90", "p99", "max", "take ms p50", "p90", "p99", "max",
+    "depth", "drops", "dead", "restarts", "other",
+)  # fmt: skip
+LEFT: Final = frozenset({0, len(HEADINGS) - 1})
+OWN_COLUMN: Final = frozenset({"send", "deliver", "handle", "drop", "dead", "restart"})
+
+
+@attrs.define
+class ActorSums:
+    """The sums over the records of one actor."""
+
+    kinds: dict[str, int] = attrs.field(factory=dict)
+    """How many records of each kind."""
+    waits: TimeHistogram = attrs.field(factory=TimeHistogram)
+    """The time in the queue of each message that was taken out."""
+    takes: TimeHistogram = attrs.field(factory=TimeHistogram)
+    """The time of each handling."""
+    depth_max: int = 0
+    """The most messages seen in the mailbox."""
+
+
+def sum_up(entries: Iterable[Entry]) -> dict[str, ActorSums]:
+    """The sums by path, in order of path. The entries may come in any order."""
+    actors: dict[str, ActorSums] = {}
+    for _, _, record in entries:
+        _, _, kind, path, _, _, _, _, _, queue_len, waited, took, _, _ = record
+        sums = actors.get(path)
+        if sums is None:
+            # A file may hold any number of sessions that came and went.
+            name = path if len(actors) < ACTORS_MAX else FURTHER
+            sums = actors.setdefault(name, ActorSums())
+        sums.kinds[kind] = sums.kinds.get(kind, 0) + 1
+        if queue_len > sums.depth_max:  # noqa: PLR1730  # max() costs three times as much here
+            sums.depth_max = queue_len
+        if kind == "deliver":
+            sums.waits.add(waited)
+        elif kind == "handle":
+            sums.takes.add(took)
+    return dict(sorted(actors.items()))
+
+
+def table(actors: dict[str, ActorSums]) -> Iterator[str]:
+    """The sums as aligned columns."""
+    return aligned([HEADINGS, *(_row(path, sums) for path, sums in actors.items())], LEFT)
+
+
+def _row(path: str, sums: ActorSums) -> tuple[str, ...]:
+    kinds = sums.kinds
+    other = [f"{kind}={kinds[kind]}" for kind in sorted(kinds) if kind not in OWN_COLUMN]
+    return (
+        printable(path or "-"),
+        str(kinds.get("handle", 0)),
+        *_times(sums.waits),
+        *_times(sums.takes),
+        str(sums.depth_max),
+        str(kinds.get("drop", 0)),
+        str(kinds.get("dead", 0)),
+        str(kinds.get("restart", 0)),
+        printable(" ".join(other)),
+    )
+
+
+def _times(times: TimeHistogram) -> tuple[str, ...]:
+    if not times.count:
+        return ("-",) * (len(PERCENTILES) + 1)
+    values = (times.percentile_s(share) or 0.0 for _, share in PERCENTILES)
+    return tuple(f"{value * 1000:.3f}" for value in (*values, times.max_s))
+
+
+def as_json_lines(actors: dict[str, ActorSums]) -> Iterator[str]:
+    """One object an actor; percentiles are right to 1 %."""
+    for path, sums in actors.items():
+        kinds = sums.kinds
+        yield json.dumps(
+            {
+                "actor": path,
+                "handled": kinds.get("handle", 0),
+                **_times_json("waited", sums.waits),
+                **_times_json("took", sums.takes),
+                "depth_max": sums.depth_max,
+                "kinds": dict(sorted(kinds.items())),
+            }
+        )
+
+
+def _times_json(name: str, times: TimeHistogram) -> dict[str, Any]:
+    fields: dict[str, Any] = {f"{name}_total_s": times.total_s, f"{name}_max_s": times.max_s}
+    return fields | {f"{name}_{q}_s": times.percentile_s(share) for q, share in PERCENTILES}

@@ -1,0 +1,141 @@
+"""One request as a tree over all nodes: each message hangs below the one that caused it.
+
+Records are gathered by message id. Notes of an application (about requests inside batches) are part
+of the tree: with a message id of their own as messages, without one as leaves of their cause.
+"""
+
+import json
+from collections.abc import Iterable, Iterator
+from typing import Any, Final
+
+import attrs
+
+from actors._trace_files.entries import MESSAGE_ID, Entry
+from actors._views.lines import printable, time_text
+
+RECORDS_MAX: Final = 20_000  # of one chain that are kept; further ones are only counted
+
+
+@attrs.define
+class Message:
+    """The facts about one message, from records of any node."""
+
+    message_id: int
+    cause_id: int = 0
+    type: str = ""
+    actor: str = ""
+    node: str = ""
+    at_s: float = 0.0
+    bytes: int = 0
+    waited_s: float = 0.0
+    took_s: float = 0.0
+    ends: list[str] = attrs.field(factory=list)
+
+    def add(self, entry: Entry) -> None:
+        """Add a record; records come in order of time."""
+        wall_s, node, record = entry
+        _, _, kind, actor, _, _, cause_id, _, type_name, _, waited, took, outcome, size = record
+        if not self.node:
+            self.node, self.at_s, self.actor, self.type = node, wall_s, actor, type_name
+        self.cause_id = self.cause_id or cause_id
+        self.bytes = self.bytes or size
+        if kind == "deliver":
+            self.waited_s = waited
+        elif kind in {"handle", "note"}:
+            self.took_s = self.took_s or took
+        if outcome or kind not in {"send", "deliver", "handle", "note"}:
+            self.ends.append(f"{kind}:{outcome}" if outcome else kind)
+
+
+@attrs.define
+class ChainTree:
+    """The messages of one chain."""
+
+    chain: int
+    messages: dict[int, Message] = attrs.field(factory=dict)
+    left_out: int = 0
+    _records: int = 0
+    _notes: int = 0
+
+    def add(self, entry: Entry) -> None:
+        """Add a record of the chain."""
+        if self._records >= RECORDS_MAX:
+            self.left_out += 1
+            return
+        self._records += 1
+        key = entry[2][MESSAGE_ID]
+        if key == 0:
+            self._notes += 1
+            key = -self._notes  # a leaf of its own
+        message = self.messages.get(key)
+        if message is None:
+            message = self.messages[key] = Message(entry[2][MESSAGE_ID])
+        message.add(entry)
+
+    def walk(self) -> Iterator[tuple[int, Message]]:
+        """Yield depth and message, causes before effects, in order of time."""
+        below: dict[int, list[int]] = {}
+        roots: list[int] = []
+        for key, message in self.messages.items():
+            if message.cause_id in self.messages and message.cause_id != key:
+                below.setdefault(message.cause_id, []).append(key)
+            else:
+                roots.append(key)
+        seen: set[int] = set()
+        # After the roots, only cycles of causes are left, which occur in broken files.
+        for root in [*roots, *self.messages]:
+            stack = [(0, root)]
+            while stack:
+                depth, key = stack.pop()
+                if key in seen:
+                    continue
+                seen.add(key)
+                yield depth, self.messages[key]
+                stack.extend((depth + 1, child) for child in reversed(below.get(key, ())))
+
+
+def gather(entries: Iterable[Entry], chain: int) -> ChainTree:
+    """The tree of one chain."""
+    tree = ChainTree(chain)
+    for entry in entries:
+        tree.add(entry)
+    return tree
+
+
+def text(tree: ChainTree) -> Iterator[str]:
+    """The tree as indented lines; times since its first record."""
+    begin_s: float | None = None
+    for depth, message in tree.walk():
+        if begin_s is None:
+            begin_s = message.at_s
+            yield f"chain {tree.chain:x} at {time_text(begin_s)}"
+        yield "  " * (depth + 1) + _line(message, begin_s)
+    if tree.left_out:
+        yield f"... and {tree.left_out} more records"
+
+
+def _line(message: Message, begin_s: float) -> str:
+    parts = [
+        f"{(message.at_s - begin_s) * 1000:+.3f}ms",
+        message.node,
+        message.actor,
+        message.type,
+    ]
+    if message.message_id:
+        parts.append(f"id={message.message_id:x}")
+    if message.waited_s:
+        parts.append(f"waited={message.waited_s * 1000:.3f}ms")
+    if message.took_s:
+        parts.append(f"took={message.took_s * 1000:.3f}ms")
+    if message.bytes:
+        parts.append(f"size={message.bytes}")
+    return printable(" ".join(parts + message.ends))
+
+
+def as_json_lines(tree: ChainTree) -> Iterator[str]:
+    """One object a message, in the order of the tree, with its depth."""
+    for depth, message in tree.walk():
+        fields: dict[str, Any] = {"depth": depth, **attrs.asdict(message)}
+        for name in ("message_id", "cause_id"):
+            fields[name] = f"{fields[name]:x}"
+        yield json.dumps(fields)

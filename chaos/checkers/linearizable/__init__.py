@@ -1,0 +1,1 @@
+"""Checkers that search for one order of all operations on a key."""

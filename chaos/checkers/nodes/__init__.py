@@ -1,0 +1,1 @@
+"""Checkers of the nodes themselves: their copies, rings, queues and counters."""

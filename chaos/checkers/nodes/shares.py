@@ -1,0 +1,141 @@
+"""Planned shares: ring changes move the planned copies, and no others.
+
+Before a ring change begins, its plan lists how many copies each node has, receives, and has in the
+end. Once the cluster is at rest, the plans are added up. No announced change may be forgotten.
+Every node must have the share that the last plan gave it, and this must be as fair as placement
+promises. Each node must have dropped exactly the copies that moved to others. A node that dropped
+more has pulled copies in vain, or lost them.
+
+A cancelled change leaves the shares as they were. Then each node drops the copies that it had
+received, or none if it never heard of the change.
+"""
+
+import math
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+import attrs
+
+from chaos.history.violation import PLANNED_MOVES, PLANNED_SHARES, Violation
+
+UNFAIR: Final = 0.05
+"""Largest allowed distance of a share from the fair one, relative to it; rounded up to whole
+copies."""
+ROUNDING: Final = 1e-6
+
+Copies = Mapping[str, int]
+"""Numbers of copies, by node."""
+
+
+@attrs.frozen
+class Planned:
+    """A ring change that has begun.
+
+    Attributes:
+        before: the copies that each node had.
+        after: the copies that each node is to have.
+        receives: the copies that each node has to pull.
+        weights: new weights, of nodes that get one.
+        epoch: the epoch of the ring before the change.
+    """
+
+    before: Copies
+    after: Copies
+    receives: Copies
+    weights: Mapping[str, float]
+    epoch: int = 0
+
+    @classmethod
+    def of(cls, body: Mapping[str, Any], weights: Mapping[str, float]) -> "Planned":
+        """Read a node's answer to the topic `change`."""
+        rows = [(each["id"], each) for each in body["nodes"]]
+        before = {node: row["copies"] for node, row in rows if row["copies"]}
+        after = {node: row["copies_after"] for node, row in rows if row["copies_after"]}
+        receives = {node: row["receives"] for node, row in rows}
+        return cls(before, after, receives, weights, body["epoch"])
+
+
+@attrs.frozen
+class AtRest:
+    """The ring and the copies of a cluster at rest.
+
+    Attributes:
+        at_s: when it was observed.
+        rings: how many rings followed the first one: two for each change.
+        copies: the copies that the ring assigns to each node.
+        partitions: the number of partitions.
+        dropped: the copies that each node has dropped, for nodes that were never restarted.
+    """
+
+    at_s: float
+    rings: int
+    copies: Copies
+    partitions: int
+    dropped: Copies
+
+
+def check(changes: Sequence[Planned], end: AtRest) -> list[Violation]:
+    """Return violations for everything that differs from the plans.
+
+    If there were other changes than the planned ones, nothing is judged: a change may have begun
+    although its request failed.
+    """
+    if end.rings < 2 * len(changes):
+        text = f"{len(changes)} changes were begun, and only {end.rings} rings followed the first."
+        return [Violation(PLANNED_SHARES, text, at_s=end.at_s)]
+    if end.rings > 2 * len(changes):
+        return []
+    weights: dict[str, float] = {}
+    least, most = dict.fromkeys(end.dropped, 0), dict.fromkeys(end.dropped, 0)
+    for number, change in enumerate(changes, 1):
+        found = changes[number].before if number < len(changes) else end.copies
+        if found not in (change.after, change.before):
+            text = f"planned were the copies {_told(change.after)}, and there are {_told(found)}."
+            return [Violation(PLANNED_SHARES, text, at_s=end.at_s)]
+        if found == change.after:
+            weights = {n: w for n, w in (weights | dict(change.weights)).items() if n in found}
+        for node in end.dropped:
+            got = change.receives.get(node, 0)
+            given = change.before.get(node, 0) + got - change.after.get(node, 0)
+            least[node] += 0 if found == change.before else given
+            most[node] += got if found == change.before else given
+    return [*_unfair(weights, end), *_moved(least, most, end)]
+
+
+def _unfair(weights: Mapping[str, float], end: AtRest) -> list[Violation]:
+    """Return a violation for each node whose share is further from the fair one than allowed."""
+    found = []
+    known = {node: weights.get(node, 1.0) for node in end.copies}
+    for node, fair in _fair(known, sum(end.copies.values()), end.partitions).items():
+        least = math.floor(fair * (1 - UNFAIR) + ROUNDING)
+        most = math.ceil(fair * (1 + UNFAIR) - ROUNDING)
+        if not least <= end.copies[node] <= most:
+            text = f"{node} has {end.copies[node]} copies, not {least} to {most}."
+            found.append(Violation(PLANNED_SHARES, text, at_s=end.at_s, nodes=(node,)))
+    return found
+
+
+def _fair(weights: Mapping[str, float], copies: int, partitions: int) -> dict[str, float]:
+    """Distribute copies by weight. A node that is too heavy gets one copy of each partition."""
+    total = sum(weights.values())
+    full = [node for node, weight in weights.items() if weight * copies > total * partitions]
+    if not full:
+        return {node: weight * copies / total for node, weight in weights.items()}
+    others = {node: weight for node, weight in weights.items() if node not in full}
+    rest = _fair(others, copies - len(full) * partitions, partitions) if others else {}
+    return dict.fromkeys(full, float(partitions)) | rest
+
+
+def _moved(least: Copies, most: Copies, end: AtRest) -> list[Violation]:
+    """Return a violation for each node that dropped more or fewer copies than planned."""
+    found = []
+    for node, count in end.dropped.items():
+        if not least[node] <= count <= most[node]:
+            planned = " to ".join(map(str, sorted({least[node], most[node]})))
+            text = f"{node} has let go of {count} copies, and planned were {planned}."
+            found.append(Violation(PLANNED_MOVES, text, at_s=end.at_s, nodes=(node,)))
+    return found
+
+
+def _told(copies: Copies) -> str:
+    return ", ".join(f"{node} {count}" for node, count in sorted(copies.items()))

@@ -1,0 +1,1 @@
+"""Checkers of what reads may return after the writes of a key."""

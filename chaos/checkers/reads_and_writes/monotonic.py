@@ -1,0 +1,49 @@
+"""Reads never go back: of two reads, one after the other, the second answers nothing older.
+
+This holds for all clients together, at QUORUM and ALL, whatever the outcome of the writes: a write
+that failed half way may be read or not, but once a read has answered it, every later read answers
+it or something newer. (One read at ONE and one at ALL share an owner too, so they are compared as
+well.)
+
+A read of an absent key counts as well: if there had been a value before, the read has seen
+something newer than that value, and the value must not come back. A touch that found no value
+counts the same.
+"""
+
+from chaos.checkers.key_history import KeyHistory
+from chaos.checkers.levels import asks, weight_of
+from chaos.checkers.phrases import answer_of, begun, done
+from chaos.checkers.reads_and_writes.floors import Conflict, conflicts
+from chaos.checkers.reads_and_writes.realtime import Superseded, majority, superseded
+from chaos.history.violation import READS_NEVER_GO_BACK, Violation
+
+
+def check(history: KeyHistory) -> list[Violation]:
+    """Return every read that answered something older than an earlier, completed read."""
+    met = conflicts(history, history.operations, weight_of, asks)
+    reads = majority(history.operations)
+    return [
+        *(_below(conflict) for conflict in met if _is_between_reads(conflict)),
+        *(_over(case) for case in superseded(history, reads, reads)),
+    ]
+
+
+def _is_between_reads(conflict: Conflict) -> bool:
+    return not (conflict.operation.is_write or conflict.floor.operation.is_write)
+
+
+def _below(conflict: Conflict) -> Violation:
+    read, before, below = conflict.operation, conflict.floor.operation, conflict.floor.below
+    told = "what it found is older" if read.found else "what it answered is older"
+    if below is not None and conflict.floor.strict:
+        told = f"that one had begun after {done(below)}, and had seen something newer"
+    text = f"{answer_of(read)}, {begun(read)} after {done(before)}; {told}."
+    return Violation.by(READS_NEVER_GO_BACK, text, read, conflict.operations)
+
+
+def _over(case: Superseded) -> Violation:
+    text = (
+        f"{answer_of(case.read)}, after {done(case.by)}, in a read that began after "
+        f"{done(case.write)}: the value was over."
+    )
+    return Violation.by(READS_NEVER_GO_BACK, text, case.read, case.operations)

@@ -1,0 +1,78 @@
+"""Session guarantees at ONE: read your writes, and monotonic reads (Terry et al., 1994).
+
+A read at ONE asks one owner, which may be outdated. But within one session of a client it answers
+nothing older than what that session has written or read before, at any level. Other checkers hold
+reads at QUORUM and ALL to stricter promises, except that these reads may miss writes at ONE.
+"""
+
+from chaos.checkers.key_history import KeyHistory, is_of_register
+from chaos.checkers.phrases import answer_of, done
+from chaos.checkers.reads_and_writes.floors import Conflict, conflicts
+from chaos.checkers.reads_and_writes.realtime import Superseded, superseded
+from chaos.history.operations import LIFE, Action, Operation, OperationOutcome
+from chaos.history.violation import SESSION_GUARANTEES, Violation
+
+
+def check(history: KeyHistory) -> list[Violation]:
+    """Return every read at ONE that answered something older than its session had seen."""
+    found: list[Violation] = []
+    sessions: dict[str, list[Operation]] = {}
+    for operation in history.operations:
+        sessions.setdefault(operation.client, []).append(operation)
+    for own in sessions.values():
+        if any(map(_is_read_at_one, own)):
+            found += _of_session(history, own)
+    return found
+
+
+def _of_session(history: KeyHistory, own: list[Operation]) -> list[Violation]:
+    found: dict[int, Violation] = {}
+    for conflict in conflicts(history, own, _seen, _checked):
+        if not _is_own_later_write(conflict, own):
+            found[conflict.operation.number] = _below(conflict)
+    writes = [one for one in own if one.is_write]
+    for case in superseded(history, writes, list(filter(_is_read_at_one, own))):
+        found.setdefault(case.read.number, _over(case))
+    return list(found.values())
+
+
+def _is_read_at_one(operation: Operation) -> bool:
+    return operation.action is Action.GET and operation.level == "ONE"
+
+
+def _seen(operation: Operation) -> int:
+    """Weigh an operation as if all owners held its result: a session remembers all it has seen."""
+    is_known = operation.outcome is OperationOutcome.OK and operation.action not in LIFE
+    return 3 if is_known else 0
+
+
+def _checked(operation: Operation) -> int:
+    return 1 if _is_read_at_one(operation) else 0
+
+
+def _is_own_later_write(conflict: Conflict, own: list[Operation]) -> bool:
+    """Whether the read answered a write at ONE that the session made after it had seen a register.
+
+    An owner that had not heard of the register may have acknowledged that write, with a stamp below
+    that of the register.
+    """
+    read, before = conflict.operation, conflict.floor.operation
+    return is_of_register(conflict.floor.stamp) and any(
+        each.is_write and each.stamp == read.stamp and each.invoke_s >= before.complete_s
+        for each in own
+        if each.level == "ONE" and before.complete_s is not None
+    )
+
+
+def _below(conflict: Conflict) -> Violation:
+    read, before = conflict.operation, conflict.floor.operation
+    text = f"{answer_of(read)}, at ONE, after in the same session {done(before)}: that is older."
+    return Violation.by(SESSION_GUARANTEES, text, read, conflict.operations)
+
+
+def _over(case: Superseded) -> Violation:
+    text = (
+        f"{answer_of(case.read)}, at ONE, after in the same session {done(case.by)}, which began "
+        f"after {done(case.write)}."
+    )
+    return Violation.by(SESSION_GUARANTEES, text, case.read, case.operations)

@@ -1,0 +1,1 @@
+"""Clients that record their operations, and the workloads that drive them."""

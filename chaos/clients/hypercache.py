@@ -1,0 +1,249 @@
+"""A client of HyperCache that records its operations; see `chaos.clients.recorder`."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from chaos.clients.recorder import ATOMIC, RecordedCall, Recorder, RecordingClient, text_of
+from chaos.errors import ScenarioError
+from chaos.history.operations import Action
+from cluster.client import Cache, Stamp
+
+
+class Client(RecordingClient):
+    """A session that records its operations. Errors reach the caller after they are recorded.
+
+    Calls without a level or timeout use those of the client.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        cache: Cache,
+        recorder: Recorder,
+        *,
+        level: str,
+        timeout_s: float,
+        near_s: float = 0.0,
+    ) -> None:
+        """Record the operations on a connected cache.
+
+        Args:
+            name: the client's name in the history.
+            cache: the connected cache.
+            recorder: takes the operations.
+            level: the default level.
+            timeout_s: the default timeout in seconds.
+            near_s: lease of the near cache in seconds; 0: it has none.
+        """
+        super().__init__(name, recorder, level, timeout_s)
+        self.cache: Final = cache
+        self._near_s: Final = near_s
+        self._seen: dict[str, tuple[str, Stamp]] = {}
+        """For each key the last value that this client has read or written, and its stamp."""
+
+    def _last_chain(self) -> int:
+        return self.cache.last_chain
+
+    # ------------------------------------------------------------------ one key
+
+    def _near_version(self, key: str, value: str) -> bytes:
+        """Return the version of a value that was read; empty if the near cache no longer holds it.
+
+        The client's API does not return it, so it is taken from the cache's memory. Another read
+        may have replaced the value there meanwhile.
+        """
+        near = self.cache._near  # noqa: SLF001 - see above
+        entry = None if near is None else near._store.entries.get(key.encode())  # noqa: SLF001
+        if entry is None:
+            return b""
+        record = entry.record
+        held = entry.value if record is None else self.cache._values.decode(record)  # noqa: SLF001
+        return entry.stamp if text_of(held) == value else b""
+
+    async def get(
+        self, key: str, *, level: str = "", timeout_s: float = 0.0, final: bool = False
+    ) -> str | None:
+        """Read a key; None if it is absent."""
+        if near_s := self._near_s_at(level):
+            with self._calls(
+                Action.GET, [key], level, timeout_s, final=final, near_s=near_s
+            ) as call:
+                found = text_of(await self.cache.get(key, **call.how))
+                held = b"" if found is None else self._near_version(key, found)
+                call.ok(key, value=found, stamp=str(Stamp(held)) if held else "")
+            return found
+        with self._calls(Action.GET, [key], level, timeout_s, final=final) as call:
+            entry = await self.cache.get_entry(key, **call.how)
+            if entry is None:
+                call.ok(key)
+                return None
+            value = text_of(entry.value) or ""
+            self._seen[key] = (value, entry.stamp)
+            call.ok(key, value=value, stamp=str(entry.stamp))
+        return value
+
+    async def set(
+        self, key: str, value: str, ttl_s: float | None = None, *, level: str = "",
+        timeout_s: float = 0.0,
+    ) -> None:  # fmt: skip
+        """Write a key.
+
+        Each value is written only once in a run, so that a read shows which write it saw.
+        """
+        with self._calls(Action.SET, [key], level, timeout_s, values=[value], ttl_s=ttl_s) as call:
+            stamp = await self.cache.set(key, _stored(value), ttl_s, **call.how)
+            self._seen[key] = (value, stamp)
+            call.ok(key, stamp=str(stamp))
+
+    async def delete(self, key: str, *, level: str = "", timeout_s: float = 0.0) -> None:
+        """Delete a key, whether or not it exists."""
+        with self._calls(Action.DELETE, [key], level, timeout_s) as call:
+            stamp = await self.cache.delete(key, **call.how)
+            call.ok(key, stamp=str(stamp))
+
+    async def touch(
+        self, key: str, ttl_s: float, *, level: str = "", timeout_s: float = 0.0
+    ) -> bool:
+        """Prolong the life of a key to at least `ttl_s`; return False if it is absent."""
+        with self._calls(Action.TOUCH, [key], level, timeout_s, ttl_s=ttl_s) as call:
+            found = await self.cache.touch(key, ttl_s, **call.how)
+            call.ok(key, found=found)
+        return found
+
+    async def expire(
+        self, key: str, ttl_s: float | None, *, level: str = "", timeout_s: float = 0.0
+    ) -> bool:
+        """Set the time to live of a key, or remove it with None.
+
+        Return False if the key is absent.
+        """
+        with self._calls(Action.EXPIRE, [key], level, timeout_s, ttl_s=ttl_s) as call:
+            found = await self.cache.expire(key, ttl_s, **call.how)
+            call.ok(key, found=found)
+        return found
+
+    # ------------------------------------------------------------------ one key, in one step
+
+    async def add(
+        self, key: str, value: str, ttl_s: float | None = None, *, timeout_s: float = 0.0
+    ) -> bool:
+        """Write a key if it is absent; return False if it exists."""
+        with self._calls(Action.ADD, [key], ATOMIC, timeout_s, values=[value], ttl_s=ttl_s) as call:
+            stamp = await self.cache.add(key, _stored(value), ttl_s, timeout=call.timeout_s)
+            return self._decided(call, key, value, stamp)
+
+    async def replace(
+        self, key: str, value: str, ttl_s: float | None = None, *, expected: str | None = None,
+        timeout_s: float = 0.0,
+    ) -> bool:  # fmt: skip
+        """Write a key if it holds the expected value (None: any); return False if it does not.
+
+        If this client has seen the expected value last, the condition names it by its stamp, else
+        by the value itself.
+        """
+        condition: dict[str, Any] = {}
+        asked = {"expected": expected, "ttl_s": ttl_s}
+        if expected is not None:
+            seen, stamp = self._seen.get(key, (None, None))
+            if seen == expected:
+                condition, asked["expected_stamp"] = {"expected": stamp}, str(stamp)
+            else:
+                condition = {"expected_value": _stored(expected)}
+        with self._calls(Action.REPLACE, [key], ATOMIC, timeout_s, values=[value], **asked) as call:
+            stamp = await self.cache.replace(
+                key, _stored(value), ttl_s, **condition, timeout=call.timeout_s
+            )
+            return self._decided(call, key, value, stamp)
+
+    async def delete_seen(self, key: str, *, timeout_s: float = 0.0) -> bool:
+        """Delete a key if it still holds the value that this client has seen last."""
+        if key not in self._seen:
+            raise ScenarioError(f"{self.name} has seen no value of {key!r} that it could delete")
+        expected, seen = self._seen[key]
+        asked = {"expected": expected, "expected_stamp": str(seen)}
+        with self._calls(Action.DELETE, [key], ATOMIC, timeout_s, **asked) as call:
+            stamp = await self.cache.delete(key, expected=seen, timeout=call.timeout_s)
+            return self._decided(call, key, None, stamp)
+
+    async def incr(self, key: str, amount: int = 1, *, timeout_s: float = 0.0) -> int:
+        """Add to a key that is absent or holds a number of `new_number`, and return the sum."""
+        with self._calls(Action.INCR, [key], ATOMIC, timeout_s, amount=amount) as call:
+            total = await self.cache.incr(key, amount, timeout=call.timeout_s)
+            call.ok(key, value=str(total))
+        return total
+
+    def seen(self, key: str) -> str | None:
+        """Return the last value that this client has read or written by a single-key call.
+
+        None if there is none.
+        """
+        return self._seen.get(key, (None,))[0]
+
+    def _decided(
+        self, call: RecordedCall, key: str, value: str | None, stamp: Stamp | None
+    ) -> bool:
+        if stamp is None:
+            call.ok(key, applied=False)
+            return False
+        if value is not None:
+            self._seen[key] = (value, stamp)
+        call.ok(key, applied=True, stamp=str(stamp))
+        return True
+
+    # ------------------------------------------------------------------ several keys
+
+    async def get_many(
+        self, keys: Sequence[str], *, level: str = "", timeout_s: float = 0.0, final: bool = False
+    ) -> dict[str, str]:
+        """Read several keys and return the values of those that exist."""
+        keys = list(dict.fromkeys(keys))
+        batch = self._recorder.next_batch()
+        near_s = self._near_s_at(level)
+        with self._calls(
+            Action.GET, keys, level, timeout_s, final=final, batch=batch, near_s=near_s
+        ) as call:
+            found: dict[str, str] = await self.cache.get_many(keys, **call.how)
+            for key in keys:
+                call.ok(key, value=text_of(found.get(key)))
+        return found
+
+    async def set_many(
+        self, items: Mapping[str, str], ttl_s: float | None = None, *, level: str = "",
+        timeout_s: float = 0.0,
+    ) -> None:  # fmt: skip
+        """Write several keys: many operations in one message, but no transaction."""
+        batch = self._recorder.next_batch()
+        with self._calls(
+            Action.SET,
+            list(items),
+            level,
+            timeout_s,
+            values=list(items.values()),
+            ttl_s=ttl_s,
+            batch=batch,
+        ) as call:
+            stored = {key: _stored(value) for key, value in items.items()}
+            stamps = await self.cache.set_many(stored, ttl_s, **call.how)
+            for key, stamp in stamps.items():
+                call.ok(key, stamp=str(stamp))
+
+    async def delete_many(
+        self, keys: Sequence[str], *, level: str = "", timeout_s: float = 0.0
+    ) -> None:
+        """Delete several keys."""
+        keys = list(dict.fromkeys(keys))
+        batch = self._recorder.next_batch()
+        with self._calls(Action.DELETE, keys, level, timeout_s, batch=batch) as call:
+            stamps = await self.cache.delete_many(keys, **call.how)
+            for key, stamp in stamps.items():
+                call.ok(key, stamp=str(stamp))
+
+    def _near_s_at(self, level: str) -> float:
+        """Return how old the answer to a read at this level may be."""
+        return 0.0 if (level or self._level) == ATOMIC else self._near_s
+
+
+def _stored(value: str) -> str | int:
+    """Return what to store for a value of the history: an int for a number, so that incr works."""
+    is_number = value.isdecimal() and str(int(value)) == value
+    return int(value) if is_number else value

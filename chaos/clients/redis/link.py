@@ -1,0 +1,151 @@
+"""The connection of a Redis client to one node after the other, in version 2 of the protocol.
+
+It never sends a command again, so each one is executed at most once. It reads answers by a parser
+of its own, so that a fault of the product's encoder cannot hide itself.
+"""
+
+import random
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from typing import Any, Final, TypeAlias
+
+import attrs
+import trio
+
+from chaos.clients.redis.stream import FRAME_BYTES_MAX, RESP_PORT, MemoryStream
+from cluster.errors import ConnectionLost, Unavailable
+from cluster.net.interface import Transport
+
+DIAL_S: Final = 0.3
+"""How long a node has to accept a connection."""
+AGAIN_S: Final = 0.05
+"""The pause after a node has not."""
+
+Command: TypeAlias = Sequence[str | int]
+
+
+@attrs.frozen
+class ErrorReply:
+    """An answer that is an error."""
+
+    text: str
+
+
+class RedisLink:
+    """A connection that is opened when needed, at a random node.
+
+    Args:
+        transport: of the client's host.
+        nodes: returns the names of all nodes.
+        rng: chooses the node, and where bytes are cut.
+
+    Attributes:
+        count: how many connections it has opened.
+    """
+
+    def __init__(
+        self, transport: Transport, nodes: Callable[[], Sequence[str]], rng: random.Random
+    ) -> None:
+        self._transport: Final = transport
+        self._nodes: Final = nodes
+        self._rng: Final = rng
+        self._stack: Final = AsyncExitStack()
+        self._stream: MemoryStream | None = None
+        self._buffer = b""
+        self.count = 0
+
+    async def open(self, node: str = "") -> None:
+        """Connect to this node or a random one, unless it is connected.
+
+        Raises:
+            Unavailable: the chosen node does not accept the connection.
+        """
+        if self._stream is not None:
+            return
+        address = f"{node or self._rng.choice(self._nodes())}:{RESP_PORT}"
+        try:
+            dial = self._transport.dial(address, timeout_s=DIAL_S)
+            end = await self._stack.enter_async_context(dial)
+        except ConnectionLost as lost:
+            await trio.sleep(AGAIN_S)
+            raise Unavailable(str(lost)) from None
+        self._stream, self._buffer = MemoryStream(end, self._rng), b""
+        self.count += 1
+
+    async def close(self) -> None:
+        """End the connection, if there is one."""
+        self._stream = None
+        await self._stack.aclose()
+
+    async def ask(self, commands: Sequence[Command], timeout_s: float) -> list[Any]:
+        """Send commands as one pipeline on the open connection, and return their answers.
+
+        Raises:
+            ConnectionLost: it has ended, or is closed for lack of answers.
+        """
+        with trio.move_on_after(timeout_s):
+            await self.send(*commands)
+            return [await self.receive() for _ in commands]
+        await self.close()
+        raise ConnectionLost(f"no answer within {timeout_s:g} s")
+
+    async def send(self, *commands: Command) -> None:
+        """Send commands; raises as `ask`."""
+        async with self._using() as stream:
+            await stream.send_all(b"".join(map(_encoded, commands)))
+
+    async def receive(self) -> Any:
+        """Wait for an answer or message; raises as `ask`. A cancellation loses no bytes."""
+        async with self._using() as stream:
+            while True:
+                try:
+                    answer, end = _parsed(self._buffer, 0)
+                except _Incomplete:
+                    data = await stream.receive_some(FRAME_BYTES_MAX)
+                    if not data:
+                        raise trio.BrokenResourceError("the node has closed it") from None
+                    self._buffer += data
+                else:
+                    self._buffer = self._buffer[end:]
+                    return answer
+
+    @asynccontextmanager
+    async def _using(self) -> AsyncIterator[MemoryStream]:
+        assert self._stream is not None, "it was opened"
+        try:
+            yield self._stream
+        except trio.BrokenResourceError as error:
+            await self.close()
+            raise ConnectionLost(str(error)) from None
+
+
+def _encoded(command: Command) -> bytes:
+    words = [str(word).encode() for word in command]
+    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(w), w) for w in words)
+
+
+class _Incomplete(Exception):
+    """More bytes are needed."""
+
+
+def _parsed(data: bytes, at: int) -> tuple[Any, int]:
+    """Return the answer that begins here, with texts as `str`, and where it ends."""
+    end = data.find(b"\r\n", at)
+    if end < 0:
+        raise _Incomplete
+    kind, line, end = chr(data[at]), data[at + 1 : end].decode(), end + 2
+    if kind in "+-":
+        return line if kind == "+" else ErrorReply(line), end
+    number = int(line)
+    if kind == ":" or number < 0:
+        return number if kind == ":" else None, end
+    if kind == "$":
+        if len(data) < end + number + 2:
+            raise _Incomplete
+        return data[end : end + number].decode(), end + number + 2
+    assert kind == "*", f"no answer of version 2 begins with {kind!r}"
+    items = []
+    for _ in range(number):
+        item, end = _parsed(data, end)
+        items.append(item)
+    return items, end

@@ -1,0 +1,158 @@
+"""Byte streams over the simulated network, and the Redis port of a simulated node.
+
+The network may lose, repeat, reorder and damage frames, but TCP never passes that on. So each frame
+here has a number and a checksum. Repeats are dropped, and a gap or damage resets the connection.
+Bytes are cut into frames at random places, so commands and answers arrive in pieces.
+"""
+
+import random
+import zlib
+from contextlib import suppress
+from typing import Final
+
+import trio
+
+from cluster.core.telemetry.metrics import Counter
+from cluster.errors import ConnectionLost
+from cluster.gateway.redis.port import Handle
+from cluster.net.close_codes import CLOSE_NORMAL
+from cluster.net.interface import Connection, Transport
+from cluster.net.simulation.connection import MemoryConnection
+
+RESP_PORT: Final = 6379
+CUT_RATE: Final = 0.15
+"""Probability that the bytes of a send are cut once more."""
+FRAME_BYTES_MAX: Final = 64 * 1024
+_FIELD_BYTES: Final = 4
+
+
+class MemoryStream:
+    """One end of a simulated TCP connection; see `TcpStream`."""
+
+    has_unsent: Final = False
+    certificate_names: Final[tuple[str, ...]] = ()
+
+    def __init__(self, end: Connection, rng: random.Random) -> None:
+        assert isinstance(end, MemoryConnection), "the network is simulated"
+        self._end: Final = end
+        self._rng: Final = rng
+        self.remote: Final = end.remote
+        self._sent = 0
+        self._received = 0
+        self._unread = b""
+        self._receiving = trio.CancelScope()
+        self._is_closed = False
+        self._is_at_end = False
+
+    def send_now(self, data: bytes) -> bool:
+        """Accept nothing, so that the caller waits in `send_all`, or send a few bytes at once."""
+        if len(data) > FRAME_BYTES_MAX or self._rng.random() < CUT_RATE:
+            return False
+        is_sent = self._end.send_now(_frame(self._sent, data))
+        self._sent += is_sent
+        return is_sent
+
+    async def send_all(self, data: bytes) -> None:
+        """Send everything, in one or several frames."""
+        while data:
+            size = min(len(data), FRAME_BYTES_MAX)
+            if self._rng.random() < CUT_RATE:
+                size = self._rng.randint(1, size)
+            await self._send(data[:size])
+            data = data[size:]
+
+    async def _send(self, data: bytes) -> None:
+        self._sent += 1
+        try:
+            await self._end.send(_frame(self._sent - 1, data))
+        except ConnectionLost as lost:
+            raise self._error(str(lost)) from None
+
+    async def receive_some(self, bytes_max: int) -> bytes:
+        """Return the next bytes; none at the end of the stream."""
+        with trio.CancelScope() as self._receiving:
+            while not self._unread and not self._is_at_end:
+                await self._receive()
+            data, self._unread = self._unread[:bytes_max], self._unread[bytes_max:]
+            return data
+        raise trio.ClosedResourceError("the receiver was woken")
+
+    async def _receive(self) -> None:
+        try:
+            frame = await self._end.receive()
+        except ConnectionLost as lost:
+            raise self._error(str(lost)) from None
+        number, data = int.from_bytes(frame[:_FIELD_BYTES]), frame[2 * _FIELD_BYTES :]
+        if frame != _frame(number, data) or number > self._received:
+            self._end.shut("reset", CLOSE_NORMAL)
+            raise self._error("bytes were lost on the way")
+        if number == self._received:
+            self._received += 1
+            self._unread, self._is_at_end = data, not data
+
+    def _error(self, why: str) -> Exception:
+        return (trio.ClosedResourceError if self._is_closed else trio.BrokenResourceError)(why)
+
+    def wake_receiver(self) -> None:
+        """Interrupt the task that receives; the stream stays open."""
+        self._receiving.cancel()
+
+    async def linger(self) -> None:
+        """Close the sending side, and discard all further bytes of the other side."""
+        await self._send(b"")
+        while await self.receive_some(FRAME_BYTES_MAX):
+            pass
+
+    def close(self) -> None:
+        """Close at once."""
+        self._is_closed = True
+        self._end.shut("", CLOSE_NORMAL)
+
+
+def _frame(number: int, data: bytes) -> bytes:
+    head = number.to_bytes(_FIELD_BYTES)
+    return head + zlib.crc32(head + data).to_bytes(_FIELD_BYTES) + data
+
+
+class MemoryPort:
+    """A `RespPort` on the simulated network.
+
+    Args:
+        transport: of the node.
+        host: its name.
+        rng: decides where bytes are cut.
+    """
+
+    def __init__(self, transport: Transport, host: str, rng: random.Random) -> None:
+        self._transport: Final = transport
+        self._rng: Final = rng
+        self.address: Final = f"{host}:{RESP_PORT}"
+
+    async def accept(self, connections: trio.Nursery, handle: Handle, failures: Counter) -> None:
+        """See `RespPort`. The transport owns the connections, so it runs until all have ended."""
+        del failures
+        serving, open_ends, is_over = trio.CancelScope(), set[Connection](), trio.Event()
+
+        async def serve_one(end: Connection) -> None:
+            if is_over.is_set():
+                return
+            open_ends.add(end)
+            await handle(MemoryStream(end, self._rng))
+            open_ends.remove(end)
+            if is_over.is_set() and not open_ends:
+                serving.cancel()
+
+        async def serve() -> None:
+            with serving, suppress(OSError):  # the host was killed before it listened
+                await self._transport.serve(self.address, serve_one)
+
+        connections.start_soon(serve)
+        try:
+            await trio.sleep_forever()
+        finally:
+            is_over.set()
+            if not open_ends:
+                serving.cancel()
+
+    def refuse(self) -> None:
+        """Do nothing: connections are only accepted while `accept` runs."""

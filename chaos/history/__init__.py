@@ -1,0 +1,1 @@
+"""What a run records, as plain data: operations, evictions, violations and its result."""

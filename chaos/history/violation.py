@@ -1,0 +1,179 @@
+"""A broken promise: which one, how, and the few operations that show it.
+
+`timeline` draws these operations for a terminal, one line each, on a common axis of time, with the
+chain ids to look for in the trace.
+"""
+
+import builtins
+from typing import Final
+
+import attrs
+
+from chaos.history.operations import WRITERS, Action, Operation, OperationOutcome
+
+LINEARIZABLE: Final = "linearizable"
+REGULAR_READS: Final = "regular reads"
+READS_NEVER_GO_BACK: Final = "reads never go back"
+SESSION_GUARANTEES: Final = "session guarantees"
+NEAR_READS: Final = "near reads"
+"""A value that a client serves from its own memory is no older than its lease and its session
+allow."""
+DURABILITY: Final = "durability"
+NO_RESURRECTION: Final = "no resurrection"
+NO_INVENTED_VALUE: Final = "no invented value"
+FAILED_NEVER_HAPPENS: Final = "failed never happens"
+APPLIED_ONCE: Final = "applied once"
+"""A write is coordinated once: one node versions it, and never again after it was answered."""
+FENCING: Final = "fencing"
+"""Each write of a key at level LINEARIZABLE has a higher stamp than all earlier ones."""
+WATCH: Final = "watch"
+"""A transaction of a Redis client fails if its watched key was written."""
+CHANNELS: Final = "channels"
+"""A subscriber gets every message in order, or loses its connection."""
+REDIS_ANSWERS: Final = "Redis answers"
+"""Each answer is one that Redis could give to the command, or an error that the manual lists."""
+CONVERGENCE: Final = "convergence"
+CONVERGENCE_AFTER_READS: Final = "convergence after reads"
+OWNERS_ONLY: Final = "owners only"
+"""Only the owners of a key hold a copy of it."""
+PLANNED_SHARES: Final = "planned shares"
+"""After ring changes, each node has the planned number of copies, and the plan was fair."""
+PLANNED_MOVES: Final = "planned moves"
+"""Only the copies that a plan named have moved."""
+HINTS_DRAINED: Final = "hints drained"
+BOUNDED_QUEUES: Final = "bounded queues"
+IDLE_SILENCE: Final = "idle silence"
+UNDISTURBED: Final = "undisturbed"
+"""While no fault is injected, no operation fails or has an unknown outcome."""
+LIVENESS: Final = "liveness"
+NO_CRASH: Final = "no crash"
+
+PROPERTIES: Final = (
+    NO_INVENTED_VALUE,
+    FAILED_NEVER_HAPPENS,
+    APPLIED_ONCE,
+    DURABILITY,
+    NO_RESURRECTION,
+    REGULAR_READS,
+    READS_NEVER_GO_BACK,
+    SESSION_GUARANTEES,
+    NEAR_READS,
+    LINEARIZABLE,
+    FENCING,
+    WATCH,
+    CHANNELS,
+    REDIS_ANSWERS,
+    CONVERGENCE,
+    CONVERGENCE_AFTER_READS,
+    OWNERS_ONLY,
+    PLANNED_SHARES,
+    PLANNED_MOVES,
+    UNDISTURBED,
+    HINTS_DRAINED,
+    BOUNDED_QUEUES,
+    IDLE_SILENCE,
+    LIVENESS,
+    NO_CRASH,
+)
+"""Every name of a property, the most informative first."""
+
+_BAR_LEAST: Final = 8
+_VALUE_CHARS: Final = 24
+_ENDS: Final = {
+    OperationOutcome.OK: "|",
+    OperationOutcome.FAILED: "x",
+    OperationOutcome.UNKNOWN: ">",
+}
+
+
+@attrs.frozen
+class Violation:
+    """A contradiction between what was promised and what was seen.
+
+    Attributes:
+        property: one of `PROPERTIES`.
+        text: what contradicts what, in one or two sentences.
+        key: the key concerned, if any.
+        at_s: the moment to look at, in seconds since the start of the run.
+        operations: the few that contradict each other, in order of invocation.
+        nodes: the nodes concerned, if any.
+        undecided: whether the check only ran out of its budget. That is no pass.
+    """
+
+    property: str
+    text: str
+    key: str = ""
+    at_s: float = 0.0
+    operations: tuple[Operation, ...] = ()
+    nodes: tuple[str, ...] = ()
+    undecided: bool = False
+
+    @classmethod
+    def by(
+        cls, property_: str, text: str, last: Operation, operations: tuple[Operation, ...]
+    ) -> "Violation":
+        """Create the violation that became visible when the operation `last` was answered."""
+        return cls(property_, text, last.key, last.complete_s, operations)
+
+    @builtins.property  # the plain name is a field here
+    def chains(self) -> tuple[int, ...]:
+        """The known chain ids of the operations, each once."""
+        chains = (operation.chain for operation in self.operations)
+        return tuple(dict.fromkeys(chain for chain in chains if chain))
+
+    def timeline(self, width: int = 72) -> str:
+        """Draw the operations as text, one line each.
+
+        Args:
+            width: columns of a line; a line gets longer if the words leave too little room for a
+                bar.
+
+        Returns:
+            A line with the two ends of the axis, then a line for each operation: client and action,
+            a bar that ends in `|` (ok), `x` (failed) or `>` (unknown), and the chain id in
+            hexadecimal. Empty if there are no operations.
+        """
+        if not self.operations:
+            return ""
+        begin_s = min(operation.invoke_s for operation in self.operations)
+        end_s = max(operation.complete_s for operation in self.operations)
+        names = [_name(operation) for operation in self.operations]
+        tails = [f" chain {one.chain:x}" if one.chain else "" for one in self.operations]
+        left = max(map(len, names))
+        bar = max(width - left - 1 - max(map(len, tails)), _BAR_LEAST)
+        begin, end = f"{begin_s:.3f} s", f"{end_s:.3f} s"
+        lines = [f"{'':{left}} {begin}{end:>{max(bar - len(begin), len(end) + 1)}}"]
+        span_s = (end_s - begin_s) or 1.0
+        for operation, name, tail in zip(self.operations, names, tails, strict=True):
+            first = round((operation.invoke_s - begin_s) / span_s * (bar - 2))
+            last = max(round((operation.complete_s - begin_s) / span_s * (bar - 1)), first + 1)
+            drawn = " " * first + "|" + "-" * (last - first - 1) + _ENDS[operation.outcome]
+            lines.append(f"{name:{left}} {drawn:{bar}}{tail}".rstrip())
+        return "\n".join(lines)
+
+
+def _name(operation: Operation) -> str:
+    """Describe an operation in a few words: client, action, answer and outcome."""
+    asked, answer = "", ""
+    if operation.action in WRITERS:
+        asked = f" {_short(operation.value)}"
+    elif operation.action is Action.INCR:
+        asked = f" by {operation.amount}"
+    if operation.expected is not None:
+        asked += f" for {_short(operation.expected)}"
+    if operation.action in (Action.GET, Action.INCR) and operation.outcome is OperationOutcome.OK:
+        answer = " = " + ("absent" if operation.value is None else _short(operation.value))
+    elif operation.found is not None:
+        answer = " = found" if operation.found else " = absent"
+    elif operation.applied is False:
+        answer = " = not met"
+    level = "" if operation.level == "QUORUM" else f" {operation.level}"
+    return (
+        f"{operation.client} {operation.action.value}{asked}{answer}{level} "
+        f"{operation.outcome.value}"
+    )
+
+
+def _short(value: str | None) -> str:
+    text = str(value)
+    return text if len(text) <= _VALUE_CHARS else text[: _VALUE_CHARS - 3] + "..."

@@ -1,0 +1,400 @@
+"""The world of real node processes: the same scenarios over websockets, in real time.
+
+A crash is SIGKILL, a pause is SIGSTOP. Faults inside a node are ordered by the control topic
+`faults`, which nodes started with `--chaos` offer. A fault between two nodes is ordered at both,
+since each node applies faults to the connections that it dialled. A fault between a client and a
+node is applied in this process, around the network of each client. Orders are sent in the
+background; an awaited call of the scenario returns once they are in force.
+
+Nothing here is deterministic except the choices of the workload. `world` has the interface for
+scenarios and the checks at the end.
+"""
+
+import contextlib
+from collections import Counter
+from collections.abc import Callable, Mapping
+from contextlib import AbstractAsyncContextManager
+from functools import partial
+from pathlib import Path
+from typing import Any, ClassVar, Final
+
+import attrs
+import trio
+
+from chaos.checkers.nodes.bounds import GaugeSample
+from chaos.errors import NotPossible
+from chaos.processes import watch as process_watch
+from chaos.processes.orders import PAUSE, RESUME, Arguments, OrderQueue
+from chaos.world import World
+from chaos.world.base import Stop
+from cluster.client import Cache, connect
+from cluster.client.control.link import ask_node
+from cluster.environment import RealEnvironment, random_stream
+from cluster.errors import ClusterError
+from cluster.gateway.control.fault_topic import FIELDS_BY_KIND
+from cluster.launch import LaunchError, LocalCluster, NodeProcess
+from cluster.net.interface import ConnectionLimits
+from cluster.net.simulation.fault_rules import FaultRule, FaultTable
+from cluster.net.simulation.faulty_transport import FaultyTransport
+from cluster.net.websocket.transport import WebSocketTransport
+
+ANSWER_TIMEOUT_S: Final = 15.0
+"""Timeout of a question: a node that lags needs many passes of its event loop to answer."""
+LOOK_TIMEOUT_S: Final = 2.0
+"""Timeout for polling a node that may be paused; it is polled again later."""
+PERIOD_S: Final = 1.0
+LOOKS_AT_REST: Final = 5
+"""Samples of a node at rest. It still sends heartbeats and answers, so a single sample may show
+messages; what really waits is in every sample.
+"""
+LOOK_AGAIN_S: Final = 0.15
+REACHED_S: Final = 60.0
+POLL_S: Final = 0.05
+TRACE_SUFFIX: Final = ".trace"
+CLIENT_FRAME_BYTES_MAX: Final = 64 << 20
+MS: Final = 1000
+
+
+class ProcessWorld(World):
+    """A cluster of node processes, with its clients in this process."""
+
+    simulated: ClassVar[bool] = False
+    slowness: ClassVar[float] = 12.0
+
+    def __init__(
+        self, seed: int, local: LocalCluster, nursery: trio.Nursery, trace_dir: Path
+    ) -> None:
+        """Take over a cluster that is ready.
+
+        Args:
+            seed: seeds the choices of clients and of faults.
+            local: the cluster; its nodes were started with `--chaos`.
+            nursery: runs the background tasks.
+            trace_dir: where the nodes write their traces.
+        """
+        self._local: Final = local
+        self._trace_dir: Final = trace_dir
+        self._started_at: Final = trio.current_time()
+        self._table: Final = FaultTable()
+        self._desks: Final[dict[str, OrderQueue]] = {}
+        self._standing: Final[dict[str, FaultRule]] = {}
+        """Active faults among nodes, to be ordered again at nodes that restart."""
+        self._numbers = 0
+        self._lives: Final[dict[str, int]] = {}
+        self._ended_on_purpose: Final[set[int]] = set()
+        self._crashes: Final[dict[tuple[int, str], int]] = {}
+        """How many crashes of each actor are known, by process id and actor."""
+        super().__init__(seed, tuple(each.id for each in local.nodes), nursery)
+        self.ended_s = 0.0
+        """When the run ended."""
+        for process in local.nodes:
+            self._take_on(process)
+            self.spawn(self._watch, process)
+        self.spawn(self._look)
+
+    def _take_on(self, process: NodeProcess) -> None:
+        desk = self._desks[process.id] = OrderQueue(process, self._order)
+        self.spawn(desk.work)
+
+    async def _watch(self, process: NodeProcess) -> None:
+        """Report the end of this process as a failure if no scenario call caused it."""
+        pid = process.pid
+        code = await process.wait()
+        if pid not in self._ended_on_purpose:
+            self.node_failed(process.id, f"its process ended with exit code {code}")
+
+    # ------------------------------------------------------------------ time and questions
+
+    def now_s(self) -> float:
+        """Seconds since the start of the run."""
+        return trio.current_time() - self._started_at
+
+    async def confirmed(self) -> None:
+        """Wait until all orders are in force."""
+        for desk in list(self._desks.values()):
+            await desk.confirmed()
+
+    async def ask(self, node: str, topic: str, **arguments: Any) -> Any:
+        """Ask a node about a control topic, over a new connection."""
+        return await self._ask(node, topic, arguments, ANSWER_TIMEOUT_S)
+
+    async def _look_at(self, node: str, topic: str) -> Any:
+        """Ask as `ask` does, with a short timeout and without arguments."""
+        return await self._ask(node, topic, {}, LOOK_TIMEOUT_S)
+
+    async def _ask(
+        self, node: str, topic: str, arguments: Mapping[str, Any], timeout_s: float
+    ) -> Any:
+        return await ask_node(self._local.node(node).ws, topic, arguments, timeout_s)
+
+    async def copy_of(self, node: str, key: str) -> str | None:
+        """Return the version of the node's own copy, or None.
+
+        None stands for no copy, and for a deleted or expired one.
+        """
+        body = await self.ask(node, "record", key=key)
+        if body is None:
+            return None
+        expiry_ms = body["expires_at_ms"]
+        return f"{body['stamp']}{f' expires {expiry_ms}' if expiry_ms else ''}"
+
+    async def traffic(self) -> dict[str, float]:
+        """Return the counts of frames between nodes and of repairs."""
+        flat: dict[str, float] = {}
+        for name in self.up():
+            counted = process_watch.traffic(await self.ask(name, "stats"))
+            flat |= {f"{name} {counter}": value for counter, value in counted.items()}
+        return flat
+
+    async def counters(self) -> dict[str, float]:
+        """Return the sums of all counters over the nodes that answer."""
+        totals: Counter[str] = Counter()
+        for name in self.up():
+            with contextlib.suppress(ClusterError):  # then the sums are without it
+                totals.update(process_watch.counters(await self.ask(name, "stats")))
+        return dict(totals)
+
+    async def all_reached(self) -> None:
+        """Wait until every node reaches all others.
+
+        Raises:
+            LaunchError: they did not in time.
+        """
+        deadline_s = self.now_s() + REACHED_S
+        while missing := await self._missing():
+            if self.now_s() > deadline_s:
+                raise LaunchError(f"the cluster does not come together: {'; '.join(missing)}")
+            await trio.sleep(POLL_S)
+
+    async def _look(self) -> None:
+        while True:
+            await trio.sleep(PERIOD_S)
+            await self.take_samples()
+            await self.take_evictions()
+
+    async def take_samples(self, *, quiet: bool = False) -> None:
+        """Sample the gauges of each node that answers, and record crashes of its actors.
+
+        With `quiet`, several samples are taken, and the lowest value of each gauge counts.
+        """
+        seen: dict[str, list[dict[str, float]]] = {}
+        for turn in range(LOOKS_AT_REST if quiet else 1):
+            if turn:
+                await trio.sleep(LOOK_AGAIN_S)
+            for name in self.up():
+                gauges = await self._gauges_of(name)
+                if gauges is not None:
+                    self._sampled(name, gauges)
+                    seen.setdefault(name, []).append(gauges)
+        if quiet:
+            for name, looks in seen.items():
+                self._sampled(name, process_watch.lasting(looks), quiet=True)
+
+    def _sampled(self, name: str, gauges: dict[str, float], *, quiet: bool = False) -> None:
+        self.samples.append(GaugeSample(at_s=self.now_s(), node=name, gauges=gauges, quiet=quiet))
+
+    async def _gauges_of(self, name: str) -> dict[str, float] | None:
+        """Return the gauges of a node and record its crashes; None if it does not answer."""
+        pid = self._local.node(name).pid
+        try:
+            actors = await self._look_at(name, "actors")
+        except ClusterError:
+            return None  # it has no sample for this second
+        stats = None
+        with contextlib.suppress(ClusterError):  # the gauges of its mailboxes are still known
+            stats = await self._look_at(name, "stats")
+        for actor, (count, error) in process_watch.crashes(actors).items():
+            if count > self._crashes.get((pid, actor), 0):
+                self._crashes[pid, actor] = count
+                self.product_failed(name, f"{actor} crashed: {error}")
+        return process_watch.gauges(actors, stats)
+
+    async def recovering(self) -> list[str]:
+        """Return the nodes that are not ready or do not answer."""
+        found = []
+        for node in self.living():
+            try:
+                status = await self._look_at(node, "status")
+            except ClusterError:
+                found.append(node)
+            else:
+                found += [] if status["ready"] else [node]
+        return found
+
+    def pid(self, node: str) -> int:
+        """Return the process id of a node."""
+        return self._local.node(self.node(node)).pid
+
+    def close(self) -> None:
+        """End the run: processes that end from now on are no failures."""
+        self.ended_s = self.now_s()
+        self._ended_on_purpose.update(self._local.pids)
+
+    async def _order(self, process: NodeProcess, order: Arguments) -> None:
+        arguments: dict[str, Any] = dict(order)
+        await ask_node(process.ws, "faults", arguments, ANSWER_TIMEOUT_S)
+
+    def connect(
+        self, name: str, *, timeout_s: float, near_s: float | None = None
+    ) -> AbstractAsyncContextManager[Cache]:
+        """Connect a client of that name.
+
+        Faults between it and the nodes are applied in this process.
+        """
+        limits = ConnectionLimits(frame_bytes_max=CLIENT_FRAME_BYTES_MAX)
+        rng = random_stream(self.seed, f"faults/{name}")
+        transport = FaultyTransport(
+            WebSocketTransport(limits), name, self._table, self._name_of, rng
+        )
+        environment = RealEnvironment(
+            random_stream(self.seed, f"client/{name}").getrandbits(64), transport
+        )
+        return connect(
+            *self._local.addresses, environment=environment, timeout=timeout_s, near=near_s
+        )
+
+    def _name_of(self, address: str) -> str:
+        return next((each.id for each in self._local.nodes if each.ws == address), address)
+
+    # ------------------------------------------------------------------ the network
+
+    def _network_fault(self, rule: FaultRule) -> Stop:
+        here = self._table.add(rule)
+        number = self._new_number()
+        nodes = frozenset(self.states)
+        sources, targets = rule.sources & nodes, rule.targets & nodes
+        if not sources or not targets:
+            return here.stop
+        self._standing[number] = there = attrs.evolve(rule, sources=sources, targets=targets)
+        self._begin(number, there, *sorted(sources | targets))
+
+        def stop() -> None:
+            here.stop()
+            if self._standing.pop(number, None) is not None:
+                for node in sorted(sources | targets):
+                    self._give(node, {"action": "stop", "id": number})
+
+        return stop
+
+    def _begin(self, number: str, rule: FaultRule, *nodes: str) -> None:
+        """Order a fault at some nodes; skip it if a node concerned has not started yet.
+
+        `_add_node` orders it when that node starts.
+        """
+        if rule.sources | rule.targets <= self._desks.keys():
+            for node in nodes:
+                self._give(node, _adding(number, rule, partial(self._called_by, node)))
+
+    def _called_by(self, node: str, other: str) -> str:
+        """Return what a node calls another in rules: its address, which needs no lookup."""
+        return other if other == node else self._local.node(other).ws
+
+    def _give(self, node: str, order: Arguments) -> None:
+        self._desks[node].give(order)
+
+    def _new_number(self) -> str:
+        self._numbers += 1
+        return f"f{self._numbers}"
+
+    # ------------------------------------------------------------------ nodes
+
+    def _pause(self, node: str) -> None:
+        self._give(node, PAUSE)
+
+    def _resume(self, node: str) -> None:
+        self._give(node, RESUME)
+
+    def _lag(self, node: str, ms: float) -> Stop:
+        whole_ms = max(1, round(ms))
+        return self._lasting(node, {"action": "lag", "ms": whole_ms}, {"action": "lag", "ms": 0})
+
+    def _set_skew(self, node: str, ms: int) -> None:
+        self._give(node, {"action": "skew", "ms": ms})
+
+    def _freeze(self, node: str, path: str) -> Stop:
+        begin, end = ({"action": action, "actor": path} for action in ("freeze", "thaw"))
+        return self._lasting(node, begin, end)
+
+    def _squeeze(self, node: str, path: str) -> Stop:
+        begin, end = ({"action": action, "actor": path} for action in ("squeeze", "release"))
+        return self._lasting(node, begin, end)
+
+    def _slow_actor(self, node: str, path: str, ms: float) -> Stop:
+        raise NotPossible(
+            f"slow_actor({node!r}, {path!r}, {ms:g}): real processes freeze an actor or let the "
+            "whole node lag; a slow actor is to be had in a simulation only"
+        )
+
+    def _lasting(self, node: str, begin: Arguments, end: Arguments) -> Stop:
+        pid = self._desks[node].process.pid
+        self._give(node, begin)
+
+        def stop() -> None:
+            if self._desks[node].process.pid == pid:  # the fault ended with its process
+                self._give(node, end)
+
+        return stop
+
+    # ------------------------------------------------------------------ lives
+
+    async def _crash(self, node: str) -> None:
+        process = self._ending(node)
+        await process.kill()
+        self._desks[node].forget()
+
+    async def _stop_node(self, node: str) -> None:
+        process = self._ending(node)
+        await process.terminate()
+        self._desks[node].forget()
+
+    def _ending(self, node: str) -> NodeProcess:
+        process = self._local.node(node)
+        self._ended_on_purpose.add(process.pid)
+        return process
+
+    async def _restart(self, node: str) -> None:
+        process = self._local.node(node)
+        self._keep_trace(node)
+        await process.start(process.ws, process.http or "off", process.seeds)
+        await process.wait_listening()
+        self.spawn(self._watch, process)
+        for number, rule in self._standing.items():
+            if node in rule.sources | rule.targets:
+                self._begin(number, rule, node)
+
+    async def _add_node(self, node: str) -> None:
+        process = await self._local.add(node)
+        self._take_on(process)
+        self.spawn(self._watch, process)
+        for number, rule in self._standing.items():
+            if node in rule.sources | rule.targets:
+                self._begin(number, rule, *sorted(rule.sources | rule.targets))
+
+    def _keep_trace(self, node: str) -> None:
+        """Rename the trace of the last process, since the next one overwrites the file."""
+        life = self._lives[node] = self._lives.get(node, 0) + 1
+        path = self._trace_dir / f"{node}{TRACE_SUFFIX}"
+        if path.exists():
+            path.rename(self._trace_dir / f"{node}.{life}{TRACE_SUFFIX}")
+
+
+def _adding(number: str, rule: FaultRule, called: Callable[[str], str]) -> Arguments:
+    """Build the order that adds a rule, with the names that its receiver knows."""
+    fields = {
+        "rate": rule.rate,
+        "low_ms": rule.low_s * MS,
+        "high_ms": rule.high_s * MS,
+        "window_ms": rule.window_s * MS,
+        "bytes_per_second": rule.bytes_per_second,
+        "distribution": rule.distribution,
+        "message": rule.message,
+    }
+    wanted = FIELDS_BY_KIND[rule.kind]
+    return {
+        "action": "add",
+        "id": number,
+        "kind": rule.kind,
+        "sources": ",".join(map(called, sorted(rule.sources))),
+        "targets": ",".join(map(called, sorted(rule.targets))),
+        **{name: value for name, value in fields.items() if name in wanted and value is not None},
+    }

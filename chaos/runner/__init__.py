@@ -1,0 +1,1 @@
+"""Plays one scenario, simulated or on real processes, and writes the files of its run."""

@@ -1,0 +1,273 @@
+"""The command `run`: plays one scenario, simulated or on real processes, and prints the result."""
+
+import argparse
+import json
+import os
+import re
+import shlex
+import signal
+import sys
+import tempfile
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from types import FrameType
+from typing import Any, Final
+
+import attrs
+
+from chaos.errors import ScenarioError
+from chaos.history.result import Run, Verdict
+from chaos.history.violation import Violation
+from chaos.runner.files import why_no_file, why_no_folder
+from chaos.runner.scenario import Scenario, load, run_simulated
+from chaos.world.settling import NOT_LOOKED_AT, SETTLE
+from cluster.cli.terminal.quoting import harmless
+
+SEED_DEFAULT: Final = 1
+SHOWN_PER_PROPERTY: Final = 2
+FAULTS_SHOWN: Final = 12
+CHAINS_SHOWN: Final = 3
+WAITING_SHOWN: Final = 20
+WAITS: Final = " waits at "
+SCENARIO_TASK: Final = "._guarded"
+"""End of the name of the task that plays the scenario in a virtual run."""
+DIGITS: Final = re.compile(r"\d+")
+EXIT_INTERRUPTED: Final = 128 + signal.SIGINT
+EXIT_CODES: Final = (
+    "Exit codes: 0 every property held; 1 one did not; 2 usage, also of a run in which nothing was "
+    "tested; 3 not live; 5 the scenario or the product crashed; 130 interrupted; 141 whoever reads "
+    "the output has left."
+)
+
+
+def add_run_parser(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
+    """Add the command `run` and its arguments."""
+    parser = commands.add_parser(
+        "run", help="play one scenario", description="Play one scenario and judge it.",
+        epilog=EXIT_CODES,
+    )  # fmt: skip
+    parser.set_defaults(act=_run)
+    parser.add_argument("scenario", metavar="SCENARIO", help="a file, or a name in chaos/scenarios")
+    parser.add_argument("--seed", type=int, default=SEED_DEFAULT, help="of everything random (1)")
+    parser.add_argument("--nodes", type=int, help="how many (what the scenario says, else 5)")
+    parser.add_argument("--replication-factor", type=int, metavar="N", help="copies of every key")
+    parser.add_argument(
+        "--option", action="append", default=[], metavar="NAME=VALUE", type=_option,
+        help="an option of all nodes by the name of its field; repeatable",
+    )  # fmt: skip
+    parser.add_argument("--processes", action="store_true", help="on real node processes")
+    parser.add_argument(
+        "--trace", type=Path, metavar="DIR",
+        help="leave full traces of all nodes, their log and the history in this folder",
+    )  # fmt: skip
+    parser.add_argument("--report", type=Path, metavar="FILE.html", help="write a report")
+    parser.add_argument("--json", action="store_true", help="everything as JSON")
+
+
+def _option(text: str) -> tuple[str, Any]:
+    name, equals, value = text.partition("=")
+    if not equals:
+        raise argparse.ArgumentTypeError(f"an option is NAME=VALUE, not {text!r}")
+    for kind in (int, float):
+        try:
+            return name, kind(value)
+        except ValueError:
+            continue
+    return name, value
+
+
+def _run(arguments: argparse.Namespace) -> int:
+    try:
+        scenario = load(arguments.scenario)
+    except ScenarioError as error:
+        sys.stderr.write(f"chaos: {error}\n")
+        return Verdict.USAGE.exit_code
+    bad = _bad_paths(arguments)
+    if bad:
+        sys.stderr.write(f"chaos: {bad}\n")
+        return Verdict.USAGE.exit_code
+    folder = arguments.trace or _folder(scenario, arguments.seed)
+    run = _tested(_play(scenario, arguments, folder))
+    if arguments.json:
+        sys.stdout.write(f"{json.dumps(run.as_json(), indent=1)}\n")
+    else:
+        show(run, arguments.report)
+    if arguments.report is not None:
+        from chaos.report import write  # noqa: PLC0415 - only where there is a report to write
+
+        write(run, arguments.report)
+    return run.verdict.exit_code
+
+
+def _bad_paths(arguments: argparse.Namespace) -> str:
+    """Return why an output path cannot be written, to say so before a long run; empty: all can."""
+    if arguments.trace is not None and (why := why_no_folder(arguments.trace)):
+        return f"--trace: {why}"
+    if arguments.report is not None and (why := why_no_file(arguments.report)):
+        return f"--report: {why}"
+    return ""
+
+
+def _tested(run: Run) -> Run:
+    """Turn a run without any client operation into a usage error: it has tested nothing."""
+    if run.verdict is not Verdict.HELD or run.history.operations:
+        return run
+    error = (
+        "nothing was tested: no client did anything; use `async with world.workload(): ...` or "
+        "`async with world.client() as client: ...`"
+    )
+    return attrs.evolve(run, verdict=Verdict.USAGE, error=error)
+
+
+def _folder(scenario: Scenario, seed: int) -> Path:
+    """Return an unused path for what a failed run leaves.
+
+    The folder is created when it is needed.
+    """
+    made = tempfile.mkdtemp(prefix=f"chaos-{scenario.name}-seed{seed}-")
+    Path(made).rmdir()
+    return Path(made)
+
+
+def _play(scenario: Scenario, arguments: argparse.Namespace, folder: Path) -> Run:
+    options = dict(arguments.option)
+    if arguments.replication_factor is not None:
+        options["replication_factor"] = arguments.replication_factor
+    if arguments.processes:
+        from chaos.runner.on_processes import run_processes  # noqa: PLC0415 - needs what simulations do not
+
+        return run_processes(
+            scenario,
+            seed=arguments.seed,
+            nodes=arguments.nodes,
+            options=options,
+            trace_dir=folder,
+            trace=arguments.trace is not None,
+        )
+    with _ending_at_once():
+        return run_simulated(
+            scenario,
+            seed=arguments.seed,
+            nodes=arguments.nodes,
+            options=options,
+            trace_dir=folder,
+            trace=arguments.trace is not None,
+        )
+
+
+@contextmanager
+def _ending_at_once() -> Iterator[None]:
+    """Let SIGINT end this process immediately while the block runs.
+
+    A simulated world lives in this process alone, so nothing has to be cleaned up. A
+    KeyboardInterrupt could be raised in any task, even in an actor, whose supervisor would take it
+    for a crash.
+    """
+    if signal.getsignal(signal.SIGINT) is not signal.default_int_handler:
+        yield  # SIGINT is ignored or has a handler of the caller's
+        return
+    signal.signal(signal.SIGINT, _end)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+def _end(_signal: int, _frame: FrameType | None) -> None:
+    os.write(sys.stderr.fileno(), b"chaos: interrupted\n")
+    os._exit(EXIT_INTERRUPTED)
+
+
+# ---------------------------------------------------------------------- for people
+
+
+def show(run: Run, report: Path | None = None) -> None:
+    """Print a run for people, and the path of its report."""
+    _say(f"{run.scenario}: {run.verdict.value.upper()}")
+    where = "virtual" if run.simulated else "real"
+    _say(f"  seed {run.seed}, {run.nodes} nodes, {run.duration_s:.1f} {where} seconds")
+    for line in folded(run.error, run.scenario):
+        _say(f"  {line}")
+    if run.verdict is not Verdict.USAGE:
+        _show_what_happened(run)
+    if run.trace_dir:
+        _say()
+        _say(f"  traces, log and history: {run.trace_dir}")
+    if report is not None:
+        _say(f"  report: {report}")
+    if run.verdict is not Verdict.USAGE or run.trace_dir:
+        _say(f"  again: {run.command}")
+
+
+def _show_what_happened(run: Run) -> None:
+    counts = Counter(each.action.value for each in run.history.operations)
+    done = ", ".join(f"{count} {name}" for name, count in sorted(run.outcomes.items()))
+    kinds = ", ".join(f"{count} {name}" for name, count in sorted(counts.items()))
+    _say(f"  {len(run.history.operations)} operations: {done or 'none'} ({kinds or 'none'})")
+    _show_faults(run)
+    _show_violations(run)
+
+
+def folded(error: str, scenario: str) -> list[str]:
+    """Return the lines of an error, with equal ones counted.
+
+    Of waiting tasks, the scenario's own come first.
+    """
+    lines = error.splitlines()
+    own: list[str] = []
+    rest: Counter[str] = Counter()
+    for line in lines:
+        task, waits, place = line.partition(WAITS)
+        if waits and (task.endswith(SCENARIO_TASK) or place.startswith(f"{scenario}.py:")):
+            own.append(f"  the scenario{waits}{place}")
+        elif waits:
+            rest[f"{DIGITS.sub('*', task)}{waits}{place}"] += 1
+    shown = own + [line if count == 1 else f"{line} (x {count})" for line, count in rest.items()]
+    if len(shown) > WAITING_SHOWN:
+        shown[WAITING_SHOWN - 1 :] = [f"  ... and {len(shown) - WAITING_SHOWN + 1} more places"]
+    return [line for line in lines if WAITS not in line] + shown
+
+
+def _show_faults(run: Run) -> None:
+    _say(f"  {len(run.faults)} faults")
+    for each in run.faults[:FAULTS_SHOWN]:
+        end = "to the end" if each.end_s is None else f"to {each.end_s:.3f} s"
+        _say(f"    {each.at_s:9.3f} s {end:>16}  {each.text}")
+    if len(run.faults) > FAULTS_SHOWN:
+        _say(f"    ... and {len(run.faults) - FAULTS_SHOWN} more")
+    for each in run.events:
+        if each.text.startswith(NOT_LOOKED_AT):
+            _say(f"  {each.text}")
+    if not run.error and SETTLE not in [each.text for each in run.events]:
+        _say(f"  {NOT_LOOKED_AT}final reads, convergence, idle silence (no `world.settle()`)")
+
+
+def _show_violations(run: Run) -> None:
+    """Show the first violations of each property, and count the others."""
+    shown: Counter[str] = Counter()
+    for each in run.violations:
+        shown[each.property] += 1
+        if shown[each.property] <= SHOWN_PER_PROPERTY:
+            _show_violation(run, each)
+    for name, count in shown.items():
+        if count > SHOWN_PER_PROPERTY:
+            _say()
+            _say(f"  and {count - SHOWN_PER_PROPERTY} more violations of {name}")
+
+
+def _show_violation(run: Run, violation: Violation) -> None:
+    _say()
+    _say(f"  VIOLATED {violation.property}" + (f" of {violation.key}" if violation.key else ""))
+    _say(f"    {violation.text}")
+    for line in violation.timeline().splitlines():
+        _say(f"    {line}")
+    for chain in violation.chains[:CHAINS_SHOWN]:
+        files = f"{shlex.quote(run.trace_dir)}/*.trace" if run.trace_dir else "TRACES"
+        _say(f"    look: python -m actors {files} --chain {chain:x} --tree")
+
+
+def _say(line: str = "") -> None:
+    """Print a line; keys, names and errors in it cannot break the terminal."""
+    sys.stdout.write(f"{harmless(line)}\n")

@@ -1,0 +1,90 @@
+"""Writes the files that a run leaves: traces of all nodes, their log, and the history.
+
+Traces end in `.trace` and are read with `python -m actors`; the rest is text and JSON.
+"""
+
+import json
+import tempfile
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+
+import attrs
+
+from actors.tracing import TraceLog, write_ring
+from chaos.history.result import Run, Verdict
+from chaos.simulated.cluster import RECORDS_KEPT, Life
+
+
+def why_no_folder(path: Path) -> str:
+    """Return why files cannot be written to a folder, which may not exist yet; empty: they can."""
+    if path.exists() and not path.is_dir():
+        return f"{path} is a file; name a folder, for the traces of all nodes"
+    there = next(each for each in (path, *path.absolute().parents) if each.exists())
+    if not there.is_dir():
+        return f"{there} is a file, no folder"
+    return _why_not_in(there, path)
+
+
+def why_no_file(path: Path) -> str:
+    """Return why a file cannot be written; empty: it can."""
+    if path.is_dir():
+        return f"{path} is a folder; name a file"
+    if not path.parent.is_dir():
+        return f"there is no folder {path.parent}"
+    if not path.exists():
+        return _why_not_in(path.parent, path)
+    try:
+        with path.open("ab"):
+            return ""
+    except OSError as error:
+        return f"cannot write {path}: {error.strerror}"
+
+
+def _why_not_in(folder: Path, path: Path) -> str:
+    """Return why a folder takes no new file; empty: it does.
+
+    This is tried, since permissions do not show whether a file system is full or read-only.
+    """
+    try:
+        with tempfile.TemporaryFile(dir=folder):
+            return ""
+    except OSError as error:
+        return f"cannot write {path}: {error.strerror}"
+
+
+def is_worth_keeping(run: Run, *, begun: bool) -> bool:
+    """Whether the run left something to look at; after a usage error, only if nodes had started."""
+    return begun if run.verdict is Verdict.USAGE else run.verdict is not Verdict.HELD
+
+
+def keep(run: Run, folder: Path, lives: Iterable[Life], log: Sequence[str]) -> Run:
+    """Write all files, and return the run with the folder's name."""
+    folder.mkdir(parents=True, exist_ok=True)
+    for old in folder.glob("*.trace"):
+        old.unlink()  # of an earlier run with other nodes
+    numbers: Counter[str] = Counter()
+    for life in lives:
+        name = life.node.config.node_id
+        numbers[name] += 1
+        write_ring(_trace_of(life), folder / f"{name}-life{numbers[name]}.trace")
+    (folder / "nodes.log").write_text("".join(f"{line}\n" for line in log))
+    run = attrs.evolve(run, trace_dir=str(folder))
+    (folder / "run.json").write_text(json.dumps(run.as_json(), indent=1))
+    return run
+
+
+def _trace_of(life: Life) -> TraceLog:
+    """Return the trace of one boot: its ring buffer, or more if the cluster kept more."""
+    trace = life.node.system.trace
+    log = TraceLog(
+        trace.node,
+        prefix=0,
+        capacity=RECORDS_KEPT,
+        clock=trace.clock,
+        boot_id=trace.boot_id,
+        anchor_s=trace.anchor_s,
+    )
+    for record in life.ring if life.records is None else life.records:
+        log.append(record)
+    return log

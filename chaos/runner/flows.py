@@ -1,0 +1,110 @@
+"""Turns recorded frames into flows for the report: sender, receiver and messages.
+
+Frames are kept as bytes during a run; only the ones to show are decoded: those around violations
+and the last ones.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final
+
+from chaos.history.operations import History
+from chaos.history.result import Flow
+from chaos.history.violation import Violation
+from chaos.simulated.cluster import Carried
+from cluster.core.messages.operations import (
+    ClientReply,
+    ClientRequest,
+    ReplicaRead,
+    ReplicaReadReply,
+    ReplicaWrite,
+    ReplicaWriteReply,
+    chain_of,
+)
+from cluster.core.messages.paxos import RegisterReply, RegisterRequest
+from cluster.errors import ProtocolError
+from cluster.wire.codec import Codec, codec_of
+from cluster.wire.formats.limits import FrameLimits
+
+FLOWS_MAX: Final = 6_000
+TAIL_S: Final = 1.0
+"""Seconds at the end of the run whose frames are shown."""
+AROUND_S: Final = 0.5
+"""Seconds shown before the first and after the last operation of a violation."""
+FRAME_BYTES_MAX: Final = 256 << 20
+DAMAGED: Final = "damaged frame"
+
+
+def flows_of(
+    frames: Sequence[Carried],
+    violations: Iterable[Violation],
+    history: History,
+    sessions: Mapping[str, int],
+) -> tuple[Flow, ...]:
+    """Decode the frames around the violations, and the last ones; at most `FLOWS_MAX`.
+
+    Args:
+        frames: all frames, in order of time.
+        violations: the violations, with the operations that contradict each other.
+        history: the history of the same run.
+        sessions: the upper half of the chain ids of each client.
+    """
+    if not frames:
+        return ()
+    windows = [_window(each, history) for each in violations]
+    windows.append((frames[-1][0] - TAIL_S, frames[-1][0]))
+    chosen = [each for each in frames if any(low <= each[0] <= high for low, high in windows)]
+    reader = _Reader(sessions)
+    return tuple(reader.flow(each) for each in chosen[:FLOWS_MAX])
+
+
+def _window(violation: Violation, history: History) -> tuple[float, float]:
+    operations = violation.operations
+    if violation.key and not operations:
+        # Owners hold different copies. The last write matters, not the time of the comparison.
+        operations = tuple(each for each in history.of_key(violation.key) if each.is_write)[-1:]
+    moments = [each.invoke_s for each in operations] + [each.complete_s for each in operations]
+    moments = moments or [violation.at_s]
+    return min(moments) - AROUND_S, max(moments) + AROUND_S
+
+
+class _Reader:
+    """Decodes frames, and remembers the client requests of each coordinator's rounds."""
+
+    def __init__(self, sessions: Mapping[str, int]) -> None:
+        limits = FrameLimits(frame_bytes_max=FRAME_BYTES_MAX)
+        self._codecs = {"msgpack": Codec("msgpack", limits), "json": Codec("json", limits)}
+        self._sessions = sessions
+        self._rounds: dict[tuple[str, int], list[int]] = {}
+
+    def flow(self, carried: Carried) -> Flow:
+        """Decode one frame for display."""
+        at_s, source, target, frame, lost = carried
+        types = [DAMAGED]
+        try:
+            messages = self._codecs[codec_of(frame)].decode(frame, at_s).messages
+        except ProtocolError:
+            messages = []
+        else:
+            types = [type(each).__name__ for each in messages]
+        chains = [chain for each in messages for chain in self._chains(each, source, target)]
+        return Flow(
+            at_s=at_s,
+            source=source,
+            target=target,
+            types=tuple(types),
+            size_bytes=len(frame),
+            lost=lost,
+            chains=tuple(dict.fromkeys(chains)),
+        )
+
+    def _chains(self, message: Any, source: str, target: str) -> list[int]:
+        """Return the chain ids of the client requests that a message belongs to."""
+        if isinstance(message, ReplicaWrite | ReplicaRead | RegisterRequest):
+            self._rounds[source, message.round_id] = message.chains
+            return message.chains
+        if isinstance(message, ReplicaWriteReply | ReplicaReadReply | RegisterReply):
+            return self._rounds.get((target, message.round_id), [])
+        session = self._sessions.get(source, self._sessions.get(target, 0))
+        if session and isinstance(message, ClientRequest | ClientReply):
+            return [chain_of(session, message.request_id)]
+        return []

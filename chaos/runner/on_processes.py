@@ -1,0 +1,193 @@
+"""One run of a scenario on real node processes, from their start to the files that it leaves.
+
+The nodes are started with `--chaos` and a trace each. They end with the run, whatever ends it: an
+error of the scenario, Ctrl-C, or SIGKILL of this process. Their logs, traces and the history are
+kept if the run failed, or on demand.
+"""
+
+import json
+import shutil
+import tempfile
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Final
+
+import attrs
+import trio
+
+from chaos.errors import ScenarioError
+from chaos.history.result import Run, Verdict
+from chaos.processes.world import TRACE_SUFFIX, ProcessWorld
+from chaos.runner.files import is_worth_keeping
+from chaos.runner.scenario import Scenario, ScenarioStage, awaited, judged
+from chaos.simulated.watch import Stuck
+from chaos.simulated.world import with_unit
+from cluster.config import Config
+from cluster.launch import LaunchError, launch_cluster
+from cluster.parsing.option_table import Option, options_of
+
+NODES_MAX: Final = 15
+HORIZON_S: Final = 3600.0
+"""Seconds after which a run is ended as not live."""
+VIRTUAL_NODES_DEFAULT: Final = 256
+OURS: Final = frozenset(
+    ("node_id", "bind", "advertise", "seeds", "bootstrap_expect", "http", "trace", "chaos")
+)
+"""Options that the run sets itself."""
+
+
+def run_processes(
+    scenario: Scenario,
+    *,
+    seed: int,
+    nodes: int | None = None,
+    options: Mapping[str, Any] | None = None,
+    trace_dir: str | Path | None = None,
+    trace: bool = False,
+    horizon_s: float = HORIZON_S,
+) -> Run:
+    """Play a scenario on real processes; the seed decides what clients do, not when.
+
+    Args:
+        scenario: the scenario.
+        seed: seeds all choices.
+        nodes: number of nodes; None: as many as the scenario wants.
+        options: fields of `Config` for all nodes, over those of the scenario.
+        trace_dir: where a failed run leaves traces, logs and its history; None: nowhere.
+        trace: leave them whether or not the run failed.
+        horizon_s: most seconds that the run may take.
+
+    Raises:
+        KeyboardInterrupt: the run was interrupted; all its processes have ended.
+    """
+    count = scenario.nodes if nodes is None else nodes
+    wanted = {**scenario.options, **(options or {})}
+    stage = _ProcessStage(scenario, seed, count, wanted, horizon_s)
+    with _folder(trace_dir) as folder:
+        try:
+            flags = flags_of(wanted)
+            with awaited(scenario.path):
+                trio.run(stage.run, flags, folder)
+        except LaunchError as error:
+            stage.fail(Verdict.CRASHED, str(error))
+        except Exception as error:  # noqa: BLE001 - whatever it is, it is told as the end of this run
+            stage.fail(*judged(error, scenario.path))
+        except BaseExceptionGroup as group:
+            if group.subgroup(KeyboardInterrupt) is None:
+                raise
+            raise KeyboardInterrupt from None
+        run = stage.result()
+        if trace_dir is not None and (
+            trace or is_worth_keeping(run, begun=stage.world is not None)
+        ):
+            run = _keep(run, folder, Path(trace_dir))
+    return run
+
+
+def flags_of(options: Mapping[str, Any]) -> list[str]:
+    """Convert fields of `Config` to command-line arguments of a node.
+
+    Raises:
+        ScenarioError: there is no such option, or the run sets it itself.
+    """
+    table = {each.field: each for each in options_of(Config)}
+    flags: list[str] = []
+    for name, value in options.items():
+        if name not in table or name in OURS:
+            known = ", ".join(sorted(table.keys() - OURS))
+            raise ScenarioError(f"nodes of a scenario have no option {name!r:.80}; known: {known}")
+        flags += _flag(table[name], value)
+    return flags
+
+
+def _flag(option: Option, value: Any) -> list[str]:
+    if option.switch:
+        return [option.flag] if value else []
+    return [option.flag, with_unit(option, value)]
+
+
+class _ProcessStage(ScenarioStage):
+    """One run on real processes."""
+
+    def __init__(
+        self,
+        scenario: Scenario,
+        seed: int,
+        nodes: int,
+        options: Mapping[str, Any],
+        horizon_s: float,
+    ) -> None:
+        super().__init__(scenario, seed, nodes, options)
+        self._horizon_s = horizon_s
+        self.world: ProcessWorld | None = None
+        self._counters: dict[str, float] = {}
+
+    async def run(self, flags: list[str], folder: Path) -> None:
+        """Start the nodes, play the scenario, and end the nodes."""
+        if not 1 <= self._nodes <= NODES_MAX:
+            raise ScenarioError(f"a run on processes has 1 to {NODES_MAX} nodes: {self._nodes}")
+        few = () if "--virtual-nodes" in flags else ("--virtual-nodes", str(VIRTUAL_NODES_DEFAULT))
+        options = ("--chaos", "--trace", f"{folder}/{{node}}{TRACE_SUFFIX}", *few, *flags)
+        failure: BaseException | None = None
+        async with (
+            launch_cluster(self._nodes, options=options, log_dir=folder) as local,
+            trio.open_nursery() as nursery,
+        ):
+            self.world = world = ProcessWorld(self._seed, local, nursery, folder)
+            world.may_evict = bool(self._options.get("memory_max_bytes"))
+            world.sync_interval_s = self._options.get("sync_interval_s", world.sync_interval_s)
+            try:
+                with trio.move_on_after(self._horizon_s) as scope:
+                    await self._play(world)
+                if scope.cancelled_caught:
+                    failure = Stuck(f"the run has not ended within {self._horizon_s:g} s")
+            except BaseException as error:  # noqa: BLE001 - raised below, without the nursery's group
+                failure = error
+            world.close()
+            nursery.cancel_scope.cancel("the run is over")
+        if failure is not None:
+            raise failure
+
+    async def _play(self, world: ProcessWorld) -> None:
+        await world.all_reached()
+        try:
+            await self._played(world)
+        finally:
+            world.check_all()
+        self._counters = await world.counters()
+
+    async def _played(self, world: ProcessWorld) -> None:
+        """Play the scenario, then sample once more, so that crashes of the last second are seen."""
+        try:
+            await self._scenario.play(world)
+        except Exception:
+            await world.take_samples()
+            raise
+        await world.take_samples()
+
+    def result(self) -> Run:
+        """Return the run with its outcome and all that was recorded."""
+        ended_s = self.world.ended_s if self.world else 0.0
+        run = self.told(self.world, ended_s, simulated=False, counters=self._counters)
+        return attrs.evolve(run, command=f"{run.command} --processes")
+
+
+@contextmanager
+def _folder(trace_dir: str | Path | None) -> Iterator[Path]:
+    """Create the folder that nodes write to: next to `trace_dir`, or else a temporary one."""
+    parent = None if trace_dir is None else Path(trace_dir).parent
+    if parent is not None:
+        parent.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(prefix="hypercache-chaos-", dir=parent) as name:
+        yield Path(name)
+
+
+def _keep(run: Run, folder: Path, kept: Path) -> Run:
+    """Copy the nodes' files and write the run as JSON; return the run with the folder's name."""
+    for old in kept.glob(f"*{TRACE_SUFFIX}"):
+        old.unlink()  # of an earlier run: the trace reader would mix them
+    shutil.copytree(folder, kept, dirs_exist_ok=True)
+    run = attrs.evolve(run, trace_dir=str(kept))
+    (kept / "run.json").write_text(json.dumps(run.as_json(), indent=1))
+    return run

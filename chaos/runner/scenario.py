@@ -1,0 +1,411 @@
+"""Loads a scenario, and plays one simulated run of it from a seed.
+
+A scenario is a Python file with `async def scenario(world)`, or any other callable that takes a
+world. However it ends, `run_simulated` returns a `Run`. Its verdict distinguishes mistakes of the
+scenario, failures of the product, and runs that did not end.
+"""
+
+import difflib
+import hashlib
+import importlib.util
+import inspect
+import json
+import shlex
+import sys
+import traceback
+import warnings
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Final
+
+import attrs
+import trio
+from loguru import logger
+
+from actors import CrashReport
+from actors.testing import Deadlock, HorizonPassed, Spinning, run_virtual
+from chaos.errors import ScenarioError
+from chaos.history.result import Run, Verdict, verdict_of
+from chaos.history.violation import NO_CRASH, Violation
+from chaos.runner.files import is_worth_keeping, keep
+from chaos.runner.flows import flows_of
+from chaos.simulated.cluster import SimulatedCluster
+from chaos.simulated.watch import Stuck, counters_of, replicator_counters
+from chaos.simulated.world import DISK_LATENCY_S, SimulatedWorld, checked_options, crash_text
+from chaos.world import Client, Workload, World
+from chaos.world.faults import Faults
+from chaos.world.settling import Settling
+from cluster.environment import BuggifySites
+from cluster.errors import ConfigError
+
+NODES_DEFAULT: Final = 5
+HORIZON_S: Final = 4 * 3600.0
+"""Virtual seconds after which a run is ended as not live."""
+BOOTS_MAX: Final = 3
+"""Most boots of a node, as the process of a real one allows."""
+SCENARIOS: Final = Path(__file__).parents[1] / "scenarios"
+LOG_LINES_KEPT: Final = 20_000
+
+Play = Callable[[World], Awaitable[object]]
+
+
+class BadScenario(ScenarioError):
+    """The scenario cannot be loaded; the message says why, with file and line."""
+
+
+@attrs.frozen
+class Scenario:
+    """A function to play in a world, with the cluster that it wants.
+
+    Attributes:
+        name: a name for people.
+        play: called with the world.
+        path: its file; empty if it has none.
+        nodes: number of nodes, unless the command gives one.
+        options: fields of `Config` for its nodes.
+    """
+
+    name: str
+    play: Play
+    path: str = ""
+    nodes: int = NODES_DEFAULT
+    options: Mapping[str, Any] = attrs.field(factory=dict)
+
+
+def load(path: str | Path) -> Scenario:
+    """Load a scenario from its file, or by the name of one in `chaos/scenarios`.
+
+    The module may define `NODES` (how many) and `OPTIONS` (fields of `Config`).
+
+    Raises:
+        BadScenario: there is no such file, it does not load, or it defines no `scenario`.
+    """
+    file = _find(Path(path))
+    spec = importlib.util.spec_from_file_location(f"chaos_scenario_{file.stem}", file)
+    if spec is None or spec.loader is None:
+        raise BadScenario(f"{file} is no Python file")
+    module = importlib.util.module_from_spec(spec)
+    try:
+        spec.loader.exec_module(module)
+    except (Exception, SystemExit) as error:
+        raise BadScenario(f"{file} does not load: {told(error, str(file))}") from error
+    play = getattr(module, "scenario", None)
+    if not callable(play):
+        raise BadScenario(f"{file} defines no `async def scenario(world)`")
+    call = getattr(play, "__call__", None)  # noqa: B004 - is it an async method?
+    if not (inspect.iscoroutinefunction(play) or inspect.iscoroutinefunction(call)):
+        raise BadScenario(f"{file}: `scenario` is not async; write `async def scenario(world)`")
+    nodes = getattr(module, "NODES", NODES_DEFAULT)
+    options = getattr(module, "OPTIONS", {})
+    named = isinstance(options, Mapping) and all(isinstance(name, str) for name in options)
+    if type(nodes) is not int or not named:
+        raise BadScenario(f"{file}: NODES is a number, OPTIONS a dict of options of a node")
+    return Scenario(file.stem, play, str(path), nodes, dict(options))
+
+
+def _find(path: Path) -> Path:
+    if path.is_file():
+        return path
+    known = SCENARIOS / f"{path.stem}.py"
+    if path.parent == Path() and known.is_file():
+        return known
+    names = sorted(each.stem for each in SCENARIOS.glob("[!_]*.py"))
+    near = difflib.get_close_matches(path.stem, names, n=1)
+    meant = f"did you mean {near[0]}? " if near else ""
+    raise BadScenario(
+        f"there is no file {path}; {meant}in chaos/scenarios there are {', '.join(names)}"
+    )
+
+
+def run_simulated(
+    scenario: Scenario,
+    *,
+    seed: int,
+    nodes: int | None = None,
+    options: Mapping[str, Any] | None = None,
+    trace_dir: str | Path | None = None,
+    trace: bool = False,
+    flows: bool = True,
+    buggify_sites: BuggifySites | None = None,
+    horizon_s: float = HORIZON_S,
+) -> Run:
+    """Play a scenario under virtual time; equal arguments give equal runs.
+
+    Args:
+        scenario: the scenario.
+        seed: seeds everything random.
+        nodes: number of nodes; None: as many as the scenario wants.
+        options: fields of `Config` for all nodes, over those of the scenario.
+        trace_dir: where a failed run leaves traces, log and history; None: nowhere.
+        trace: keep more of the traces, and leave them whether or not the run failed.
+        flows: keep frames, for the report.
+        buggify_sites: buggify sites of the product that are on.
+        horizon_s: most virtual seconds that the run may take.
+    """
+    count = scenario.nodes if nodes is None else nodes
+    stage = _SimulatedStage(
+        scenario, seed, count, dict(scenario.options) | dict(options or {}), buggify_sites,
+        keep_frames=flows, keep_records=trace,
+    )  # fmt: skip
+    stage.play(horizon_s)
+    run = stage.result()
+    if trace_dir is not None and (trace or is_worth_keeping(run, begun=stage.world is not None)):
+        cluster = stage.cluster
+        lives = [] if cluster is None else [*cluster.past, *cluster.lives.values()]
+        run = keep(run, Path(trace_dir), lives, stage.lines)
+    return run
+
+
+class NeverAwaited(ScenarioError):
+    """The scenario called an async function without `await`; the message has file and line."""
+
+
+@contextmanager
+def awaited(path: str) -> Iterator[None]:
+    """Raise if a scenario forgets an `await` within the block.
+
+    Raises:
+        NeverAwaited: it did; any other error is likely to be a consequence.
+    """
+    file = Path(path).resolve() if path else None
+    depth = sys.get_coroutine_origin_tracking_depth()
+    failure: Exception | None = None
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.filterwarnings("always", message=r"(?s)coroutine .* was never awaited")
+        sys.set_coroutine_origin_tracking_depth(1)
+        try:
+            yield
+        except Exception as error:  # noqa: BLE001 - raised below, unless it is explained
+            failure = error
+        finally:
+            sys.set_coroutine_origin_tracking_depth(depth)
+    forgotten: list[tuple[int, str]] = []
+    for each in caught:
+        [(name, line, _)] = getattr(each.source, "cr_origin", None) or [("", 0, "")]
+        if file is not None and Path(name).resolve() == file:
+            call = getattr(each.source, "__name__", "")
+            text = f"{name}:{line}: {call}(...) was never awaited: `await` is missing"
+            forgotten.append((line, text))
+        else:
+            warnings.warn_explicit(each.message, each.category, each.filename, each.lineno)
+    if forgotten:
+        raise NeverAwaited("\n".join(text for _, text in sorted(set(forgotten)))) from failure
+    if failure is not None:
+        raise failure
+
+
+class ScenarioStage:
+    """One run, during it and afterwards, in either kind of world."""
+
+    def __init__(
+        self, scenario: Scenario, seed: int, nodes: int, options: Mapping[str, Any]
+    ) -> None:
+        self._scenario = scenario
+        self._seed = seed
+        self._nodes = nodes
+        self._options = options
+        self._verdict: Verdict | None = None
+        self._error = ""
+
+    def fail(self, verdict: Verdict, error: str) -> None:
+        """Record that the run ended early."""
+        self._verdict, self._error = verdict, error
+
+    def told(self, world: World | None, ended_s: float, **more: Any) -> Run:
+        """Build the `Run`: how it ended and, if there was a world, what it recorded."""
+        run = Run(
+            scenario=self._scenario.name,
+            seed=self._seed,
+            nodes=self._nodes,
+            verdict=self._verdict or Verdict.HELD,
+            error=self._error,
+            command=command_of(self._scenario, self._seed, self._nodes, self._options),
+            **more,
+        )
+        if world is None:
+            return run
+        world.history.close(ended_s)
+        violations = tuple(world.violations)
+        return attrs.evolve(
+            run,
+            verdict=self._verdict or verdict_of(violations),
+            violations=violations,
+            history=world.history,
+            events=tuple(world.events),
+            members=tuple(world.members),
+            duration_s=ended_s,
+            majority_crashes=world.majority_crashes,
+        )
+
+
+class _SimulatedStage(ScenarioStage):
+    """One run under virtual time."""
+
+    def __init__(
+        self,
+        scenario: Scenario,
+        seed: int,
+        nodes: int,
+        options: Mapping[str, Any],
+        buggify_sites: BuggifySites | None,
+        *,
+        keep_frames: bool,
+        keep_records: bool,
+    ) -> None:
+        super().__init__(scenario, seed, nodes, options)
+        self.cluster: SimulatedCluster | None = None
+        self.lines: list[str] = []
+        self.world: SimulatedWorld | None = None
+        self._buggify_sites = buggify_sites
+        self._keep_frames = keep_frames
+        self._keep_records = keep_records
+        self._early: list[Violation] = []
+        """Failures during bootstrap, before there was a world."""
+
+    def log(self, message: Any) -> None:
+        """Keep a log line of a node; a sink of loguru."""
+        if self.cluster is not None and len(self.lines) < LOG_LINES_KEPT:
+            record = message.record
+            node, level = record["extra"].get("node", ""), record["level"].name.lower()
+            if self.cluster.is_killed(node):
+                return
+            at_s = self.cluster.clock.current_time()
+            self.lines.append(f"{at_s:.6f} {node} {level} {record['message']}")
+
+    def play(self, horizon_s: float) -> None:
+        """Play the whole run; errors become its verdict."""
+        handler = logger.add(self.log, format="{message}", level="DEBUG")
+        try:
+            with awaited(self._scenario.path):
+                run_virtual(self._run, seed=self._seed, horizon_s=horizon_s)
+        except (Deadlock, HorizonPassed, Spinning) as error:
+            self.fail(Verdict.NOT_LIVE, f"{type(error).__name__}: {error}")
+        except ConfigError as error:
+            self.fail(Verdict.USAGE, str(error))
+        except Exception as error:  # noqa: BLE001 - told as the end of this run, whatever it is
+            self.fail(*judged(error, self._scenario.path))
+        finally:
+            logger.remove(handler)
+
+    async def _run(self) -> None:
+        options = checked_options(self._nodes, self._options)
+        failure: BaseException | None = None
+        async with trio.open_nursery() as nursery:
+            try:
+                await self._play(nursery, options)
+            except Exception as error:  # noqa: BLE001 - raised below, without the nursery's group
+                failure = error
+            nursery.cancel_scope.cancel("the run is over")
+        if failure is not None:
+            raise failure
+
+    async def _play(self, nursery: trio.Nursery, options: dict[str, Any]) -> None:
+        self.cluster = cluster = SimulatedCluster(
+            nursery,
+            self._seed,
+            buggify_sites=self._buggify_sites,
+            keep_frames=self._keep_frames,
+            keep_records=self._keep_records,
+            boots_max=BOOTS_MAX,
+            on_crash=self._actor_crashed,
+            on_end=self._node_ended,
+        )
+        cluster.disk_latency_s = DISK_LATENCY_S
+        await cluster.found(self._nodes, **options)
+        self.world = world = SimulatedWorld(self._seed, cluster, nursery, options)
+        world.found(self._early)
+        try:
+            await self._scenario.play(world)
+        finally:
+            world.check_all()
+        for name in world.up():
+            await replicator_counters(cluster.lives[name])
+
+    def _actor_crashed(self, node: str, report: CrashReport) -> None:
+        if self.world is None:
+            self._failed_early(node, crash_text(report))
+        else:
+            self.world.actor_crashed(node, report)
+
+    def _node_ended(self, node: str, error: Exception) -> None:
+        if self.world is None:
+            self._failed_early(node, f"node {node} ended by itself: {error}")
+        else:
+            self.world.node_ended(node, error)
+
+    def _failed_early(self, node: str, text: str) -> None:
+        assert self.cluster is not None, "without a cluster nothing of it fails"
+        at_s = self.cluster.clock.current_time()
+        self._early.append(Violation(property=NO_CRASH, text=text, at_s=at_s, nodes=(node,)))
+
+    # ------------------------------------------------------------------ what is left
+
+    def result(self) -> Run:
+        """Return the run with its outcome and all that was recorded."""
+        cluster, world = self.cluster, self.world
+        run = self.told(world, world.now_s() if world else 0.0, simulated=True)
+        if cluster is not None and world is not None:
+            flows = flows_of(cluster.frames, run.violations, world.history, world.sessions)
+            digest = _digest(cluster, world)
+            return attrs.evolve(run, flows=flows, counters=counters_of(cluster), digest=digest)
+        if not self._early:
+            return run
+        error = f"the cluster could not be founded: {self._early[-1].text}"
+        return attrs.evolve(run, error=error, violations=tuple(self._early))
+
+
+def command_of(scenario: Scenario, seed: int, nodes: int, options: Mapping[str, Any]) -> str:
+    """Return the command that repeats a run in simulation.
+
+    Options of the scenario itself are left out.
+    """
+    parts = ["python -m chaos run", shlex.quote(scenario.path or scenario.name)]
+    parts += [f"--seed {seed}", f"--nodes {nodes}"]
+    for name, value in options.items():
+        if scenario.options.get(name) != value:
+            parts.append(f"--option {shlex.quote(f'{name}={value}')}")
+    return " ".join(parts)
+
+
+def _digest(cluster: SimulatedCluster, world: SimulatedWorld) -> str:
+    """Hash everything in which two runs could differ: frames, traces and history."""
+    digest = hashlib.blake2b(cluster.trace(), digest_size=16)
+    digest.update(json.dumps(world.history.as_json()).encode())
+    return digest.hexdigest()
+
+
+def judged(error: BaseException, path: str) -> tuple[Verdict, str]:
+    """Return the verdict for an exception, and its text."""
+    while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
+        error = error.exceptions[0]
+    if isinstance(error, Stuck):
+        return Verdict.NOT_LIVE, f"Stuck: {error}"
+    if isinstance(error, NeverAwaited):
+        return Verdict.USAGE, str(error)
+    if isinstance(error, AttributeError) and isinstance(error.obj, World | Client | Workload):
+        return Verdict.USAGE, f"{told(error, path)}; there are {', '.join(_offers(error.obj))}"
+    verdict = Verdict.USAGE if isinstance(error, ScenarioError) else Verdict.CRASHED
+    return verdict, told(error, path)
+
+
+def _offers(thing: object) -> list[str]:
+    """List what a scenario may use of a world, a client or a workload."""
+    kinds = (Faults, Settling, World) if isinstance(thing, World) else (type(thing),)
+    names = {name for kind in kinds for name in vars(kind)} | {"client"}
+    return sorted(name for name in names if not name.startswith("_"))
+
+
+def told(error: BaseException, path: str) -> str:
+    """Describe an error in one line, with the innermost line of the scenario's file behind it."""
+    text = f"{type(error).__name__}: {error}".removesuffix(": ")
+    if isinstance(error, SyntaxError):
+        return text
+    file = str(Path(path).resolve()) if path else ""
+    frames = traceback.extract_tb(error.__traceback__)
+    own = [each for each in frames if file and str(Path(each.filename).resolve()) == file]
+    if not own:
+        if isinstance(error, ScenarioError):
+            return str(error)  # caused by the command line, not by a line of the scenario
+        own = frames[-1:]
+    return f"{own[-1].filename}:{own[-1].lineno}: {text}" if own else text

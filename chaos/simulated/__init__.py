@@ -1,0 +1,1 @@
+"""The simulated world: a whole cluster in one process, under virtual time."""

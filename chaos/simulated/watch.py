@@ -1,0 +1,165 @@
+"""Observes a simulated world: gauges and reachability of its nodes, and whether the run is stuck.
+
+The samples are for the checker of bounds. They are read from outside, without asking the node,
+because queues fill up just when a node does not answer: when it is paused or lags, or when one of
+its actors is frozen.
+
+The nodes have timers of their own, so a scenario that waits for ever is no deadlock for trio. It is
+`Stuck` if nothing has happened for long and it waits for anything but time.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+import trio
+
+from actors import AskError, NoSuchActor, introspection
+from actors.testing import describe_tasks
+from chaos.checkers.nodes.bounds import GaugeSample
+from chaos.simulated.cluster import Life, SimulatedCluster
+from cluster.services.messages.peers import GetMembers
+from cluster.services.messages.replicator import GetReplicatorStatistics
+from cluster.services.replicator.replicator import Replicator
+
+PERIOD_S: Final = 1.0
+ANSWER_S: Final = 0.25
+STUCK_S: Final = 600.0
+"""Virtual seconds without an operation or an event until a run is stuck."""
+SLEEP: Final = "sleep_until"
+"""The trio function in which a task waits for time to pass; `trio.sleep` calls it, too."""
+
+
+class Stuck(AssertionError):
+    """The scenario waits for something that never happens."""
+
+
+class StuckWatch:
+    """Detects that a scenario waits for ever."""
+
+    def __init__(self, scenario: trio.lowlevel.Task) -> None:
+        """Watch the task that plays a scenario."""
+        self._scenario = scenario
+        self._signs: tuple[int, ...] = ()
+        self._since_s = 0.0
+
+    def look(self, now_s: float, *signs: int) -> None:
+        """Compare counters that change as long as something happens.
+
+        Raises:
+            Stuck: none has changed for long, and the scenario does not just sleep.
+        """
+        if signs != self._signs or self._sleeps():
+            self._signs, self._since_s = signs, now_s
+        elif now_s - self._since_s > STUCK_S:
+            raise Stuck(
+                f"nothing has happened for {STUCK_S:g} virtual seconds:\n{describe_tasks()}"
+            )
+
+    def _sleeps(self) -> bool:
+        frames = self._scenario.iter_await_frames()
+        return any(frame.f_code.co_name == SLEEP for frame, _ in frames)
+
+
+async def unreachable(cluster: SimulatedCluster, names: list[str]) -> set[str]:
+    """Return the nodes that none of the other answering nodes can reach."""
+    seen: set[str] = set()
+    answered = []
+    for name in names:
+        try:
+            peers = None if name not in cluster.lives else cluster[name].node.system.ref("peers")
+            members = () if peers is None else await peers.ask(GetMembers(), timeout_s=ANSWER_S)
+        except (AskError, NoSuchActor):  # a node that was fenced has no actors between two boots
+            continue
+        answered.append(name)
+        seen.update(each.id for each in members if each.state == "alive" and each.id != name)
+    return {name for name in names if name not in seen and answered not in ([], [name])}
+
+
+def sample_of(cluster: SimulatedCluster, name: str, *, quiet: bool = False) -> GaugeSample:
+    """Sample the gauges of one node.
+
+    Args:
+        cluster: the cluster.
+        name: the name of the node.
+        quiet: whether the cluster has been left alone for a while.
+    """
+    life = cluster[name]
+    gauges = _waiting(life) | _held(life)
+    disk = cluster.disks.get(name)
+    gauges["bytes of failed writes"] = 0 if disk is None else disk.wasted_bytes
+    return GaugeSample(at_s=cluster.clock.current_time(), node=name, gauges=gauges, quiet=quiet)
+
+
+async def replicator_counters(life: Life) -> dict[str, float] | None:
+    """Ask the replicator for its counters and keep them; None if it does not answer."""
+    try:
+        replicator = life.node.system.ref("replicator")
+        held = await replicator.ask(GetReplicatorStatistics(), timeout_s=ANSWER_S)
+    except (AskError, NoSuchActor):
+        return None
+    life.counters = dict(held)
+    return life.counters
+
+
+def _waiting(life: Life) -> dict[str, float]:
+    tree = list(introspection.actors(life.node.system.introspect()))
+    return {
+        "mailbox messages": max(each.queue_len for each in tree),
+        "mailbox bytes": max(each.queue_weight for each in tree),
+        "control messages": max(each.control_len for each in tree),
+        "helpers": sum(each.helpers for each in tree),
+        "timers": sum(each.timers for each in tree),
+        "actors": len(tree),
+        "connections": life.counter("hypercache_dist_connections"),
+    }
+
+
+def _held(life: Life) -> dict[str, float]:
+    """Return the gauges of the replicator; empty if it does not run at the moment."""
+    replicator = _replicator(life)
+    if replicator is None:
+        return {}
+    coordinator = replicator._coordinator  # noqa: SLF001 - an answer would come too late, see above
+    held = coordinator.gauges()
+    sessions = coordinator._reply_cache._sessions.values()  # noqa: SLF001 - as above
+    return {
+        "requests pending": held["requests_pending"],
+        "rounds": held["rounds_write"] + held["rounds_read"],
+        "rounds to deliver": len(coordinator._writes._delivery),  # noqa: SLF001 - as above
+        "sessions": held["sessions"],
+        "outcomes of a session": max((len(each.outcomes) for each in sessions), default=0),
+    }
+
+
+def _replicator(life: Life) -> Replicator | None:
+    try:
+        cell = life.node.system.cell("replicator")
+    except NoSuchActor:
+        return None
+    behaviour = getattr(cell.current, "_behaviour", None)  # missing until it has started
+    return behaviour if isinstance(behaviour, Replicator) else None
+
+
+def counters_of(cluster: SimulatedCluster) -> dict[str, float]:
+    """Return the sums of the last known counters over all lives, and those of the network."""
+    totals: dict[str, float] = {
+        "frames_carried": cluster.network.frames_carried,
+        "frames_lost": cluster.network.frames_lost,
+    }
+    for name, count in cluster.network.faults.counters.items():
+        totals[f"faults_{name}"] = count
+    for life in [*cluster.past, *cluster.lives.values()]:
+        _add(totals, life.counters)
+        _add(totals, counters_in(life))
+    return totals
+
+
+def counters_in(life: Life) -> dict[str, float]:
+    """Return the counters of a node's registry."""
+    families = life.node.registry.families()
+    return {each.name: life.counter(each.name) for each in families if each.kind == "counter"}
+
+
+def _add(totals: dict[str, float], more: Mapping[str, float]) -> None:
+    for name, count in more.items():
+        totals[name] = totals.get(name, 0) + count

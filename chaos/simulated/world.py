@@ -1,0 +1,499 @@
+"""The simulated world: applies faults to a cluster in one process, under virtual time.
+
+A crash cuts the node's network off before it cancels the node, so that no message of the cleanup
+gets out. A pause suspends every actor and holds all frames to and from the node. A node that lags
+is suspended again and again. Clock faults use the simulated environment, and mailbox faults the
+actor runtime.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Mapping
+from contextlib import AbstractAsyncContextManager, suppress
+from typing import Any, ClassVar, Final
+
+import attrs
+import trio
+
+from actors import AskError, CrashReport, NoSuchActor
+from chaos.checkers.power_cuts import Doubt
+from chaos.clients.redis.link import RedisLink
+from chaos.errors import NotPossible, ScenarioError
+from chaos.simulated.cluster import ASK_TIMEOUT_S, POLL_S, Life, SimulatedCluster
+from chaos.simulated.watch import (
+    PERIOD_S,
+    StuckWatch,
+    counters_in,
+    replicator_counters,
+    sample_of,
+    unreachable,
+)
+from chaos.world import World
+from chaos.world.base import CRASHED, STOPPED, UNREACHABLE, UP, DiskFault, Stop
+from chaos.world.faults import MS, NetworkFault
+from chaos.world.forgetting import Forgetting
+from chaos.world.gauges import FRAMES, REPAIR_COUNTERS, REPAIRED
+from chaos.world.names import EVERYONE, Selection
+from cluster.client import Cache
+from cluster.client.entry import Stamp
+from cluster.config import Config
+from cluster.core.storage import record as records
+from cluster.core.storage.clock import STAMP_BYTES
+from cluster.core.values import quorum
+from cluster.environment import SimulatedEnvironment
+from cluster.errors import InternalError, NodeFailed
+from cluster.net.simulation.fault_rules import FaultRule
+from cluster.parsing.option_table import Option, options_of
+from cluster.services.journal.memory_files import MemoryFiles
+from cluster.services.messages.replicator import GetRecord
+
+NODES_MAX: Final = 50
+UNITS: Final = {"_ms": "ms", "_s": "s", "_bytes": "B", "_rate": "B"}
+"""The unit of an option's value, by the suffix of its field's name."""
+DISK_LATENCY_S: Final = 0.02
+"""Longest access to a disk that is well. The journal keeps its interval with that."""
+LOSSES: Final = "hypercache_dist_possible_data_loss_total"
+WITHOUT_ALL: Final = "hypercache_dist_copies_without_all_owners_total"
+TURN_S: Final = 0.001
+"""How long a slow node or actor runs between two suspensions, in seconds."""
+
+
+@attrs.define(eq=False)
+class _NodeHolds:
+    """Counts what suspends a running node or its actors, so that overlapping faults add up."""
+
+    life: Life
+    holds: int = 0
+    frozen: Counter[str] = attrs.field(factory=Counter)
+    squeezed: Counter[str] = attrs.field(factory=Counter)
+
+    def hold(self) -> None:
+        self.holds += 1
+        if self.holds == 1:
+            self.life.node.system.suspend_all()
+
+    def let_go(self) -> None:
+        self.holds -= 1
+        if self.holds == 0:
+            self.life.node.system.resume_all()
+
+    def freeze(self, path: str) -> None:
+        if not self.frozen[path]:
+            self._if_there(self.life.node.system.suspend, path)
+        self.frozen[path] += 1
+
+    def thaw(self, path: str) -> None:
+        self.frozen[path] -= 1
+        if not self.frozen[path]:
+            self._if_there(self.life.node.system.resume, path)
+
+    def squeeze(self, path: str) -> None:
+        if not self.squeezed[path]:
+            self._if_there(self.life.node.system.squeeze, path)
+        self.squeezed[path] += 1
+
+    def release(self, path: str) -> None:
+        self.squeezed[path] -= 1
+        if not self.squeezed[path]:
+            self._if_there(self.life.node.system.release, path)
+
+    def _if_there(self, call: Callable[[str], None], path: str) -> None:
+        with suppress(NoSuchActor):  # the actor has ended, and its faults with it
+            call(path)
+
+
+class SimulatedWorld(World):
+    """A world in one process; see the module.
+
+    Attributes:
+        cluster: all nodes and the network.
+        samples: gauges of all nodes, once a second.
+    """
+
+    simulated: ClassVar[bool] = True
+
+    def __init__(
+        self, seed: int, cluster: SimulatedCluster, nursery: trio.Nursery, options: dict[str, Any]
+    ) -> None:
+        """Take over a running cluster.
+
+        Args:
+            seed: seeds all choices.
+            cluster: the cluster; its nodes reach each other.
+            nursery: runs the background tasks.
+            options: fields of `Config` of every node.
+        """
+        self.cluster: Final = cluster
+        self._options: Final = options
+        self._founders: Final = len(cluster.names)
+        self._grips: Final[dict[str, _NodeHolds]] = {}
+        self._clogs: Final[dict[str, NetworkFault]] = {}
+        super().__init__(seed, tuple(cluster.names), nursery)
+        self.may_evict = bool(options.get("memory_max_bytes"))
+        self.has_disks = options.get("data_dir") is not None
+        self.has_redis = options.get("resp") is not None
+        self.sync_interval_s = options.get("sync_interval_s", self.sync_interval_s)
+        defaults = Config()
+        self._interval_s: Final = options.get("fsync_interval_s", defaults.fsync_interval_s)
+        self._copies: Final = options.get("replication_factor", defaults.replication_factor)
+        self._forgetting: Final = Forgetting(self._interval_s)
+        self._disk_copies: Final[dict[str, MemoryFiles]] = {}
+        self._unreachable: set[str] = set()
+        self._stuck: Final = StuckWatch(trio.lowlevel.current_task())
+        self.spawn(self._watch)
+
+    # ------------------------------------------------------------------ what goes on
+
+    def now_s(self) -> float:
+        """Return the virtual seconds since the start of the run."""
+        return self.cluster.clock.current_time()
+
+    def actor_crashed(self, node: str, report: CrashReport) -> None:
+        """Report a crashed actor as a violation."""
+        self.product_failed(node, crash_text(report))
+
+    def node_ended(self, node: str, error: Exception) -> None:
+        """Report a node that ended without a fault, and clean up after it.
+
+        With `--fsync-interval 0` a node has to end when its disk fails. That counts as a crash.
+        """
+        self.cluster.bury(node)
+        self._forget(node)
+        if not self._interval_s and str(error).endswith("a node stops when its disk fails"):
+            self._to_state(node, CRASHED)
+            self.event("node", f"{node} ends: {error}", node)
+            self._forgetting.ended(node, self.now_s(), self._majority, is_clean=False)
+        else:
+            self.node_failed(node, str(error))
+        self._end_faults_of(node)
+
+    async def recovering(self) -> list[str]:
+        """Return the nodes that have not been ready since their last start, without asking them."""
+        lives = self.cluster.lives
+        return [n for n in self.living() if n not in lives or not lives[n].node.serving.is_set()]
+
+    async def _watch(self) -> None:
+        while True:
+            await trio.sleep(PERIOD_S)
+            await self.take_samples()
+            await self.take_evictions()
+            await self._look_at_members()
+            for node in {*self.living()}.difference(await self.recovering()):
+                self._forgetting.recovered(node, self.now_s())
+            self._stuck.look(self.now_s(), len(self.history.operations), len(self.events))
+
+    async def _look_at_members(self) -> None:
+        """Record for people which nodes are unreachable.
+
+        `states` only has what the scenario did.
+        """
+        found = await unreachable(self.cluster, self.up())
+        for name in self.up():
+            if (name in found) != (name in self._unreachable):
+                state = UNREACHABLE if name in found else UP
+                self.members.append((self.now_s(), name, state))
+        self._unreachable = found
+
+    async def confirmed(self) -> None:
+        """Do nothing: orders take effect immediately here."""
+
+    async def saved(self) -> None:
+        """Wait until every running node has saved its records."""
+        if self._options.get("data_dir") is None:
+            await super().saved()
+        if self._options.get("fsync_interval_s") == 0:
+            return  # nothing else is acknowledged
+        since_s = self.now_s()
+        for name in self.living():
+            life = self.cluster.lives.get(name)
+            while life and not (life.ended.is_set() or life.has_saved(since_s)):  # noqa: ASYNC110
+                await trio.sleep(POLL_S)
+
+    async def take_samples(self, *, quiet: bool = False) -> None:
+        """Sample the gauges of each node that listens, whether or not it answers."""
+        for name, life in self.cluster.lives.items():
+            if life.node.bound.is_set():
+                self.samples.append(sample_of(self.cluster, name, quiet=quiet))
+        for name in self.up():
+            if name in self.cluster.lives:  # it may end while the others are asked
+                await replicator_counters(self.cluster[name])
+
+    # ------------------------------------------------------------------ questions
+
+    async def ask(self, node: str, topic: str, **arguments: Any) -> Any:
+        """Ask inside the node, so that network faults have no influence."""
+        if node not in self.cluster.lives:
+            raise NodeFailed(f"{node} does not run")
+        return await self.cluster.ask(node, topic, **arguments)
+
+    async def copy_of(self, node: str, key: str) -> str | None:
+        """Return the version of the node's own record, tombstones included.
+
+        None stands for no record, or an expired one.
+        """
+        life = self.cluster.lives[node]
+        try:
+            replicator = life.node.system.ref("replicator")
+            held = await replicator.ask(GetRecord(key.encode()), timeout_s=ASK_TIMEOUT_S)
+        except (AskError, NoSuchActor) as error:
+            raise InternalError(f"{node} does not tell its record of {key}: {error}") from error
+        if held is None or records.is_expired(held, life.node.wall_ms()):
+            return None
+        kind = " deleted" if records.is_tombstone(held) else ""
+        expiry_ms = records.expiry_of(held)
+        return f"{Stamp(held[:STAMP_BYTES])}{kind}{f' expires {expiry_ms}' if expiry_ms else ''}"
+
+    async def traffic(self) -> dict[str, float]:
+        """Return the number of frames, and the counters of repairs."""
+        flat: dict[str, float] = {FRAMES: self.cluster.frames_but_heartbeats}
+        for name in self.up():
+            held = await replicator_counters(self.cluster.lives[name])
+            if held is None:
+                raise InternalError(f"{name} does not tell its counters")
+            flat |= {f"{name} {counter}": held[counter] for counter in REPAIR_COUNTERS}
+            flat[f"{name} {REPAIRED}"] = counters_in(self.cluster.lives[name]).get(REPAIRED, 0.0)
+        return flat
+
+    def connect(
+        self, name: str, *, timeout_s: float, near_s: float | None = None
+    ) -> AbstractAsyncContextManager[Cache]:
+        """Connect a client of that name, which knows all nodes."""
+        return self.cluster.client_at(name, *self.nodes, timeout=timeout_s, near=near_s)
+
+    def redis_link(self, name: str) -> AbstractAsyncContextManager[RedisLink]:
+        """Return the connection of a Redis client, which knows all nodes."""
+        if not self.has_redis:
+            return super().redis_link(name)
+        return self.cluster.redis_link(name, lambda: self.nodes)
+
+    # ------------------------------------------------------------------ faults
+
+    def _network_fault(self, rule: FaultRule) -> Stop:
+        return self.cluster.network.faults.add(rule).stop
+
+    def _joined(self, name: str) -> None:
+        super()._joined(name)
+        for clog in self._clogs.values():
+            clog.joined(name, self.everyone())
+
+    def _grip(self, node: str) -> _NodeHolds:
+        life = self.cluster[node]
+        grip = self._grips.get(node)
+        if grip is None or grip.life is not life:
+            grip = self._grips[node] = _NodeHolds(life)
+        return grip
+
+    def _pause(self, node: str) -> None:
+        self._grip(node).hold()
+        alone, rest = Selection((node,)), Selection((EVERYONE,), frozenset((node,)))
+        nobody = frozenset((node,))
+        template = FaultRule(kind="clog", sources=nobody, targets=nobody)
+        clog = NetworkFault(template, ((alone, rest), (rest, alone)), self._network_fault)
+        clog.start(self.everyone())
+        self._clogs[node] = clog
+
+    def _resume(self, node: str) -> None:
+        self._clogs.pop(node).stop()
+        self._grip(node).let_go()
+
+    def _forget(self, node: str) -> None:
+        """Drop the faults of a node that has ended, and the frames held for it."""
+        clog = self._clogs.pop(node, None)
+        if clog is not None:
+            clog.stop()
+        self._grips.pop(node, None)
+
+    def _lag(self, node: str, ms: float) -> Stop:
+        grip = self._grip(node)
+        return self._again_and_again(ms, grip.life, grip.hold, grip.let_go)
+
+    def _slow_actor(self, node: str, path: str, ms: float) -> Stop:
+        self._check_actor(node, path)
+        grip = self._grip(node)
+
+        def freeze() -> None:
+            grip.freeze(path)
+
+        def thaw() -> None:
+            grip.thaw(path)
+
+        return self._again_and_again(ms, grip.life, freeze, thaw)
+
+    def _again_and_again(
+        self, ms: float, life: Life, begin: Callable[[], None], end: Callable[[], None]
+    ) -> Stop:
+        over = trio.Event()
+
+        async def run() -> None:
+            while not over.is_set() and not life.ended.is_set():
+                begin()
+                with trio.move_on_after(ms * MS):
+                    await over.wait()
+                end()
+                await trio.sleep(TURN_S)
+
+        self.spawn(run)
+        return over.set
+
+    def _set_skew(self, node: str, ms: int) -> None:
+        world = self.cluster[node].node.environment
+        assert isinstance(world, SimulatedEnvironment), "every node here was made with one"
+        world.skew_ms = ms
+
+    def _freeze(self, node: str, path: str) -> Stop:
+        self._check_actor(node, path)
+        grip = self._grip(node)
+        grip.freeze(path)
+        return lambda: grip.thaw(path)
+
+    def _squeeze(self, node: str, path: str) -> Stop:
+        self._check_actor(node, path)
+        grip = self._grip(node)
+        grip.squeeze(path)
+        return lambda: grip.release(path)
+
+    def _check_actor(self, node: str, path: str) -> None:
+        try:
+            self.cluster[node].node.system.ref(path)
+        except NoSuchActor:
+            raise NotPossible(f"node {node} has no actor {path!r:.80}") from None
+
+    def _break_disk(self, node: str, fault: DiskFault) -> Stop:
+        disk = self.cluster.disks.get(node)
+        if disk is None:
+            return super()._break_disk(node, fault)
+        if fault.is_lost:
+            disk.lose()
+            self._forgetting.lost_disk(node, self.now_s(), self._majority)
+        return self.cluster.break_disk(node, fault.delay_s, fault.error)
+
+    # ------------------------------------------------------------------ disks
+
+    def replace_disk(self, node: str) -> None:
+        """Give a node that is down an empty disk."""
+        self._put_in_disk(node, None, f"{node} gets an empty disk")
+
+    def copy_disk(self, node: str) -> None:
+        """Make a copy of the disk of a node as it is now, for `restore_disk`."""
+        if self.node(node) not in self.cluster.disks:
+            super().copy_disk(node)
+        self._disk_copies[node] = self.cluster.copy_of_disk(node)
+
+    def restore_disk(self, node: str) -> None:
+        """Give a node that is down the last copy of its disk; an empty disk if there is none."""
+        self._put_in_disk(node, self._disk_copies.pop(node, None), f"{node} gets an old disk")
+
+    def _put_in_disk(self, node: str, disk: MemoryFiles | None, text: str) -> None:
+        if self.node(node, CRASHED, STOPPED) not in self.cluster.disks:
+            super().replace_disk(node)
+        self.cluster.set_disk(node, disk)
+        self.event("fault", text, node)
+        self._forgetting.lost_disk(node, self.now_s(), self._majority)
+
+    async def disk_works(self, node: str) -> None:
+        """Wait until a node could start: with `--fsync-interval 0` it ends while its disk fails."""
+        while not self._interval_s and self.cluster.disks[node].failure:  # noqa: ASYNC110 - virtual
+            await trio.sleep(POLL_S)
+
+    def _keeps_everything(self, node: str) -> bool:
+        is_strict = self.has_disks and not self._interval_s
+        return is_strict and node not in self._forgetting.without_disk
+
+    def _note_stall(self, node: str) -> Stop:
+        stall = self._forgetting.stall(node, self.now_s())
+
+        def end() -> None:
+            stall.until_s = min(stall.until_s, self.now_s())
+
+        return end
+
+    @property
+    def _majority(self) -> int:
+        """The fewest nodes that have been a majority of the owners of a key."""
+        members = min((len(each.after) for each in self.planned), default=self._founders)
+        return quorum(min(self._copies, self._founders, members))
+
+    @property
+    def majority_crashes(self) -> int:
+        """How often a majority of some owners has crashed with their disks."""
+        return len(self._forgetting.crashes)
+
+    def doubts(self) -> list[Doubt]:
+        """Return the spans in which writes may be lost, as far as nodes have reported a loss."""
+        lives = (*self.cluster.past, *self.cluster.lives.values())
+        doubts = []
+        for crash in self._forgetting.crashes:
+            after = [
+                life for life in lives if crash.at_s < life.ended_s and life.began_s <= crash.over_s
+            ]
+            if any(life.total(LOSSES) for life in after):
+                away = {node for life in after if life.total(WITHOUT_ALL) for node in life.fenced}
+                doubts.append(self._forgetting.doubt(crash, away))
+        return doubts
+
+    # ------------------------------------------------------------------ lives
+
+    async def _crash(self, node: str) -> None:
+        if self.has_disks:
+            self._forgetting.ended(node, self.now_s(), self._majority, is_clean=False)
+        self.cluster.kill(node)
+        self._forget(node)
+        await trio.lowlevel.checkpoint()
+
+    async def _stop_node(self, node: str) -> None:
+        await self.cluster.stop(node)
+        if self.has_disks:
+            self._forgetting.ended(node, self.now_s(), self._majority, is_clean=True)
+        self._forget(node)
+
+    async def _restart(self, node: str) -> None:
+        await self._start(node, bootstrap_expect=self._founders)
+
+    async def _add_node(self, node: str) -> None:
+        await self._start(node)
+
+    async def _start(self, node: str, **options: Any) -> None:
+        seeds = tuple(name for name in self.nodes if name != node)
+        skew_ms = self._skew_of(node)
+        options = self._options | options
+        await self.cluster.start(node, seeds=seeds, skew_ms=skew_ms, **options)
+
+
+def crash_text(report: CrashReport) -> str:
+    """Describe the crash of an actor."""
+    of = f" while it handled {report.message_type}" if report.message_type else ""
+    return f"{report.path} crashed{of}: {type(report.error).__name__}: {report.error}"
+
+
+def checked_options(nodes: int, options: Mapping[str, Any]) -> dict[str, Any]:
+    """Check the options for the nodes of a world, and convert values that were given as text.
+
+    Raises:
+        ScenarioError: the number of nodes or the name of an option is invalid.
+        ConfigError: an option has a value that a node would refuse.
+    """
+    if not 1 <= nodes <= NODES_MAX:
+        raise ScenarioError(f"a simulated cluster has 1 to {NODES_MAX} nodes, not {nodes}")
+    known = {each.field: each for each in options_of(Config)}
+    unknown = sorted(set(options) - set(known))
+    if unknown:
+        raise ScenarioError(f"a node has no option {', '.join(unknown)}")
+    return {name: _value(known[name], value) for name, value in options.items()}
+
+
+def _value(option: Option, value: Any) -> Any:
+    """Convert a value to what a node takes.
+
+    Raises:
+        ConfigError: it could not be an option of a node.
+    """
+    if type(value) is str:
+        return option.value([value], option.field)
+    if type(value) in (int, float):
+        option.value([with_unit(option, value)], option.field)
+    return value
+
+
+def with_unit(option: Option, value: Any) -> str:
+    """Write a value as a command line would, with its unit."""
+    unit = next((unit for end, unit in UNITS.items() if option.field.endswith(end)), "")
+    return f"{value:f}{unit}" if type(value) is float else f"{value}{unit}"

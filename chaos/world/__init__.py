@@ -1,0 +1,273 @@
+"""The world of a scenario: nodes, clients, faults, and the checks at the end.
+
+A scenario is `async def scenario(world)`. The same one runs simulated, with virtual time and all
+randomness from a seed, and on real processes. `World` is the interface of both, and all that a
+scenario may use. Plain calls start a fault immediately and return a handle; calls that take time
+are awaited.
+"""
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager
+from functools import partial
+from itertools import count
+from typing import Any, Final
+
+import trio
+
+from chaos.checkers import channels
+from chaos.checkers.key_history import CLOCK_ERROR_S
+from chaos.checkers.nodes import bounds, shares, undisturbed
+from chaos.checkers.promises import check_history
+from chaos.clients.hypercache import Client
+from chaos.clients.redis.client import RedisClient
+from chaos.clients.redis.subscriber import Subscriber
+from chaos.clients.workload import Workload, WorkloadPlan
+from chaos.errors import NotPossible, ScenarioError, UnknownName
+from chaos.world.base import CRASHED, FAILED, PAUSED, STARTING, STOPPED, UP
+from chaos.world.changes import Changes
+from chaos.world.faults import FaultHandle, Faults
+from chaos.world.gauges import BASELINE, INSIDE_ONLY, LIMITS
+from chaos.world.settling import NOT_LOOKED_AT, Settling
+from cluster.environment import random_stream
+
+__all__ = [
+    "Client",
+    "FaultHandle",
+    "NotPossible",
+    "ScenarioError",
+    "UnknownName",
+    "Workload",
+    "World",
+]
+
+MS_PER_S: Final = 1000
+
+
+class World(Faults, Changes, Settling):
+    """The object that a scenario gets.
+
+    Attributes:
+        seed: seeds everything random.
+        nodes: all nodes so far, also those that have ended.
+        clients: all clients so far.
+        states: of each node: `up`, `paused`, `crashed`, `stopped`, `failed`, `starting`.
+        history: the operations of all clients.
+        violations: the broken promises found so far.
+        events: faults and changes, with their times.
+    """
+
+    def __init__(self, seed: int, nodes: tuple[str, ...], nursery: trio.Nursery) -> None:
+        """Take over running nodes; see `WorldBase`."""
+        super().__init__(seed, nodes, nursery)
+        self._down: Final[dict[str, int]] = {}
+        self._unseen_told = False
+
+    # ------------------------------------------------------------------ time
+
+    async def sleep(self, seconds: float) -> None:
+        """Let time pass; all faults ordered before are in force when it begins."""
+        if not seconds >= 0:
+            raise ScenarioError(f"sleep: seconds from 0, not {seconds!r:.80}")
+        await self.confirmed()
+        await trio.sleep(seconds)
+
+    # ------------------------------------------------------------------ lives of nodes
+
+    async def crash(self, node: str) -> None:
+        """End a node as SIGKILL does: none of its code runs, and its memory is lost."""
+        self.node(node, UP, PAUSED)
+        await self._end(node, CRASHED, f"crash {node}", self._crash)
+
+    async def stop_node(self, node: str) -> None:
+        """Shut a node down cleanly: it finishes the requests that it has begun."""
+        self.node(node, UP)
+        await self._end(node, STOPPED, f"stop {node}", self._stop_node)
+
+    async def _end(
+        self, node: str, state: str, text: str, end: Callable[[str], Awaitable[None]]
+    ) -> None:
+        await self.confirmed()
+        await self.take_evictions()
+        self.evictions.ended(node)
+        self._to_state(node, state)
+        self._down[node] = self.event("node", text, node, lasting=True)
+        await end(node)
+        self._end_faults_of(node)
+
+    async def restart(self, node: str) -> None:
+        """Start a node that is down, without its old memory, under the same name and address."""
+        self.node(node, CRASHED, STOPPED, FAILED)
+        await self.confirmed()
+        self._to_state(node, STARTING)
+        text = f"restart {node}{'' if self.has_disks else ', empty'}"
+        number = self.event("node", text, node, lasting=True)
+        await self._restart(node)
+        self._is_up(node)
+        if node in self._down:
+            self.event_over(self._down.pop(node))
+        self.event_over(number)
+
+    async def power_cut(self, *nodes: str) -> list[str]:
+        """Crash these nodes, or all, in the same instant; return those that ran.
+
+        Nothing is waited for. What their disks have not synced is lost, or torn.
+        """
+        await self.confirmed()
+        named = [self.node(node) for node in nodes or self.nodes]
+        self.event("node", f"power cut of {', '.join(nodes) or 'all nodes'}", *nodes)
+        ended = []
+        for node in named:
+            if self.states[node] in (UP, PAUSED):
+                await self.crash(node)
+                ended.append(node)
+        return ended
+
+    async def outage(self, *, down_s: float = 0.5) -> None:
+        """Cut all nodes from power, and start them again with their disks after `down_s`."""
+        if not self.has_disks:
+            raise NotPossible("these nodes keep nothing on a disk")
+        ended = await self.power_cut()
+        await self.sleep(down_s)
+        for node in ended:
+            if self.states[node] == CRASHED:
+                await self.restart(node)
+
+    def replace_disk(self, node: str) -> None:
+        """Give a node that is down an empty disk."""
+        raise NotPossible(f"node {self.node(node)} has no simulated disk")
+
+    def copy_disk(self, node: str) -> None:
+        """Make a copy of the disk of a node as it is now, for `restore_disk`."""
+        raise NotPossible(f"node {self.node(node)} has no simulated disk")
+
+    def restore_disk(self, node: str) -> None:
+        """Give a node that is down the last copy of its disk; an empty disk if there is none."""
+        raise NotPossible(f"node {self.node(node)} has no simulated disk")
+
+    async def disk_works(self, node: str) -> None:
+        """Wait until a node could start: with `--fsync-interval 0` it ends while its disk fails."""
+        self.node(node)
+        await self.confirmed()
+
+    async def add_node(self, node: str = "") -> str:
+        """Start another node and return its name; it owns nothing until the ring changes.
+
+        Args:
+            node: its name; empty: `n` and the next number.
+        """
+        if node in self.states:
+            raise NotPossible(f"there is a node {node} already")
+        if not node:
+            node = next(n for number in count(1) if (n := f"n{number}") not in self.states)
+        await self.confirmed()
+        self._to_state(node, STARTING)
+        self._joined(node)
+        await self._add_node(node)
+        self._is_up(node)
+        self.event("node", f"add {node}", node)
+        return node
+
+    def _is_up(self, node: str) -> None:
+        if self.states[node] == STARTING:  # it may have failed during its start
+            self._to_state(node, UP)
+            if node in self._skews or self._skew_of(node):
+                self._set_skew(node, self._skew_of(node))
+
+    async def status(self, node: str) -> Any:
+        """Return a node's answer to the topic `status`: identity, ring, readiness, clock, sizes."""
+        await self.confirmed()
+        return await self.ask(self.node(node), "status")
+
+    # ------------------------------------------------------------------ load
+
+    def workload(self, **options: Any) -> Workload:
+        """Run clients while a block runs: `async with world.workload(rate=100): ...`.
+
+        Args:
+            options: fields of `clients.workload.WorkloadPlan`: clients, keys, rate, mix, levels,
+                ttl_s, batch, timeout_s, key_prefix, redis, subscribers.
+
+        Raises:
+            ScenarioError: one of them is unknown or makes no sense.
+        """
+        try:
+            plan = WorkloadPlan(**options)
+        except TypeError as error:
+            raise ScenarioError(f"workload: {error}") from None
+        if plan.redis and not self.has_redis:
+            raise ScenarioError("workload: Redis clients need simulated nodes with the option resp")
+        clients = [self.new_client() for _ in range(plan.clients)]
+        if not plan.redis:
+            return Workload(plan, clients, self.seed, self.client, self.spawn)
+        listen = [partial(self._listen, self.new_client(), n) for n in range(plan.subscribers)]
+        return Workload(plan, clients, self.seed, self._redis_client, self.spawn, listen)
+
+    @asynccontextmanager
+    async def _redis_client(
+        self, *, name: str, timeout_s: float, **_: Any
+    ) -> AsyncIterator[RedisClient]:
+        async with self.redis_link(name) as link:
+            ways = random_stream(self.seed, f"ways/{name}")
+            yield RedisClient(name, link, self._recorder, ways, timeout_s)
+
+    async def _listen(self, name: str, number: int, stopping: trio.Event) -> None:
+        async with self.redis_link(name) as link:
+            subscriber = Subscriber(name, link, self._recorder, is_pattern=bool(number % 2))
+            await subscriber.listen(stopping)
+
+    # ------------------------------------------------------------------ what must hold
+
+    def check_all(self) -> None:
+        """Check everything that has happened so far, and record violations.
+
+        It may be called at any time: operations under way then count as unknown.
+        """
+        error_s = CLOCK_ERROR_S + 2 * self.clock_error_ms / MS_PER_S
+        so_far = self.history.closed_copy(self.now_s())
+        evictions = self.evictions.operations
+        restarts_s = sorted([*self._restarts_s(), *self._dropped_s])
+        self.found(
+            check_history(
+                so_far,
+                clock_error_s=error_s,
+                evictions=evictions,
+                restarts_s=restarts_s,
+                doubts=self.doubts(),
+            )
+        )
+        self.found(self._recorder.wrong)
+        self.found(channels.check(self._recorder.published, self._recorder.subscriptions))
+        if self.at_rest is not None:
+            self.found(shares.check(self.planned, self.at_rest))
+        self._check_bounds()
+
+    def _restarts_s(self) -> Iterator[float]:
+        """Yield the times at which nodes were restarted that may have forgotten writes."""
+        known: set[str] = set()
+        for at_s, node, state in self.members:
+            if state == STARTING and node in known and not self._keeps_everything(node):
+                yield at_s
+            known.add(node)
+
+    def _keeps_everything(self, node: str) -> bool:
+        """Whether a node has all that it has acknowledged, also after a crash."""
+        self.node(node)
+        return False
+
+    def check_undisturbed(self) -> None:
+        """Check that every operation so far succeeded, as it must if no fault was injected."""
+        self.found(undisturbed.check(self.history.operations))
+
+    def _check_bounds(self) -> None:
+        seen = {gauge for sample in self.samples for gauge in sample.gauges}
+        limits = {gauge: most for gauge, most in LIMITS.items() if gauge in seen}
+        baseline = {gauge: most for gauge, most in BASELINE.items() if gauge in seen}
+        self.found(bounds.check(self.samples, limits, baseline))
+        unseen = [
+            gauge
+            for gauge in LIMITS
+            if gauge not in seen and (self.simulated or gauge not in INSIDE_ONLY)
+        ]
+        if unseen and self.samples and not self._unseen_told:
+            self._unseen_told = True
+            self.event("phase", f"{NOT_LOOKED_AT}{', '.join(unseen)}: no node told")

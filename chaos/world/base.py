@@ -1,0 +1,428 @@
+"""The base of every world: its nodes, clients and events, and the hooks that differ.
+
+Simulated worlds and those of real processes share everything but the abstract methods here. A world
+knows its nodes and clients by name and state. It keeps the history, the events and the violations
+found. Times are seconds since the start of the run.
+"""
+
+import abc
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from typing import Any, ClassVar, Final
+
+import attrs
+import trio
+
+from chaos.checkers.nodes.bounds import GaugeSample
+from chaos.checkers.nodes.shares import AtRest, Planned
+from chaos.checkers.power_cuts import Doubt
+from chaos.clients.hypercache import Client
+from chaos.clients.recorder import Recorder
+from chaos.clients.redis.link import RedisLink
+from chaos.errors import NotPossible, ScenarioError, UnknownName
+from chaos.history.evictions import Evictions
+from chaos.history.operations import History
+from chaos.history.result import RunEvent
+from chaos.history.violation import NO_CRASH, Violation
+from chaos.world.names import Names, Selection, select
+from cluster.client import Cache
+from cluster.core.values import Level
+from cluster.errors import ClusterError, Unavailable
+from cluster.net.simulation.fault_rules import FaultRule
+
+Stop = Callable[[], None]
+"""Ends a fault; calling it again does no harm."""
+
+UP: Final = "up"
+PAUSED: Final = "paused"
+CRASHED: Final = "crashed"
+STOPPED: Final = "stopped"
+FAILED: Final = "failed"
+STARTING: Final = "starting"
+UNREACHABLE: Final = "unreachable"
+"""A state in `members` only: the node is up, but no other node reaches it."""
+
+RING: Final = "ring"
+"""The control topic for the ring, and the kind of event that a ring change is."""
+
+CONNECT_PATIENCE_S: Final = 30.0
+CONNECT_AGAIN_S: Final = 0.1
+
+SYNC_INTERVAL_S: Final = 10.0
+"""Longest time between two comparisons of copies, unless the run sets another one."""
+
+
+@attrs.frozen(kw_only=True)
+class DiskFault:
+    """The faults of a node's disk.
+
+    Attributes:
+        delay_s: seconds that each access takes.
+        error: number of the error with which it ends; 0: none.
+        is_lost: whether all files are gone.
+    """
+
+    delay_s: float = 0.0
+    error: int = 0
+    is_lost: bool = False
+
+
+class WorldBase(abc.ABC):
+    """Names, states, events and hooks; see the module."""
+
+    simulated: ClassVar[bool]
+    slowness: ClassVar[float] = 1.0
+    """Factor for time limits: real processes also wait for a processor."""
+
+    def __init__(self, seed: int, nodes: tuple[str, ...], nursery: trio.Nursery) -> None:
+        """Create a world with these nodes, which run and reach each other already.
+
+        Args:
+            seed: seeds everything random.
+            nodes: `n1`, `n2`, ...
+            nursery: runs tasks beside the scenario; it is cancelled at the end.
+        """
+        self.seed: Final = seed
+        self.history: Final = History()
+        self.violations: Final[list[Violation]] = []
+        self.events: Final[list[RunEvent]] = []
+        self.samples: Final[list[GaugeSample]] = []
+        """Gauges of each node, once a second."""
+        self.members: Final[list[tuple[float, str, str]]] = []
+        self.states: Final[dict[str, str]] = {}
+        """All nodes so far, by name: `up`, `paused`, `crashed`, `stopped`, `failed` or `starting`.
+        """
+        self.clients: Final[list[str]] = []
+        self.planned: Final[list[Planned]] = []
+        """The plans of the ring changes that this world has begun."""
+        self.at_rest: AtRest | None = None
+        """The copies of each node after these changes, once the cluster was at rest."""
+        self.evictions: Final = Evictions()
+        self.may_evict = False
+        """Whether nodes have a memory limit, so that they are asked for their evictions."""
+        self.has_disks = False
+        """Whether nodes have disks, so that they are not empty after a restart."""
+        self.has_redis = False
+        """Whether nodes serve Redis clients."""
+        self.sync_interval_s = SYNC_INTERVAL_S
+        """The longest time between two comparisons of copies."""
+        self._recorder: Final = Recorder(self.history, self.now_s)
+        self._nursery: Final = nursery
+        self._known: Final[set[tuple[str, str]]] = set()
+        for name in nodes:
+            self.states[name] = UP
+            self.members.append((0.0, name, UP))
+
+    # ------------------------------------------------------------------ who is there
+
+    @property
+    def nodes(self) -> tuple[str, ...]:
+        """All nodes so far, in the order of joining."""
+        return tuple(self.states)
+
+    @property
+    def sessions(self) -> dict[str, int]:
+        """The upper half of the chain ids of each client that has sent something."""
+        return self._recorder.sessions
+
+    def up(self) -> list[str]:
+        """Return the nodes that run and are not paused."""
+        return [name for name, state in self.states.items() if state == UP]
+
+    def someone(self) -> str:
+        """Return a node that can be asked.
+
+        Raises:
+            Unavailable: none is up.
+        """
+        up = self.up()
+        if not up:
+            raise Unavailable("no node is up")
+        return up[0]
+
+    def living(self) -> list[str]:
+        """Return the nodes that run, paused or not."""
+        return [name for name, state in self.states.items() if state in (UP, PAUSED, STARTING)]
+
+    def everyone(self) -> list[str]:
+        """Return the names of all nodes and clients."""
+        return [*self.states, *self.clients]
+
+    def select(self, names: Names) -> Selection:
+        """Check names and patterns.
+
+        Raises:
+            UnknownName: one of them matches nothing.
+        """
+        return select(names, self.everyone())
+
+    def node(self, name: str, *states: str) -> str:
+        """Check the name of one node, and that it is in one of these states, if any are given.
+
+        Raises:
+            UnknownName: there is no such node.
+            NotPossible: it is in another state.
+        """
+        if name not in self.states:
+            raise UnknownName(f"there is no node {name!r:.80}; there are {', '.join(self.states)}")
+        if states and self.states[name] not in states:
+            raise NotPossible(f"node {name} is {self.states[name]}, not {' or '.join(states)}")
+        return name
+
+    def _to_state(self, name: str, state: str) -> None:
+        if self.states.get(name) != state:
+            self.states[name] = state
+            self.members.append((self.now_s(), name, state))
+
+    # ------------------------------------------------------------------ what happened
+
+    def event(self, kind: str, text: str, *subjects: str, lasting: bool = False) -> int:
+        """Record an event that begins now, and return its number for `event_over`."""
+        at_s = self.now_s()
+        end_s = None if lasting else at_s
+        self.events.append(
+            RunEvent(at_s=at_s, end_s=end_s, kind=kind, text=text, subjects=subjects)
+        )
+        return len(self.events) - 1
+
+    def event_over(self, number: int, text: str = "") -> None:
+        """End a lasting event; `text`, if given, replaces its description."""
+        event = self.events[number]
+        self.events[number] = attrs.evolve(event, end_s=self.now_s(), text=text or event.text)
+
+    def found(self, violations: list[Violation]) -> None:
+        """Add violations, each property once for each key."""
+        for each in violations:
+            subject = (each.property, each.key or each.text)
+            if subject not in self._known:
+                self._known.add(subject)
+                self.violations.append(each)
+
+    def node_failed(self, node: str, reason: str) -> None:
+        """Report that a node has ended without a fault."""
+        self._to_state(node, FAILED)
+        self.event("node", f"{node} failed: {reason}", node)
+        self.product_failed(node, f"node {node} ended by itself: {reason}")
+
+    def product_failed(self, node: str, text: str) -> None:
+        """Report that a part of the product crashed without a fault."""
+        self.found([Violation(property=NO_CRASH, text=text, at_s=self.now_s(), nodes=(node,))])
+
+    # ------------------------------------------------------------------ clients
+
+    def new_client(self) -> str:
+        """Register another client and return its name."""
+        name = f"c{len(self.clients) + 1}"
+        self.clients.append(name)
+        self._joined(name)
+        return name
+
+    @asynccontextmanager
+    async def client(
+        self,
+        *,
+        level: str = "QUORUM",
+        timeout_s: float = 2.0,
+        patience_s: float = CONNECT_PATIENCE_S,
+        name: str = "",
+        near_s: float = 0.0,
+    ) -> AsyncIterator[Client]:
+        """Connect a client with its own session, whose operations are recorded.
+
+        Args:
+            level: default level of its operations: ONE, QUORUM or ALL.
+            timeout_s: default timeout of its operations, in seconds.
+            patience_s: how long to try to connect, in seconds.
+            name: a name from `new_client`; empty: a new one.
+            near_s: how long it serves reads from its own memory, in seconds; 0: it does not.
+
+        Raises:
+            Unavailable: it could not connect in that time.
+        """
+        level_of(level)
+        name = name or self.new_client()
+        async with AsyncExitStack() as stack:
+            cache = await self._connected(
+                stack, name, timeout_s, self.now_s() + patience_s, near_s or None
+            )
+            yield Client(
+                name, cache, self._recorder, level=level, timeout_s=timeout_s, near_s=near_s
+            )
+
+    async def _connected(
+        self,
+        stack: AsyncExitStack,
+        name: str,
+        timeout_s: float,
+        deadline_s: float,
+        near_s: float | None,
+    ) -> Cache:
+        while True:
+            try:
+                connecting = self.connect(name, timeout_s=timeout_s, near_s=near_s)
+                return await stack.enter_async_context(connecting)
+            except Unavailable:
+                if self.now_s() >= deadline_s:
+                    raise
+            await trio.sleep(CONNECT_AGAIN_S)
+
+    def redis_link(self, name: str) -> AbstractAsyncContextManager[RedisLink]:
+        """Return the connection of a Redis client, if this world has such clients."""
+        raise NotPossible(f"Redis clients such as {name} need simulated nodes with the option resp")
+
+    # ------------------------------------------------------------------ what differs
+
+    @abc.abstractmethod
+    def now_s(self) -> float:
+        """Seconds since the start of the run."""
+
+    @abc.abstractmethod
+    def connect(
+        self, name: str, *, timeout_s: float, near_s: float | None = None
+    ) -> AbstractAsyncContextManager[Cache]:
+        """Connect a client of that name; the caller tries again after `Unavailable`."""
+
+    @abc.abstractmethod
+    async def ask(self, node: str, topic: str, **arguments: Any) -> Any:
+        """Ask a node about a control topic.
+
+        Raises:
+            ClusterError: it does not answer, or refuses.
+        """
+
+    @abc.abstractmethod
+    async def recovering(self) -> list[str]:
+        """Return running nodes that are not ready: their lost copies may not be restored yet."""
+
+    @abc.abstractmethod
+    async def confirmed(self) -> None:
+        """Wait until all ordered faults are in force."""
+
+    async def saved(self) -> None:
+        """Wait until all writes that nodes have acknowledged by now are on their disks.
+
+        Raises:
+            NotPossible: the nodes have no disks.
+        """
+        raise NotPossible("these nodes keep nothing on a disk")
+
+    def _break_disk(self, node: str, fault: DiskFault) -> Stop:
+        """Break the disk of a node.
+
+        Raises:
+            NotPossible: it has none, or none that can be broken.
+        """
+        raise NotPossible(f"node {node} has no simulated disk: {fault}")
+
+    def _note_stall(self, node: str) -> Stop:
+        """Note that a node cannot save anything until the returned function is called."""
+        self.node(node)
+        return lambda: None
+
+    @property
+    def majority_crashes(self) -> int:
+        """How often a majority of some owners has crashed with their disks."""
+        return 0
+
+    def doubts(self) -> list[Doubt]:
+        """Return the spans in which writes may be lost, since a majority crashed with its disks."""
+        return []
+
+    async def copy_of(self, node: str, key: str) -> str | None:
+        """Return the version of a node's own copy of a key as text; None if it has none."""
+        body = await self.ask(node, "record", key=key)
+        return None if body is None else str(body["stamp"])
+
+    @abc.abstractmethod
+    async def take_samples(self, *, quiet: bool = False) -> None:
+        """Add to the samples, if this world has any.
+
+        Args:
+            quiet: whether the cluster has been left alone for a while.
+        """
+
+    async def take_evictions(self) -> None:
+        """Ask the nodes for their evictions, if they have a memory limit."""
+        for node in self.up() if self.may_evict else ():
+            try:
+                while self.evictions.take(
+                    node,
+                    await self.ask(node, "evictions", after=self.evictions.after(node)),
+                    self.now_s(),
+                ):
+                    pass
+            except ClusterError:
+                continue  # the next call asks it again; it still remembers these evictions
+
+    @abc.abstractmethod
+    async def traffic(self) -> dict[str, float]:
+        """Return counters that do not change while there are no requests."""
+
+    @abc.abstractmethod
+    def _network_fault(self, rule: FaultRule) -> Stop:
+        """Activate a rule on the network."""
+
+    @abc.abstractmethod
+    def _pause(self, node: str) -> None:
+        """Suspend a node, and hold everything sent to it, until `_resume`."""
+
+    @abc.abstractmethod
+    def _resume(self, node: str) -> None:
+        """Let a node run again, and deliver the frames that arrived in the pause."""
+
+    @abc.abstractmethod
+    def _lag(self, node: str, ms: float) -> Stop:
+        """Suspend a node for this time, again and again."""
+
+    @abc.abstractmethod
+    def _set_skew(self, node: str, ms: int) -> None:
+        """Set how far the wall clock of a node is ahead."""
+
+    @abc.abstractmethod
+    def _freeze(self, node: str, path: str) -> Stop:
+        """Stop one actor from handling messages."""
+
+    @abc.abstractmethod
+    def _slow_actor(self, node: str, path: str, ms: float) -> Stop:
+        """Suspend one actor for this time, again and again."""
+
+    @abc.abstractmethod
+    def _squeeze(self, node: str, path: str) -> Stop:
+        """Let the mailbox of one actor refuse messages."""
+
+    @abc.abstractmethod
+    async def _crash(self, node: str) -> None:
+        """End a node without running any of its code; its memory is lost."""
+
+    @abc.abstractmethod
+    async def _restart(self, node: str) -> None:
+        """Start a node again, empty, under its name and address; return once it listens."""
+
+    @abc.abstractmethod
+    async def _stop_node(self, node: str) -> None:
+        """Shut a node down cleanly; return once it has ended."""
+
+    @abc.abstractmethod
+    async def _add_node(self, node: str) -> None:
+        """Start a new node; return once it listens."""
+
+    @abc.abstractmethod
+    def _joined(self, name: str) -> None:
+        """Apply the network faults to a node or client that is new."""
+
+    def spawn(self, function: Callable[..., Awaitable[object]], *arguments: object) -> None:
+        """Run a task beside the scenario, until it ends or the world does."""
+        self._nursery.start_soon(function, *arguments)
+
+
+def level_of(text: str) -> Level:
+    """Return the level of this name.
+
+    Raises:
+        ScenarioError: there is none.
+    """
+    try:
+        return Level[text]
+    except KeyError:
+        known = ", ".join(each.name for each in Level)
+        raise ScenarioError(f"there is no level {text!r:.80}; there are {known}") from None

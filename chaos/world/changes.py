@@ -1,0 +1,210 @@
+"""Ring changes: ask the cluster for new ring members or weights while it works.
+
+A change begins when a node is asked for it. It ends once every copy is in place, or when it is
+cancelled. The world asks as an operator would, and polls the ring so that the timeline shows how
+long each change took.
+"""
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+import trio
+
+from chaos.checkers.nodes.rings import SeenRing, differences
+from chaos.checkers.nodes.shares import Planned
+from chaos.errors import ScenarioError, UnknownName
+from chaos.history.violation import LIVENESS, Violation
+from chaos.world.base import RING, WorldBase
+from cluster.errors import ClusterError, Unavailable
+
+REMOVE: Final = "remove"
+REPLACE: Final = "replace"
+WEIGHT: Final = "weight"
+CHANGES: Final = ("join", "leave", REMOVE, REPLACE, WEIGHT)
+LOOK_S: Final = 0.2
+"""Seconds between two polls of a ring that is changing."""
+CHANGED_S_DEFAULT: Final = 60.0
+PATIENCE_S_DEFAULT: Final = 5.0
+NAMED_MAX: Final = 5
+
+
+class Changes(WorldBase):
+    """The ring changes of a world; see the module."""
+
+    def __init__(self, seed: int, nodes: tuple[str, ...], nursery: trio.Nursery) -> None:
+        """Start without any ring change; see `WorldBase`."""
+        super().__init__(seed, nodes, nursery)
+        self._dropped_s: Final[list[float]] = []
+        """Times at which some nodes, but not all, or just all knew that a node was removed: copies
+        that only it had are lost then.
+        """
+
+    async def change(
+        self,
+        kind: str,
+        *nodes: str,
+        at: str = "",
+        patience_s: float = PATIENCE_S_DEFAULT,
+        **more: Any,
+    ) -> int:
+        """Begin a ring change; `changed` waits for its end.
+
+        Args:
+            kind: `join`, `leave`, `remove`, `replace` (the old node, the new one) or `weight`.
+            nodes: the nodes that join, leave, and so on.
+            at: the node to ask; empty: the first that is up.
+            patience_s: for how many seconds to ask again if the change cannot begin now: another
+                one may be under way, or a node that was just started is not known everywhere.
+            more: further arguments of the control topic `change`, such as `leave=["n1"]` in the
+                same change, or `accept_data_loss=True`. With `weight`: `weight=2.0`.
+
+        Returns:
+            The epoch of the ring during the change.
+
+        Raises:
+            ClusterError: the change was refused, or it is unknown whether it began.
+        """
+        arguments = _arguments(kind, [self.node(each) for each in nodes], more)
+        asked = self.node(at) if at else self.someone()
+        await self.confirmed()
+        number = self.event(RING, _told(arguments), *nodes, lasting=True)
+        until_s = self.now_s() + patience_s
+        while True:
+            try:
+                answer = await self.ask(asked, "change", **arguments)
+                break
+            except ClusterError as error:
+                if not isinstance(error, Unavailable) or self.now_s() >= until_s:
+                    self.event_over(number, f"{_told(arguments)}: {error}")
+                    raise
+            await trio.sleep(LOOK_S)
+        epoch = int(answer["epoch"]) + 1  # one above the ring for which it was planned
+        planned = Planned.of(answer, _weights(arguments))
+        if planned not in self.planned:  # else the same change was just requested at another node
+            self.planned.append(planned)
+        self.spawn(self._follow, number, epoch)
+        if arguments.keys() & {REMOVE, REPLACE}:
+            self.spawn(self._note_dropped, epoch)
+        return epoch
+
+    async def cancel_change(self, *, at: str = "") -> None:
+        """Cancel the ring change under way: the ring keeps the members it had before.
+
+        Raises:
+            ClusterError: it was refused, or it is unknown whether the change was cancelled.
+        """
+        await self.confirmed()
+        asked = self.node(at) if at else self.someone()
+        self.event(RING, "cancel the change")
+        await self.ask(asked, "cancel")
+
+    async def changed(
+        self,
+        *nodes: str,
+        timeout: float = CHANGED_S_DEFAULT,  # noqa: ASYNC109 - of the interface; nothing is raised
+    ) -> float:
+        """Wait until nodes agree on one ring that is not changing.
+
+        Report a violation if they do not.
+
+        Args:
+            nodes: the nodes to wait for; none: all that live.
+            timeout: seconds to wait.
+
+        Returns:
+            How many seconds it waited.
+        """
+        if not timeout > 0:
+            raise ScenarioError(f"changed: a timeout above 0 seconds, not {timeout!r:.80}")
+        asked = [self.node(each) for each in nodes]
+        await self.confirmed()
+        began_s = self.now_s()
+        apart = await self.rings_apart(*asked)
+        while apart and self.now_s() < began_s + timeout:
+            await trio.sleep(LOOK_S)
+            apart = await self.rings_apart(*asked)
+        if apart:
+            text = f"the ring is still changing after {timeout:g} s: {'; '.join(apart[:NAMED_MAX])}"
+            self.found([Violation(property=LIVENESS, text=text, at_s=self.now_s())])
+        return self.now_s() - began_s
+
+    async def rings_apart(self, *nodes: str) -> list[str]:
+        """Return why these nodes, or all that live, do not agree on one unchanging ring."""
+        seen: dict[str, SeenRing] = {}
+        for node in nodes or self.living():
+            try:
+                seen[node] = SeenRing.of(await self.ask(node, RING))
+            except ClusterError as error:
+                return [f"{node} does not tell its ring: {error}"]
+        return differences(seen)
+
+    async def _note_dropped(self, epoch: int) -> None:
+        """Record the time from when the first node uses a ring newer than this epoch until all do.
+
+        Between the two, a removed node may take writes that readers with the new ring never see.
+        """
+        before_s = self.now_s()
+        while True:
+            await trio.sleep(LOOK_S)
+            at_s, epochs = self.now_s(), list[int]()
+            for node in self.living():
+                try:
+                    epochs.append(SeenRing.of(await self.ask(node, RING)).epoch)
+                except ClusterError:
+                    epochs.append(0)  # it may still have copies that it will drop
+            if max(epochs, default=0) > epoch:
+                self._dropped_s.extend((before_s, self.now_s()))
+                if min(epochs) > epoch:
+                    return
+            before_s = at_s
+
+    async def _follow(self, number: int, epoch: int) -> None:
+        """Record when a ring change has ended, and how."""
+        while True:
+            await trio.sleep(LOOK_S)
+            for node in self.up():
+                try:
+                    ring = SeenRing.of(await self.ask(node, RING))
+                except ClusterError:
+                    continue  # ask the next node
+                if ring.epoch > epoch:
+                    members = ", ".join(ring.members)
+                    seen = ring.epoch == epoch + 1  # else the next change has already begun
+                    told = f"{self.events[number].text}: now {members}" if seen else ""
+                    self.event_over(number, told)
+                    return
+
+
+def _arguments(kind: str, nodes: list[str], more: Mapping[str, Any]) -> dict[str, Any]:
+    """Build the arguments of the control topic: texts and numbers, since it takes no lists."""
+    if kind not in CHANGES:
+        raise ScenarioError(f"there is no change {kind!r:.80}; there are {', '.join(CHANGES)}")
+    if not nodes:
+        raise UnknownName(f"change: who is to {kind}?")
+    arguments = dict(more)
+    if kind == REPLACE:
+        if len(nodes) != 2:  # noqa: PLR2004 - a pair
+            raise ScenarioError(f"change: one node replaces one other, not {', '.join(nodes)}")
+        arguments[kind] = "=".join(nodes)
+    elif kind == WEIGHT:
+        weight = arguments.pop(WEIGHT, 1.0)
+        arguments["weights"] = ",".join(f"{each}={weight}" for each in nodes)
+    else:
+        arguments[kind] = nodes
+    return {name: _text(value) for name, value in arguments.items()}
+
+
+def _weights(arguments: Mapping[str, Any]) -> dict[str, float]:
+    """Return the weights that a change gives to nodes."""
+    pairs = (each.partition("=") for each in arguments.get("weights", "").split(",") if each)
+    return {node: float(weight) for node, _, weight in pairs}
+
+
+def _text(value: Any) -> Any:
+    return ",".join(value) if isinstance(value, list | tuple) else value
+
+
+def _told(arguments: Mapping[str, Any]) -> str:
+    """Describe a change for people: `join n4, leave n1`."""
+    words = (f"{name} {value}" if value is not True else name for name, value in arguments.items())
+    return ", ".join(words)

@@ -1,0 +1,369 @@
+"""The faults of a world: each is a plain call that returns a handle. All active faults add up.
+
+A network fault concerns frames from some hosts to others. Patterns of names are resolved when the
+fault begins, and again for each host that joins while it lasts. Faults of a node end when its
+process ends, except for those of the machine: the error of its clock, and a slow or full disk.
+"""
+
+import errno
+import math
+from collections.abc import Callable
+from typing import Any, Final
+
+import attrs
+import trio
+
+from chaos.errors import NotPossible, ScenarioError
+from chaos.world.base import CRASHED, PAUSED, STOPPED, UP, DiskFault, Stop, WorldBase
+from chaos.world.names import EVERYONE, Names, Selection
+from cluster.net.simulation.fault_rules import FaultRule
+
+MS: Final = 0.001
+WRONG_CLOCK_MS: Final = 7_200_000
+_NOBODY: Final = frozenset(("nobody",))
+"""Placeholder for both ends of a rule template."""
+
+
+@attrs.define(eq=False)
+class FaultHandle:
+    """An active fault, until `stop`."""
+
+    text: str
+    """The fault in words, for people."""
+    node: str = ""
+    """The affected node; empty for network faults."""
+    _end: Stop | None = None
+    _over: Callable[["FaultHandle"], None] | None = None
+
+    @property
+    def is_active(self) -> bool:
+        """Whether the fault has not ended."""
+        return self._over is not None
+
+    def stop(self) -> None:
+        """End the fault. Calling it again does no harm."""
+        end, over = self._end, self._over
+        self._end = self._over = None
+        if end is not None:
+            end()
+        if over is not None:
+            over(self)
+
+
+@attrs.define(eq=False)
+class NetworkFault:
+    """Fault rules of one kind between groups of hosts; hosts that join get rules, too.
+
+    Attributes:
+        template: the rule without its sources and targets.
+        ways: pairs of sources and targets.
+        begin: activates a rule.
+        stops: functions that end the active rules.
+    """
+
+    template: FaultRule
+    ways: tuple[tuple[Selection, Selection], ...]
+    begin: Callable[[FaultRule], Stop]
+    stops: list[Stop] = attrs.field(factory=list)
+
+    def start(self, names: list[str]) -> None:
+        """Activate the rules among these hosts."""
+        for sources, targets in self.ways:
+            self._add(sources.among(names), targets.among(names))
+
+    def joined(self, name: str, names: list[str]) -> None:
+        """Add rules for a host that has joined; `names` are all hosts."""
+        others = [each for each in names if each != name]
+        for sources, targets in self.ways:
+            if sources.matches(name):
+                self._add(frozenset((name,)), targets.among(names))
+            if targets.matches(name):
+                self._add(sources.among(others), frozenset((name,)))
+
+    def stop(self) -> None:
+        """End the fault. Calling it again does no harm."""
+        for stop in self.stops:
+            stop()
+        self.stops.clear()
+
+    def _add(self, sources: frozenset[str], targets: frozenset[str]) -> None:
+        if sources and targets:
+            rule = attrs.evolve(self.template, sources=sources, targets=targets)
+            self.stops.append(self.begin(rule))
+
+
+class Faults(WorldBase):
+    """The faults that a scenario can inject.
+
+    Every method refuses unknown names with `UnknownName`.
+    """
+
+    def __init__(self, seed: int, nodes: tuple[str, ...], nursery: trio.Nursery) -> None:
+        """Start without faults; see `WorldBase`."""
+        super().__init__(seed, nodes, nursery)
+        self._handles: Final[dict[FaultHandle, int]] = {}
+        self._network_faults: Final[dict[FaultHandle, NetworkFault]] = {}
+        self._skews: Final[dict[str, int]] = {}
+        self._wrong_ms: Final[dict[str, int]] = {}
+        self.clock_error_ms = 0
+        """The largest error of any wall clock so far, in milliseconds."""
+
+    # ------------------------------------------------------------------ frames
+
+    def drop(
+        self, sources: Names, targets: Names, rate: float, *, message: str | None = None,
+        both: bool = False,
+    ) -> FaultHandle:  # fmt: skip
+        """Lose a part of the frames, or of one kind of message."""
+        text = f"drop {rate:.4g} of {message or 'frames'}"
+        return self._on_wire(text, sources, targets, both, kind="drop", rate=rate, message=message)
+
+    def delay(
+        self, sources: Names, targets: Names, low_ms: float, high_ms: float, *,
+        distribution: str = "uniform", message: str | None = None, both: bool = False,
+    ) -> FaultHandle:  # fmt: skip
+        """Add latency; `distribution` is uniform, exponential or pareto."""
+        text = f"delay {message or 'frames'} by {low_ms:g} to {high_ms:g} ms ({distribution})"
+        return self._on_wire(
+            text, sources, targets, both, kind="delay", low_s=low_ms * MS, high_s=high_ms * MS,
+            distribution=distribution, message=message,
+        )  # fmt: skip
+
+    def duplicate(
+        self, sources: Names, targets: Names, rate: float, *, message: str | None = None,
+        both: bool = False,
+    ) -> FaultHandle:  # fmt: skip
+        """Deliver a part of the frames twice."""
+        text = f"duplicate {rate:.4g} of {message or 'frames'}"
+        return self._on_wire(
+            text, sources, targets, both, kind="duplicate", rate=rate, message=message
+        )
+
+    def reorder(
+        self, sources: Names, targets: Names, rate: float, window_ms: float, *,
+        message: str | None = None, both: bool = False,
+    ) -> FaultHandle:  # fmt: skip
+        """Deliver a part of the frames up to `window_ms` late, so that others overtake them."""
+        text = f"reorder {rate:.4g} of {message or 'frames'} within {window_ms:g} ms"
+        return self._on_wire(
+            text, sources, targets, both, kind="reorder", rate=rate, window_s=window_ms * MS,
+            message=message,
+        )  # fmt: skip
+
+    def corrupt(
+        self, sources: Names, targets: Names, rate: float, *, both: bool = False
+    ) -> FaultHandle:
+        """Damage a part of the frames before they are decoded."""
+        text = f"corrupt {rate:.4g} of frames"
+        return self._on_wire(text, sources, targets, both, kind="corrupt", rate=rate)
+
+    def slow_link(
+        self, sources: Names, targets: Names, bytes_per_second: int, *, both: bool = False
+    ) -> FaultHandle:
+        """Limit the bandwidth; frames above it wait."""
+        text = f"slow link, {bytes_per_second:g} bytes/s"
+        return self._on_wire(
+            text, sources, targets, both, kind="slow_link", bytes_per_second=bytes_per_second
+        )
+
+    def clog(self, sources: Names, targets: Names, *, both: bool = False) -> FaultHandle:
+        """Hold back all frames; they arrive, in order, when the fault ends."""
+        return self._on_wire("clog", sources, targets, both, kind="clog")
+
+    # ------------------------------------------------------------------ cuts
+
+    def cut(self, sources: Names, targets: Names, *, both: bool = False) -> FaultHandle:
+        """Lose all frames of one direction."""
+        return self._on_wire("cut", sources, targets, both, kind="cut")
+
+    def partition(self, one: Names, other: Names) -> FaultHandle:
+        """Cut two sides from each other, in both directions."""
+        return self._on_wire("partition", one, other, both=True, kind="cut")
+
+    def bridge(self, node: str, left: Names, right: Names) -> FaultHandle:
+        """Cut two sides from each other, except for one node that both still reach."""
+        without = frozenset((self.node(node),))
+        shown = [self.select(side) for side in (left, right)]
+        one, other = (attrs.evolve(side, without=without) for side in shown)
+        text = f"bridge {shown[0]} <-> {node} <-> {shown[1]}"
+        return self._rule(text, ((one, other), (other, one)), kind="cut")
+
+    def isolate(self, node: str) -> FaultHandle:
+        """Cut a node from all other nodes and clients."""
+        alone = self.select(self.node(node))
+        rest = Selection((EVERYONE,), without=frozenset((node,)))
+        return self._rule(f"isolate {node}", ((alone, rest), (rest, alone)), kind="cut")
+
+    def heal(self) -> None:
+        """End all network faults; lost frames stay lost."""
+        self.event("fault", "heal the network")
+        for handle in list(self._network_faults):
+            handle.stop()
+
+    # ------------------------------------------------------------------ nodes
+
+    def pause(self, node: str) -> FaultHandle:
+        """Stop a node's execution until it is resumed; frames sent to it wait."""
+        self.node(node, UP, PAUSED)
+        if self.states[node] == UP:
+            self._pause(node)
+            self._to_state(node, PAUSED)
+        return self._stalling(f"pause {node}", lambda: self._unpause(node), node)
+
+    def resume(self, node: str) -> None:
+        """End every pause of this node."""
+        self.node(node)
+        for handle in [each for each in self._handles if each.text == f"pause {node}"]:
+            handle.stop()
+
+    def _unpause(self, node: str) -> None:
+        others = any(each.text == f"pause {node}" and each.is_active for each in self._handles)
+        if self.states[node] == PAUSED and not others:
+            self._to_state(node, UP)
+            self._resume(node)
+
+    def lag(self, node: str, ms: float) -> FaultHandle:
+        """Let a node run for only one millisecond in every `ms`, like an overloaded machine."""
+        _positive("lag", ms)
+        self.node(node, UP, PAUSED)
+        return self._stalling(f"lag {node} by {ms:g} ms", self._lag(node, ms), node)
+
+    def skew(self, node: str, ms: int) -> FaultHandle:
+        """Set how far a node's wall clock is ahead.
+
+        Stopping the fault restores the error before.
+        """
+        return self._clock(node, f"skew {node} by {ms:+g} ms", ms - self._skews.get(node, 0))
+
+    def jump(self, node: str, ms: int) -> FaultHandle:
+        """Move a node's wall clock; stopping the fault moves it back."""
+        return self._clock(node, f"jump {node} by {ms:+g} ms", ms)
+
+    def freeze_actor(self, node: str, path: str) -> FaultHandle:
+        """Stop one actor of a node from handling messages; its mailbox fills."""
+        self.node(node, UP, PAUSED)
+        return self._handle(f"freeze {node}/{path}", self._freeze(node, path), node)
+
+    def slow_actor(self, node: str, path: str, ms: float) -> FaultHandle:
+        """Let one actor of a node run for only one millisecond in every `ms`."""
+        _positive("slow_actor", ms)
+        self.node(node, UP, PAUSED)
+        stop = self._slow_actor(node, path, ms)
+        return self._handle(f"slow {node}/{path} by {ms:g} ms", stop, node)
+
+    def fill_mailbox(self, node: str, path: str) -> FaultHandle:
+        """Make one actor's mailbox refuse messages, as if it were full."""
+        self.node(node, UP, PAUSED)
+        return self._handle(f"full mailbox {node}/{path}", self._squeeze(node, path), node)
+
+    def slow_disk(self, node: str, ms: float) -> FaultHandle:
+        """Let each access to the disk of a node take this long."""
+        _positive("slow_disk", ms)
+        return self._on_disk(node, f"slow disk of {node}, {ms:g} ms", DiskFault(delay_s=ms * MS))
+
+    def hang_disk(self, node: str) -> FaultHandle:
+        """Let no access to the disk of a node end until the fault does."""
+        return self._on_disk(node, f"the disk of {node} hangs", DiskFault(delay_s=math.inf))
+
+    def full_disk(self, node: str) -> FaultHandle:
+        """Let the disk of a node take nothing more."""
+        return self._on_disk(node, f"full disk of {node}", DiskFault(error=errno.ENOSPC))
+
+    def lose_disk(self, node: str) -> FaultHandle:
+        """Let the disk of a node fail; it is empty when it works again."""
+        fault = DiskFault(error=errno.EIO, is_lost=True)
+        return self._on_disk(node, f"lose the disk of {node}", fault)
+
+    def _on_disk(self, node: str, text: str, fault: DiskFault) -> FaultHandle:
+        self.node(node, UP, PAUSED)
+        end = self._break_disk(node, fault)
+        return self._stalling(text, end, node, outlives=not fault.is_lost)
+
+    def _stalling(self, text: str, end: Stop, node: str, *, outlives: bool = False) -> FaultHandle:
+        """Return the handle of a fault that keeps a node from saving."""
+        end_stall = self._note_stall(node)
+
+        def both() -> None:
+            end_stall()
+            end()
+
+        return self._handle(text, both, node, outlives=outlives)
+
+    def move_clocks(self, ms: int) -> None:
+        """Move the wall clocks of all nodes for good."""
+        for node in self.nodes if ms else ():
+            self.jump(node, ms)
+
+    def boot_with_wrong_clock(self, node: str) -> None:
+        """Set the clock of a node that is down two hours ahead, as before a time service has run.
+
+        The checkers make no allowance for it: the clocks of the other nodes are right.
+        """
+        self.node(node, CRASHED, STOPPED)
+        self._wrong_ms[node] = WRONG_CLOCK_MS
+        self.event("fault", f"the clock of {node} is two hours ahead", node)
+
+    def _skew_of(self, node: str) -> int:
+        return self._skews.get(node, 0) + self._wrong_ms.get(node, 0)
+
+    def _clock(self, node: str, text: str, ms: int) -> FaultHandle:
+        self.node(node)
+
+        def move(by_ms: int) -> None:
+            self._skews[node] = self._skews.get(node, 0) + by_ms
+            self.clock_error_ms = max(self.clock_error_ms, abs(self._skews[node]))
+            if self.states[node] in (UP, PAUSED):
+                self._set_skew(node, self._skew_of(node))
+
+        move(ms)
+        return self._handle(text, lambda: move(-ms), node, outlives=True)
+
+    # ------------------------------------------------------------------ inside
+
+    def _on_wire(
+        self, text: str, sources: Names, targets: Names, both: bool, **rule: Any
+    ) -> FaultHandle:
+        way = self.select(sources), self.select(targets)
+        arrow = "<->" if both else "->"
+        ways = (way, (way[1], way[0])) if both else (way,)
+        return self._rule(f"{text} {way[0]} {arrow} {way[1]}", ways, **rule)
+
+    def _rule(
+        self, text: str, ways: tuple[tuple[Selection, Selection], ...], **rule: Any
+    ) -> FaultHandle:
+        try:
+            template = FaultRule(sources=_NOBODY, targets=_NOBODY, **rule)
+            fault = NetworkFault(template, ways, self._network_fault)
+            fault.start(self.everyone())
+        except (ValueError, TypeError) as error:
+            raise ScenarioError(f"{text}: {error}") from None
+        handle = self._handle(text, fault.stop)
+        self._network_faults[handle] = fault
+        return handle
+
+    def _handle(
+        self, text: str, end: Stop, node: str = "", *, outlives: bool = False
+    ) -> FaultHandle:
+        handle = FaultHandle(text, "" if outlives else node, end, self._ended)
+        subjects = (node,) if node else ()
+        self._handles[handle] = self.event("fault", text, *subjects, lasting=True)
+        return handle
+
+    def _ended(self, handle: FaultHandle) -> None:
+        self.event_over(self._handles.pop(handle))
+        self._network_faults.pop(handle, None)
+
+    def _end_faults_of(self, node: str) -> None:
+        """End the faults of a node whose process has ended."""
+        for handle in [each for each in self._handles if each.node == node]:
+            handle.stop()
+
+    def _joined(self, name: str) -> None:
+        names = self.everyone()
+        for fault in self._network_faults.values():
+            fault.joined(name, names)
+
+
+def _positive(fault: str, ms: float) -> None:
+    if not ms > 0:
+        raise NotPossible(f"{fault}: milliseconds above 0, not {ms!r}")

@@ -1,0 +1,459 @@
+"""Checks after the faults: whether a cluster recovers, agrees with itself, and falls silent.
+
+`settle` performs these steps in this order, because each could hide what the one before looks for:
+
+1. Every living node is ready and reaches all others, and QUORUM operations work on every set of
+   owners that the history has used (with keys of their own, since a read repairs what it reads).
+2. No node keeps hints for a node that lives: "hints drained".
+3. Owners hold equal copies, without any read: "convergence". If the ring has changed, no other node
+   holds one: "owners only".
+4. A new client can read every key at QUORUM (the history's final reads).
+5. Keys whose owners all live are read at ALL. After that their copies are equal: "convergence after
+   reads".
+6. Each Redis port does transactions, scripts, pipelines and channels, and names itself as master.
+7. Without requests, no frames are sent and nothing is repaired: "idle silence".
+
+A failed check becomes a violation, never an exception. If too many owners are lost for good,
+nothing is promised. Checks that are skipped for that reason are recorded as events; if none is
+left, that is a violation, since such a run shows nothing.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+import attrs
+import trio
+
+from chaos.checkers.levels import LINEARIZABLE_LEVEL
+from chaos.checkers.nodes import convergence, silence
+from chaos.checkers.nodes import strays as strays_of
+from chaos.checkers.nodes.rings import SeenRing, differences
+from chaos.checkers.nodes.shares import AtRest
+from chaos.clients.hypercache import Client
+from chaos.clients.redis import probe
+from chaos.errors import ScenarioError
+from chaos.history.operations import OperationOutcome
+from chaos.history.violation import (
+    CONVERGENCE,
+    CONVERGENCE_AFTER_READS,
+    HINTS_DRAINED,
+    LIVENESS,
+    Violation,
+)
+from chaos.world.base import CRASHED, FAILED, PAUSED, RING, STOPPED, WorldBase
+from chaos.world.gauges import FRAMES, frames_of_comparisons
+from cluster.core.ring.ring_spec import FIRST_EPOCH
+from cluster.errors import ClusterError
+
+SETTLE_S_DEFAULT: Final = 60.0
+IDLE_S_DEFAULT: Final = 30.0
+HINTS_S_DEFAULT: Final = 20.0
+HINTS_POLL_S: Final = 0.1
+POLL_S: Final = 0.5
+OPERATION_S: Final = 5.0
+"""Seconds that an operation may take in a healthy cluster."""
+CALM_S: Final = 2.0
+"""Seconds after the last request until it causes no more messages."""
+REPAIR_S: Final = 5.0
+"""Seconds in which read repair completes."""
+PROBES_MAX: Final = 2_000
+"""Keys to try in search of one for each set of owners; most sets have one among the first 100."""
+NAMED_MAX: Final = 5
+SETTLE: Final = "settle"
+"""The text of the event that spans `settle`."""
+NOT_LOOKED_AT: Final = "not looked at: "
+"""The beginning of events that name a skipped check."""
+
+Enough = Callable[[tuple[str, ...], list[str]], bool]
+"""Whether enough of these owners are among the living nodes."""
+
+Copies = dict[str, dict[str, str | None]]
+"""Key -> owner -> version as text; None: it has no copy."""
+
+
+class Settling(WorldBase):
+    """Provides `settle`; see the module."""
+
+    async def settle(
+        self,
+        timeout: float = SETTLE_S_DEFAULT,  # noqa: ASYNC109 - of the interface; nothing is raised
+        *,
+        idle_s: float = IDLE_S_DEFAULT,
+    ) -> None:
+        """Let the cluster come to rest, then report every promise that it does not keep.
+
+        Args:
+            timeout: seconds to recover, and again for each convergence.
+            idle_s: seconds for which to check the silence; 0: do not.
+        """
+        if not timeout > 0:
+            raise ScenarioError(f"settle: a timeout above 0 seconds, not {timeout!r:.80}")
+        await self.confirmed()
+        number = self.event("phase", SETTLE, lasting=True)
+        if await self._comes_back(self.now_s() + timeout):
+            await self.hints_drained(timeout)
+            await self._agrees(timeout)
+            await self._looks_at_shares()
+            await self._redis_works()
+            if idle_s:
+                await self._falls_silent(idle_s)
+        await self.take_evictions()
+        self.event_over(number)
+
+    @property
+    def _operation_s(self) -> float:
+        return OPERATION_S * self.slowness
+
+    # ------------------------------------------------------------------ coming back
+
+    async def _comes_back(self, deadline_s: float) -> bool:
+        missing = await self._missing()
+        while missing and self.now_s() < deadline_s:
+            await trio.sleep(POLL_S)
+            missing = await self._missing()
+        if not missing:
+            missing = await self._not_served(deadline_s)
+        if missing:
+            shown = "; ".join(missing[:NAMED_MAX])
+            more = f"; and {len(missing) - NAMED_MAX} more" if len(missing) > NAMED_MAX else ""
+            self._not_live(f"the cluster did not come back: {shown}{more}")
+        return not missing
+
+    async def _missing(self) -> list[str]:
+        """Return why the cluster is not healthy yet; empty if it is."""
+        living = self.living()
+        if not living:
+            return ["no node is left"]
+        missing = []
+        rings: dict[str, SeenRing] = {}
+        for node in living:
+            missing += await self._missing_at(node, living, rings)
+        return missing or differences(rings)
+
+    async def _missing_at(
+        self, node: str, living: list[str], rings: dict[str, SeenRing]
+    ) -> list[str]:
+        if self.states[node] == PAUSED:
+            return [f"{node} is paused"]
+        try:
+            status = await self.ask(node, "status")
+            members = (await self.ask(node, "members"))["members"]
+            rings[node] = ring = SeenRing.of(await self.ask(node, "ring"))
+        except ClusterError as error:
+            return [f"{node} does not answer: {error}"]
+        is_guest = bool(ring.members) and node not in ring.members
+        missing = []
+        if not status["ready"] and not is_guest:  # a node without partitions never gets ready
+            missing = [f"{node} is not ready: {status['reason']}"]
+        states = {each["id"]: each["state"] for each in members}
+        return missing + [
+            f"{node} sees {other} as {states.get(other, 'unknown')}"
+            for other in living
+            if states.get(other) != "alive"
+        ]
+
+    async def _not_served(self, deadline_s: float) -> list[str]:
+        """Return the sets of owners for which an operation at QUORUM fails."""
+        try:
+            probes = await self._probes()
+            patience_s = max(self._operation_s, deadline_s - self.now_s())
+            async with self.client(timeout_s=self._operation_s, patience_s=patience_s) as client:
+                return [
+                    f"QUORUM does not work for the owners {owners}: {reason}"
+                    for key, owners in probes.items()
+                    if (reason := await self._refused(client, key, deadline_s))
+                ]
+        except ClusterError as error:
+            return [f"no client can work: {error}"]
+
+    async def _refused(self, client: Client, key: str, deadline_s: float) -> str:
+        while True:
+            try:
+                await client.set(key, client.new_value())
+                await client.get(key)
+            except ClusterError as error:
+                if self.now_s() >= deadline_s:
+                    return str(error)
+            else:
+                return ""
+            await trio.sleep(POLL_S)
+
+    async def _probes(self) -> dict[str, str]:
+        """Find an unused key for each set of owners of the used keys.
+
+        Return it with these owners.
+        """
+        keys = await self._with_owners_up(self.history.keys(), _is_quorum)
+        wanted = {await self._owners(key): None for key in keys}
+        probes: dict[str, str] = {}
+        for number in range(PROBES_MAX):
+            if not wanted:
+                break
+            key = f"probe-{number}"
+            owners = await self._owners(key)
+            if owners in wanted:
+                del wanted[owners]
+                probes[key] = ", ".join(owners)
+        if wanted:
+            sets = "; ".join(", ".join(owners) for owners in wanted)
+            self._not_looked_at(f"operations on the owners {sets}: no key of theirs was found")
+        return probes
+
+    async def _owners(self, key: str) -> tuple[str, ...]:
+        """Return the owners of a key by the ring of some node, in order of their names."""
+        body = await self.ask(self.someone(), "ring", key=key)
+        return tuple(sorted(body["owners"]))
+
+    async def _with_owners_up(self, keys: list[str], enough: Enough) -> list[str]:
+        """Return the keys of which enough owners live."""
+        living = self.living()
+        return [key for key in keys if enough(await self._owners(key), living)]
+
+    # ------------------------------------------------------------------ hints
+
+    async def hints_drained(
+        self,
+        timeout: float = HINTS_S_DEFAULT,  # noqa: ASYNC109 - of the interface; nothing is raised
+    ) -> float:
+        """Wait until no node keeps hints for a living node; report a violation if some remain.
+
+        Args:
+            timeout: seconds to wait.
+
+        Returns:
+            How many seconds it waited.
+        """
+        if not timeout > 0:
+            raise ScenarioError(f"hints_drained: a timeout above 0 seconds, not {timeout!r:.80}")
+        await self.confirmed()
+        began_s = self.now_s()
+        try:
+            held = await self._hints()
+            while held and self.now_s() < began_s + timeout:
+                await trio.sleep(HINTS_POLL_S)
+                held = await self._hints()
+        except ClusterError as error:
+            self._not_live(f"nobody says which hints there are: {error}")
+            return self.now_s() - began_s
+        if held:
+            shown = ", ".join(held[:NAMED_MAX])
+            text = f"after {timeout:g} s there are still hints: {shown}"
+            self.found([Violation(property=HINTS_DRAINED, text=text, at_s=self.now_s())])
+        return self.now_s() - began_s
+
+    async def _hints(self) -> list[str]:
+        """Describe the hints that nodes keep for living nodes."""
+        living = self.living()
+        return [
+            f"{node} keeps {count} for {target}"
+            for node in self.up()
+            for target, count in (await self.ask(node, "hints"))["targets"].items()
+            if target in living
+        ]
+
+    # ------------------------------------------------------------------ agreeing
+
+    async def _agrees(self, timeout_s: float) -> None:
+        """Check that copies are equal, that keys can be read, and that copies are still equal."""
+        keys = self.history.keys()
+        await self._converges(keys, CONVERGENCE, timeout_s)
+        await self._drops_strays(keys, timeout_s)
+        try:
+            readable = await self._with_owners_up(keys, _is_quorum)
+            complete = await self._with_owners_up(keys, _is_all)
+        except ClusterError as error:
+            self._not_live(f"the owners of keys cannot be had: {error}")
+            return
+        self._tell_gone(keys, readable, complete)
+        if await self._can_be_read(readable, complete):
+            repaired_s = min(timeout_s, REPAIR_S * self.slowness)
+            await self._converges(complete, CONVERGENCE_AFTER_READS, repaired_s)
+
+    def _tell_gone(self, keys: list[str], readable: list[str], complete: list[str]) -> None:
+        """Record the keys that are skipped because too many of their owners are down."""
+        gone = len(keys) - len(readable)
+        if keys and not readable:
+            up = ", ".join(self.living())
+            self._not_live(
+                f"none of the {gone} keys can be looked at: no quorum of their owners is up, only "
+                f"{up}"
+            )
+        elif gone:
+            self._not_looked_at(f"{gone} of {len(keys)} keys: no quorum of their owners is up")
+        behind = len(readable) - len(complete)
+        if behind:
+            self._not_looked_at(f"{behind} of {len(keys)} keys at ALL: one of their owners is down")
+
+    def _not_looked_at(self, text: str) -> None:
+        self.event("phase", NOT_LOOKED_AT + text)
+
+    async def _converges(self, keys: list[str], name: str, timeout_s: float) -> None:
+        deadline_s = self.now_s() + timeout_s
+        apart = await self._apart(keys)
+        while apart and self.now_s() < deadline_s:
+            await trio.sleep(POLL_S)
+            apart = await self._apart(list(apart))
+        found = convergence.check(apart, name, self.now_s())
+        self.found([self._with_writes(each, apart[each.key]) for each in found])
+
+    def _with_writes(self, violation: Violation, copies: Mapping[str, str | None]) -> Violation:
+        """Add the writes whose versions the owners hold, and point at the newest of them."""
+        stamps = {copy.partition(" ")[0] for copy in copies.values() if copy is not None}
+        writes = [each for each in self.history.of_key(violation.key) if each.is_write]
+        held = [each for each in writes if each.stamp in stamps]
+        newest = next((each for each in held if each.stamp == max(stamps)), None)
+        if newest is None:  # no client knows this version: show the writes with unknown outcomes
+            unknown = [each for each in writes if each.outcome is OperationOutcome.UNKNOWN][
+                -NAMED_MAX:
+            ]
+            shown = sorted([*held, *unknown], key=lambda each: each.number)
+            return attrs.evolve(violation, operations=tuple(shown))
+        text = (
+            f"{violation.text} The newest version is of the {newest.action.value} by "
+            f"{newest.client} at {newest.invoke_s:.3f} s."
+        )
+        return attrs.evolve(violation, text=text, at_s=newest.invoke_s, operations=tuple(held))
+
+    async def _apart(self, keys: list[str]) -> Copies:
+        """Return the keys whose living owners hold different copies, with these."""
+        apart: Copies = {}
+        living = self.up()
+        try:
+            for key in keys:
+                owners = [node for node in await self._owners(key) if node in living]
+                copies = {node: await self.copy_of(node, key) for node in owners}
+                if len(set(copies.values())) > 1:
+                    apart[key] = copies
+        except ClusterError as error:
+            self._not_live(f"the copies of {key} cannot be compared: {error}")
+        return apart
+
+    async def _drops_strays(self, keys: list[str], timeout_s: float) -> None:
+        """Check that only owners hold copies of a key.
+
+        Without ring changes there can be no others.
+        """
+        try:
+            ring = SeenRing.of(await self.ask(self.someone(), RING))
+            if ring.epoch == FIRST_EPOCH:
+                return
+            deadline_s = self.now_s() + timeout_s
+            strays = await self._strays(keys)
+            while strays and self.now_s() < deadline_s:
+                await trio.sleep(POLL_S)
+                strays = await self._strays(keys)
+        except ClusterError as error:
+            self._not_live(f"nobody says who holds what it does not own: {error}")
+            return
+        self.found(strays_of.check(strays, self.now_s()))
+
+    async def _strays(self, keys: list[str]) -> dict[str, dict[str, str]]:
+        """Return, by node, the keys that it holds but does not own, with their versions."""
+        strays: dict[str, dict[str, str]] = {}
+        for key in keys:
+            owners = await self._owners(key)
+            for node in self.up():
+                copy = None if node in owners else await self.copy_of(node, key)
+                if copy is not None:
+                    strays.setdefault(node, {})[key] = copy
+        return strays
+
+    async def _looks_at_shares(self) -> None:
+        """Record the copies that each node owns and has dropped, if the ring was changed."""
+        if not self.planned:
+            return
+        ended = {node for _, node, state in self.members if state in (CRASHED, STOPPED, FAILED)}
+        steady = [node for node in self.up() if node not in ended]
+        try:
+            ring = await self.ask(self.someone(), RING)
+            counters = {node: (await self.ask(node, "stats"))["replicator"] for node in steady}
+        except ClusterError as error:
+            self._not_live(f"nobody says who has which share: {error}")
+            return
+        self.at_rest = AtRest(
+            self.now_s(),
+            ring["epoch"] - FIRST_EPOCH,
+            {each["id"]: each["copies"] for each in ring["nodes"]},
+            sum(each["primaries"] for each in ring["nodes"]),
+            {node: held["copies_dropped"] for node, held in counters.items()},
+        )
+
+    async def _can_be_read(self, readable: list[str], complete: list[str]) -> bool:
+        """Read every key a last time: at QUORUM with a new client, then at ALL.
+
+        Keys that were used at LINEARIZABLE are first read at that level: this read joins their one
+        order.
+        """
+        refused: dict[str, str] = {}
+        strict = {each.key for each in self.history.operations if each.level == LINEARIZABLE_LEVEL}
+        ordered = [key for key in readable if key in strict]
+        readings = ((ordered, LINEARIZABLE_LEVEL), (readable, "QUORUM"), (complete, "ALL"))
+        try:
+            for keys, level in readings:
+                if keys:
+                    async with self.client(timeout_s=self._operation_s) as client:
+                        await self._read(client, keys, level, refused)
+        except ClusterError as error:
+            refused["every key"] = str(error)
+        for key, reason in refused.items():
+            self._not_live(f"{key} cannot be read: {reason}", key)
+        await trio.sleep(CALM_S)
+        return not refused
+
+    async def _read(
+        self, client: Client, keys: list[str], level: str, refused: dict[str, str]
+    ) -> None:
+        for key in keys:
+            try:
+                await client.get(key, level=level, final=True)
+            except ClusterError as error:
+                refused.setdefault(key, f"{type(error).__name__}: {error}")
+
+    async def _redis_works(self) -> None:
+        """Check that the Redis port of each node that is ready does all that clients were doing."""
+        if not self.has_redis:
+            return
+        ready = [node for node in self.up() if (await self.ask(node, "status"))["ready"]]
+        async with (
+            self.redis_link(self.new_client()) as link,
+            self.redis_link(self.new_client()) as subscriber,
+        ):
+            for node in ready:
+                if not await self._with_owners_up([probe.key_of(node)], _is_quorum):
+                    continue
+                if fault := await probe.fault_at(node, link, subscriber):
+                    self._not_live(f"the Redis port of {node} does not work at rest: {fault}")
+
+    # ------------------------------------------------------------------ silence
+
+    async def _falls_silent(self, idle_s: float) -> None:
+        await trio.sleep(CALM_S)
+        try:
+            for _ in range(round(self.slowness)):
+                moved = await self._moved_within(idle_s)
+                if not moved:
+                    break
+        except ClusterError as error:
+            self._not_live(f"the counters of an idle node cannot be had: {error}")
+            return
+        self.found(moved)
+        await self.take_samples(quiet=True)
+
+    async def _moved_within(self, idle_s: float) -> list[Violation]:
+        before = await self.traffic()
+        await trio.sleep(idle_s)
+        after: Mapping[str, float] = await self.traffic()
+        most = frames_of_comparisons(len(self.living()), idle_s, self.sync_interval_s)
+        allowed = {name: most for name in after if name.endswith(FRAMES)}
+        return silence.check(before, after, allowed=allowed, at_s=self.now_s())
+
+    def _not_live(self, text: str, key: str = "") -> None:
+        self.found([Violation(property=LIVENESS, text=text, key=key, at_s=self.now_s())])
+
+
+def _is_quorum(owners: tuple[str, ...], living: list[str]) -> bool:
+    return 2 * sum(owner in living for owner in owners) > len(owners)
+
+
+def _is_all(owners: tuple[str, ...], living: list[str]) -> bool:
+    return all(owner in living for owner in owners)

@@ -1,0 +1,168 @@
+"""The cost of `--data-dir`: `--disk` of the benchmark.
+
+* **Writes**: two private clusters do the same work in alternating slices. One of them keeps its
+  records on disks. No request waits for a disk, so both should be equally fast.
+* **A restart**: a node with many records is killed and started again, first with its disk, then
+  without it. With the disk it pulls only what it has missed.
+"""
+
+import shutil
+import tempfile
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, ClassVar, Final
+
+import attrs
+import trio
+
+from cluster.bench.findings import STEP_MS_MAX, Figure, Findings
+from cluster.bench.load.generator import DataShape, open_generator
+from cluster.bench.load.workload import Access, Data, Measurement, fill
+from cluster.bench.measurements.option_costs import (
+    KEYS,
+    MS_PER_S,
+    NODES,
+    SEED,
+    TIMEOUT_S,
+    CostPlan,
+    PairSide,
+    alternate,
+    open_pair,
+)
+from cluster.bench.nodes.statistics import pauses_of, read_metrics
+from cluster.client import connect
+from cluster.launch import LocalCluster, launch_cluster
+
+PARALLEL: Final = Measurement(Access.SET, 32, batch=0)
+SEQUENTIAL: Final = Measurement(Access.SET, 1, batch=0)
+SLICES: Final = 16
+THROUGHPUT_RATIO_MIN: Final = 0.9
+P50_RATIO_MAX: Final = 1.1
+DISK_RATIO_MAX: Final = 2.5
+"""Most bytes on the disk by those of keys and records in memory."""
+
+SAVED_S: Final = 2.0
+"""Seconds after which everything is on the disks, with the default interval."""
+
+READY_S: Final = 120.0
+PULLED: Final = "hypercache_dist_transfer_bytes_total"
+
+
+@attrs.frozen(kw_only=True)
+class DiskPlan(CostPlan):
+    """The settings for disks.
+
+    Attributes:
+        records: number of records of the node that restarts.
+    """
+
+    steps: ClassVar[int] = 5
+
+    records: int = 1_000_000
+
+
+async def run_disk(plan: DiskPlan, progress: Callable[[str, int], None]) -> Findings:
+    """Measure a cluster with disks next to one without, and the restart of a node.
+
+    Raises:
+        LaunchError: a node did not start.
+        ClusterError: an operation failed.
+    """
+    found = plan.findings("Disks")
+    found.setup["records"] = plan.records
+    with tempfile.TemporaryDirectory(prefix="hypercache-") as directory:
+        options = ("--data-dir", f"{directory}/{{node}}")
+        async with open_pair(plan, options, common=("--watch-steps",)) as sides:
+            found.figures.extend(await _writes(plan, sides, progress))
+        shutil.rmtree(directory)
+        log_dir = None if plan.log_dir is None else plan.log_dir / "restart"
+        async with launch_cluster(NODES, options=options, log_dir=log_dir) as cluster:
+            progress(f"{plan.records:,} records", 2)
+            async with open_generator(cluster.addresses, ()) as generator:
+                await generator.fill(DataShape(plan.records, plan.value_bytes, plan.value_bytes))
+            await trio.sleep(SAVED_S)
+            found.figures.append(await _size(cluster, Path(directory)))
+            progress("a restart with its disk", 3)
+            found.figures.extend(await _restart(cluster, "with its disk"))
+            progress("a restart without it", 4)
+            await cluster.nodes[-1].kill()
+            shutil.rmtree(Path(directory) / cluster.nodes[-1].id)
+            found.figures.extend(await _restart(cluster, "without it"))
+    return found
+
+
+async def _writes(
+    plan: DiskPlan, sides: tuple[PairSide, PairSide], progress: Callable[[str, int], None]
+) -> list[Figure]:
+    """Compare writes of both clusters, and find the longest step of a node with a disk."""
+    data = Data.make(KEYS, plan.value_bytes, plan.value_bytes, SEED)
+    for side in sides:
+        await fill(side.cache, data)
+    before = await _all_metrics(sides[1])
+    progress("writes, without disks and with them", 0)
+    plain, kept = await alternate(sides, data, PARALLEL, plan.seconds, SLICES)
+    figures = [
+        Figure(
+            name=f"{PARALLEL.title}: throughput with disks by without",
+            value=kept.operations_per_s / plain.operations_per_s,
+            bound=THROUGHPUT_RATIO_MIN,
+            is_least=True,
+            note=f"{kept.operations_per_s:,.0f} by {plain.operations_per_s:,.0f} a second",
+        )
+    ]
+    progress("one write after the other", 1)
+    plain, kept = await alternate(sides, data, SEQUENTIAL, plan.seconds, SLICES)
+    figures.append(
+        Figure(
+            name=f"{SEQUENTIAL.title}: p50 with disks by without",
+            value=kept.p50_ms / plain.p50_ms,
+            bound=P50_RATIO_MAX,
+            note=f"{kept.p50_ms:.2f} by {plain.p50_ms:.2f} ms",
+        )
+    )
+    after = await _all_metrics(sides[1])
+    pauses = [pauses_of(before[node], after[node]) for node in after]
+    figures.append(
+        Figure(
+            name="CPU time of the longest step of a node with a disk",
+            value=max(each.step_cpu_s or 0.0 for each in pauses) * MS_PER_S,
+            unit="ms",
+            bound=STEP_MS_MAX,
+        )
+    )
+    return figures
+
+
+async def _all_metrics(side: PairSide) -> dict[str, dict[str, Any]]:
+    return {node.id: await read_metrics(side.cache, node.id) for node in side.nodes.nodes}
+
+
+async def _size(cluster: LocalCluster, directory: Path) -> Figure:
+    """Compare the size of a journal with that of the records."""
+    node = cluster.nodes[-1]
+    async with connect(node.ws, timeout=TIMEOUT_S) as cache:
+        status = await cache.control("status", node=node.id, timeout=TIMEOUT_S)
+    on_disk = sum(each.stat().st_size for each in (directory / node.id).iterdir())
+    return Figure(
+        name="bytes on the disk by bytes of keys and records",
+        value=on_disk / status["bytes"],
+        bound=DISK_RATIO_MAX,
+        note=f"{on_disk / 1e6:,.0f} by {status['bytes'] / 1e6:,.0f} MB",
+    )
+
+
+async def _restart(cluster: LocalCluster, how: str) -> list[Figure]:
+    """Kill the last node, and start it again."""
+    node = cluster.nodes[-1]
+    if node.running:
+        await node.kill()
+    began = trio.current_time()
+    await node.restart(READY_S)
+    took_s = trio.current_time() - began
+    async with connect(node.ws, timeout=TIMEOUT_S) as cache:
+        metrics = await read_metrics(cache, node.id)
+    pulled = sum(each["value"] for each in metrics[PULLED]["series"])
+    return [
+        Figure(name=f"restart {how}: until it is ready", value=took_s, unit="s"),
+        Figure(name=f"restart {how}: pulled from others", value=pulled / 1e6, unit="MB"),
+    ]

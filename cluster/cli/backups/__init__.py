@@ -1,0 +1,1 @@
+"""The work of `export`, `import` and `restore`: moves keys between files and a cluster."""

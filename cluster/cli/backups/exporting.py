@@ -1,0 +1,197 @@
+"""Writes all keys of a running cluster into an export, page by page.
+
+The keys of each page are read at level QUORUM.
+"""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+import attrs
+import trio
+
+from cluster.cli.backups.retrying import Retry
+from cluster.cli.key_pages import KEYS_PAGE, KeyPages, ListedPage
+from cluster.cli.shell import Shell
+from cluster.cli.terminal.progress import Show
+from cluster.client.methods.loads import LOADING_SUFFIX
+from cluster.client.methods.lock import LOCK_SUFFIX
+from cluster.core.journal.frames import Damage, Stored
+from cluster.core.storage.record import is_lease, is_visible
+from cluster.errors import ClusterError, ConfigError
+from cluster.gateway.redis.store import RecordStore
+from cluster.services.journal.exports import START, check_start, frame_of, parts_of
+
+KEYS_FIRST: Final = 16
+"""Keys that are read first, while it is unknown how large values are."""
+FEWER: Final = 8
+"""By how much fewer keys are read together after an error: it may have been a timeout."""
+READ_BYTES: Final = 4 << 20
+"""Bytes that are read together, if the next values are like the last ones."""
+LEASE_SUFFIXES: Final = (LOCK_SUFFIX, LOADING_SUFFIX)
+"""The endings of the keys that clients lease. Values of other keys may only look like leases."""
+
+
+def is_lock(key: bytes, record: bytes) -> bool:
+    """Whether a record is a lease of a client, whose holder is gone when it would be restored."""
+    return key.endswith(LEASE_SUFFIXES) and is_lease(record)
+
+
+@attrs.define
+class Place:
+    """How far an export has come.
+
+    Attributes:
+        end: bytes of the file that are written.
+        keys: number of keys that are written.
+        cursor: where the next page begins; None: all keys are written.
+        listed: keys of the last page. Nodes may list some of them again.
+    """
+
+    end: int = 0
+    keys: int = 0
+    cursor: str | None = ""
+    listed: set[bytes] = attrs.field(factory=set)
+
+
+def place_in(data: Stored, prefix: bytes) -> Place:
+    """Return how far an interrupted export has come; the caller truncates the file there.
+
+    Raises:
+        CoreError: the file is no export.
+        ConfigError: it is one of other keys.
+    """
+    check_start(data)
+    place, keys, is_begun = Place(), 0, False
+    listed = set[bytes]()
+    for part in parts_of(data):
+        if isinstance(part, Damage):
+            break
+        if not is_begun and part.prefix != prefix:
+            raise ConfigError("export: --resume needs the --prefix that it was begun with")
+        keys += len(part.keys)
+        listed.update(part.keys)
+        if part.cursor or not is_begun:
+            place = Place(part.end, keys, part.cursor, listed)
+            listed = set()
+        is_begun = True
+    return place
+
+
+class Exporter:
+    """One export under way.
+
+    Args:
+        shell: the surroundings of the command.
+        pages: the keys.
+        store: reads records.
+        write: appends to the file.
+        place: how far an earlier run has come.
+        prefix: of the wanted keys.
+    """
+
+    def __init__(
+        self,
+        shell: Shell,
+        pages: KeyPages,
+        store: RecordStore,
+        write: Callable[[bytes], None],
+        place: Place,
+        prefix: bytes = b"",
+    ) -> None:
+        self._shell: Final = shell
+        self._pages: Final = pages
+        self._store: Final = store
+        self._write: Final = write
+        self._prefix: Final = prefix
+        self._keys_read = KEYS_FIRST
+        self.place: Final = place
+        self.leases = 0
+        """Locks that were left out."""
+
+    async def run(self, show: Show, retry: Retry) -> None:
+        """Write all keys that are still missing, and the end of the file.
+
+        Raises:
+            ClusterError: the cluster does not answer, or the file cannot be written.
+        """
+        place = self.place
+        if not place.end:
+            self._put(START)
+            wall_ms = int(self._shell.wall_s() * 1000)
+            self._put(frame_of(place.end, wall_ms=wall_ms, prefix=self._prefix))
+        page = None
+        if place.cursor is not None:
+            page = await retry(partial(self._pages.at, place.cursor))
+        while page is not None:
+            next_page = await self._copy_and_list(page, retry)
+            show(page.partitions, page.left, "")
+            page = next_page
+        self._put(frame_of(place.end, total=place.keys))
+
+    async def _copy_and_list(self, page: ListedPage, retry: Retry) -> ListedPage | None:
+        """Write the keys of a page, and list the next page meanwhile; None: there is none."""
+        following: list[ListedPage] = []
+        failures: list[ClusterError | OSError] = []
+
+        async def list_next(cursor: str) -> None:
+            try:
+                following.append(await retry(partial(self._pages.at, cursor)))
+            except ClusterError as error:
+                failures.append(error)
+
+        async with trio.open_nursery() as nursery:
+            if page.after is not None:
+                nursery.start_soon(list_next, page.after)
+            try:
+                await self._copy(page, retry)
+            except (ClusterError, OSError) as error:
+                failures.insert(0, error)
+                nursery.cancel_scope.cancel()
+        if failures:
+            raise failures[0]
+        return following[0] if following else None
+
+    async def _copy(self, page: ListedPage, retry: Retry) -> None:
+        place = self.place
+        new = [key for key in page.keys if key not in place.listed]
+        while new:
+            new = new[await retry(partial(self._copy_some, new)) :]
+        place.cursor, place.listed = page.after, set(page.keys)
+        if page.after is not None:
+            self._put(frame_of(place.end, cursor=page.after))
+
+    def _put(self, data: bytes) -> None:
+        self._write(data)
+        self.place.end += len(data)
+
+    async def _copy_some(self, keys: list[bytes]) -> int:
+        """Read and write the first of these keys; returns how many. After an error, try fewer."""
+        count = min(self._keys_read, len(keys))
+        try:
+            records = await self._read(keys[:count])
+        except ClusterError:
+            self._keys_read = max(1, count // FEWER)
+            raise
+        size = sum(map(len, records.values()))
+        self._keys_read = max(1, min(KEYS_PAGE, READ_BYTES * count // max(1, size)))
+        if records:
+            fields = {"keys": list(records), "records": list(records.values())}
+            self._put(frame_of(self.place.end, **fields))
+            self.place.keys += len(records)
+        return count
+
+    async def _read(self, keys: list[bytes]) -> dict[bytes, bytes]:
+        """Return the records of these keys, without those that have disappeared, and locks."""
+        found: dict[bytes, bytes] = {}
+        wall_ms = int(self._shell.wall_s() * 1000)
+        for key, record in zip(keys, await self._store.read(keys), strict=True):
+            if isinstance(record, ClusterError):
+                raise record
+            if record is None or not is_visible(record, wall_ms):
+                continue
+            if is_lock(key, record):
+                self.leases += 1
+            else:
+                found[key] = record
+        return found

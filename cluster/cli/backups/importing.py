@@ -1,0 +1,264 @@
+"""Writes the keys of an export into a running cluster.
+
+Each portion of the file is written before the next one is read, so that memory is needed for one
+portion, and the nodes set the pace. Values are stored byte for byte as they were, and expire when
+they would have expired. Writing a key again has the same result, so any part can be repeated. A key
+that the nodes refuse is reported, and the import continues.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Any, Final
+
+import attrs
+import trio
+
+from cluster.cli.backups.retrying import Retry
+from cluster.cli.shell import Shell
+from cluster.cli.terminal.progress import Show
+from cluster.cli.terminal.quoting import quoted_key
+from cluster.client.drivers.base import Driver
+from cluster.client.machine.operation import AtomicOperation, BatchOperation, WriteOperation
+from cluster.client.values import has_stamp
+from cluster.core.journal.frames import Damage, Stored
+from cluster.core.messages.operations import AtomicKind
+from cluster.core.redis.calls import body_of_calls
+from cluster.core.replication.admission import TTL_MS_MAX
+from cluster.core.storage.record import body_of, expiry_of, is_visible, value_of
+from cluster.core.values import VALUE_BYTES_MAX, Level, Stamp
+from cluster.errors import (
+    ClusterError,
+    Forbidden,
+    InvalidKey,
+    InvalidValue,
+    LevelConflict,
+    ValueTooLarge,
+    WrongValue,
+)
+from cluster.services.journal.exports import ExportPart, parts_of
+
+WRITES_AT_ONCE: Final = 100
+"""Requests in flight. Keys that expire at the same moment share one."""
+NAMED_MAX: Final = 20
+"""Most keys that are named in messages; further ones are only counted."""
+OF_ONE_KEY: Final = (InvalidKey, InvalidValue, LevelConflict, WrongValue)
+"""Errors that say nothing about the other keys, as does `ValueTooLarge`."""
+
+
+@attrs.define
+class Imported:
+    """The result of an import: how many keys were stored, skipped or unreadable.
+
+    Attributes:
+        written: keys that were stored.
+        expired: keys that had expired by now.
+        existing: keys that were left as they are in the cluster.
+        too_large: keys with larger values than this cluster stores.
+        refused: keys that the nodes have refused for another reason.
+        damaged: places of the file that are unreadable.
+        total: keys that the file had when it was written; None: its end is missing.
+        read: keys that were read from the file.
+        end: offset in the file after which nothing is imported yet.
+    """
+
+    written: int = 0
+    expired: int = 0
+    existing: int = 0
+    too_large: int = 0
+    refused: int = 0
+    damaged: int = 0
+    total: int | None = None
+    read: int = 0
+    end: int = 0
+
+    def counts(self) -> dict[str, int]:
+        """Return the numbers of keys by what has become of them."""
+        names = ("written", "expired", "existing", "too_large", "refused")
+        return {name: getattr(self, name) for name in names}
+
+    def lacks(self, *, from_start: bool) -> str:
+        """Return what is missing in the file; empty: nothing.
+
+        Args:
+            from_start: whether the file was read from its beginning.
+        """
+        if self.total is None:
+            count = f"all keys after the first {self.read}" if from_start else "some keys"
+            return f"the end of the file is missing, and with it {count}"
+        if self.damaged:
+            some = f"{self.total - self.read} of {self.total}" if from_start else "some"
+            return f"the file is damaged: {some} keys are missing"
+        return ""
+
+
+class Importer:
+    """One import under way.
+
+    Args:
+        shell: the surroundings of the command.
+        driver: of a connected client.
+        prefix: with which the keys begin that are wanted.
+        skip_existing: whether to leave keys alone that have a value. Looking and writing are one
+            atomic step, so that no write of another client gets between them.
+    """
+
+    def __init__(
+        self, shell: Shell, driver: Driver, *, prefix: bytes = b"", skip_existing: bool = False
+    ) -> None:
+        self._shell: Final = shell
+        self._driver: Final = driver
+        self._prefix: Final = prefix
+        self._skip_existing: Final = skip_existing
+        self._named = 0
+        self._records: Final[dict[bytes, bytes]] = {}
+        """The records of the current part that are not stored yet."""
+        self._cut_short: Final[dict[bytes, tuple[Stamp, int]]] = {}
+        """Stamp and true expiry of stored values that live longer than a write can say."""
+        self.done: Final = Imported()
+
+    async def run(self, data: Stored, begin: int, show: Show, retry: Retry) -> None:
+        """Write the keys of a file, beginning at an offset.
+
+        Args:
+            data: the file.
+            begin: the offset, at which a frame must begin.
+            show: displays the progress.
+            retry: repeats a step while the cluster does not answer.
+
+        Raises:
+            ClusterError: the cluster does not store them. `done.end` is how far this has come.
+        """
+        done = self.done
+        done.end = begin
+        for part in parts_of(data, begin):
+            if isinstance(part, Damage):
+                done.damaged += 1
+                continue
+            if part.keys:
+                await self.write(part, retry)
+                done.read += len(part.keys)
+            if part.total is not None:
+                done.total = part.total
+            done.end = part.end
+            show(len(data), len(data) - part.end, "")
+
+    async def write(self, part: ExportPart, retry: Retry) -> None:
+        """Store the keys of one part that are wanted, fit and have not expired."""
+        wall_ms, value_max = self._wall_ms(), self._driver.core.value_bytes_max
+        for key, record in zip(part.keys, part.records, strict=True):
+            if not key.startswith(self._prefix):
+                continue
+            if not is_visible(record, wall_ms):
+                self.done.expired += 1
+            elif (size := len(value_of(record))) > value_max:
+                self.done.too_large += 1
+                self._name(key, f"a value has {size} bytes, the limit is {value_max} (--value-max)")
+            else:
+                self._records[key] = record
+        await retry(self._store)
+        await retry(self._prolong)
+
+    async def _store(self) -> None:
+        """Write the records that are not stored yet, grouped by expiry."""
+        by_expiry: dict[int, list[bytes]] = defaultdict(list)
+        for key, record in self._records.items():
+            by_expiry[expiry_of(record)].append(key)
+        await self._run((partial(self._writing, *each) for each in by_expiry.items()), self._stored)
+
+    def _writing(self, expiry_ms: int, keys: list[bytes], deadline: float) -> BatchOperation:
+        """Return the operation that stores keys with the same expiry (0: never)."""
+        bodies = [body_of(self._records[key]) for key in keys]
+        ttl_ms = min(max(1, expiry_ms - self._wall_ms()), TTL_MS_MAX) if expiry_ms else 0
+        if self._skip_existing:
+            kind = AtomicKind.ADD
+            return AtomicOperation(Level.LINEARIZABLE, deadline, keys, kind, bodies, ttl_ms=ttl_ms)
+        return WriteOperation(Level.QUORUM, deadline, keys, bodies, ttl_ms)
+
+    def _stored(self, operation: Any, key: bytes, outcome: Any) -> bool:
+        """Count the outcome of a write; False if it is an error that concerns other keys too."""
+        if isinstance(outcome, ValueTooLarge):
+            self.done.too_large += 1
+            self._name(key, str(outcome))
+        elif isinstance(outcome, OF_ONE_KEY):
+            self.done.refused += 1
+            self._name(key, str(outcome))
+        elif isinstance(outcome, ClusterError):
+            return False
+        elif stamp := outcome[0] if self._skip_existing else outcome:
+            self.done.written += 1
+            if operation.ttl_ms == TTL_MS_MAX:
+                self._cut_short[key] = stamp, expiry_of(self._records[key])
+        else:
+            self.done.existing += 1
+        del self._records[key]
+        return True
+
+    async def _prolong(self) -> None:
+        """Give values their true expiry, unless other clients have replaced them meanwhile.
+
+        Only commands of Redis can set an expiry beyond `TTL_MS_MAX`.
+        """
+
+        def prolonging(deadline: float) -> BatchOperation:
+            keys, ends = list(self._cut_short), self._cut_short.values()
+            calls = ([(b"pexpireat", b"%d" % expiry_ms)] for _, expiry_ms in ends)
+            bodies = [body_of_calls(each, VALUE_BYTES_MAX) for each in calls]
+            conditions = [has_stamp(stamp) for stamp, _ in ends]
+            kind = AtomicKind.COMMAND
+            return AtomicOperation(Level.LINEARIZABLE, deadline, keys, kind, bodies, conditions)
+
+        await self._run([prolonging] if self._cut_short else (), self._prolonged)
+
+    def _prolonged(self, _operation: Any, key: bytes, outcome: Any) -> bool:
+        """Count the outcome of a change of expiry; returns as `_stored`."""
+        if isinstance(outcome, (*OF_ONE_KEY, Forbidden)):  # this also needs the scope `read`
+            self.done.written -= 1
+            self.done.refused += 1
+            self._name(key, f"it is stored, but expires in 100 years already: {outcome}")
+        elif isinstance(outcome, ClusterError):
+            return False
+        del self._cut_short[key]
+        return True
+
+    async def _run(
+        self,
+        makers: Iterable[Callable[[float], BatchOperation]],
+        settle: Callable[[BatchOperation, bytes, Any], bool],
+    ) -> None:
+        """Run operations concurrently.
+
+        Args:
+            makers: each makes an operation from its deadline, when it is its turn.
+            settle: called with the outcome of each key; returns whether the key is finished.
+
+        Raises:
+            ClusterError: the first error of a key that is not finished.
+        """
+        errors: list[ClusterError] = []
+        limit = trio.CapacityLimiter(WRITES_AT_ONCE)
+
+        async def run(make: Callable[[float], BatchOperation]) -> None:
+            async with limit:
+                operation = make(self._driver.deadline(self._shell.options.timeout_s))
+                await self._driver.run(operation)
+            for key, outcome in zip(operation.keys, operation.outcomes, strict=True):
+                if not settle(operation, key, outcome):
+                    errors.append(outcome)
+
+        async with trio.open_nursery() as nursery:
+            for make in makers:
+                nursery.start_soon(run, make)
+        if errors:
+            raise errors[0]
+
+    def _name(self, key: bytes, why: str) -> None:
+        """Report a key that is not restored."""
+        self._named += 1
+        if self._named <= NAMED_MAX:
+            self._shell.output.remark(f"{quoted_key(key)} is not restored: {why}")
+        elif self._named == NAMED_MAX + 1:
+            self._shell.output.remark("further keys that are not restored are only counted")
+
+    def _wall_ms(self) -> int:
+        return int(self._shell.wall_s() * 1000)

@@ -1,0 +1,105 @@
+"""Gathers the keys for `hypercache restore` from the journals that nodes have set aside."""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from pathlib import Path
+
+import attrs
+
+from cluster.cli.backups.exporting import READ_BYTES, is_lock
+from cluster.cli.key_pages import KEYS_PAGE
+from cluster.cli.terminal.quoting import harmless
+from cluster.core.storage.record import is_tombstone, is_visible
+from cluster.diagnosis.answers import time_text
+from cluster.errors import ConfigError
+from cluster.services.journal.exports import START, ExportPart, frame_of
+from cluster.services.journal.set_aside import SetAsideJournal, journals_in, merge_journal
+
+
+@attrs.frozen
+class SetAsideRecords:
+    """The contents of some journals.
+
+    Attributes:
+        journals: those that were read.
+        cluster: name of their cluster; empty if none is readable.
+        prefix: with which all keys begin.
+        records: the newest record of each key that is neither deleted nor a lock.
+        locks: number of locks that were left out.
+    """
+
+    journals: Sequence[SetAsideJournal]
+    cluster: str
+    prefix: bytes
+    records: dict[bytes, bytes]
+    locks: int
+
+    def lines(self) -> Iterator[str]:
+        """Yield a line for each journal, which says from when it is."""
+        for each in self.journals:
+            text = "no records"
+            if each.until_ms:
+                text = f"records of {each.node}, the newest from {time_text(each.until_ms)}"
+            if not each.is_whole:
+                text += "; parts are damaged or missing, so keys may be absent or out of date"
+            yield harmless(f"{each.file}: {text}")
+
+    def export(self, write: Callable[[bytes], None], wall_ms: int) -> dict[str, int]:
+        """Write the values that have not expired by now as an export; returns the counts."""
+        until_ms = max(each.until_ms for each in self.journals)
+        head = START + frame_of(len(START), wall_ms=until_ms, prefix=self.prefix)
+        write(head)
+        end, total = len(head), 0
+        for part in parts_with(x for x in self.records.items() if is_visible(x[1], wall_ms)):
+            frame = frame_of(end, keys=part.keys, records=part.records)
+            write(frame)
+            end, total = end + len(frame), total + len(part.keys)
+        write(frame_of(end, total=total))
+        return {"keys": total, "expired": len(self.records) - total}
+
+
+async def read_set_aside(directories: Sequence[str], prefix: bytes) -> SetAsideRecords:
+    """Read all journals that are set aside in these directories.
+
+    Raises:
+        ConfigError: a directory has none or cannot be read, or they are of several clusters.
+    """
+    journals, newest = list[SetAsideJournal](), dict[bytes, bytes]()
+    for name in dict.fromkeys(directories):
+        try:
+            found = [await merge_journal(files, newest) for files in journals_in(Path(name))]
+        except NotADirectoryError:
+            raise ConfigError(
+                f"restore: {name} is no directory: name a --data-dir; a backup is read by "
+                "import --skip-existing"
+            ) from None
+        except OSError as error:
+            raise ConfigError(f"restore: {error.filename or name}: {error.strerror}") from error
+        if not found:
+            raise ConfigError(f"restore: nothing is set aside in {name}: it has no journal-*.old")
+        journals += found
+    clusters = sorted({each.cluster for each in journals} - {""})
+    if len(clusters) > 1:
+        raise ConfigError(
+            f"restore: the records are of several clusters ({', '.join(clusters)}): copy the files "
+            "of one into another directory; python -m cluster.journal FILE names their cluster"
+        )
+    locks = [key for key, record in newest.items() if is_lock(key, record)]
+    unwanted = [k for k, each in newest.items() if is_tombstone(each) or not k.startswith(prefix)]
+    for key in {*locks, *unwanted}:
+        del newest[key]
+    left_out = sum(key.startswith(prefix) for key in locks)
+    return SetAsideRecords(journals, "".join(clusters), prefix, newest, left_out)
+
+
+def parts_with(records: Iterable[tuple[bytes, bytes]]) -> Iterator[ExportPart]:
+    """Divide keys with their records into parts of the size that an export has."""
+    part, size = ExportPart(), 0
+    for key, record in records:
+        part.keys.append(key)
+        part.records.append(record)
+        size += len(record)
+        if len(part.keys) >= KEYS_PAGE or size >= READ_BYTES:
+            yield part
+            part, size = ExportPart(), 0
+    if part.keys:
+        yield part

@@ -1,0 +1,1 @@
+"""The commands of `hypercache`; `MODULES` in `cli.main` names the module of each."""

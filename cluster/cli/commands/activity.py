@@ -1,0 +1,121 @@
+"""Commands that show who uses a cluster, and how: clients, hot-keys, large-keys, slow-requests."""
+
+import argparse
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, Final, TypeAlias
+
+from cluster.cli.asking import EACH_BY_ITSELF, ask_all, find_members, shown_bytes
+from cluster.cli.exits import DONE, UNAVAILABLE
+from cluster.cli.parsing import Commands, checked
+from cluster.cli.shell import Shell
+from cluster.parsing.values import between, whole
+
+CLIENT_COLUMNS: Final = ("node", "address", "identity", "connected_s", "in_flight", "protocol")
+LIMIT: Final = 20
+LIMIT_MAX: Final = 100
+"""Most rows that a node sends."""
+
+UNFINISHED: Final = ": ask again"
+"""How a busy node ends its refusal if it has searched only a part of its keys so far."""
+ROUNDS_MAX: Final = 30
+"""How often it is asked again."""
+
+Row: TypeAlias = Mapping[str, Any]
+
+
+def add_commands(commands: Commands) -> None:
+    """Add the commands."""
+    commands.add("clients", _clients, "list the connected clients", without_level=EACH_BY_ITSELF)
+    for name, run, text in (
+        ("hot-keys", _hot_keys, "list the keys that clients use most"),
+        ("large-keys", _large_keys, "list the keys whose records are largest"),
+        ("slow-requests", _slow_requests, "list the slowest requests of the last ten minutes"),
+    ):
+        commands.add(name, run, text, without_level=EACH_BY_ITSELF).add_argument(
+            "--limit",
+            type=checked(between(whole, "1", str(LIMIT_MAX))),
+            default=LIMIT,
+            metavar="N",
+            help=f"most rows (default: {LIMIT})",
+        )
+
+
+async def _clients(shell: Shell, _: argparse.Namespace) -> int:
+    bodies = await _ask(shell, "clients")
+    rows = [{"node": body["node"], **row} for body in bodies for row in body["clients"]]
+    return _show(shell, bodies, CLIENT_COLUMNS, rows)
+
+
+async def _hot_keys(shell: Shell, arguments: argparse.Namespace) -> int:
+    bodies = await _ask(shell, "hot_keys", limit=arguments.limit)
+    rows = busiest_keys(bodies)[: arguments.limit]
+    return _show(shell, bodies, ("key", "reads_per_s", "writes_per_s"), rows)
+
+
+async def _large_keys(shell: Shell, arguments: argparse.Namespace) -> int:
+    bodies = await _ask(shell, "large_keys", limit=arguments.limit)
+    rows = _greatest(bodies, lambda row: float(row["bytes"]))[: arguments.limit]
+    return _show(shell, bodies, ("key", "bytes"), rows)
+
+
+async def _slow_requests(shell: Shell, arguments: argparse.Namespace) -> int:
+    bodies = await _ask(shell, "slow_requests", limit=arguments.limit)
+    rows = [
+        {**row, "at": time.strftime("%H:%M:%S", time.localtime(row["at_ms"] / 1000))}
+        for row in slowest_requests(bodies)[: arguments.limit]
+    ]
+    columns = ("took_s", "at", "node", "op", "level", "outcome", "key_count", "chain", "keys")
+    return _show(shell, bodies, columns, rows)
+
+
+async def _ask(shell: Shell, topic: str, **arguments: int) -> list[Any]:
+    """Return the answers of all nodes that give one, and name the others."""
+    answers = await ask_all(shell, await find_members(shell), topic, **arguments)
+    for _ in range(ROUNDS_MAX):
+        again = [each.member for each in answers if each.error.endswith(UNFINISHED)]
+        if not again:
+            break
+        more = {each.member.id: each for each in await ask_all(shell, again, topic, **arguments)}
+        answers = [more.get(each.member.id, each) for each in answers]
+    for each in answers:
+        if each.body is None and each.member.is_owner:
+            shell.output.remark(f"node {each.member.id} is {each.member.silence(each.error)}")
+    return [each.body for each in answers if each.body is not None]
+
+
+def _show(shell: Shell, bodies: Sequence[Any], columns: Sequence[str], rows: Sequence[Row]) -> int:
+    if shell.output.as_json:
+        shell.output.json({"rows": rows})
+    elif bodies:
+        cells = [[_cell(column, row[column]) for column in columns] for row in rows]
+        shell.output.table([column.replace("_", " ") for column in columns], cells)
+    return DONE if bodies else UNAVAILABLE
+
+
+def _cell(column: str, value: Any) -> Any:
+    if column == "key":
+        return shown_bytes(value)
+    return b" ".join(map(shown_bytes, value)) if column == "keys" else value
+
+
+def busiest_keys(bodies: Iterable[Any]) -> list[Row]:
+    """Return the keys in answers to `hot_keys`, each as its busiest node sees it.
+
+    The owners of a key share its reads, and each sees its writes, so their rates cannot be added.
+    """
+    return _greatest(bodies, lambda row: float(row["reads_per_s"] + row["writes_per_s"]))
+
+
+def slowest_requests(bodies: Iterable[Any]) -> list[Row]:
+    """Return the requests in answers to `slow_requests`, each with its `node`."""
+    rows = [{**row, "node": body["node"]} for body in bodies for row in body["requests"]]
+    return sorted(rows, key=lambda row: -float(row["took_s"]))
+
+
+def _greatest(bodies: Iterable[Any], size: Callable[[Row], float]) -> list[Row]:
+    """Return the row with the greatest size for each key, the greatest first."""
+    found: dict[bytes, Row] = {}
+    for row in sorted((row for body in bodies for row in body["keys"]), key=size, reverse=True):
+        found.setdefault(shown_bytes(row["key"]), row)
+    return list(found.values())

@@ -1,0 +1,422 @@
+"""Commands for data: get, set, del, add, replace, incr, decr, mget, mset, touch, expire, ttl.
+
+A key is taken from the command line byte for byte, or quoted as `hypercache keys` prints it. A
+value is text unless it comes from standard input, which is stored as bytes. An unmet condition
+counts as not found: exit code 1.
+"""
+
+import argparse
+import codecs
+import os
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
+
+from cluster.cli.exits import DONE, NOT_FOUND
+from cluster.cli.parsing import Command, Commands, checked
+from cluster.cli.shell import Shell, seconds
+from cluster.cli.terminal.quoting import quoted, quoted_key, split_pair, unquoted
+from cluster.client import Stamp
+from cluster.client.values import PassOn
+from cluster.core.storage.integers import count_of_body
+from cluster.core.storage.record import BYTES
+from cluster.core.values import Level
+from cluster.errors import BatchError, ClusterError, ConfigError, Forbidden, WrongValue
+
+ONE_ORDER: Final = "it always has level LINEARIZABLE"
+FROM_INPUT: Final = "-"
+"""In place of a value, it means standard input; in place of keys, the lines of standard input."""
+KEYS_AT_ONCE: Final = 1000
+"""Keys from standard input that are requested together."""
+NEVER: Final = "never"
+"""Stands for a key without expiry, as a time to live and in the output of `ttl`."""
+HAS_STAMP: Final = "only if it has this stamp, as `get --json` shows it"
+
+
+def add_commands(commands: Commands) -> None:
+    """Add the data commands."""
+    get = commands.add("get", _get, "print the value of a key")
+    get.add_argument("key", type=unquoted, metavar="KEY")
+
+    put = commands.add("set", _set, "set a key to a text, or to standard input")
+    _add_item(put)
+
+    _add_atomic(commands)
+
+    delete = commands.add("del", _delete, "delete keys")
+    _add_keys(delete)
+    delete.add_argument("--expected", metavar="STAMP", help=f"{HAS_STAMP}; for one key")
+
+    mget = commands.add("mget", _mget, "print the values of several keys")
+    _add_keys(mget)
+
+    mset = commands.add("mset", _mset, "set several keys to texts")
+    mset.add_argument(
+        "pairs",
+        metavar="KEY=VALUE",
+        nargs="+",
+        help="- reads them from standard input, one per line",
+    )
+    _add_ttl(mset, "expire after this time (default: never)")
+
+    touch = commands.add("touch", _touch, "extend the time to live of a key; never shortens it")
+    touch.add_argument("key", type=unquoted, metavar="KEY")
+    _add_ttl(touch, "time to live from now", required=True)
+
+    expire = commands.add("expire", _expire, "set the time to live of a key, or remove it (never)")
+    expire.add_argument("key", type=unquoted, metavar="KEY")
+    expire.add_argument(
+        "--ttl",
+        type=checked(_seconds_or_never),
+        metavar="DURATION",
+        required=True,
+        help=f"time to live from now; 250ms, 60s, 3h, seconds, or {NEVER}",
+    )
+
+    ttl = commands.add("ttl", _ttl, "print the remaining time to live of a key, in seconds")
+    ttl.add_argument("key", type=unquoted, metavar="KEY")
+
+
+def _add_atomic(commands: Commands) -> None:
+    add = commands.add("add", _add, "set a key if it is absent", without_level=ONE_ORDER)
+    _add_item(add)
+
+    replace = commands.add("replace", _replace, "set a key if it exists", without_level=ONE_ORDER)
+    _add_item(replace)
+    replace.add_argument("--expected", metavar="STAMP", help=HAS_STAMP)
+    replace.add_argument("--expected-value", metavar="TEXT", help="only if this text is its value")
+
+    for name, run, does in (("incr", _incr, "add to"), ("decr", _decr, "subtract from")):
+        text = f"{does} the number of a key, 0 if absent; print the result"
+        count = commands.add(name, run, text, without_level=ONE_ORDER)
+        count.add_argument("key", type=unquoted, metavar="KEY")
+        count.add_argument("amount", metavar="AMOUNT", nargs="?", type=int, default=1)
+        _add_ttl(count, "expire after this time if the key was absent (default: never)")
+
+
+def _add_keys(command: Command) -> None:
+    command.add_argument(
+        "keys", metavar="KEY", nargs="+", help="- reads them from standard input, one per line"
+    )
+
+
+def _add_item(command: Command) -> None:
+    command.instead = "quote a value with blanks; --ttl 60s lets the key expire"
+    command.add_argument("key", type=unquoted, metavar="KEY")
+    command.add_argument(
+        "value",
+        metavar="VALUE",
+        nargs="?",
+        help="stored as text; - stores standard input, as bytes",
+    )
+    command.add_argument("--stdin", action="store_true", help="the same as - for VALUE")
+    _add_ttl(command, "expire after this time (default: never)")
+
+
+def _add_ttl(command: Command, text: str, *, required: bool = False) -> None:
+    command.add_argument(
+        "--ttl",
+        type=checked(seconds),
+        metavar="DURATION",
+        required=required,
+        help=f"{text}; 250ms, 60s, 3h, or seconds",
+    )
+
+
+async def _get(shell: Shell, arguments: argparse.Namespace) -> int:
+    async with shell.cache() as cache:
+        entry = await cache.get_entry(arguments.key)
+    if shell.output.as_json:
+        shell.output.json(_entry_json(arguments.key, entry))
+        return NOT_FOUND if entry is None else DONE
+    if entry is None:
+        return _absent(shell, arguments.key)
+    shell.output.raw(entry.value)
+    return DONE
+
+
+async def _set(shell: Shell, arguments: argparse.Namespace) -> int:
+    value = _value(shell, arguments)
+    async with shell.cache() as cache:
+        stamp = await cache.set(arguments.key, value, ttl=arguments.ttl)
+    _done(shell, {"key": arguments.key, "stamp": str(stamp)})
+    return DONE
+
+
+async def _add(shell: Shell, arguments: argparse.Namespace) -> int:
+    value = _value(shell, arguments)
+    async with shell.cache() as cache:
+        stamp = await cache.add(arguments.key, value, ttl=arguments.ttl)
+    return _done_if(shell, arguments.key, stamp, "not added, the key exists")
+
+
+async def _replace(shell: Shell, arguments: argparse.Namespace) -> int:
+    value = _value(shell, arguments)
+    condition: dict[str, Any] = {}
+    why = "no such key"
+    if None not in (arguments.expected, arguments.expected_value):
+        raise ConfigError("replace: give either --expected or --expected-value")
+    if arguments.expected is not None:
+        condition["expected"] = Stamp.parse(arguments.expected)
+        why = "no such key, or it has another stamp"
+    elif arguments.expected_value is not None:
+        condition["expected_value"] = _text(arguments.expected_value)
+        why = "no such key, or it has another value"
+    async with shell.cache() as cache:
+        stamp = await cache.replace(arguments.key, value, ttl=arguments.ttl, **condition)
+    return _done_if(shell, arguments.key, stamp, f"not replaced, {why}")
+
+
+async def _incr(shell: Shell, arguments: argparse.Namespace) -> int:
+    async with shell.cache() as cache:
+        try:
+            total = await cache.incr(arguments.key, arguments.amount, ttl=arguments.ttl)
+        except WrongValue:
+            if not await _make_integer(shell, cache, arguments.key):
+                raise
+            total = await cache.incr(arguments.key, arguments.amount, ttl=arguments.ttl)
+    if shell.output.as_json:
+        shell.output.json({"key": arguments.key, "value": total})
+    else:
+        shell.output.line(str(total))
+    return DONE
+
+
+async def _decr(shell: Shell, arguments: argparse.Namespace) -> int:
+    arguments.amount = -arguments.amount
+    return await _incr(shell, arguments)
+
+
+async def _make_integer(shell: Shell, cache: Any, key: bytes) -> bool:
+    """Replace a number that `set` has stored as text by an integer; False: it is no such text.
+
+    Nodes of earlier releases can increment only integers. If another client changes the key
+    meanwhile, its value stays.
+    """
+    entry = await cache.get_entry(key)
+    if entry is None:
+        return True  # deleted by now, which counts as 0
+    text = entry.value.encode() if type(entry.value) is str else entry.value
+    count = count_of_body(bytes((BYTES,)) + text) if type(text) is bytes else None
+    if count is None:
+        return False
+    left_s = None if entry.expires_at is None else max(0.001, entry.expires_at - shell.wall_s())
+    await cache.replace(key, count, ttl=left_s, expected=entry.stamp)
+    return True
+
+
+async def _delete(shell: Shell, arguments: argparse.Namespace) -> int:
+    keys = _keys(shell, arguments)
+    if arguments.expected is not None:
+        return await _delete_if(shell, arguments, keys)
+    async with shell.cache() as cache:
+        if len(keys) == 1:
+            await cache.delete(keys[0])
+        else:
+            await _in_portions("del", keys, cache.delete_many)
+    _done(shell, {"deleted": keys})
+    return DONE
+
+
+async def _delete_if(shell: Shell, arguments: argparse.Namespace, keys: list[bytes]) -> int:
+    if len(keys) != 1:
+        raise ConfigError("del: --expected is for one key")
+    if "consistency" in vars(arguments) and shell.options.consistency is not Level.LINEARIZABLE:
+        raise ConfigError(f"del: --expected takes no other --consistency: {ONE_ORDER}")
+    expected = Stamp.parse(arguments.expected)
+    async with shell.cache() as cache:
+        stamp = await cache.delete(keys[0], expected=expected)
+    return _done_if(shell, keys[0], stamp, "not deleted, no such key, or it has another stamp")
+
+
+async def _mget(shell: Shell, arguments: argparse.Namespace) -> int:
+    keys = _keys(shell, arguments)
+    async with shell.cache() as cache:
+        found = await _in_portions("mget", keys, cache.get_many)
+    if shell.output.as_json:
+        shell.output.json(found)
+    else:
+        rows = [(quoted_key(key), _cell(found[key])) for key in keys if key in found]
+        shell.output.table(["key", "value"], rows)
+    missing = [key for key in keys if key not in found]
+    return _absent(shell, *missing) if missing else DONE
+
+
+def _cell(value: Any) -> Any:
+    """Return a value for one line; text is quoted like a key, so that no two values look alike."""
+    return quoted(value.encode()) if type(value) is str else value
+
+
+async def _mset(shell: Shell, arguments: argparse.Namespace) -> int:
+    pairs = arguments.pairs
+    if pairs == [FROM_INPUT]:
+        pairs = _lines(shell)
+    items: dict[bytes, Any] = {}
+    for pair in pairs:
+        item = split_pair(pair)
+        if item is None:
+            raise ConfigError(f"mset: {pair!r:.80} is no KEY=VALUE")
+        items[unquoted(item[0])] = _text(item[1])
+    async with shell.cache() as cache:
+
+        async def put(keys: list[bytes]) -> None:
+            await cache.set_many({key: items[key] for key in keys}, ttl=arguments.ttl)
+
+        await _in_portions("mset", list(items), put)
+    _done(shell, {"set": list(items)})
+    return DONE
+
+
+async def _touch(shell: Shell, arguments: argparse.Namespace) -> int:
+    async with shell.cache(serializer=PassOn()) as cache:
+        before = await _end_of(cache, arguments.key)
+        found = await cache.touch(arguments.key, arguments.ttl)
+        is_same = before is not None and before == await _end_of(cache, arguments.key)
+    if not found:
+        return _absent(shell, arguments.key)
+    if is_same:
+        shell.output.remark("it already lives at least that long; hypercache expire can shorten it")
+    _done(shell, {"key": arguments.key, "touched": not is_same}, "unchanged" if is_same else "OK")
+    return DONE
+
+
+async def _end_of(cache: Any, key: bytes) -> tuple[float | None] | None:
+    """Return when a key expires, (None,) if never.
+
+    Returns None if the key is absent, or if the client may not read it.
+    """
+    try:
+        entry = await cache.get_entry(key)
+    except Forbidden:
+        return None
+    return None if entry is None else (entry.expires_at,)
+
+
+async def _expire(shell: Shell, arguments: argparse.Namespace) -> int:
+    async with shell.cache() as cache:
+        found = await cache.expire(arguments.key, arguments.ttl)
+    if not found:
+        return _absent(shell, arguments.key)
+    _done(shell, {"key": arguments.key, "ttl_s": arguments.ttl})
+    return DONE
+
+
+def _seconds_or_never(text: str) -> float | None:
+    return None if text == NEVER else seconds(text)
+
+
+async def _ttl(shell: Shell, arguments: argparse.Namespace) -> int:
+    async with shell.cache(serializer=PassOn()) as cache:
+        entry = await cache.get_entry(arguments.key)
+    if entry is None:
+        return _absent(shell, arguments.key)
+    left_s = None if entry.expires_at is None else max(0.0, entry.expires_at - shell.wall_s())
+    if shell.output.as_json:
+        shell.output.json({"key": arguments.key, "ttl_s": left_s, "expires_at": entry.expires_at})
+    else:
+        shell.output.line(NEVER if left_s is None else f"{left_s:.3f}")
+    return DONE
+
+
+def _absent(shell: Shell, key: bytes, *others: bytes) -> int:
+    more = f" and {len(others):,} more" if others else ""
+    shell.output.remark(f"no such key: {quoted_key(key)}{more}")
+    return NOT_FOUND
+
+
+def _value(shell: Shell, arguments: argparse.Namespace) -> str | bytes:
+    """Return the value to store, from the command line or standard input."""
+    if arguments.stdin == (arguments.value is not None):
+        raise ConfigError(f"{arguments.command}: give either VALUE or --stdin")
+    if arguments.stdin or arguments.value == FROM_INPUT:
+        return shell.read_input()
+    return _text(arguments.value)
+
+
+def _keys(shell: Shell, arguments: argparse.Namespace) -> list[bytes]:
+    """Return the keys from the command line, or from the lines of standard input."""
+    if arguments.keys != [FROM_INPUT]:
+        return [unquoted(each) for each in arguments.keys]
+    return [unquoted(line) for line in _lines(shell)]
+
+
+def _lines(shell: Shell) -> list[str]:
+    """Return the lines of standard input, decoded like arguments; empty lines are left out.
+
+    Files from other systems may begin with a byte order mark and end their lines with CR LF.
+    """
+    text = shell.read_input().removeprefix(codecs.BOM_UTF8)
+    lines = (line.removesuffix(b"\r") for line in text.split(b"\n"))
+    return [os.fsdecode(line) for line in lines if line]
+
+
+async def _in_portions(
+    command: str, keys: list[bytes], run: Callable[[list[bytes]], Awaitable[Any]]
+) -> dict[bytes, Any]:
+    """Call a method for batches with `KEYS_AT_ONCE` keys at a time, and merge its results.
+
+    Raises:
+        BatchError: some keys failed, and all others are done; or all keys of one call failed, and
+            the later ones were not begun.
+    """
+    results: dict[bytes, Any] = {}
+    errors: dict[bytes, ClusterError] = {}
+    tried = 0
+    while tried < len(keys):
+        portion = keys[tried : tried + KEYS_AT_ONCE]
+        tried += len(portion)
+        try:
+            results |= await run(portion) or {}
+        except BatchError as error:
+            results |= error.results
+            errors |= error.errors
+            if len(error.errors) == len(portion):
+                break
+    if errors:
+        key, first = next(iter(errors.items()))
+        text = f"{command}: {len(errors)} of {tried} keys failed, the first is {quoted_key(key)}"
+        raise BatchError(f"{text}: {first}", results, errors)
+    return results
+
+
+def _text(text: str) -> str | bytes:
+    """Return a value as text, or as bytes if the command line holds something that is not UTF-8."""
+    raw = os.fsencode(text)
+    try:
+        return raw.decode()
+    except UnicodeDecodeError:
+        return raw
+
+
+def _entry_json(key: bytes, entry: Any) -> dict[str, Any]:
+    if entry is None:
+        return {"key": key, "found": False}
+    return {
+        "key": key,
+        "found": True,
+        "value": entry.value,
+        "stamp": str(entry.stamp),
+        "expires_at": entry.expires_at,
+        "level": entry.level.name,
+        "asked": entry.asked,
+        "answered": entry.answered,
+        "epoch": entry.epoch,
+    }
+
+
+def _done_if(shell: Shell, key: bytes, stamp: Stamp | None, why_not: str) -> int:
+    """Print whether a conditional command was executed. Returns its exit code."""
+    if stamp is not None:
+        _done(shell, {"key": key, "stamp": str(stamp)})
+        return DONE
+    if shell.output.as_json:
+        shell.output.json({"key": key, "stamp": None})
+    else:
+        shell.output.remark(f"{why_not}: {quoted_key(key)}")
+    return NOT_FOUND
+
+
+def _done(shell: Shell, shown: dict[str, Any], text: str = "OK") -> None:
+    if shell.output.as_json:
+        shell.output.json(shown)
+    else:
+        shell.output.line(text)

@@ -1,0 +1,162 @@
+"""`hypercache plan` and `hypercache cancel`: preview, begin or cancel a ring change.
+
+The node that is asked makes the plan, and refuses impossible ones. With `--commit` the command runs
+until the ring has changed; if it is stopped earlier, the change continues.
+"""
+
+import argparse
+from collections.abc import Mapping
+from typing import Any, Final
+
+import trio
+
+from cluster.cli.commands.ring_change import ask_any, follow
+from cluster.cli.exits import DONE
+from cluster.cli.parsing import Commands
+from cluster.cli.shell import Shell
+from cluster.errors import ConfigError, Unavailable
+from cluster.parsing.values import size_text
+
+KINDS: Final = ("join", "leave", "remove", "replace", "weight")
+AGAIN_S: Final = 1.0
+"""Pause before planning a change again that cannot begin yet."""
+DECIDE_S: Final = 15.0
+"""Time limit for the decision: even a slow majority decides within 10 s."""
+NO_LEVEL: Final = "members of the ring agree on it in their own way"
+
+
+def add_commands(commands: Commands) -> None:
+    """Add the commands."""
+    plan = commands.add(
+        "plan",
+        _plan,
+        "show what a ring change would move, or begin it (--commit)",
+        without_level=NO_LEVEL,
+    )
+    plan.add_argument(
+        "kind",
+        metavar="CHANGE",
+        choices=KINDS,
+        help=f"what to do with the nodes: {', '.join(KINDS)}",
+    )
+    plan.add_argument(
+        "nodes",
+        metavar="NODE",
+        nargs="+",
+        help="their ids; for weight such as n1=2.0, or n1 for the --weight of the node",
+    )
+    plan.add_argument("--with", dest="successor", metavar="NODE", help="for replace: the new node")
+    plan.add_argument(
+        "--commit",
+        action="store_true",
+        help="begin the change, and wait until all copies have moved",
+    )
+    plan.add_argument(
+        "--wait", action="store_true", help="if it cannot begin now, wait until it can"
+    )
+    plan.add_argument(
+        "--accept-data-loss",
+        action="store_true",
+        help="remove nodes even if writes are lost that only they have",
+    )
+    plan.add_argument(
+        "--force", action="store_true", help="accept fewer copies, or too little memory"
+    )
+    commands.add("cancel", _cancel, "cancel the current ring change", without_level=NO_LEVEL)
+
+
+async def _plan(shell: Shell, arguments: argparse.Namespace) -> int:
+    wish = _wish(arguments)
+    if arguments.commit:
+        limit_s = max(DECIDE_S, shell.options.timeout_s)
+        made = await _when_possible(shell, "change", wish, limit_s, waits=arguments.wait)
+        if not shell.output.as_json:
+            _show(shell, made)
+        await follow(shell, made)
+    else:
+        limit_s = shell.options.timeout_s
+        made = await _when_possible(shell, "plan", wish, limit_s, waits=arguments.wait)
+        if not shell.output.as_json:
+            _show(shell, made)
+            shell.output.remark("nothing has changed yet; begin the change with --commit")
+    if shell.output.as_json:
+        shell.output.json(made)
+    elif arguments.commit:
+        shell.output.line(f"done: {made['text']}")
+        for each in made["leave"]:
+            shell.output.remark(
+                f"{each} owns no keys any more; stop it with hypercache drain {each}"
+            )
+    return DONE
+
+
+async def _when_possible(
+    shell: Shell, topic: str, wish: Mapping[str, Any], timeout_s: float, *, waits: bool
+) -> Any:
+    """Return a node's answer to a request; if `waits`, repeat it while a node refuses for now."""
+    said = ""
+    while True:
+        try:
+            return await ask_any(shell, shell.options.targets, topic, wish, timeout_s)
+        except Unavailable as refusal:
+            if not waits or refusal.__cause__ is not None:  # no node has answered
+                raise
+            if str(refusal) != said:
+                said = str(refusal)
+                shell.output.remark(f"waiting: {said}")
+        await trio.sleep(AGAIN_S)
+
+
+async def _cancel(shell: Shell, _: argparse.Namespace) -> int:
+    limit_s = max(DECIDE_S, shell.options.timeout_s)
+    body = await ask_any(shell, shell.options.targets, "cancel", {}, limit_s)
+    if shell.output.as_json:
+        shell.output.json(body)
+    else:
+        shell.output.line("cancelled: the ring is as it was before the change")
+    return DONE
+
+
+def _wish(arguments: argparse.Namespace) -> dict[str, Any]:
+    """Return the arguments of the control topics; lists are sent as text.
+
+    Raises:
+        ConfigError: `--with` is missing, or does not fit this kind of change.
+    """
+    kind, nodes = arguments.kind, arguments.nodes
+    if (kind == "replace") != (arguments.successor is not None) or (
+        kind == "replace" and len(nodes) > 1
+    ):
+        raise ConfigError(
+            "plan: one member is replaced by one node: hypercache plan replace OLD --with NEW"
+        )
+    wish = {
+        "replace": {"replace": f"{nodes[0]}={arguments.successor}"},
+        "weight": {"weights": ",".join(nodes)},
+    }.get(kind, {kind: ",".join(nodes)})
+    accepted = {"accept_data_loss": arguments.accept_data_loss, "force": arguments.force}
+    return wish | {name: True for name, said in accepted.items() if said}
+
+
+def _show(shell: Shell, made: Mapping[str, Any]) -> None:
+    """Print the table of loads, and the total amount of data that moves."""
+    size = size_text if shell.output.for_people else int
+    rows = [
+        (
+            each["id"],
+            each["copies"],
+            each["copies_after"],
+            each["receives"],
+            size(each["bytes"]),
+            size(each["bytes_after"]),
+        )
+        for each in made["nodes"]
+    ]
+    moved = f"{made['text']}: {made['moves']} copies move, about {size_text(made['bytes'])}"
+    columns = ("node", "copies", "after", "gets", "bytes", "after, about")
+    shell.output.table(columns, rows)
+    shell.output.remark(moved)
+    for each in made["costs"]:
+        shell.output.remark(f"accepted: {each}")
+    if made["lost_partitions"]:
+        shell.output.remark(f"accepted: writes may be lost in {made['lost_partitions']} partitions")

@@ -1,0 +1,246 @@
+"""Commands that inspect a cluster: status, ring, keys."""
+
+import argparse
+import os
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from cluster.cli.asking import (
+    EACH_BY_ITSELF,
+    ask_all,
+    ask_member,
+    bytes_argument,
+    find_members,
+    find_ring,
+    shown_bytes,
+)
+from cluster.cli.exits import DONE, NOT_FOUND, UNAVAILABLE
+from cluster.cli.parsing import Commands, checked
+from cluster.cli.shell import Shell
+from cluster.cli.terminal.quoting import quoted_key, unquoted
+from cluster.client.control.ring_answer import copies_per_key
+from cluster.core.ring.waiting import waiting_advice, waiting_text
+from cluster.diagnosis.answers import Answer, SurveyedMember, memory_of, ring_text
+from cluster.errors import ClusterError, Forbidden, Unauthorized
+from cluster.parsing.values import between, size_text, whole
+
+STATUS_COLUMNS: Final[Sequence[str]] = (
+    *("node", "address", "state", "ring", "keys", "memory", "uptime", "release"),
+    *("safe to restart", "disk"),
+)
+"""Columns for people, who see the memory limit beside the memory in use."""
+PIPED_COLUMNS: Final[Sequence[str]] = (
+    *("node", "address", "state", "ring", "records", "bytes", "uptime", "release"),
+    *("safe to restart", "keys", "memory", "limit", "disk", "unsaved for"),
+)
+"""Columns for scripts: each keeps its name and place in later releases, and new ones are added
+last."""
+BEHIND_S: Final = 5.0
+"""Age of unsaved changes from which on people are shown it."""
+KEYS_PAGE: Final = 1000
+KEYS_LIMIT_MAX: Final = 1_000_000_000
+
+
+def add_commands(commands: Commands) -> None:
+    """Add the commands."""
+    commands.add("status", _status, "show the status of every member", without_level=EACH_BY_ITSELF)
+
+    ring = commands.add(
+        "ring",
+        _ring,
+        "show how the keys are distributed over the members",
+        without_level=EACH_BY_ITSELF,
+    )
+    ring.add_argument(
+        "key", type=unquoted, metavar="KEY", nargs="?", help="also show the owners of this key"
+    )
+
+    keys = commands.add(
+        "keys", _keys, "list the keys of the whole cluster", without_level=EACH_BY_ITSELF
+    )
+    keys.instead = "for keys that are like a pattern: --match 'user:*'"
+    keys.add_argument(
+        "--prefix",
+        type=unquoted,
+        metavar="TEXT",
+        default=b"",
+        help="only keys that begin with this text",
+    )
+    keys.add_argument("--match", metavar="GLOB", default="", help="only keys like this: * ? [a-z]")
+    keys.add_argument(
+        "--limit",
+        type=checked(between(whole, "1", str(KEYS_LIMIT_MAX))),
+        default=KEYS_LIMIT_MAX,
+        metavar="N",
+        help="stop after N keys (default: all)",
+    )
+
+
+async def _status(shell: Shell, _: argparse.Namespace) -> int:
+    answers = await ask_all(shell, await find_members(shell), "status")
+    if shell.output.as_json:
+        shell.output.json(
+            {
+                "nodes": [
+                    answer.body
+                    or {
+                        "node": answer.member.id,
+                        "error": answer.error,
+                        "seen_by_others": answer.member.state,
+                    }
+                    for answer in answers
+                ]
+            }
+        )
+    else:
+        if shell.output.for_people:
+            has_disk = any((answer.body or {}).get("disk") for answer in answers)
+            columns = STATUS_COLUMNS if has_disk else STATUS_COLUMNS[:-1]
+            row_of = _row_for_people
+        else:
+            columns, row_of = PIPED_COLUMNS, _row_for_scripts
+        rows = [row_of(answer)[: len(columns)] for answer in answers]
+        shell.output.table(columns, [row + [None] * (len(columns) - len(row)) for row in rows])
+        for answer in answers:
+            body = answer.body or {}
+            for text in filter(None, (body.get("open"), *body.get("lenient", ()))):
+                shell.output.remark(f"{answer.member.id}: {text}")
+    return DONE if any(answer.body for answer in answers) else UNAVAILABLE
+
+
+def _row_for_people(answer: Answer) -> list[Any]:
+    body = answer.body
+    if body is None:
+        return _status_row(answer, ())
+    held, limit = size_text(memory_of(body)), body.get("memory_max")
+    memory = f"{held} of {size_text(limit)}" if limit else held
+    return [*_status_row(answer, (body.get("keys"), memory)), _disk(body.get("disk"))]
+
+
+def _disk(disk: Mapping[str, Any] | None) -> str | None:
+    """Return the size of a journal, and what is wrong with its disk."""
+    if disk is None:
+        return None
+    size, behind_s = size_text(disk["bytes"]), disk["behind_s"]
+    if disk["failure"]:
+        return f"{size}, {disk['failure']}"
+    return f"{size}, {behind_s:.0f}s behind" if behind_s > BEHIND_S else size
+
+
+def _row_for_scripts(answer: Answer) -> list[Any]:
+    body = answer.body
+    if body is None:
+        return _status_row(answer, ())
+    disk = body.get("disk") or {"bytes": None, "behind_s": None}
+    behind_s = None if disk["behind_s"] is None else f"{disk['behind_s']:.1f}s"
+    more = (
+        *(body.get("keys"), memory_of(body), body.get("memory_max") or None),
+        *(disk["bytes"], behind_s),
+    )
+    return [*_status_row(answer, (body["records"], body["bytes"])), *more]
+
+
+def _status_row(answer: Answer, amounts: Sequence[Any]) -> list[Any]:
+    """Return the cells of `status` for a node, including `amounts`; fewer if it is silent."""
+    member, body = answer.member, answer.body
+    if body is None:
+        return [member.id, member.address, member.silence(answer.error)]
+    state, ring = _state(body), ring_text(body["ring"], 8)
+    uptime = f"{body['uptime_s']:.0f}s"
+    return [
+        *(member.id, member.address, state, ring),
+        *amounts,
+        *(uptime, body["release"], _restart(body)),
+    ]
+
+
+def _state(body: Any) -> str:
+    if not body["ready"]:
+        return str(body["reason"])
+    return "ready, owns nothing" if body.get("role") == "coordinator" else "ready"
+
+
+def _restart(body: Any) -> str | None:
+    """Return whether the node may stop now; a node of the first release does not report it."""
+    if "safe_to_restart" not in body:
+        return None
+    return "yes" if body["safe_to_restart"] else f"no: {body['unsafe_reason']}"
+
+
+async def _ring(shell: Shell, arguments: argparse.Namespace) -> int:
+    asked = {} if arguments.key is None else bytes_argument("key", arguments.key)
+    body = await find_ring(shell, **asked)
+    if shell.output.as_json:
+        shell.output.json(body)
+        return DONE
+    title = f"epoch {body['epoch']}, {body['phase']}, digest {body['digest']}"
+    columns = ("copies", "primaries", "weight")  # nodes of earlier releases send no weight
+    rows = [(each["id"], *map(each.get, columns)) for each in body["nodes"]]
+    shell.output.table(["node", *columns], rows, title)
+    if change := body.get("change"):
+        done = 100 * (change["partitions"] - change["to_go"]) // max(1, change["partitions"])
+        waiting = waiting_line(change)
+        shell.output.line(f"changing: {change['text']}; {done} % done{waiting and '; '}{waiting}")
+    if "owners" in body:
+        owners = ", ".join(body["owners"])
+        shell.output.line(f"partition {body['partition']}: {owners}")
+    return DONE
+
+
+def waiting_line(change: Mapping[str, Any]) -> str:
+    """Name the nodes or disks that a ring change waits for, with advice; empty: none."""
+    # A node of an earlier release does not report them.
+    nodes, disks = change.get("waits_for", ()), change.get("waits_for_disks", ())
+    return f"{waiting_text(nodes, disks)}: {waiting_advice(nodes)}" if nodes or disks else ""
+
+
+async def _keys(shell: Shell, arguments: argparse.Namespace) -> int:
+    wanted: dict[str, str] = bytes_argument("prefix", arguments.prefix)
+    if arguments.match:
+        wanted |= bytes_argument("match", os.fsencode(arguments.match))
+    copies = copies_per_key(await find_ring(shell))
+    members = await find_members(shell)
+    seen: dict[bytes, None] = {}
+    silent = []
+    for member in members:
+        try:
+            await _keys_of(shell, member, wanted, seen, arguments.limit)
+        except (Unauthorized, Forbidden):
+            raise
+        except ClusterError as error:
+            if not member.is_owner:
+                continue
+            silent.append(member.id)
+            text = f"node {member.id} at {member.address} is {member.silence(str(error))}"
+            shell.output.remark(text)
+        if len(seen) >= arguments.limit:
+            break
+    if shell.output.as_json:
+        shell.output.json({"keys": list(seen), "partial": silent})
+    if len(silent) >= copies:
+        shell.output.remark("keys may be missing: for some of them no owner has answered")
+        return UNAVAILABLE
+    return DONE if seen else NOT_FOUND
+
+
+async def _keys_of(
+    shell: Shell,
+    member: SurveyedMember,
+    wanted: Mapping[str, str],
+    seen: dict[bytes, None],
+    limit: int,
+) -> None:
+    """Print the keys of one member that were not printed yet, page by page."""
+    cursor: str | None = ""
+    while cursor is not None:
+        page = await ask_member(shell, member, "keys", cursor=cursor, limit=KEYS_PAGE, **wanted)
+        for shown in page["keys"]:
+            key = shown_bytes(shown)
+            if key in seen:
+                continue
+            if len(seen) >= limit:
+                return
+            seen[key] = None
+            if not shell.output.as_json:
+                shell.output.line(quoted_key(key))
+        cursor = page["cursor"]

@@ -1,0 +1,196 @@
+"""`hypercache top`: a live view of the whole cluster in the terminal.
+
+One node gathers most of it from the others, as it does for the console. If that node does not
+answer, the next target or member is asked.
+"""
+
+import argparse
+import os
+import signal
+import sys
+import termios
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any, Final
+
+import attrs
+import trio
+
+from cluster.cli.asking import EACH_BY_ITSELF, ask_all, find_members, first_answer
+from cluster.cli.commands.activity import busiest_keys, slowest_requests
+from cluster.cli.commands.top_page import (
+    PIPED_COLUMNS,
+    SORTS,
+    View,
+    page,
+    piped_rows,
+)
+from cluster.cli.exits import DONE
+from cluster.cli.parsing import Commands
+from cluster.cli.shell import Shell
+from cluster.diagnosis.answers import ALIVE, Answer
+from cluster.errors import ClusterError, Forbidden, InvalidValue, Unauthorized, Unavailable
+from cluster.process.signals import STOPS, receive_signals
+
+QUIT: Final = ("q", "\x03", "\x04")
+"""Keys that end it: also Ctrl-C and Ctrl-D, since the terminal passes them on."""
+
+
+def add_commands(commands: Commands) -> None:
+    """Add the command."""
+    top = commands.add(
+        "top", _top, "watch requests, latency, memory and hot keys", without_level=EACH_BY_ITSELF
+    )
+    top.add_argument("--once", action="store_true", help="print it once and end, as in a pipe")
+    top.add_argument(
+        "--sort", choices=SORTS, default="node", help="what the nodes are sorted by (default: node)"
+    )
+
+
+async def _top(shell: Shell, arguments: argparse.Namespace) -> int:
+    output = shell.output
+    view = await look(shell)
+    if output.as_json:
+        output.json(attrs.asdict(view))
+    elif not output.for_people:
+        output.table(PIPED_COLUMNS, piped_rows(view, arguments.sort))
+    elif arguments.once:
+        output.line(page(view, arguments.sort))
+    else:
+        await _Watch(shell, view, arguments.sort).run()
+    return DONE
+
+
+async def look(shell: Shell) -> View:
+    """Ask for all that is shown.
+
+    Raises:
+        Unavailable: no target answers, or the nodes are of an earlier release.
+    """
+    try:
+        _, overview = await first_answer(shell, "overview", {})
+    except InvalidValue as error:
+        raise Unavailable(f"nodes of an earlier release do not know this: {error}") from None
+    members = [each for each in await find_members(shell) if each.state == ALIVE]
+    try:
+        hot = await ask_all(shell, members, "hot_keys")
+        slow = await ask_all(shell, members, "slow_requests")
+    except (Unauthorized, Forbidden):  # this identity may not read keys
+        return View(overview)
+    return View(overview, busiest_keys(_bodies(hot)), slowest_requests(_bodies(slow)))
+
+
+def with_members(shell: Shell, view: View) -> Shell:
+    """Return the shell with all members as further targets: the first ones may fail meanwhile."""
+    options = shell.options
+    members = (row["address"] for row in view.overview["nodes"])
+    targets = tuple(dict.fromkeys((*options.targets, *members)))
+    return attrs.evolve(shell, options=attrs.evolve(options, targets=targets))
+
+
+def _bodies(answers: Sequence[Answer]) -> list[Any]:
+    return [each.body for each in answers if each.body is not None]
+
+
+class _Watch:
+    """The page on the terminal.
+
+    It is drawn again when a key is pressed, figures arrive, or the terminal gets another size.
+    """
+
+    def __init__(self, shell: Shell, view: View, sort: str) -> None:
+        self._shell: Final = shell
+        self._view = view
+        self._sort = sort
+        self._error = ""
+
+    async def run(self) -> None:
+        """Show the page until a key or a signal ends it."""
+        from rich.console import Console  # noqa: PLC0415 - loads rich, for people only
+        from rich.live import Live  # noqa: PLC0415
+
+        console = Console()
+        with (
+            receive_signals() as signals,
+            _single_keys(),
+            Live(console=console, screen=True, auto_refresh=False) as self._live,
+        ):
+            self._draw()
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._follow_keys, nursery.cancel_scope)
+                nursery.start_soon(self._refresh)
+                nursery.start_soon(self._follow_size)
+                async for number in signals:
+                    if number in STOPS:
+                        break
+                nursery.cancel_scope.cancel()
+
+    def _draw(self) -> None:
+        from rich.text import Text  # noqa: PLC0415
+
+        console = self._live.console
+        parts = [
+            f"NO ANSWER, so this is old: {self._error}" if self._error else "",
+            page(self._view, self._sort, console.width),
+        ]
+        text = Text.from_ansi("\n\n".join(filter(None, parts)))  # tables have styles
+        lines = text.wrap(console, console.width)[: console.height - 2]
+        keys = "   ".join(f"{name[0]} {name}" for name in SORTS)
+        help_line = Text(f"q quit   sort by: {keys}", overflow="ellipsis", no_wrap=True)
+        self._live.update(Text("\n").join([*lines, Text(), help_line]), refresh=True)
+
+    async def _refresh(self) -> None:
+        while True:
+            await trio.sleep(self._view.overview["interval_s"])
+            try:
+                self._view = await look(with_members(self._shell, self._view))
+                self._error = ""
+            except ClusterError as error:
+                self._error = str(error)
+            self._draw()
+
+    async def _follow_size(self) -> None:
+        """Draw again when the terminal gets another size."""
+        with trio.open_signal_receiver(signal.SIGWINCH) as resized:
+            async for _ in resized:
+                self._draw()
+
+    async def _follow_keys(self, scope: trio.CancelScope) -> None:
+        async for key in _pressed():
+            if key in QUIT:
+                scope.cancel()
+            for name in SORTS:
+                if name[0] == key:
+                    self._sort = name
+                    self._draw()
+
+
+@contextmanager
+def _single_keys() -> Iterator[None]:
+    """Let the terminal pass on each key at once, without showing it."""
+    if sys.stdin is None or not sys.stdin.isatty():
+        yield
+        return
+    number = sys.stdin.fileno()
+    before = termios.tcgetattr(number)
+    changed: list[Any] = [*before]
+    changed[3] &= ~(termios.ICANON | termios.ECHO | termios.ISIG)
+    termios.tcsetattr(number, termios.TCSADRAIN, changed)
+    try:
+        yield
+    finally:
+        termios.tcsetattr(number, termios.TCSADRAIN, before)
+
+
+async def _pressed() -> AsyncIterator[str]:
+    """Yield the keys that are pressed; none without a terminal."""
+    if sys.stdin is None or not sys.stdin.isatty():
+        return
+    number = sys.stdin.fileno()
+    while True:
+        await trio.lowlevel.wait_readable(number)
+        keys = os.read(number, 64)
+        if not keys:
+            return
+        for key in keys.decode(errors="replace"):
+            yield key

@@ -1,0 +1,230 @@
+"""The text that `hypercache top` shows, made by pure functions from the answers of the nodes.
+
+The answers are those to the control topics `overview`, `hot_keys` and `slow_requests`.
+"""
+
+import time
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final
+
+import attrs
+
+from cluster.cli.asking import shown_bytes
+from cluster.cli.commands.survey import waiting_line
+from cluster.cli.terminal.output import readable
+from cluster.cli.terminal.tables import drawn
+from cluster.parsing.values import size_text
+
+SORTS: Final[Mapping[str, str]] = {
+    "node": "id",
+    "requests": "requests_per_s",
+    "latency": "p99_s",
+    "keys": "keys",
+    "memory": "memory_bytes",
+    "hints": "hints",
+}
+"""Ways to sort the nodes, each with its field in a row of the overview. The first letter of each is
+the key to press."""
+COLUMNS: Final = (
+    *("node", "state", "requests/s", "p99", "keys", "memory", "hints", "safe to restart"),
+)
+PIPED_COLUMNS: Final = (
+    *("node", "state", "requests/s", "p99 s", "keys", "memory", "limit", "hints"),
+    "safe to restart",
+)
+"""Columns for scripts, with plain numbers: each keeps its name and place in later releases."""
+LINES_MAX: Final = 8
+"""Most hot keys, and most slow requests, on the page."""
+CURVE_MS: Final = 600_000
+"""Time span of the curves."""
+CURVE_CHARS: Final = 60
+"""Widest curve: ten seconds for each character."""
+CURVE_ROOM: Final = 30
+"""Characters for the text beside a curve."""
+BARS: Final = "▁▂▃▄▅▆▇█"
+
+
+@attrs.frozen
+class View:
+    """The answers of the nodes."""
+
+    overview: Mapping[str, Any]
+    hot_keys: Sequence[Mapping[str, Any]] = ()
+    """The keys with the most requests at a single node, the hottest first."""
+    slow_requests: Sequence[Mapping[str, Any]] = ()
+    """The slowest requests of all nodes, each with its `node`."""
+
+    def nodes(self, sort: str) -> list[Mapping[str, Any]]:
+        """Return the rows of the nodes: by name, or the greatest first; silent ones last."""
+        rows = sorted(self.overview["nodes"], key=lambda row: str(row["id"]))
+        field = SORTS[sort]
+        if field != "id":
+            rows.sort(key=lambda row: -(row.get(field) or 0))
+        return sorted(rows, key=lambda row: bool(row["error"]))
+
+
+def piped_rows(view: View, sort: str) -> list[list[Any]]:
+    """Return the cells of `PIPED_COLUMNS`."""
+    fields = ("requests_per_s", "p99_s", "keys", "memory_bytes", "memory_max", "hints")
+    return [
+        [row["id"], _state(row), *(row.get(field) for field in fields), row.get("safe_to_restart")]
+        for row in view.nodes(sort)
+    ]
+
+
+def page(view: View, sort: str, width: int | None = None) -> str:
+    """Return the whole page for people."""
+    overview = view.overview
+    parts = [
+        f"HyperCache {readable(overview['cluster'])}   {_clock(overview['at_ms'])}\n"
+        + _totals(overview),
+        _problems(overview["findings"]),
+        _ring_change(overview["ring"]["change"]),
+        drawn(COLUMNS, [_node_cells(row) for row in view.nodes(sort)], width=width),
+        _curves(overview["history"], overview["at_ms"], width or CURVE_CHARS + CURVE_ROOM),
+    ]
+    if view.hot_keys:
+        cells = [
+            [
+                readable(shown_bytes(row["key"])),
+                _rate(row["reads_per_s"]),
+                _rate(row["writes_per_s"]),
+            ]
+            for row in view.hot_keys[:LINES_MAX]
+        ]
+        columns = ["hot keys", "reads/s", "writes/s, at one owner"]
+        parts.append(drawn(columns, cells, width=width))
+    if view.slow_requests:
+        cells = [_request_cells(row) for row in view.slow_requests[:LINES_MAX]]
+        columns = ["slow requests", "took", "at", "node", "outcome", "keys"]
+        parts.append(drawn(columns, cells, width=width))
+    return "\n\n".join(filter(None, parts))
+
+
+def _totals(overview: Mapping[str, Any]) -> str:
+    """Return the figures of the whole cluster in one line.
+
+    Of the newest step, some nodes may not have sent their part yet, so the one before counts.
+    """
+    latest = overview["history"][-2:]
+    if not latest:
+        return "no figures yet: the first come after some seconds"
+    now = latest[0]
+    ratio = "-" if now["hit_ratio"] is None else f"{100 * now['hit_ratio']:.1f} %"
+    return "   ".join(
+        (
+            f"requests {_rate(now['requests_per_s'])}/s",
+            f"failed {_rate(now['failures_per_s'])}/s",
+            f"hits {ratio}",
+            f"p50 {_duration(now['p50_s'])}",
+            f"p99 {_duration(now['p99_s'])}",
+            f"memory {size_text(now['memory_bytes'])}",
+            f"evicted {_rate(now['evicted_per_s'])}/s",
+            f"hints {now['hints']}",
+        )
+    )
+
+
+def _problems(findings: Sequence[Mapping[str, str]]) -> str:
+    """Return the problems that `hypercache doctor` would report."""
+    return "\n".join(
+        f"{each['word']}  {each['check']}: {readable(each['seen'])}\n       {each['advice']}"
+        for each in findings
+        if each["word"] != "ok"
+    )
+
+
+def _ring_change(change: Mapping[str, Any] | None) -> str:
+    """Return how far the current ring change is."""
+    if change is None:
+        return ""
+    done, partitions = change["partitions"] - change["to_go"], change["partitions"]
+    text = readable(change["text"])
+    progress = f"ring change: {text}, {done:,} of {partitions:,} copies are complete"
+    return "\n".join(filter(None, (progress, readable(waiting_line(change)))))
+
+
+def _curves(history: Sequence[Mapping[str, Any]], now_ms: int, width: int) -> str:
+    """Return the last ten minutes of all nodes together, one line for each figure."""
+    chars = max(1, min(CURVE_CHARS, width - CURVE_ROOM))
+    lines = []
+    for name, field, text in CURVES:
+        highest: dict[int, float] = {}  # by character, counted from the right
+        for sample in history:
+            at = max(0, now_ms - sample["at_ms"]) * chars // CURVE_MS
+            if sample[field] is not None and at < chars:
+                highest[at] = max(sample[field], highest.get(at, 0))
+        if highest:
+            top = max(highest.values())
+            bars = "".join(_bar(highest.get(at), top) for at in reversed(range(chars)))
+            lines.append(f"{name:<10}  {bars}  up to {text(top)}")
+    return "\n".join(["last ten minutes", *lines]) if lines else ""
+
+
+def _bar(value: float | None, top: float) -> str:
+    return " " if value is None else BARS[round((len(BARS) - 1) * value / top) if top else 0]
+
+
+def _node_cells(row: Mapping[str, Any]) -> list[str]:
+    if row["error"]:
+        return [readable(row["id"]), _state(row), *["-"] * (len(COLUMNS) - 2)]
+    held, limit = size_text(row["memory_bytes"]), row["memory_max"]
+    return [
+        readable(row["id"]),
+        _state(row),
+        _rate(row["requests_per_s"]),
+        _duration(row["p99_s"]),
+        f"{row['keys']:,}",
+        f"{held} of {size_text(limit)}" if limit else held,
+        f"{row['hints']:,}",
+        "yes" if row["safe_to_restart"] else "no",
+    ]
+
+
+def _state(row: Mapping[str, Any]) -> str:
+    if row["error"]:
+        return f"silent: {readable(row['error'])}"
+    return "ready" if row["ready"] else readable(row["reason"])
+
+
+def _request_cells(row: Mapping[str, Any]) -> list[str]:
+    keys = _keys(row["keys"])
+    more = row["key_count"] - len(row["keys"])
+    return [
+        f"{row['op']} {row['level']}",
+        _duration(row["took_s"]),
+        _clock(row["at_ms"]),
+        readable(row["node"]),
+        row["outcome"],
+        f"{keys} and {more:,} more" if more else keys,
+    ]
+
+
+def _keys(shown: Sequence[Any]) -> str:
+    return " ".join(readable(shown_bytes(key)) for key in shown)
+
+
+def _rate(per_s: float | None) -> str:
+    if per_s is None:
+        return "-"
+    return f"{per_s:,.0f}" if per_s >= 10 or not per_s else f"{per_s:.1f}"  # noqa: PLR2004 - two digits
+
+
+def _duration(seconds: float | None) -> str:
+    if seconds is None:
+        return "-"
+    return f"{seconds:.1f} s" if seconds >= 1 else f"{seconds * 1000:.1f} ms"
+
+
+def _clock(at_ms: int) -> str:
+    return time.strftime("%H:%M:%S", time.localtime(at_ms / 1000))
+
+
+CURVES: Final[Sequence[tuple[str, str, Callable[[Any], str]]]] = (
+    ("requests/s", "requests_per_s", _rate),
+    ("p99", "p99_s", _duration),
+    ("memory", "memory_bytes", size_text),
+    ("evicted/s", "evicted_per_s", _rate),
+    ("hints", "hints", _rate),
+)
+"""The figures that are shown as curves: name, field of a sample, and how to write a value."""

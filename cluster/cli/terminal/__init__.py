@@ -1,0 +1,1 @@
+"""Output of commands for people and pipes: tables, quoting and progress."""

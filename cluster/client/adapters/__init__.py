@@ -1,0 +1,1 @@
+"""The parts of which `caching`, `limiting`, `django` and `flask` are built."""

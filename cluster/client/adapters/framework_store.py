@@ -1,0 +1,242 @@
+"""The client as the caches of Django and Flask use it, whose callers often get no errors.
+
+So a failed write or delete must leave no old value behind. Otherwise a user who has logged out
+would be logged in again, or a session without its last change would be served until it expires. If
+nodes answer, the old value is deleted at once; if not, a thread deletes it as soon as they do. A
+value that was written since is not deleted.
+"""
+
+import threading
+from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Set as AbstractSet
+from contextlib import contextmanager, suppress
+from math import inf
+from typing import Any, Final
+
+from cluster.client._interruption import is_of_signal_handler
+from cluster.client.adapters.objects import Objects
+from cluster.client.blocking import Cache
+from cluster.client.drivers.on_threads import ThreadsDriver
+from cluster.client.methods.error_log import warn
+from cluster.client.methods.loads import cluster_time_s
+from cluster.client.methods.retry_pauses import PASSING
+from cluster.errors import BatchError, ClusterError, InvalidValue
+
+KEYS_MAX: Final = 10_000
+"""Most old values that are remembered; beyond that the oldest is forgotten."""
+
+KEPT_S: Final = 3600.0
+"""Seconds for which an old value is remembered while no node answers."""
+
+PAUSE_S: Final = 0.5
+"""Seconds between two attempts to delete old values."""
+
+OWN_S: Final = 0.5
+"""Seconds by which a value's stamp may be older than an unanswered write and still be from that
+write, since the clocks of nodes differ.
+"""
+
+APART_S: Final = 0.05
+"""Seconds by which a value's stamp may be newer than a delete although it was written before, for
+the same reason.
+"""
+
+
+def loaded(objects: Objects, stored: Any, default: Any) -> Any:
+    """Return the object for a stored value; the default if this program cannot read it.
+
+    This happens for instance after a new release of the program that no longer has the object's
+    class.
+    """
+    try:
+        return objects.loaded(stored)
+    except Exception as error:
+        if is_of_signal_handler(error):
+            raise
+        kind = type(error).__name__  # its text may hold a part of the value
+        warn(f"a stored object cannot be read, and counts as missing ({kind})")
+        return default
+
+
+class FrameworkStore:
+    """Reads, writes and deletes for the caches of frameworks; errors are raised.
+
+    Args:
+        client: the client to use; any number of threads may share it, and it may be connected
+            before a fork.
+        timeout_s: seconds that `delete` may take.
+    """
+
+    def __init__(self, client: Cache, timeout_s: float) -> None:
+        self.client: Final = client
+        self._timeout_s = timeout_s
+        self._driver: ThreadsDriver | None = None
+        """The driver of the process that notes old values; it changes after a fork."""
+        self._old: dict[str, float] = {}
+        """Keys that may hold an old value, with the time of the failed write or delete on the
+        client's clock.
+        """
+        self._is_removing = threading.Lock()
+        """Held by the thread that deletes old values."""
+
+    # ---------------------------------------------------------------- reading
+
+    def get(self, key: str, default: Any) -> Any:
+        """Return the stored value of a key; the default if it has none or it cannot be decoded."""
+        if key in self._old:
+            self._remove_old(key)
+        try:
+            return self.client.get(key, default)
+        except InvalidValue as error:
+            warn("a stored value cannot be decoded, and counts as missing", error)
+            return default
+
+    def get_many(self, keys: Iterable[str]) -> dict[str, Any]:
+        """Return the stored values of those keys whose value exists and can be decoded."""
+        keys = list(keys)
+        for key in self._noted(keys):
+            self._remove_old(key)
+        try:
+            return self.client.get_many(keys)
+        except BatchError as error:
+            others = [each for each in error.errors.values() if not isinstance(each, InvalidValue)]
+            if others:
+                raise
+            warn("stored values cannot be decoded, and count as missing", error)
+            return error.results
+
+    # ---------------------------------------------------------------- writing
+
+    def set(self, key: str, stored: Any, ttl: float | None) -> None:
+        """Store a value."""
+        with self._removing_old_if_it_fails([key], -OWN_S):
+            self.client.set(key, stored, ttl)
+
+    def set_many(self, items: Mapping[str, Any], ttl: float | None) -> None:
+        """Store several values in one batch."""
+        with self._removing_old_if_it_fails(items, -OWN_S):
+            self.client.set_many(items, ttl)
+
+    def delete(self, key: str) -> bool:
+        """Delete a key; returns whether it existed or may have existed."""
+        timeout_s = self._timeout_s / 2
+        with self._removing_old_if_it_fails([key], APART_S):
+            try:  # asks the nodes, not the near cache
+                was_there = self.client.get_entry(key, timeout=timeout_s) is not None
+            except ClusterError:
+                was_there = True
+            self.client.delete(key, timeout=timeout_s)
+        return was_there
+
+    def delete_many(self, keys: Iterable[str]) -> None:
+        """Delete several keys in one batch."""
+        keys = list(keys)
+        with self._removing_old_if_it_fails(keys, APART_S):
+            self.client.delete_many(keys)
+
+    # ---------------------------------------------------------------- old values
+
+    @contextmanager
+    def _removing_old_if_it_fails(self, keys: Iterable[str], margin_s: float) -> Iterator[None]:
+        """Run a block that writes or deletes keys; if it fails, have their old values deleted.
+
+        Args:
+            keys: the keys that the block writes or deletes.
+            margin_s: values written up to this many seconds after the block began count as old; a
+                negative number means before it began.
+        """
+        driver = self.client._driver  # noqa: SLF001 - its clock and its threads
+        begun_at = driver.now()
+        try:
+            yield
+        except ClusterError as error:
+            failed = error.errors if isinstance(error, BatchError) else dict.fromkeys(keys, error)
+            self._remember_old(driver, failed, begun_at + margin_s)
+            raise
+        self._forget(keys, begun_at + APART_S)
+
+    def _forget(self, keys: Iterable[str], until: float) -> None:
+        """Forget old values of these keys, as far as they were noted for a time up to `until`.
+
+        Old values that were noted for a later time may still exist, or may even have just been
+        written.
+        """
+        for key in self._noted(keys):
+            if self._old.get(key, inf) <= until:
+                self._old.pop(key, None)
+
+    def _noted(self, keys: Iterable[str]) -> AbstractSet[str]:
+        return self._old.keys() & keys if self._old else set()
+
+    def _remember_old(
+        self, driver: ThreadsDriver, failed: Mapping[str, ClusterError], at: float
+    ) -> None:
+        """Remember keys whose write or delete has failed, to delete their old values.
+
+        Args:
+            driver: of the client, which runs the deletes.
+            failed: the errors by key.
+            at: values written until this time, on the driver's clock, count as old.
+        """
+        if driver is not self._driver:  # after a fork: the parent removes its own old values
+            self._driver, self._old, self._is_removing = driver, {}, threading.Lock()
+        self._old |= dict.fromkeys(failed, at)
+        refused = [key for key, error in failed.items() if not isinstance(error, PASSING)]
+        if refused:  # nodes answer, but refuse the values
+            with suppress(ClusterError):
+                self.client.delete_many(refused)
+                self._forget(refused, at)
+        while len(self._old) > KEYS_MAX:
+            self._give_up(next(iter(self._old)))
+        self._start_removing(driver)
+
+    def _start_removing(self, driver: ThreadsDriver) -> None:
+        if self._old and self._is_removing.acquire(blocking=False):
+            try:
+                driver.start_soon(self._remove_all, driver)
+            except RuntimeError:  # no more threads can be started: the next failure tries again
+                self._is_removing.release()
+
+    async def _remove_all(self, driver: ThreadsDriver) -> None:
+        """Delete old values as soon as nodes answer; runs in a thread of the client."""
+        while self._old and not driver.is_closed:
+            await driver.sleep(PAUSE_S)
+            for key, at in list(self._old.items()):
+                if driver.now() > at + KEPT_S:
+                    self._give_up(key)
+                elif not self._try_to_remove(key):
+                    break
+        self._is_removing.release()
+        if not driver.is_closed:  # another old value may have been noted just now
+            self._start_removing(driver)
+
+    def _try_to_remove(self, key: str) -> bool:
+        """Delete a key's old value; returns whether that succeeded, or can never succeed."""
+        try:
+            self._remove_old(key)
+        except PASSING:
+            return False
+        except ClusterError:  # such as Forbidden
+            self._give_up(key)
+        return True
+
+    def _remove_old(self, key: str) -> None:
+        """Delete the value that a key had when a write or delete failed, but no newer one."""
+        at = self._old.get(key)
+        if at is None:
+            return
+        client, driver = self.client, self.client._driver  # noqa: SLF001 - as above
+        try:
+            entry = client.get_entry(key)
+        except InvalidValue:
+            client.delete(key)
+        else:
+            # The answer has just brought the current time of the nodes.
+            past_s = driver.now() - at
+            if entry and entry.stamp.wall_ms / 1000 < cluster_time_s(driver) - past_s:
+                client.delete(key, expected=entry.stamp)
+        self._old.pop(key, None)
+
+    def _give_up(self, key: str) -> None:
+        if self._old.pop(key, None) is not None:
+            warn("an old value may be left in the cache, since a write or delete of it has failed")

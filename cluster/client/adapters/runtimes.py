@@ -1,0 +1,46 @@
+"""Runs the same code with the clients for trio, asyncio and threads.
+
+Features built on a cache are written once, as coroutine functions that take a `_cache.Cache`. This
+module passes them the one inside the client that the program has.
+"""
+
+from collections.abc import Callable
+from typing import Any, TypeAlias
+
+from cluster.client.methods import cache as _cache
+from cluster.errors import InvalidValue
+
+CacheSource: TypeAlias = Any
+"""A client for trio, asyncio or threads, or a function without arguments that returns it.
+
+Programs that define their functions before they connect use a function.
+"""
+
+
+def cache_from(source: CacheSource) -> Any:
+    """Return the client itself.
+
+    Raises:
+        InvalidValue: there is no client, for instance because the program has not connected yet.
+    """
+    cache = source if hasattr(source, "get_or_load") or not callable(source) else source()
+    if hasattr(cache, "get_or_load"):
+        return cache
+    raise InvalidValue(
+        f"a cache is a client that is connected, or a function that returns it, not {cache!r:.80}: "
+        "connect first"
+    )
+
+
+def is_awaited(cache: Any) -> bool:
+    """Whether the methods of a cache are to be awaited."""
+    return isinstance(cache, _cache.Cache)
+
+
+def run_with(cache: Any, work: Callable[[_cache.Cache], Any]) -> Any:
+    """Call a coroutine function; returns its result on threads, else an awaitable of it."""
+    if is_awaited(cache):
+        return work(cache)
+    from cluster.client.drivers.background import result_of  # noqa: PLC0415 - others do without
+
+    return result_of(work(cache._session))  # noqa: SLF001 - they are of one package

@@ -1,0 +1,1 @@
+"""Control requests of a client to single nodes."""

@@ -1,0 +1,117 @@
+"""Sends one control request to one node, over a connection of its own.
+
+The client library picks a node for each request, but administration needs the answer of one
+particular node. This module dials it, does the handshake, asks, reads the answer and closes the
+connection.
+"""
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+import trio
+
+from cluster.client.drivers.access import ClientAccess
+from cluster.core.messages.operations import Refused
+from cluster.environment import Environment, RealEnvironment
+from cluster.errors import (
+    ClusterError,
+    ConnectionLost,
+    HandshakeRefused,
+    InternalError,
+    InvalidKey,
+    InvalidValue,
+    Overloaded,
+    ProtocolError,
+    Timeout,
+    Unauthorized,
+    Unavailable,
+    error_for,
+)
+from cluster.net.handshake import dial_handshake
+from cluster.net.interface import Connection
+from cluster.net.tls.trust import Trust
+from cluster.net.websocket.transport import WebSocketTransport
+from cluster.wire.client_messages import FrameHeader, ProtocolFailure
+from cluster.wire.codec import Codec
+from cluster.wire.control import ControlReply, ControlRequest
+from cluster.wire.credentials import Token
+from cluster.wire.handshake import client_hello
+
+REQUEST_ID: Final = 1
+SESSION_BITS: Final = 64
+_NO_HEADER: Final = FrameHeader(0, 0, 0)
+_ERRORS: Final[Mapping[str, type[ClusterError]]] = {
+    each.__name__: each
+    for each in (InternalError, InvalidKey, InvalidValue, Overloaded, Timeout, Unavailable)
+}
+
+
+class OtherNode(Unavailable):
+    """An address leads to another node than the one that should answer."""
+
+
+async def ask_node(
+    address: str,
+    topic: str,
+    arguments: Mapping[str, str | int],
+    timeout_s: float,
+    environment: Environment | None = None,
+    trust: Trust | None = None,
+    token: Token = None,
+    node_id: str = "",
+) -> Any:
+    """Send a control request to the node at `address`; with TLS if `trust` is given.
+
+    `token` identifies the client; None: it is anonymous. `node_id` is the node that should answer,
+    for an address that may lead to several; empty: any node.
+
+    Raises:
+        OtherNode: the address leads to another node, which got no request.
+        Unavailable: the node cannot be reached, or refused the connection.
+        Unauthorized: the node does not accept the token.
+        Forbidden: the client lacks the permission.
+        Timeout: the node did not answer in time.
+        InvalidValue: the node refused the request. Other refusals raise their own errors.
+    """
+    world = environment or RealEnvironment(None, WebSocketTransport(trust=trust))
+    deadline = trio.current_time() + timeout_s
+    try:
+        with trio.fail_at(deadline):
+            async with world.transport.dial(address, timeout_s=timeout_s) as connection:
+                session = world.random("control").getrandbits(SESSION_BITS)
+                codec = Codec()
+                credential = ClientAccess(token=token).credential(world.entropy)
+                hello = client_hello(session)
+                found = await dial_handshake(connection, hello, codec, timeout_s, credential)
+                if node_id not in ("", found.node_id):
+                    raise OtherNode(f"{address} leads to {found.node_id}, not to {node_id}")
+                request = ControlRequest(REQUEST_ID, deadline, topic, dict(arguments))
+                now = trio.current_time()
+                await connection.send(codec.encode(_NO_HEADER, [request], now))
+                return _checked(await _answer(connection, codec))
+    except Unauthorized:
+        raise
+    except (ConnectionLost, HandshakeRefused) as error:
+        raise Unavailable(str(error)) from error
+    except trio.TooSlowError:
+        raise Timeout(f"{address} did not answer within {timeout_s:g} s") from None
+
+
+async def _answer(connection: Connection, codec: Codec) -> Any:
+    while True:
+        frame = codec.decode(await connection.receive(), trio.current_time())
+        for message in frame.messages:
+            if isinstance(message, ControlReply) and message.request_id == REQUEST_ID:
+                return message.body
+            if isinstance(message, Refused) and message.request_id == REQUEST_ID:
+                raise error_for(message.code, message.message, message.retry_after_ms / 1000)
+            if isinstance(message, ProtocolFailure):
+                raise ProtocolError(f"{connection.remote}: {message.reason}")
+
+
+def _checked(body: Any) -> Any:
+    """Return the body of an answer; raise the error if it describes one."""
+    if isinstance(body, dict) and body.keys() == {"error", "message"}:
+        kind = _ERRORS.get(str(body["error"]), InternalError)
+        raise kind(str(body["message"]))
+    return body

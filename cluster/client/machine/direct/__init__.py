@@ -1,0 +1,1 @@
+"""The direct path, on which a client asks the owners of a key itself."""

@@ -1,0 +1,537 @@
+"""The direct path: the client sends to the owners of a key and counts their answers itself.
+
+Without a coordinator each request saves one hop in each direction, and a batch takes half the work.
+Single keys that are sent to the same owners at the same moment share one round (`direct_rounds`). A
+batch has one round for each thousand keys with the same owners.
+
+The client handles the frequent, simple cases: a write that enough owners accept, with a new stamp
+if one of them has a newer record; and a read for which all answers agree. It hands everything else
+over to a coordinator, through `operations_in_flight`: if an owner cannot be reached, recovers its
+copies, is late or refuses, if answers differ, for registers, and after a change of the ring. A
+write that is handed over includes the stamps with which it was tried (`BatchOperation.tried`),
+since an owner may have stored it. The coordinator continues with the latest of them.
+
+An owner that does not acknowledge a completed write may have missed it. The client tells another
+owner that has the write, which then keeps a hint. If the client exits before that, the effect is
+the same as when a coordinator exits.
+"""
+
+from collections.abc import Iterable, Sequence
+from math import inf
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
+
+from cluster.client.machine.direct.cluster_clock import ClusterClock
+from cluster.client.machine.in_flight.operations import OperationsInFlight
+from cluster.client.machine.in_flight.slow_nodes import SlowNodes
+from cluster.client.machine.links import ClientLink
+from cluster.client.machine.operation import (
+    DIRECT_TAG,
+    BatchOperation,
+    DeleteOperation,
+    ReadOperation,
+    WriteOperation,
+    rows,
+)
+from cluster.client.machine.routing import Router, grouped, sizes_of, split
+from cluster.client.machine.seen_stamps import SeenStamps
+from cluster.core.messages.operations import (
+    DirectMissed,
+    FailureCode,
+    Refused,
+    ReplicaReadReply,
+    ReplicaWriteReply,
+    sum_of,
+)
+from cluster.core.storage.clock import STAMP_BYTES, client_boot, hlc_of, is_ballot, stamp
+from cluster.core.values import BootId, Level, NodeId, hash_of
+
+if TYPE_CHECKING:  # imported with the first round: short programs have none
+    from cluster.client.machine.direct.rounds import AnswerFindings, DirectRound, Piece
+    from cluster.core.ring.ring import RingView
+
+_REPLIES: Final = frozenset((ReplicaWriteReply, ReplicaReadReply, Refused))
+"""The types of messages that may answer a round."""
+
+DIRECT_IN_FLIGHT_MAX: Final = 64
+"""With at least this many operations in flight, large bundles to one coordinator are as fast."""
+
+BODY_BYTES_MAX: Final = 16 * 1024
+"""Longer values are sent once, to a coordinator, instead of to each owner."""
+
+BATCH_BYTES_MAX: Final = 256 * 1024
+"""The same limit for all keys and values of a batch."""
+
+GROUP_KEYS_MIN: Final = 16
+"""Least average number of keys of a batch with the same owners. With fewer the batch would need too
+many messages.
+"""
+
+BATCH_KEYS_MAX: Final = 1000
+"""Most keys of a batch in one round. They cost an owner no more work than half as many cost a
+coordinator, and fewer messages and answers save much of the time.
+"""
+
+STAMPS_MAX: Final = 3
+"""Stamps with which a write is tried before a coordinator continues with it."""
+
+DELIVERY_S: Final = 0.5
+"""Seconds after which an owner counts as having missed a completed write that it has not
+acknowledged.
+"""
+
+REST_FIRST: Final = 8
+REST_MAX: Final = 1024
+"""Operations that go to a coordinator after one had to be handed over, unless the client always
+uses the direct path. The number doubles each time, and halves after each operation that succeeded.
+"""
+
+_LEVELS: Final = frozenset((Level.QUORUM, Level.ALL))
+"""At ONE a single owner is enough, and at LINEARIZABLE a coordinator has to order the requests."""
+
+_KINDS: Final = frozenset((ReadOperation, WriteOperation, DeleteOperation))
+
+_Way: TypeAlias = tuple[ClientLink, ...]
+"""All owners of a group of partitions if each of them can be asked; otherwise empty."""
+_Slot: TypeAlias = tuple[type[BatchOperation], Level, _Way]
+
+
+class DirectQuorums:
+    """The direct path of one client; see the module.
+
+    Args:
+        always: whether to use the direct path wherever possible, or only where it is faster.
+        session_id: of this client.
+        session: the stamps that it has seen.
+        router: knows the owners.
+        operations: sends to coordinators what the client cannot do itself.
+        slow_nodes: knows how long answers usually take.
+    """
+
+    def __init__(
+        self,
+        session_id: int,
+        session: SeenStamps,
+        router: Router,
+        operations: OperationsInFlight,
+        slow_nodes: SlowNodes,
+        *,
+        always: bool,
+    ) -> None:
+        self.at = inf
+        """When `tick` must be called."""
+        self.begun = 0
+        """Operations that were started on the direct path."""
+        self.handed_over = 0
+        """How often an operation, or some of its keys, had to be handed over to a coordinator."""
+        self.clock: Final = ClusterClock()
+        self._always: Final = always
+        self._boot: Final = client_boot(session_id)
+        self._session: Final = session
+        self._router: Final = router
+        self._operations: Final = operations
+        self._requests: Final = operations.requests
+        self._slow_nodes: Final = slow_nodes
+        self._open: dict[int, DirectRound] = {}
+        """Rounds that were sent, by request id and in the order of sending."""
+        self._gathering: dict[_Slot, DirectRound] = {}
+        """Unsent rounds that further operations can join."""
+        self._leaving: dict[DirectRound, None] = {}
+        """Unsent rounds."""
+        self._fit: dict[NodeId, ClientLink] = {}
+        """Healthy nodes that can be asked, by id."""
+        self._ways: dict[int, _Way] = {}
+        """The owners to ask, by group of partitions."""
+        self._boots: dict[NodeId, BootId] = {}
+        """The latest known boot of each node: answers of older ones do not count any more."""
+        self._needed: dict[tuple[_Way, Level], tuple[tuple[NodeId, ...], int]] = {}
+        """For each group of owners and level: the ids of the owners, and how many have to
+        answer.
+        """
+        self._turn = 0
+        self._rest = 0
+        """Operations that still go to coordinators before the direct path is tried again."""
+        self._next_rest = REST_FIRST
+
+    # ---------------------------------------------------------------- callers
+
+    def submit(self, operation: BatchOperation) -> None:
+        """Start an operation: ask the owners, or let `operations_in_flight` ask a coordinator."""
+        ways = self._ways_of(operation) if self._is_quicker() else ()
+        if not ways:
+            self._operations.submit(operation)
+        elif self._operations.watch(operation):
+            if operation.trace:  # only coordinators write spans
+                self._operations.take_over(operation, range(len(operation.keys)))
+                return
+            self.begun += 1
+            for way, indices in ways:
+                self._ask(operation, indices, way)
+
+    def _is_quicker(self) -> bool:
+        if not self.clock.is_known:
+            return False
+        if self._always:
+            return True
+        if self._rest:
+            self._rest -= 1
+            return False
+        return self._operations.active < DIRECT_IN_FLIGHT_MAX
+
+    def _ways_of(self, operation: BatchOperation) -> Sequence[tuple[_Way, Sequence[int]]]:
+        """Return which owners to ask for which keys; empty if a coordinator is needed."""
+        if type(operation) not in _KINDS or operation.level not in _LEVELS:
+            return ()
+        if len(self._fit) < 2 or self._router.is_behind:  # noqa: PLR2004 - else one node does all
+            return ()
+        keys, view = operation.keys, self._router.view
+        if view is None:
+            return ()
+        if len(keys) == 1:
+            way = self._way(view, view.groups[hash_of(keys[0]) >> view.shift])
+            return ((way, (0,)),) if way and _body_bytes(operation) <= BODY_BYTES_MAX else ()
+        bytes_max = min(BATCH_BYTES_MAX, self._operations.request_bytes_max)
+        if sizes_of(operation, bytes_max):
+            return ()
+        groups = grouped(keys, range(len(keys)), view.groups, len(view.owner_sets), view.shift)
+        if len(groups) > max(len(keys) // GROUP_KEYS_MIN, 1):
+            return ()
+        ways = []
+        for group, indices in groups.items():
+            way = self._way(view, group)
+            if not way:
+                return ()
+            ways += [(way, some) for some in split(indices, BATCH_KEYS_MAX)]
+        return ways
+
+    def _way(self, view: "RingView", group: int) -> _Way:
+        way = self._ways.get(group)
+        if way is None:
+            owners, later = view.owner_sets[group]
+            links = tuple(self._fit[node] for node in owners if node in self._fit)
+            is_whole = owners == later and len(links) == len(owners) > 1
+            way = self._ways[group] = links if is_whole else ()
+        return way
+
+    def _ask(self, operation: BatchOperation, indices: Sequence[int], way: _Way) -> None:
+        """Add keys to a round; a single key shares it with others for the same owners."""
+        slot = (type(operation), operation.level, way)
+        if len(operation.keys) > 1:
+            round_ = self._new_round(slot)
+            round_.pieces.append((operation, indices))
+            return
+        key = operation.keys[0]
+        size_bytes = len(key) + _body_bytes(operation)
+        gathering = self._gathering.get(slot)
+        if gathering is None or not gathering.fits(key, size_bytes, way[0].bundle_bytes_max):
+            gathering = self._gathering[slot] = self._new_round(slot)
+        gathering.join(operation, size_bytes)
+
+    def _new_round(self, slot: _Slot) -> "DirectRound":
+        """Start a round that is not sent yet."""
+        from cluster.client.machine.direct.rounds import (  # noqa: PLC0415 - see above
+            DirectReads,
+            DirectWrites,
+        )
+
+        kind, level, way = slot
+        known = self._needed.get((way, level))
+        if known is None:
+            known = tuple(link.node_id for link in way), level.needed(len(way))
+            self._needed[way, level] = known
+        owners, need = known
+        round_: DirectRound
+        if kind is not ReadOperation:
+            round_ = DirectWrites(need, owners, way)
+        else:
+            self._turn += 1
+            start = self._turn % len(way)  # to spread the load of reads
+            round_ = DirectReads(need, owners, (way[start:] + way[:start])[:need])
+        round_.slot = slot
+        self._leaving[round_] = None
+        for link in round_.asked:
+            link.direct.append(round_)
+            self._requests.send_now(link)
+        return round_
+
+    # ---------------------------------------------------------------- what leaves
+
+    def fetch(self, link: ClientLink, now: float) -> list[Any]:
+        """Return the messages for a node, to be sent now."""
+        waiting, link.direct = link.direct, []
+        messages: list[Any] = []
+        for each in waiting:
+            if isinstance(each, DirectMissed):
+                messages.append(each)
+                continue
+            round_: DirectRound = each
+            if not round_.request_id:
+                self._begin(round_, now)
+            if round_.request_id in self._open:
+                link.outstanding += 1
+                link.unanswered_since = min(link.unanswered_since, now)
+                round_.waits_for[link.node_id] = link
+                messages.append(round_.message(link.boots_heard))
+        return messages
+
+    def _begin(self, round_: "DirectRound", now: float) -> None:
+        """Give a round its id and stamp, and wait for its answers."""
+        self._has_left(round_)
+        round_.pieces = round_.left()
+        if not round_.pieces:
+            return
+        reading = self.clock.tick(now, self._session.clock)
+        self._session.observe(reading)
+        round_.begin(self._requests.new_id(), stamp(reading, self._boot))
+        self._open[round_.request_id] = round_
+        self._look(round_, now + self._slow_nodes.late_after_s)
+
+    def unsendable(self, request_id: int) -> bool:
+        """Handle a request that cannot be encoded; returns False if it is not from a round."""
+        round_ = self._open.get(request_id)
+        if round_ is not None:
+            self._continue_by_coordinator(round_)
+        return round_ is not None
+
+    # ---------------------------------------------------------------- answers
+
+    def take(self, link: ClientLink, reply: Any, now: float) -> bool:
+        """Handle the answer of an owner; returns False if it does not belong to a round."""
+        kind = type(reply)
+        if kind not in _REPLIES:
+            return False
+        if kind is Refused:
+            return self._take_refusal(link, reply, now)
+        node = link.node_id
+        if reply.boots or reply.boot != self._boots.get(node):
+            self._learn_boots(link, reply)
+            if reply.boot < self._boots[node]:
+                return True
+        round_ = self._open.get(reply.round_id)
+        if round_ is not None:
+            self._has_answered(round_, node)
+            if reply.refused:
+                round_.refused[node] = reply.refused
+            elif not self._count(round_, node, reply, now):
+                return True
+            self._go_on(round_, now)
+        return True
+
+    def _count(
+        self,
+        round_: "DirectRound",
+        node: NodeId,
+        reply: ReplicaWriteReply | ReplicaReadReply,
+        now: float,
+    ) -> bool:
+        """Count an answer; returns False if nothing follows from it but to wait for the others."""
+        try:
+            findings = round_.take(node, reply, self.clock, now)
+        except ValueError:
+            round_.refused[node] = FailureCode.INTERNAL
+            return True
+        if findings is not None:
+            self._apply(round_, findings, now)
+        return findings is not None or not round_.waits_for or bool(round_.refused)
+
+    def _learn_boots(self, link: ClientLink, reply: ReplicaWriteReply | ReplicaReadReply) -> None:
+        """Note the boot of a node, and those of others that it reports."""
+        if reply.boots:
+            link.boots_heard = sum_of((*reply.boots, (link.node_id, reply.boot)))
+            for other, boot in reply.boots:
+                self.learn_boot(other, boot)
+        self.learn_boot(link.node_id, reply.boot)
+
+    def _take_refusal(self, link: ClientLink, reply: Refused, now: float) -> bool:
+        """Handle the refusal of a request; returns False if it is not from a round."""
+        round_ = self._open.get(reply.request_id)
+        if round_ is None:
+            return False
+        self._has_answered(round_, link.node_id)
+        round_.refused[link.node_id] = reply.code
+        self._go_on(round_, now)
+        return True
+
+    def learn_boot(self, node: NodeId, boot: BootId) -> None:
+        """Note the boot of a node: answers of older ones do not count any more."""
+        known = self._boots.get(node, 0)
+        if boot <= known:
+            return
+        self._boots[node] = boot
+        for round_ in list(self._open.values()) if known else ():
+            if round_.void(node, boot):
+                self._continue_by_coordinator(round_)
+
+    def _apply(self, round_: "DirectRound", findings: "AnswerFindings", now: float) -> None:
+        """Carry out what follows from an answer."""
+        for piece, outcome in findings.settled:
+            if not piece[0].done:
+                self._settle(piece, outcome, len(round_.asked))
+        for piece in findings.again:
+            if not piece[0].done:
+                self._write_again(piece, findings.above, round_.asked, now)
+        if findings.settled:
+            if round_.waits_for:
+                self._wait_no_more(round_)
+            self._next_rest = max(self._next_rest // 2, REST_FIRST)
+        if findings.apart:
+            self._pass_on(findings.apart)
+
+    def _settle(self, piece: "Piece", outcome: Any, asked: int) -> None:
+        """Give keys of an operation their outcome."""
+        operation, indices = piece
+        session, ring, keys = self._session, self._router.ring, rows(operation.keys, indices)
+        if isinstance(operation, ReadOperation):
+            session.read(keys, outcome)
+            operation.set_outcomes(indices, outcome)
+        else:
+            ttl_ms = operation.ttl_ms if isinstance(operation, WriteOperation) else 0
+            deleted = isinstance(operation, DeleteOperation)
+            session.wrote(keys, outcome, ttl_ms, deleted=deleted)
+            operation.set_same_outcome(indices, outcome)
+        operation.asked = operation.answered = asked
+        operation.epoch = 0 if ring is None else ring.epoch
+        self._operations.budget.successes += 1
+        self._operations.concluded(operation)
+
+    def _write_again(self, piece: "Piece", held: bytes, way: _Way, now: float) -> None:
+        """Restamp keys for which an owner has a newer record, in a new round."""
+        operation, indices = piece
+        is_way = not is_ballot(held) and all(self._fit.get(link.node_id) is link for link in way)
+        has_failed = len(operation.tried[indices[0]]) >= STAMPS_MAX * STAMP_BYTES
+        if is_way and not has_failed and self.clock.reach(hlc_of(held), now):
+            self._ask(operation, indices, way)
+        else:
+            self._pass_on([piece])
+
+    # ---------------------------------------------------------------- ends
+
+    def _go_on(self, round_: "DirectRound", now: float) -> None:
+        """Close a round, pass it to a coordinator or wait, depending on its answers."""
+        if round_.is_over:
+            self._close(round_)
+        elif round_.is_done:
+            self._look(round_, now + DELIVERY_S)
+        elif round_.is_hopeless or not (round_.waits_for or round_.is_leaving):
+            self._continue_by_coordinator(round_)
+
+    def _has_answered(self, round_: "DirectRound", node: NodeId) -> None:
+        link = round_.waits_for.pop(node, None)
+        if link is not None:
+            link.outstanding -= 1
+
+    def _wait_no_more(self, round_: "DirectRound") -> None:
+        """Stop waiting for the owners that have not answered, so that they do not count as late.
+
+        This leaves out nodes that are late already, and were asked for their ring.
+        """
+        for link in round_.waits_for.values():
+            link.outstanding -= 1
+            if not link.outstanding and not link.is_late:
+                link.unanswered_since = inf
+        round_.waits_for.clear()
+
+    def _close(self, round_: "DirectRound") -> None:
+        if round_.waits_for:
+            self._wait_no_more(round_)
+        self._open.pop(round_.request_id, None)
+
+    def _continue_by_coordinator(self, round_: "DirectRound") -> None:
+        """Let a coordinator continue with the keys that have no outcome."""
+        if round_.is_done:
+            self._request_hints(round_)
+            return
+        self._close(round_)
+        if len(round_.refused) == len(round_.asked) and not round_.is_doubtful:
+            round_.untry()
+        self._pass_on(round_.left())
+
+    def _pass_on(self, pieces: Iterable["Piece"]) -> None:
+        for operation, indices in pieces:
+            if not operation.done:
+                self.handed_over += 1
+                self._rest, self._next_rest = self._next_rest, min(2 * self._next_rest, REST_MAX)
+                self._operations.take_over(operation, indices)
+
+    # ---------------------------------------------------------------- time, nodes and ring
+
+    def tick(self, now: float) -> list[ClientLink]:
+        """Handle rounds that take too long; returns the links to owners that missed a write."""
+        if now < self.at:
+            return []
+        self.at, late = inf, dict[ClientLink, None]()
+        usual_s = self._slow_nodes.late_after_s
+        for round_ in list(self._open.values()):
+            late_s = now - round_.look_at
+            if late_s < 0:
+                self._look(round_, round_.look_at)
+            elif late_s > usual_s and not round_.was_late:  # this client was busy, not the owner
+                round_.was_late = True
+                self._look(round_, now + usual_s)
+            elif round_.is_done:
+                late.update(dict.fromkeys(self._request_hints(round_)))
+            else:
+                self._continue_by_coordinator(round_)
+        return [link for link in late if link.is_up]
+
+    def _look(self, round_: "DirectRound", at: float) -> None:
+        round_.look_at = at
+        if at < self.at:
+            self.at = at
+            self._operations.wake_by(at)
+
+    def _request_hints(self, round_: "DirectRound") -> list[ClientLink]:
+        """Ask an owner to keep hints for those that have not acknowledged a completed write."""
+        self._close(round_)
+        keeper, behind, keys = round_.missed()
+        if keeper is not None and keys:
+            keeper.direct.append(DirectMissed(keys, [link.node_id for link in behind]))
+            self._requests.send_now(keeper)
+        return behind
+
+    def set_links(self, links: Iterable[ClientLink], now: float) -> None:
+        """Set the nodes that can be asked."""
+        self._ways.clear()
+        self._needed.clear()
+        self._fit = {
+            link.node_id: link
+            for link in links
+            if link.is_healthy(now) and link.request_tag_max >= DIRECT_TAG
+        }
+
+    def lost(self, link: ClientLink, now: float) -> None:
+        """Handle the end of a connection: the node will not answer any more."""
+        waiting, link.direct = link.direct, []
+        for each in waiting:
+            if not isinstance(each, DirectMissed) and not each.request_id:
+                self._dissolve(each)
+        for round_ in [each for each in self._open.values() if link in each.asked]:
+            self._has_answered(round_, link.node_id)
+            round_.refused[link.node_id] = FailureCode.INTERNAL
+            if round_.is_done:
+                self._request_hints(round_)
+            else:
+                self._go_on(round_, now)
+
+    def restart(self) -> None:
+        """Handle a change of the ring: answers given by the old one do not count any more."""
+        self._ways.clear()
+        for round_ in list(self._leaving):
+            self._dissolve(round_)
+        for round_ in list(self._open.values()):
+            self._continue_by_coordinator(round_)
+
+    def _dissolve(self, round_: "DirectRound") -> None:
+        """Hand an unsent round over to a coordinator."""
+        pieces, round_.pieces = round_.left(), []
+        self._has_left(round_)
+        self._pass_on(pieces)
+
+    def _has_left(self, round_: "DirectRound") -> None:
+        """Remove a round from the unsent ones, so that no operation joins it any more."""
+        self._leaving.pop(round_, None)
+        if self._gathering.get(round_.slot) is round_:
+            del self._gathering[round_.slot]
+
+
+def _body_bytes(operation: BatchOperation) -> int:
+    return len(operation.bodies[0]) if isinstance(operation, WriteOperation) else 0

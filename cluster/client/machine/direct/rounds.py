@@ -1,0 +1,421 @@
+"""The rounds of the direct path: requests to the owners of some keys, and their answers.
+
+A round is one request to each owner of some keys. The keys belong to operations of one key each, or
+all to one operation. Answers are counted by the same rules as in a coordinator,
+`core.replication.quorum`. The module `direct` decides which owners are asked and what happens to a
+round.
+"""
+
+from abc import ABC, abstractmethod
+from collections.abc import Collection, Sequence
+from itertools import chain
+from math import inf
+from typing import Any, Final, TypeAlias
+
+import attrs
+
+from cluster.client.machine.direct.cluster_clock import ClusterClock
+from cluster.client.machine.links import ClientLink
+from cluster.client.machine.operation import BatchOperation, DeleteOperation, WriteOperation, rows
+from cluster.core.messages.operations import (
+    DirectRead,
+    DirectWrite,
+    FailureCode,
+    ReplicaReadReply,
+    ReplicaWriteReply,
+)
+from cluster.core.replication.quorum import ReadRound, WriteRound
+from cluster.core.storage import record as rec
+from cluster.core.storage.clock import hlc_of, is_ballot
+from cluster.core.storage.memory.watermarks import is_watermark
+from cluster.core.values import COUNTER_BITS, BootId, NodeId, Stamp, quorum
+
+_UNFIT: Final = "the answer does not fit the request"
+
+KEYS_MAX: Final = 64
+"""Most keys of a round that several operations share."""
+
+_NEVER_HAS_IT: Final = frozenset((FailureCode.WARMING, FailureCode.INVALID, FailureCode.CLOCK_SKEW))
+"""Refusals after which an owner does not accept the record from a reader either, or has no vote."""
+
+Piece: TypeAlias = tuple[BatchOperation, Sequence[int]]
+"""Keys of an operation, by index."""
+
+
+@attrs.define(eq=False)
+class AnswerFindings:
+    """The result of an answer, by key.
+
+    Attributes:
+        settled: completed keys, with the stamp of the write or the records read.
+        again: keys to restamp, as an owner has a newer record.
+        above: the highest stamp of those newer records.
+        apart: keys that a coordinator has to complete.
+    """
+
+    settled: list[tuple[Piece, Any]] = attrs.field(factory=list)
+    again: list[Piece] = attrs.field(factory=list)
+    above: Stamp = b""
+    apart: list[Piece] = attrs.field(factory=list)
+
+
+@attrs.define(eq=False)
+class DirectRound(ABC):
+    """Operations of one kind and level on keys with the same owners."""
+
+    need: int
+    """How many owners have to answer."""
+    owners: tuple[NodeId, ...]
+    asked: tuple[ClientLink, ...]
+    """Links to the owners that are asked; for writes all of them."""
+    pieces: list[Piece] = attrs.field(factory=list)
+    """One piece for each key, or one for all keys."""
+    keys: set[bytes] = attrs.field(factory=set)
+    """The keys so far, while operations can join."""
+    slot: Any = None
+    """Type, level and owners, which all operations of the round have in common."""
+    size_bytes: int = 0
+    request_id: int = 0
+    """0: it was not sent yet."""
+    look_at: float = inf
+    """When the round counts as too slow."""
+    was_late: bool = False
+    """Whether it got more time, because this client had been too busy to read answers."""
+    waits_for: dict[NodeId, ClientLink] = attrs.field(factory=dict)
+    """Owners that have not answered yet, while callers wait for them."""
+    refused: dict[NodeId, int] = attrs.field(factory=dict)
+    """The `FailureCode` of each owner that gives no answer; `INTERNAL`: it may have executed the
+    request.
+    """
+
+    @property
+    def deadline(self) -> float:
+        """The latest deadline of its operations."""
+        pieces = self.pieces
+        if len(pieces) == 1:
+            return pieces[0][0].deadline
+        return max(operation.deadline for operation, _ in pieces)
+
+    @property
+    def is_leaving(self) -> bool:
+        """Whether it still has to be sent to an owner, behind larger messages."""
+        return any(self in link.direct for link in self.asked)
+
+    @property
+    def is_hopeless(self) -> bool:
+        """Whether it cannot complete any more, whatever the missing answers are."""
+        return False
+
+    @property
+    def is_doubtful(self) -> bool:
+        """Whether an owner may have executed the request without an answer."""
+        return FailureCode.INTERNAL in self.refused.values()
+
+    def fits(self, key: bytes, size_bytes: int, bytes_max: int) -> bool:
+        """Whether an operation on this key can join."""
+        return (
+            key not in self.keys
+            and len(self.keys) < KEYS_MAX
+            and self.size_bytes + size_bytes <= bytes_max
+        )
+
+    def join(self, operation: BatchOperation, size_bytes: int) -> None:
+        """Add an operation on one key."""
+        self.pieces.append((operation, (0,)))
+        self.keys.add(operation.keys[0])
+        self.size_bytes += size_bytes
+
+    @abstractmethod
+    def begin(self, request_id: int, at: Stamp) -> None:
+        """Prepare the round for sending; writes get this stamp."""
+
+    def column(self) -> list[bytes]:
+        """Return all keys, in the order of the pieces."""
+        return [key for operation, indices in self.pieces for key in rows(operation.keys, indices)]
+
+    def among(self, positions: Collection[int]) -> list[Piece]:
+        """Return the pieces for the keys at these positions."""
+        if len(self.pieces) > 1:
+            return [self.pieces[at] for at in positions]
+        operation, indices = self.pieces[0]
+        return [(operation, [indices[at] for at in positions])] if positions else []
+
+    def without(self, positions: Collection[int], size: int) -> list[Piece]:
+        """Return the pieces for all other keys; `size` is the number of keys."""
+        if not positions:
+            return self.pieces
+        return self.among([at for at in range(size) if at not in positions])
+
+    @property
+    def is_done(self) -> bool:
+        """Whether every caller has its outcome, so that only stragglers are missing."""
+        return False
+
+    @property
+    @abstractmethod
+    def is_over(self) -> bool:
+        """Whether there is no answer left to wait for."""
+
+    @abstractmethod
+    def message(self, heard: int) -> DirectWrite | DirectRead:
+        """Return the request for an owner; `heard` is the sum of the boots that it has reported."""
+
+    @abstractmethod
+    def take(
+        self, node: NodeId, reply: Any, clock: ClusterClock, now: float
+    ) -> AnswerFindings | None:
+        """Count the answer of an owner; returns what follows from it, None: nothing.
+
+        Raises:
+            ValueError: the answer does not fit the request.
+        """
+
+    @abstractmethod
+    def void(self, node: NodeId, boot: BootId) -> bool:
+        """Remove the answer of a boot older than this; returns whether it had counted."""
+
+    def left(self) -> list[Piece]:
+        """Return the pieces that have no outcome yet and wait for this round."""
+        return [piece for piece in self.pieces if not piece[0].done]
+
+    def untry(self) -> None:  # noqa: B027 - reads need nothing undone
+        """Forget the stamp of a write that no owner has stored."""
+
+    def missed(self) -> tuple[ClientLink | None, list[ClientLink], list[bytes]]:
+        """Return an owner that can keep hints, the owners that missed a write, and its keys."""
+        return None, [], []
+
+
+@attrs.define(eq=False)
+class DirectWrites(DirectRound):
+    """A round that writes records to all owners."""
+
+    count: WriteRound = attrs.field(init=False)
+    _last: DirectWrite | None = attrs.field(init=False, default=None)
+    _above: Stamp = attrs.field(init=False, default=b"")
+    """The highest stamp that an owner holds instead of a record."""
+
+    def begin(self, request_id: int, at: Stamp) -> None:
+        """Prepare the round for sending; see `DirectRound`."""
+        self.request_id = request_id
+        records: list[bytes] = []
+        for operation, indices in self.pieces:
+            records += _records_of(operation, indices, at)
+            operation.try_with(at, indices)
+        keys = self.column()
+        self.count = WriteRound(
+            request_id, self.owners, self.need, fixed=False, keys=keys, records=records
+        )
+
+    @property
+    def is_done(self) -> bool:
+        """Whether every caller has its outcome, so that only stragglers are missing."""
+        return self.count.done
+
+    @property
+    def is_over(self) -> bool:
+        """Whether there is no answer left to wait for."""
+        count = self.count  # recovering owners store it, but have no vote
+        return count.done and (count.delivered or len(count.moved) == len(count.keys))
+
+    def message(self, heard: int) -> DirectWrite:
+        """Return the request for an owner.
+
+        All owners that reported the same boots get the same object, which is encoded once.
+        """
+        count, last = self.count, self._last
+        if last is None or last.heard != heard:
+            deadline = self.deadline
+            last = DirectWrite(self.request_id, deadline, count.keys, count.records, heard)
+            self._last = last
+        return last
+
+    def take(
+        self, node: NodeId, reply: Any, _clock: ClusterClock, _now: float
+    ) -> AnswerFindings | None:
+        """Count an acknowledgement."""
+        count = self.count
+        if type(reply) is not ReplicaWriteReply:
+            raise ValueError(_UNFIT)
+        if not (reply.higher or reply.warming or count.refusals or count.unsure or count.moved):
+            was_done = count.done
+            count.ack(node, reply.boot)
+            if was_done or not count.done:
+                return None
+            stamp = rec.stamp_of(count.records[0])
+            return AnswerFindings([(piece, stamp) for piece in self.pieces])
+        higher, was_done, findings = dict(reply.higher), count.done, AnswerFindings()
+        if not all(0 <= at < len(count.keys) for at in higher):
+            raise ValueError(_UNFIT)
+        self._above = max(self._above, *higher.values(), b"")
+        again: list[int] = []
+        if reply.warming:
+            count.ack_without_vote(node, reply.boot)
+        else:
+            registers = {at for at, held in higher.items() if is_ballot(held)}
+            again = count.remove_keys(registers)
+            count.ack(node, reply.boot, [at for at in higher if at not in registers])
+        if count.is_refused and not count.done:
+            unsure = (n for n, code in self.refused.items() if code not in _NEVER_HAS_IT)
+            again += count.decide({*self.waits_for, *unsure})
+        if again:
+            findings.again, findings.above = self.among(again), self._above
+        if count.done and not was_done and len(count.moved) < len(count.keys):
+            stamp = rec.stamp_of(count.records[0])
+            done = self.without(count.moved, len(count.keys))
+            findings.settled = [(piece, stamp) for piece in done]
+        return findings
+
+    def void(self, node: NodeId, boot: BootId) -> bool:
+        """Remove the acknowledgement of an older boot."""
+        return self.count.void(node, boot)
+
+    def left(self) -> list[Piece]:
+        """Return the pieces that wait for this round; see `DirectRound`."""
+        if not self.request_id:
+            return DirectRound.left(self)
+        if self.count.done:
+            return []
+        pieces = self.without(self.count.moved, len(self.count.keys))
+        return [piece for piece in pieces if not piece[0].done]
+
+    def untry(self) -> None:
+        """Forget the stamp of a write that no owner has stored."""
+        for operation, indices in self.left():
+            operation.untry(indices)
+
+    def missed(self) -> tuple[ClientLink | None, list[ClientLink], list[bytes]]:
+        """Return which owner can keep hints for which others; see `DirectRound`."""
+        count = self.count
+        having = [each for each in self.asked if count.is_held_by_all((each.node_id,))]
+        keeper = next((each for each in having if each.is_up), None)
+        return keeper, [each for each in self.asked if each not in having], count.remaining()[0]
+
+
+@attrs.define(eq=False)
+class DirectReads(DirectRound):
+    """A round that reads keys from only as many owners as are needed."""
+
+    answers: dict[NodeId, ReplicaReadReply] = attrs.field(init=False, factory=dict)
+    _column: list[bytes] = attrs.field(init=False, factory=list)
+    _last: DirectRead | None = attrs.field(init=False, default=None)
+
+    def begin(self, request_id: int, _at: Stamp) -> None:
+        """Prepare the round for sending."""
+        self.request_id = request_id
+        silent_node = self.asked[0].node_id
+        for operation, _ in self.pieces:
+            operation.silent_node = silent_node  # for the error if there is no answer in time
+        self._column = self.column()
+
+    @property
+    def is_over(self) -> bool:
+        """Whether there is no answer left to wait for."""
+        return len(self.answers) >= self.need
+
+    @property
+    def is_hopeless(self) -> bool:
+        """Whether one of the owners gives no answer: no more were asked than are needed."""
+        return bool(self.refused)
+
+    def message(self, heard: int) -> DirectRead:
+        """Return the request for an owner.
+
+        All owners that reported the same boots get the same object, which is encoded once.
+        """
+        last = self._last
+        if last is None or last.heard != heard:
+            last = self._last = DirectRead(self.request_id, self.deadline, self._column, heard)
+        return last
+
+    def take(
+        self, node: NodeId, reply: Any, clock: ClusterClock, now: float
+    ) -> AnswerFindings | None:
+        """Count an answer; the last one that is needed determines the outcome."""
+        answers, size = self.answers, len(self._column)
+        if type(reply) is not ReplicaReadReply or not _fits(reply, size):
+            raise ValueError(_UNFIT)
+        if node in answers:
+            return None
+        answers[node] = reply
+        if len(answers) < self.need:
+            return None
+        if self._is_agreed(reply):
+            pieces, records = self.pieces, reply.records
+            shown = [records] if len(pieces) == 1 else [[record] for record in records]
+            return AnswerFindings(list(zip(pieces, shown, strict=True)))
+        wall_ms = clock.wall_ms(now)
+        newest, apart = self._compare(wall_ms)
+        seen = [_seen(record, wall_ms) for at, record in enumerate(newest) if at not in apart]
+        shown = [seen] if len(self.pieces) == 1 else [[record] for record in seen]
+        settled = list(zip(self.without(apart, size), shown, strict=False))
+        return AnswerFindings(settled, apart=self.among(sorted(apart)))
+
+    def _is_agreed(self, last: ReplicaReadReply) -> bool:
+        """Whether all owners returned the same ordinary values, so that no comparison is needed."""
+        records, indices = last.records, last.indices
+        if len(records) < len(self._column) or not rec.are_plain(records):
+            return False
+        for each in self.answers.values():
+            if each.records != records or each.indices != indices or each.promised or each.left_out:
+                return False
+        return True
+
+    def _compare(self, wall_ms: int) -> tuple[list[bytes | None], set[int]]:
+        """Return the newest record of each key, and the positions that need a coordinator."""
+        majority = quorum(len(self.owners))
+        count = ReadRound(
+            self.request_id, self.owners, self.need, majority, None, keys=self._column
+        )
+        for node, each in self.answers.items():
+            count.answer(node, each.boot, each.covered, each.indices, each.records, each.promised)
+            if each.left_out:
+                count.note_left_out(each.left_out, wall_ms)
+        outcome = count.resolve()
+        differing = chain(*outcome.write_back.values(), *outcome.repair.values())
+        return outcome.records, {*outcome.unsettled, *differing}
+
+    def void(self, node: NodeId, boot: BootId) -> bool:
+        """Remove the answer of an older boot."""
+        answer = self.answers.get(node)
+        if answer is None or answer.boot >= boot:
+            return False
+        del self.answers[node]
+        return True
+
+
+def _records_of(operation: BatchOperation, indices: Sequence[int], at: Stamp) -> list[bytes]:
+    """Make the records to write; a coordinator that continues with this stamp makes the same."""
+    if isinstance(operation, WriteOperation):
+        bodies, ttl_ms = rows(operation.bodies, indices), operation.ttl_ms
+        if not ttl_ms:
+            return [at + body for body in bodies]
+        expiry_ms = (hlc_of(at) >> COUNTER_BITS) + ttl_ms
+        return [rec.make(at, body, expiry_ms) for body in bodies]
+    assert isinstance(operation, DeleteOperation), "no other one writes"
+    return [rec.tombstone(at)] * len(indices)
+
+
+def _seen(record: bytes | None, wall_ms: int) -> bytes | None:
+    """Return a record as a caller sees it."""
+    if record is None or is_watermark(record):
+        return None
+    return rec.as_seen(record, wall_ms)
+
+
+def _fits(reply: ReplicaReadReply, size: int) -> bool:
+    """Whether a reply is complete for this number of keys, and its owner has a vote."""
+    return (
+        reply.covered == size
+        and not reply.warming
+        and len(reply.indices) == len(reply.records)
+        and _are_below(size, reply.indices)
+        and (not reply.promised or _are_below(size, reply.promised))
+        and min({len(each) for each in reply.records if each is not None}, default=inf)
+        >= rec.HEADER_BYTES
+    )
+
+
+def _are_below(size: int, positions: Collection[int]) -> bool:
+    """Whether all positions are valid for this number of keys."""
+    return not positions or (min(positions) >= 0 and max(positions) < size)

@@ -1,0 +1,1 @@
+"""Requests that wait for their answers: bundles, retries, refusals and deadlines."""

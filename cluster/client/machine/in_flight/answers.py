@@ -1,0 +1,358 @@
+"""Matches the answers of nodes to requests, and interprets them.
+
+`Answers` finds the request that an answer belongs to: a part, a bundle of parts, a retry, or none
+if no caller waits any more. `ReplyHandler` turns successful answers into the outcomes of the
+operation. Refused keys go back to `operations_in_flight`.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+from cluster.client.machine.in_flight.bundles import Bundle, apart
+from cluster.client.machine.in_flight.operations import OperationsInFlight
+from cluster.client.machine.in_flight.refusals import (
+    BEFORE_A_LOOK,
+    ONE_IS_BAD,
+    RefusedKey,
+    left_out,
+    refusal_of,
+    without_key,
+)
+from cluster.client.machine.links import ClientLink
+from cluster.client.machine.operation import AtomicOperation, NodePart, TouchOperation
+from cluster.client.machine.seen_stamps import SeenStamps
+from cluster.core.messages.operations import (
+    Atomic,
+    AtomicKind,
+    AtomicReply,
+    Delete,
+    Expire,
+    Failure,
+    FailureCode,
+    Read,
+    ReadReply,
+    Refused,
+    Touch,
+    TouchReply,
+    Write,
+    WriteReply,
+)
+from cluster.core.storage.clock import STAMP_BYTES
+from cluster.core.storage.record import HEADER_BYTES
+from cluster.core.values import Level
+from cluster.errors import ProtocolError
+from cluster.wire.control import ControlReply, ControlRequest
+
+GOODBYE_ID: Final = 0
+"""The request id of the last message of a node on its clean shutdown; no request has this id."""
+
+REPLY_TYPES: Final = frozenset(
+    {WriteReply, ReadReply, TouchReply, AtomicReply, Refused, ControlReply}
+)
+_NAMES_CONTENDED: Final = frozenset({WriteReply, ReadReply, TouchReply})
+
+
+class Answers:
+    """Handles every answer.
+
+    Args:
+        session: remembers the stamps that this session has seen.
+        operations: the operations in flight.
+        on_close: called with a link and the reason if its node sent an invalid answer.
+        on_refused: called with a link, the refusals of its node, and the time.
+        on_goodbye: called with a link whose node shuts down cleanly, its message, and the time.
+        on_contended: called with keys that a node had to take over from another coordinator, and
+            the time.
+    """
+
+    def __init__(
+        self,
+        session: SeenStamps,
+        operations: OperationsInFlight,
+        *,
+        on_close: Callable[[ClientLink, str], None],
+        on_refused: Callable[[ClientLink, list[RefusedKey], float], None],
+        on_goodbye: Callable[[ClientLink, str, float], None],
+        on_contended: Callable[[Sequence[bytes], float], None],
+    ) -> None:
+        self.late = 0
+        """Answers for which no caller waited any more."""
+        self._replies = ReplyHandler(session)
+        self._operations = operations
+        self._requests = operations.requests
+        self._on_close = on_close
+        self._on_refused = on_refused
+        self._on_goodbye = on_goodbye
+        self._on_contended = on_contended
+
+    def take(self, link: ClientLink, reply: Any, epoch: int, now: float) -> None:
+        """Handle an answer from a frame that has the epoch of the node's ring."""
+        request_id = reply.request_id
+        bundle = self._requests.bundles.find(request_id)
+        if type(reply) is Refused:
+            if request_id == GOODBYE_ID:
+                self._on_goodbye(link, reply.message, now)
+                return
+            if reply.code in BEFORE_A_LOOK:
+                parts = self._requests.waiting_for(request_id) if bundle is None else bundle.members
+                refusal = refusal_of(0, reply)
+                if self._operations.repeat_refused(parts, refusal, now):
+                    self._on_refused(link, [refusal], now)
+                    return
+            if bundle is not None and reply.code in ONE_IS_BAD:
+                self._requests.take_apart(bundle.members)
+                return
+        elif type(reply) in _NAMES_CONTENDED and reply.contended:
+            keys = self._requests.keys_of(request_id)
+            self._on_contended([keys[at] for at in reply.contended if at < len(keys)], now)
+        if bundle is None:
+            self._answer_part(link, request_id, reply, epoch, now)
+        else:
+            self._answer_bundle(link, bundle, reply, epoch, now)
+
+    def _answer_bundle(
+        self, link: ClientLink, bundle: Bundle, reply: Any, epoch: int, now: float
+    ) -> None:
+        try:
+            replies = apart(bundle, reply)
+        except ProtocolError as error:
+            text = f"node {link.node_id} answered a bundle: {error}"
+            self._on_close(link, text)
+            failed = Refused(bundle.request_id, FailureCode.INTERNAL, text)
+            replies = [(part, failed) for part in bundle.members]
+        # If some keys were answered, "overloaded" means that there was no room for the others in
+        # the reply.
+        full = type(reply) is ReadReply and len(reply.failures) < len(bundle.keys)
+        for part, its_reply in replies:
+            self._answer_part(link, part.request_id, its_reply, epoch, now, full=full)
+
+    def _answer_part(
+        self,
+        link: ClientLink,
+        request_id: int,
+        reply: Any,
+        epoch: int,
+        now: float,
+        *,
+        full: bool = False,
+    ) -> None:
+        part = self._requests.answered(request_id)
+        if part is None:
+            self.late += 1
+            return
+        operation = part.operation
+        operation.epoch = epoch
+        try:
+            refusals = self._replies.settle(part, reply)
+        except ProtocolError as error:
+            self._on_close(link, str(error))
+            code = FailureCode.INTERNAL
+            refusals = [RefusedKey(index, code, str(error)) for index in part.all_indices()]
+        if refusals:
+            if full:
+                refusals = [left_out(refusal) for refusal in refusals]
+            self._on_refused(link, refusals, now)
+            self._operations.refused(part, refusals, now)
+            return
+        self._operations.budget.successes += 1
+        if not operation.open:
+            self._operations.concluded(operation)
+
+
+class ReplyHandler:
+    """Turns answers into outcomes of operations, and updates the session's seen stamps."""
+
+    def __init__(self, session: SeenStamps) -> None:
+        self._session = session
+        self._rules: dict[
+            type[Any], tuple[tuple[type[Any], ...], Callable[..., list[RefusedKey]]]
+        ] = {
+            WriteReply: ((Write, Delete), self._wrote),
+            ReadReply: ((Read,), self._read),
+            TouchReply: ((Touch, Expire), self._touched),
+            AtomicReply: ((Atomic,), self._decided),
+            Refused: ((Write, Delete, Read, Touch, Expire, Atomic, ControlRequest), _refused),
+            ControlReply: ((ControlRequest,), _control),
+        }
+
+    def settle(self, part: NodePart, reply: Any) -> list[RefusedKey]:
+        """Set the outcomes of an operation from an answer.
+
+        Returns:
+            The keys that were refused; empty if every key of the part has its outcome now.
+
+        Raises:
+            ProtocolError: the answer does not fit the request. No outcome was set.
+        """
+        requests, rule = self._rules[type(reply)]
+        if type(part.message) not in requests:
+            raise _unfit(part, reply)
+        return rule(part, reply)
+
+    def _wrote(self, part: NodePart, reply: WriteReply) -> list[RefusedKey]:
+        operation, keys = part.operation, part.message.keys  # type: ignore[union-attr] # Write or Delete
+        if reply.failures or reply.restamped:
+            return self._wrote_in_part(part, keys, reply)
+        if len(reply.stamp) != STAMP_BYTES:
+            raise _unfit(part, reply)
+        stamp = reply.stamp
+        deleted = type(part.message) is Delete
+        self._session.wrote(keys, stamp, getattr(part.message, "ttl_ms", 0), deleted=deleted)
+        if part.indices is None:
+            operation.outcomes = [stamp] * len(keys)
+            operation.open = 0
+            return []
+        operation.set_same_outcome(part.indices, stamp)
+        return []
+
+    def _wrote_in_part(
+        self, part: NodePart, keys: list[bytes], reply: WriteReply
+    ) -> list[RefusedKey]:
+        failures = _failures(part, reply, len(keys))
+        stamps = dict(reply.restamped)
+        deleted, ttl_ms = type(part.message) is Delete, getattr(part.message, "ttl_ms", 0)
+        for position, key in enumerate(keys):
+            stamp = stamps.get(position, reply.stamp)
+            if position in failures:
+                continue
+            if len(stamp) != STAMP_BYTES:
+                raise _unfit(part, reply)
+            self._session.wrote([key], stamp, ttl_ms, deleted=deleted)
+            part.operation.set_outcome(part.index_of(position), stamp)
+        return list(failures.values())
+
+    def _read(self, part: NodePart, reply: ReadReply) -> list[RefusedKey]:
+        operation, keys = part.operation, part.message.keys  # type: ignore[union-attr] # a Read
+        records = reply.records
+        if len(records) != len(keys):
+            raise _unfit(part, reply)
+        for record in records:
+            if record is not None and len(record) < HEADER_BYTES:
+                raise _unfit(part, reply)
+        operation.asked, operation.answered = reply.asked, reply.answered
+        if reply.failures or operation.level is Level.ONE:
+            return self._read_in_part(part, keys, reply)
+        self._session.read(keys, records)
+        if part.indices is None:
+            operation.outcomes = records
+            operation.open = 0
+            return []
+        operation.set_outcomes(part.indices, records)
+        return []
+
+    def _read_in_part(
+        self, part: NodePart, keys: list[bytes], reply: ReadReply
+    ) -> list[RefusedKey]:
+        refusals = _failures(part, reply, len(keys))
+        check_age = part.operation.level is Level.ONE
+        for position, key in enumerate(keys):
+            if position in refusals:
+                continue
+            record = reply.records[position]
+            index = part.index_of(position)
+            if check_age and self._is_older(part, index, record, reply.whole_since_ms):
+                refusals[position] = self._too_old(part, index)
+            else:
+                self._session.read([key], [record])
+                part.operation.set_outcome(index, record)
+        if len(refusals) == len(keys):
+            return list(refusals.values())
+        return [left_out(refusal) for refusal in refusals.values()]
+
+    def _is_older(self, part: NodePart, index: int, record: bytes | None, since_ms: int) -> bool:
+        """Whether a record is older than what this session has seen."""
+        session, sought = self._session, part.operation.sought
+        key = part.operation.keys[index]
+        if not session.is_stale(key, record):
+            return False
+        if not sought or index not in sought:
+            return True
+        if record is not None:
+            return not session.has_changed_level(key, record)
+        return not session.was_forgotten(key, sought[index], since_ms)
+
+    def _too_old(self, part: NodePart, index: int) -> RefusedKey:
+        key = part.operation.keys[index]
+        text = (
+            f"a read at ONE: node {part.link.node_id} answered something older than this session "
+            "has seen, as all that were asked; use QUORUM or try again"
+        )
+        return RefusedKey(index, None, text, mark=self._session.mark_of(key))
+
+    def _touched(self, part: NodePart, reply: TouchReply) -> list[RefusedKey]:
+        operation, keys = part.operation, part.message.keys  # type: ignore[union-attr] # Touch or Expire
+        if len(reply.stamps) != len(keys) or any(
+            len(stamp) not in (0, STAMP_BYTES) for stamp in reply.stamps
+        ):
+            raise _unfit(part, reply)
+        failures = _failures(part, reply, len(keys))
+        if operation.level is Level.ONE:
+            sought = operation.sought or ()  # all owners were asked for these
+            for position, stamp in enumerate(reply.stamps):
+                index = part.index_of(position)
+                if position in failures or index in sought:
+                    continue
+                if self._session.is_stale(keys[position], stamp or None):
+                    failures[position] = self._too_old(part, index)
+        if isinstance(operation, TouchOperation):
+            done = [b"" if at in failures else stamp for at, stamp in enumerate(reply.stamps)]
+            self._session.touched(keys, done, operation.ttl_ms)
+        for position, stamp in enumerate(reply.stamps):
+            if position not in failures:
+                operation.set_outcome(part.index_of(position), stamp)
+        return list(failures.values())
+
+    def _decided(self, part: NodePart, reply: AtomicReply) -> list[RefusedKey]:
+        operation, keys = part.operation, part.message.keys  # type: ignore[union-attr] # an Atomic
+        assert isinstance(operation, AtomicOperation), "only these make an Atomic"
+        if not len(reply.stamps) == len(reply.records) == len(keys):
+            raise _unfit(part, reply)
+        outcomes = list(zip(reply.stamps, reply.records, strict=True))
+        for stamp, record in outcomes:
+            if len(stamp) not in (0, STAMP_BYTES) or (
+                record is not None and len(record) < HEADER_BYTES
+            ):
+                raise _unfit(part, reply)
+        failures = _failures(part, reply, len(keys))
+        deleted = operation.kind is AtomicKind.DELETE
+        for position, (stamp, record) in enumerate(outcomes):
+            if position in failures:
+                continue
+            if stamp and record is None:
+                self._session.wrote([keys[position]], stamp, operation.ttl_ms, deleted=deleted)
+            elif stamp or operation.kind is not AtomicKind.COMMAND:  # else they are mere answers
+                self._session.read([keys[position]], [record])
+            operation.set_outcome(part.index_of(position), (stamp, record))
+        return list(failures.values())
+
+
+def _refused(part: NodePart, reply: Refused) -> list[RefusedKey]:
+    return [refusal_of(index, reply) for index in part.all_indices()]
+
+
+def _control(part: NodePart, reply: ControlReply) -> list[RefusedKey]:
+    part.operation.set_outcome(0, reply.body)
+    return []
+
+
+def _failures(
+    part: NodePart, reply: WriteReply | ReadReply | TouchReply | AtomicReply, keys: int
+) -> dict[int, RefusedKey]:
+    """Return the refused keys of a part by their position in it."""
+    failures: dict[int, RefusedKey] = {}
+    for failure in reply.failures:
+        if not 0 <= failure.index < keys:
+            raise _unfit(part, reply)
+        failures[failure.index] = _refusal(part, failure)
+    return failures
+
+
+def _refusal(part: NodePart, failure: Failure) -> RefusedKey:
+    return RefusedKey(part.index_of(failure.index), failure.code, without_key(failure.message))
+
+
+def _unfit(part: NodePart, reply: Any) -> ProtocolError:
+    return ProtocolError(
+        f"node {part.link.node_id} answered a {type(part.message).__name__} with a "
+        f"{type(reply).__name__} that does not fit it"
+    )

@@ -1,0 +1,150 @@
+"""The errors for requests without an answer: what happened, at which level, and what to do.
+
+Programs write these errors into their logs, and a key may contain the id of a user's session, which
+is enough to log in. So no message contains a key. The caller knows it, and a `BatchError` has the
+errors by key.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from cluster.client.machine.in_flight.refusals import RefusedKey
+from cluster.client.machine.links import NotAccepted
+from cluster.client.machine.operation import (
+    AtomicOperation,
+    BatchOperation,
+    ControlOperation,
+    NodePart,
+)
+from cluster.errors import ClusterError, Overloaded, Timeout, Unauthorized, Unavailable
+
+_VERBS: Final = {"read": "get", "write": "set"}
+"""Method names of the client that differ from the message names."""
+
+_UNKNOWN: Final = "whether it took effect is unknown: read it back or repeat it"
+
+_SILENCE: Final = ("connection refused", "no answer", "timed out")
+"""Parts of the reasons for which no node may run at an address. Other reasons name their cause."""
+
+
+def no_answer(part: NodePart, why: str, failures: str) -> Timeout:
+    """The error if a node got the request and gave no answer.
+
+    The node may not accept this client any more; then the text says so.
+    """
+    operation = part.operation
+    unknown = "" if operation.moves_freely else f"; {_UNKNOWN}"
+    had_it = f"while node {part.link.node_id} had it and gave no answer"
+    if type(failures) is NotAccepted:
+        had_it += f" ({failures})"
+    return Timeout(f"{_shown(operation, part.all_indices())}: {why} {had_it}{unknown}")
+
+
+def lost_with_boot(part: NodePart) -> Timeout:
+    """The error if a node has restarted, or may have forgotten the request since."""
+    what = _shown(part.operation, part.all_indices())
+    why = "restarted while it had it, or was out of reach for too long"
+    return Timeout(f"{what}: node {part.link.node_id} {why}; {_UNKNOWN}")
+
+
+def refused_repeat(part: NodePart, said: str) -> Timeout:
+    """The error if a node may have executed a request, and refuses the retry."""
+    what = _shown(part.operation, part.all_indices())
+    silence = f"node {part.link.node_id} gave no answer and refused the repeat"
+    return Timeout(f"{what}: {silence} ({said}); {_UNKNOWN}")
+
+
+def may_be_done(operation: BatchOperation, indices: Sequence[int], why: str) -> Timeout:
+    """The error if owners got a write directly, and no coordinator can tell its outcome."""
+    return Timeout(f"{_shown(operation, indices)}: owners were asked, then {why}; {_UNKNOWN}")
+
+
+def error_of(operation: BatchOperation, refusal: RefusedKey) -> ClusterError:
+    """The error for a key that was refused and will not be retried."""
+    if refusal.index in operation.tried:
+        return may_be_done(operation, (refusal.index,), refusal.message)
+    if refusal.code is None or not operation.sought or refusal.index not in operation.sought:
+        return refusal.error()
+    return Unavailable(
+        f"{_shown(operation, (refusal.index,))}: all nodes that were asked answered something "
+        "older than this session has seen, and whether it was forgotten is not to be found out: "
+        f"{refusal.message}; use QUORUM or try again"
+    )
+
+
+def nowhere_to_ask(
+    operation: BatchOperation, indices: Sequence[int], why: str, failures: str
+) -> ClusterError:
+    """The error for keys that no node has, and that no node can have executed before."""
+    if indices[0] in operation.tried:
+        return may_be_done(operation, indices, why)
+    what = _shown(operation, indices)
+    if operation.silent_node and type(failures) is not NotAccepted:
+        return Timeout(f"{what}: {why}; node {operation.silent_node} gave no answer before")
+    if isinstance(operation, ControlOperation) and operation.node is not None:
+        return Unavailable(f"{what}: {why}, and no node {operation.node!r:.80} was connected")
+    if not failures:
+        return Unavailable(f"{what}: {why} before it could be sent: too many calls at once")
+    return _unreachable(f"{what}: {why} before a node could be asked; {failures}", failures)
+
+
+def all_away(operation: BatchOperation, indices: Sequence[int], failures: str) -> ClusterError:
+    """The error if no node can be reached at any address, and no node has the keys."""
+    if indices[0] in operation.tried:
+        return may_be_done(operation, indices, f"no node could be reached: {failures}")
+    what = _shown(operation, indices)
+    if operation.silent_node and type(failures) is not NotAccepted:
+        return Timeout(f"{what}: node {operation.silent_node} gave no answer; no other: {failures}")
+    return _unreachable(f"{what}: no node can be reached: {failures}", failures)
+
+
+def too_silent(operation: BatchOperation, indices: Sequence[int], silent_s: float) -> ClusterError:
+    """The error if the nodes that are needed have not answered earlier calls, either."""
+    why = f"too few nodes have answered anything for {silent_s:.1f} s"
+    if indices[0] in operation.tried:
+        return may_be_done(operation, indices, why)
+    return Unavailable(f"{_shown(operation, indices)}: {why}; nothing was done")
+
+
+def not_known(
+    operation: BatchOperation, indices: Sequence[int], nodes: Sequence[str]
+) -> ClusterError:
+    """The error if all connected nodes run a release without this operation."""
+    what, names = _shown(operation, indices), ", ".join(nodes)
+    if indices[0] in operation.tried:
+        return may_be_done(operation, indices, f"{names} could not go on: an older release")
+    return Unavailable(f"{what}: {names} run an older release, which cannot do that: upgrade them")
+
+
+def too_many(in_flight: int) -> Overloaded:
+    """The error if this client has reached its limit of operations in flight."""
+    return Overloaded(
+        f"{in_flight} operations are in flight, the most this client allows: let fewer tasks call "
+        "at once, or use get_many and set_many"
+    )
+
+
+def _shown(operation: BatchOperation, indices: Sequence[int]) -> str:
+    name = type(operation).__name__.removesuffix("Operation").lower()
+    verb = _VERBS.get(name, name)
+    if isinstance(operation, AtomicOperation):
+        verb = operation.kind.verb
+    several = f" of {len(indices)} keys" if len(indices) > 1 else ""
+    return f"{verb}{several} at {operation.level.name}"
+
+
+def no_node(failures: str, waited_s: float | None) -> ClusterError:
+    """The error if a client cannot connect; `waited_s` is None if all nodes have refused it."""
+    within = "" if waited_s is None else f" within {waited_s:g} s"
+    check = "; check that a node runs there" if is_silence(failures) else ""
+    return _unreachable(f"no node took this client{within}; {failures}{check}", failures)
+
+
+def is_silence(failures: str) -> bool:
+    """Whether there may be no node at one of the addresses that failed."""
+    return any(reason in failures.lower() for reason in _SILENCE)
+
+
+def _unreachable(text: str, failures: str) -> ClusterError:
+    """Make the error for an unreachable cluster, or for nodes that do not accept the client."""
+    return (Unauthorized if type(failures) is NotAccepted else Unavailable)(text)

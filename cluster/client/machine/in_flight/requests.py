@@ -1,0 +1,284 @@
+"""The requests in flight by id, and operations and retries by time.
+
+* `Requests` has the parts that were sent to nodes or wait to be sent. A part stays until it is
+  answered, replaced or given up. It keeps its id for all that time, so that its node recognises a
+  retry. Parts to send wait in the outbox of their link; small ones are bundled when they leave.
+* `Deadlines` has the operations by deadline. By far most of them complete long before it. So a new
+  one is only appended to a list, and the ones still open at the next check move to a heap. Neither
+  grows beyond twice the operations in flight, since completed ones are removed.
+* `DelayedRetries` has refused requests that wait for their retry.
+
+This module does not decide which node is asked, or what an answer means.
+"""
+
+import heapq
+import random
+from collections.abc import Callable, Iterator, Sequence
+from itertools import count
+from math import inf
+from typing import Final, Generic, TypeVar
+
+from cluster.client.machine.in_flight.bundles import Bundles
+from cluster.client.machine.links import ClientLink, LinkState
+from cluster.client.machine.operation import BatchOperation, NodePart, Request
+from cluster.client.machine.output import Actions
+from cluster.core.backoff import RetryDelays
+from cluster.core.values import Level
+
+GATHERED_FROM: Final = 3
+"""While a node has this many requests to answer, further ones at level LINEARIZABLE wait for its
+next answer.
+"""
+
+WAITING_MAX: Final = 32
+TOGETHER_MAX: Final = 64
+"""Requests at level LINEARIZABLE leave without waiting once `WAITING_MAX` are in the outbox, and a
+frame has at most `TOGETHER_MAX` of them. So the node works on some while the client is busy with
+others; otherwise one of the two would always be idle.
+"""
+
+SWEEP_SLACK: Final = 16
+"""Completed operations that may always stay in a list. They are few, so that their memory is reused
+while it is still in the processor's cache.
+"""
+
+RETRY_BACKOFF_FIRST_S: Final = 0.02
+RETRY_BACKOFF_MAX_S: Final = 1.0
+
+T = TypeVar("T")
+
+
+class Requests:
+    """Every part in flight.
+
+    Args:
+        actions: get the addresses of links whose outbox is no longer empty.
+    """
+
+    def __init__(self, actions: Actions) -> None:
+        self.bundles: Final = Bundles(self.new_id)
+        self.last_id = 0
+        """Id of the last request; 0: there was none."""
+        self._actions = actions
+        self._parts: dict[int, NodePart] = {}
+        """The parts by request id, in rising order: an id is added only once."""
+
+    def __contains__(self, part: NodePart) -> bool:
+        return part.request_id in self._parts
+
+    def add(
+        self,
+        operation: BatchOperation,
+        indices: Sequence[int] | None,
+        link: ClientLink,
+        tried: tuple[int, ...],
+    ) -> None:
+        """Make a request to a node for some keys of an operation, or for all (None)."""
+        self.last_id = request_id = self.last_id + 1
+        message = operation.request(request_id, indices)
+        part = self._parts[request_id] = NodePart(
+            request_id, operation, indices, message, link, tried
+        )
+        operation.request_ids += (request_id,)
+        self.put(part)
+
+    def put(self, part: NodePart) -> None:
+        """Put a part into the outbox of its link, to be sent at once or after the next answer.
+
+        At level LINEARIZABLE each key has one coordinator. If callers use many keys, each answer
+        triggers requests to all nodes, and without waiting most frames would have only one or two
+        requests.
+        """
+        link = part.link
+        link.outbox.append(part.request_id)
+        can_wait = part.operation.level is Level.LINEARIZABLE and len(link.outbox) < WAITING_MAX
+        if not (can_wait and link.outstanding >= GATHERED_FROM) or link.is_late or link.silent:
+            self.send_now(link)
+
+    def send_now(self, link: ClientLink) -> None:
+        """Tell the driver to send the outbox of a link now."""
+        if not link.gathering and not link.writing:
+            link.gathering = self._actions.dirty = True
+            self._actions.flushes.append(link.address)
+
+    def fetch(self, link: ClientLink, now: float) -> list[Request]:
+        """Take the requests from a link's outbox, to be sent now."""
+        known = self._parts
+        parts = [known[request_id] for request_id in link.outbox if request_id in known]
+        link.outbox = []
+        if not parts:
+            return []
+        if len(parts) > TOGETHER_MAX and parts[0].operation.level is Level.LINEARIZABLE:
+            link.outbox = [part.request_id for part in parts[TOGETHER_MAX:]]
+            del parts[TOGETHER_MAX:]
+        for part in parts:
+            part.sent = part.on_wire = True
+        link.outstanding += len(parts)
+        link.unanswered_since = min(link.unanswered_since, now)
+        if len(parts) == 1 and not parts[0].bundle_id:
+            requests = [parts[0].message]
+        else:
+            requests = self.bundles.pack(parts, now, link.bundle_bytes_max)
+        link.unsettled += len(requests)
+        return requests
+
+    def take_back(self, part: NodePart) -> None:
+        """Mark a part as no longer sent, although it was not answered."""
+        if part.on_wire:
+            part.on_wire = False
+            part.link.outstanding -= 1
+
+    def take_apart(self, parts: Sequence[NodePart]) -> None:
+        """Send the parts of a bundle that was certainly not executed again, each on its own.
+
+        The node has not seen the parts' own ids, so they can be used.
+        """
+        for part in [part for part in parts if part in self]:
+            if part.bundle_id:
+                self.bundles.remove(part)
+            self.take_back(part)
+            part.operation.alone = True
+            part.sent = False
+            part.repeat_until = None
+            self.put(part)
+
+    def answered(self, request_id: int) -> NodePart | None:
+        """Remove and return the part that an answer belongs to; None if no caller waits for it."""
+        part = self._parts.pop(request_id, None)
+        if part is not None:
+            if part.bundle_id:
+                self.bundles.remove(part)
+            if part.on_wire:
+                part.on_wire = False
+                part.link.outstanding -= 1
+        return part
+
+    def waiting_for(self, request_id: int) -> list[NodePart]:
+        """Return the part that an answer belongs to, in a list; empty if no caller waits for it."""
+        part = self._parts.get(request_id)
+        return [] if part is None else [part]
+
+    def keys_of(self, request_id: int) -> Sequence[bytes]:
+        """Return the keys of the request that was answered; empty if no caller waits for it."""
+        bundle, part = self.bundles.find(request_id), self._parts.get(request_id)
+        if bundle is not None:
+            return bundle.keys
+        return [] if part is None else getattr(part.message, "keys", [])
+
+    def of_link(self, link: ClientLink) -> list[NodePart]:
+        """Return all parts that go by this link."""
+        return [part for part in self._parts.values() if part.link is link]
+
+    def stranded(self, node_id: str) -> list[NodePart]:
+        """Return the parts that a node got over broken connections, and may have executed."""
+        links = ((part, part.link) for part in self._parts.values())
+        return [
+            part for part, link in links if link.node_id == node_id and link.state is LinkState.DOWN
+        ]
+
+    def stranded_at(self, address: str) -> list[NodePart]:
+        """Return the same parts by the address of the node."""
+        links = ((part, part.link) for part in self._parts.values())
+        return [
+            part for part, link in links if link.address == address and link.state is LinkState.DOWN
+        ]
+
+    def settled_below(self) -> int:
+        """Return the id below which no request will be sent again."""
+        return next(iter(self._parts), self.last_id + 1)
+
+    def new_id(self) -> int:
+        """Return the id for another request."""
+        self.last_id += 1
+        return self.last_id
+
+
+class Deadlines:
+    """The operations in flight by deadline.
+
+    Args:
+        on_wake: called with a new deadline if it is the earliest.
+    """
+
+    __slots__ = ("_fresh", "_heap", "_numbers", "_on_wake", "at")
+
+    def __init__(self, on_wake: Callable[[float], None]) -> None:
+        self._on_wake = on_wake
+        self.at = inf
+        """The earliest deadline, or a time before it."""
+        self._fresh: list[BatchOperation] = []
+        """The newest operations, in the order of their arrival."""
+        self._heap: list[tuple[float, int, BatchOperation]] = []
+        self._numbers = count()
+
+    def __len__(self) -> int:
+        return len(self._fresh) + len(self._heap)
+
+    def add(self, operation: BatchOperation, active: int) -> None:
+        """Add an operation; `active` is the number of operations in flight."""
+        fresh = self._fresh
+        fresh.append(operation)
+        if len(fresh) > 2 * active + SWEEP_SLACK:
+            self._fresh = [operation for operation in fresh if not operation.done]
+        if operation.deadline < self.at:
+            self.at = operation.deadline
+            self._on_wake(operation.deadline)
+
+    def due(self, now: float, active: int) -> list[BatchOperation]:
+        """Remove and return the operations whose deadline has passed, the earliest first."""
+        heap = self._heap
+        if len(heap) > 2 * active + SWEEP_SLACK:
+            heap = self._heap = [entry for entry in heap if not entry[2].done]
+            heapq.heapify(heap)
+        for operation in self._fresh:
+            if not operation.done:
+                heapq.heappush(heap, (operation.deadline, next(self._numbers), operation))
+        self._fresh = []
+        due = []
+        while heap and (heap[0][2].done or heap[0][0] <= now):
+            operation = heapq.heappop(heap)[2]
+            if not operation.done:
+                due.append(operation)
+        self.at = heap[0][0] if heap else inf
+        return due
+
+    def in_order(self) -> list[BatchOperation]:
+        """Return all open operations, in the order of their arrival."""
+        known = [entry[2] for entry in sorted(self._heap, key=lambda entry: entry[1])]
+        return [operation for operation in (*known, *self._fresh) if not operation.done]
+
+
+class DelayedRetries(Generic[T]):
+    """A heap of items that wait for their time.
+
+    Args:
+        rng: randomness for the jitter of the pauses.
+        on_wake: called with the time of each new item.
+    """
+
+    def __init__(self, rng: random.Random, on_wake: Callable[[float], None]) -> None:
+        self._rng = rng
+        self._on_wake = on_wake
+        self._numbers = count()
+        self._heap: list[tuple[float, int, T]] = []
+        self.at = inf
+        """When the next item is due."""
+
+    def pause_of(self, operation: BatchOperation) -> float:
+        """Return the seconds until an operation is retried: more after each refusal."""
+        if operation.backoff is None:
+            operation.backoff = RetryDelays(RETRY_BACKOFF_FIRST_S, RETRY_BACKOFF_MAX_S, self._rng)
+        return operation.backoff.next_delay()
+
+    def put(self, at: float, what: T) -> None:
+        """Keep an item until a point in time."""
+        heapq.heappush(self._heap, (at, next(self._numbers), what))
+        self.at = self._heap[0][0]
+        self._on_wake(at)
+
+    def due(self, now: float) -> Iterator[T]:
+        """Remove and return the items that are due, the earliest first."""
+        while self._heap and self._heap[0][0] <= now:
+            due = heapq.heappop(self._heap)[2]
+            self.at = self._heap[0][0] if self._heap else inf
+            yield due

@@ -1,0 +1,127 @@
+"""Decides when a node counts as late, and for how long it is asked last.
+
+A node is *late* if it has not answered for several times as long as answers usually take. Its reads
+are then sent to other nodes as well, and for a while it is asked last. Each further time in a row
+this period doubles. Once the node has answered in time, it is treated like the others.
+
+The usual time is learnt from all nodes together. So in a busy cluster nodes do not count as late,
+and a single late node does not change the usual time.
+
+A node that refuses requests is asked last, too, if the reason is its own: it drains, is overloaded,
+or is cut off from other owners.
+"""
+
+import enum
+from collections.abc import Iterable
+from math import inf
+from typing import Final
+
+from cluster.client.machine.in_flight.refusals import RefusedKey
+from cluster.client.machine.links import ClientLink
+from cluster.core.backoff import ExponentialBackoff
+from cluster.core.messages.operations import FailureCode
+from cluster.core.replication.hedging import Percentile
+
+SILENT_AFTER_S: Final = 1.0
+"""Seconds without any answer after which a node is asked last until it answers."""
+
+CLOSE_AFTER_S: Final = 5.0
+"""Seconds without any answer after which a connection is closed and dialled again."""
+
+LATE_RATIO: Final = 4.0
+LATE_MIN_S: Final = 0.05
+LATE_MAX_S: Final = 1.0
+"""A node is late after `LATE_RATIO` times the time in which nine of ten answers arrive, within
+these limits in seconds.
+"""
+
+LEAST_S: Final = LATE_MIN_S / LATE_RATIO
+"""The usual time is never taken to be less than this, however fast answers are."""
+
+AVOID: Final = ExponentialBackoff(1.0, 8.0)
+"""For how long a late node is asked last, depending on how often in a row it was late."""
+
+AVOID_UNAVAILABLE_S: Final = 1.0
+"""Seconds for which a node is asked last after it could not reach other owners."""
+AVOID_OVERLOADED_S: Final = 0.1
+"""Seconds for which an overloaded node is asked last, unless it asks for more."""
+
+
+class WaitDecision(enum.Enum):
+    """What to do about a node that has not answered yet."""
+
+    WAIT = enum.auto()
+    HEDGE = enum.auto()
+    """Send its reads to other nodes as well."""
+    CLOSE = enum.auto()
+    """Close the connection."""
+
+
+class SlowNodes:
+    """Learns how long answers usually take, and decides which nodes are late."""
+
+    def __init__(self) -> None:
+        self._usual = Percentile(LEAST_S, LEAST_S, LATE_MAX_S / LATE_RATIO)
+        self.quick_s = LEAST_S
+        """Answers that take no longer need not be reported to `answered`."""
+        self.late_after_s = LATE_MIN_S
+        """Seconds without an answer after which a node is late."""
+
+    def answered(self, link: ClientLink, now: float) -> None:
+        """Note that a node has answered.
+
+        This can be left out for fast answers of nodes that were not late.
+        """
+        silence_s = now - link.unanswered_since
+        if silence_s < self.late_after_s:
+            link.times_late = 0
+        link.is_late = False
+        if silence_s > self.quick_s:
+            self._usual.observe(silence_s)
+            usual_s = self._usual.value_s
+            self.late_after_s = LATE_RATIO * usual_s
+            self.quick_s = LEAST_S if usual_s <= LEAST_S else 0.0  # the usual time gets no lower
+
+    def judge(self, link: ClientLink, now: float, *, was_busy: bool) -> tuple[WaitDecision, float]:
+        """Decide what to do about a node that has not answered, and when to check again.
+
+        Args:
+            link: to the node; it is updated.
+            now: seconds on the client's clock.
+            was_busy: whether this client was too busy to read answers. Then the node does not count
+                as late yet.
+        """
+        since, late_after_s = link.unanswered_since, self.late_after_s
+        if since + CLOSE_AFTER_S <= now:
+            return WaitDecision.CLOSE, inf
+        if since + SILENT_AFTER_S <= now:
+            was_silent, link.silent = link.silent, True
+            return WaitDecision.WAIT if was_silent else WaitDecision.HEDGE, since + CLOSE_AFTER_S
+        if link.is_late:
+            return WaitDecision.WAIT, since + SILENT_AFTER_S
+        if was_busy:
+            return WaitDecision.WAIT, max(since, now) + late_after_s
+        if since + late_after_s > now:
+            return WaitDecision.WAIT, since + late_after_s
+        self.mark_late(link, now)
+        return WaitDecision.HEDGE, since + SILENT_AFTER_S
+
+    def mark_late(self, link: ClientLink, now: float) -> None:
+        """Mark a node as late, so that other nodes are asked first for a while."""
+        link.is_late = True
+        link.late_until = max(link.late_until, now + AVOID.pause_s(link.times_late))
+        link.times_late += 1
+        link.avoided_until = max(link.avoided_until, link.late_until)
+
+
+def avoided_until(link: ClientLink, refusals: Iterable[RefusedKey], now: float) -> float:
+    """Return until when a node that refused requests is asked last, on the client's clock."""
+    until = link.avoided_until
+    for refusal in refusals:
+        if refusal.code is FailureCode.DRAINING:
+            until = inf
+        elif refusal.code is FailureCode.UNAVAILABLE:
+            until = max(until, now + AVOID_UNAVAILABLE_S)
+        elif refusal.code is FailureCode.OVERLOADED and not refusal.left_out:
+            until = max(until, now + max(AVOID_OVERLOADED_S, refusal.retry_after_s))
+    return until

@@ -1,0 +1,1 @@
+"""The methods of `Cache`, the same for all runtimes: get, set, add, lock, load and others."""

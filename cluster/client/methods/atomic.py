@@ -1,0 +1,282 @@
+"""Methods that read and write a key in one atomic step: add, replace, incr, update.
+
+All of these run at level LINEARIZABLE: a concurrent operation on the key takes effect before or
+after the whole step, never in between.
+"""
+
+import inspect
+from collections.abc import Callable, Mapping
+from typing import Any, Final, TypeVar
+
+from cluster.client.entry import Consistency, Stamp
+from cluster.client.machine.operation import AtomicOperation
+from cluster.client.methods.calls import all_or_raise, single
+from cluster.client.methods.data import DataCache
+from cluster.client.methods.retry_pauses import Waiting
+from cluster.client.values import (
+    Key,
+    amount_of,
+    body_of_amount,
+    encode_key,
+    encode_keys,
+    has_stamp,
+    has_value,
+    pairs_of_batch,
+    ttl_to_ms,
+)
+from cluster.core.messages.operations import AtomicKind
+from cluster.core.storage.record import stamp_of
+from cluster.errors import ClusterError, Contended, InvalidKey, InvalidValue
+
+K = TypeVar("K", str, bytes, str | bytes)
+
+_ANYTHING: Final = object()
+"""Marks an argument that was not given, since None is a value."""
+
+
+class AtomicCache(DataCache):
+    """The methods that read and write a key in one step; see `Cache`."""
+
+    async def add(
+        self,
+        key: Key,
+        value: Any,
+        ttl: float | None = None,
+        *,
+        timeout: float | None = None,  # noqa: ASYNC109 - part of the interface; no scope per call
+    ) -> Stamp | None:
+        """Store a value if the key is absent; returns its stamp, or None if the key exists.
+
+        Args:
+            key: `str` or `bytes`.
+            value: as for `set`.
+            ttl: seconds until the value expires; None: it never expires.
+            timeout: seconds.
+
+        Raises:
+            InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
+            InvalidValue: the value or the ttl is not allowed.
+            ValueTooLarge: the value is larger than the nodes allow.
+        """
+        body = self._body(key, value)
+        stamp, _ = await self._decide(key, AtomicKind.ADD, body=body, ttl=ttl, timeout=timeout)
+        return Stamp(stamp) if stamp else None
+
+    async def replace(
+        self,
+        key: Key,
+        value: Any,
+        ttl: float | None = None,
+        *,
+        expected: Stamp | None = None,
+        expected_value: Any = _ANYTHING,
+        timeout: float | None = None,  # noqa: ASYNC109 - as above
+    ) -> Stamp | None:
+        """Store a value if the key exists and still has the expected stamp or value.
+
+        Args:
+            key: `str` or `bytes`.
+            value: as for `set`.
+            ttl: seconds until the new value expires; None: it never expires, even if the old value
+                did.
+            expected: the stamp that the key must have, from `get_entry`, `set` or another
+                operation.
+            expected_value: the value that the key must have. It is compared in encoded form, so a
+                dict must have the same order. Without `expected` and `expected_value`, any existing
+                value is replaced.
+            timeout: seconds.
+
+        Returns:
+            The new stamp; None if the key is absent or has another stamp or value.
+
+        Raises:
+            InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
+            InvalidValue: an argument is not allowed, or both `expected` and `expected_value` are
+                given.
+            ValueTooLarge: the value is larger than the nodes allow.
+        """
+        condition = b"" if expected is None else has_stamp(expected)
+        if expected_value is not _ANYTHING:
+            if condition:
+                raise InvalidValue("replace: give expected or expected_value, not both")
+            condition = self._values.encode(expected_value)
+        body = self._body(key, value)
+        stamp, _ = await self._decide(
+            key, AtomicKind.REPLACE, body=body, condition=condition, ttl=ttl, timeout=timeout
+        )
+        return Stamp(stamp) if stamp else None
+
+    async def incr(
+        self,
+        key: Key,
+        amount: int = 1,
+        ttl: float | None = None,
+        *,
+        timeout: float | None = None,  # noqa: ASYNC109 - as above
+    ) -> int:
+        """Add to the integer that a key holds; returns the sum.
+
+        An absent key counts as 0. Digits that were stored as text or bytes count as their number,
+        and the key holds an integer afterwards. After a `Timeout` it is unknown whether the amount
+        was added.
+
+        Args:
+            key: `str` or `bytes`.
+            amount: an integer of 64 bits; may be negative.
+            ttl: seconds until the key expires if it was absent; None: it never expires. A key that
+                exists keeps its expiry.
+            timeout: seconds.
+
+        Raises:
+            InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
+            InvalidValue: the amount is not an integer of 64 bits, or the ttl is not allowed.
+            WrongValue: the value is not an integer, or the sum has more than 64 bits.
+        """
+        body = body_of_amount(amount)
+        _, record = await self._decide(
+            key, AtomicKind.INCREMENT, body=body, ttl=ttl, timeout=timeout
+        )
+        return self._sum(record)
+
+    async def update(
+        self,
+        key: Key,
+        function: Callable[[Any], Any],
+        ttl: float | None = None,
+        *,
+        timeout: float | None = None,  # noqa: ASYNC109 - as above
+    ) -> Any:
+        """Replace a key's value by what a function makes of it; returns the new value.
+
+        No concurrent change is lost: if another client changes the key meanwhile, the function is
+        called again with the newer value. So the function should have no side effects.
+
+        Args:
+            key: `str` or `bytes`.
+            function: takes the current value, or None if the key is absent, and returns the new
+                one. It is a plain function, not an async one.
+            ttl: seconds until the new value expires; None: it never expires, even if the old value
+                did.
+            timeout: seconds during which further attempts are made; also the limit for each request
+                to the nodes.
+
+        Raises:
+            Contended: other clients changed the key at every attempt. Nothing was written.
+            InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
+            InvalidValue: the value or the ttl is not allowed.
+            ValueTooLarge: the new value is larger than the nodes allow.
+        """
+        waiting = Waiting(self._driver, self._timeout_s if timeout is None else timeout)
+        while True:
+            was_stored, value = await self._try_update(key, function, ttl, timeout)
+            if was_stored:
+                return value
+            await waiting.pause(
+                Contended(
+                    "update: others changed the key at every attempt; nothing was "
+                    "written: try again, or wait longer (timeout)"
+                )
+            )
+
+    async def _try_update(
+        self,
+        key: Key,
+        function: Callable[[Any], Any],
+        ttl: float | None,
+        timeout_s: float | None,
+    ) -> tuple[bool, Any]:
+        """Make one attempt to update a key.
+
+        Returns whether the new value was stored, which fails if another client changed the key
+        between the read and the write, and that value.
+        """
+        operation = self._reading([encode_key(key)], Consistency.LINEARIZABLE, timeout_s)
+        await self._run(operation)
+        record = single(operation.outcomes)
+        if has_value(record):
+            value = function(self._values.decode(record))
+            kind, condition = AtomicKind.REPLACE, has_stamp(stamp_of(record))
+        else:
+            value = function(None)
+            kind, condition = AtomicKind.ADD, b""
+        if inspect.iscoroutine(value):
+            value.close()
+            raise InvalidValue("update: its function is async: give a plain one")
+        body = self._body(key, value)
+        stamp, _ = await self._decide(
+            key, kind, body=body, condition=condition, ttl=ttl, timeout=timeout_s
+        )
+        return bool(stamp), value
+
+    # ---------------------------------------------------------------- batches
+
+    async def add_many(
+        self,
+        items: Mapping[K, Any],
+        ttl: float | None = None,
+        *,
+        timeout: float | None = None,  # noqa: ASYNC109 - as above
+    ) -> dict[K, Stamp]:
+        """Store several values, each if its key is absent; returns the stamps of the stored ones.
+
+        Raises:
+            InvalidKey: one of the keys is not valid, or is given twice; nothing was written.
+            InvalidValue: a value or the ttl is not allowed; nothing was written.
+            BatchError: for some keys it is unknown whether they were stored, or a value is larger
+                than the nodes allow. The other values are stored where the key was absent.
+        """
+        keys = _distinct(pairs_of_batch("add_many", items))
+        bodies = self._bodies(dict(zip(keys, items.values(), strict=True)))
+        done, errors = await self._decide_many(items, keys, AtomicKind.ADD, bodies, ttl, timeout)
+        added = {key: Stamp(stamp) for key, (stamp, _) in done.items() if stamp}
+        return all_or_raise("add_many", added, errors, len(keys))
+
+    async def incr_many(
+        self,
+        amounts: Mapping[K, int],
+        ttl: float | None = None,
+        *,
+        timeout: float | None = None,  # noqa: ASYNC109 - as above
+    ) -> dict[K, int]:
+        """Add to the integers that several keys hold, each in a step of its own; returns the sums.
+
+        Raises:
+            InvalidKey: one of the keys is not valid, or is given twice; nothing was added.
+            InvalidValue: an amount or the ttl is not allowed; nothing was added.
+            BatchError: some amounts were not added, or it is unknown whether they were.
+        """
+        keys = _distinct(pairs_of_batch("incr_many", amounts))
+        bodies = [body_of_amount(amount) for amount in amounts.values()]
+        done, errors = await self._decide_many(
+            amounts, keys, AtomicKind.INCREMENT, bodies, ttl, timeout
+        )
+        sums = {key: self._sum(record) for key, (_, record) in done.items()}
+        return all_or_raise("incr_many", sums, errors, len(keys))
+
+    async def _decide_many(
+        self,
+        items: Mapping[K, Any],
+        keys: list[bytes],
+        kind: AtomicKind,
+        bodies: list[bytes],
+        ttl: float | None,
+        timeout_s: float | None,
+    ) -> tuple[dict[K, tuple[bytes, bytes | None]], dict[K, ClusterError]]:
+        """Run one atomic operation on each of several keys; returns outcomes and errors by key."""
+        level, deadline = self._how(Consistency.LINEARIZABLE, timeout_s)
+        operation = AtomicOperation(level, deadline, keys, kind, bodies, [], ttl_to_ms(ttl))
+        outcomes = dict(zip(items, await self._run_unique(keys, operation), strict=True))
+        errors = {key: each for key, each in outcomes.items() if isinstance(each, ClusterError)}
+        return {key: each for key, each in outcomes.items() if key not in errors}, errors
+
+    def _sum(self, record: bytes | None) -> int:
+        assert record is not None, "a node says the sum, which is a record"
+        return amount_of(record)
+
+
+def _distinct(items: Mapping[K, Any]) -> list[bytes]:
+    """Encode keys, and refuse duplicates: an atomic operation runs once per key."""
+    encoded = encode_keys(items)
+    if len(set(encoded)) != len(encoded):
+        raise InvalidKey("a key is there twice, as str and as bytes: give it once")
+    return encoded

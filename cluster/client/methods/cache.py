@@ -1,0 +1,189 @@
+"""The `Cache` class that programs use.
+
+Its methods are grouped by subject, in classes that inherit from each other: `_calls` (shared code),
+`_data` (get, set, delete, touch, expire), `_atomic` (add, replace, incr, update). This module adds
+the methods that build on those: locks, loading, and questions about the cluster.
+"""
+
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, NoReturn
+
+import attrs
+
+from cluster.client.entry import Consistency
+from cluster.client.machine.operation import ControlOperation
+from cluster.client.machine.statistics import Statistics
+from cluster.client.methods.atomic import AtomicCache
+from cluster.client.methods.calls import single
+from cluster.client.methods.lease import Lease
+from cluster.client.methods.load_request import Loader, Loading
+from cluster.client.methods.loads import Loads
+from cluster.client.methods.lock import LOCK_SUFFIX, LockBlock, hold
+from cluster.client.methods.retry_pauses import Waiting
+from cluster.client.values import Key, Serializer, check_timeout, encode_key
+
+if TYPE_CHECKING:
+    from cluster.client.drivers.base import Driver
+    from cluster.client.near.near_cache import NearCache
+
+LOCK_TTL_S: Final = 10.0
+LOADING_TTL_S: Final = 5.0
+"""Seconds after which another caller may load a value if the first loader's process has ended."""
+
+WAIT_S: Final = 30.0
+"""Seconds that callers wait for a lock or for another loader, unless they give a `timeout`.
+
+It is longer than the default leases, which end by themselves if their holder has ended.
+"""
+
+
+class Cache(AtomicCache):
+    """A connected client, made by `connect`; any number of tasks may share it.
+
+    Methods take `consistency` and `timeout` (seconds) for a single call; the defaults are those
+    given to `connect`. Methods that read and write in one atomic step take no `consistency`: they
+    are always LINEARIZABLE.
+
+    Besides the errors that it lists, every method may raise `Unavailable` (too few owners, or no
+    node, could be reached; nothing was done), `Timeout` (the outcome is unknown), `Overloaded`,
+    `ClockSkew`, `Draining` and `InternalError`. If only some keys of a batch succeed, `BatchError`
+    is raised with the results and the errors by key.
+    """
+
+    def __init__(
+        self,
+        driver: "Driver",
+        consistency: Consistency,
+        timeout: float,
+        serializer: Serializer | None,
+        near: "NearCache | None" = None,
+    ) -> None:
+        super().__init__(driver, consistency, timeout, serializer, near)
+        new_lease = partial(self._lease, ttl_s=LOADING_TTL_S)
+        self._loads = Loads(self, driver, new_lease, self._nearby, self._values.copy_of, timeout)
+
+    def __reduce__(self) -> NoReturn:
+        """Refuse to be pickled, for instance as an argument for another process."""
+        raise TypeError("a client cannot be sent to another process: connect in each")
+
+    # ---------------------------------------------------------------- one at a time
+
+    def lock(self, name: Key, ttl: float = LOCK_TTL_S, *, timeout: float = WAIT_S) -> LockBlock:
+        """Return a lock for an `async with` block; one client of the cluster holds it at a time.
+
+        The lock is renewed while the block runs. If this process ends, the lock expires after
+        `ttl`. The lock can be lost while the block runs: no node answered for `ttl`, or the lock's
+        key was deleted. Then the block is cancelled where it waits, and `LockLost` is raised
+        instead.
+
+        A lock cannot stop a process that was paused and resumes after the lock has expired. So the
+        protected resource should refuse tokens (`Lock.token`) below the highest that it has seen.
+
+        The lock is not reentrant, and waiting clients get it in no particular order. It is stored
+        as the key `<name>:lock`.
+
+        Args:
+            name: any key; a value stored under the same key is not affected.
+            ttl: seconds after which the lock is free if its holder has ended; at least 1.
+            timeout: seconds to wait for the lock.
+
+        Raises:
+            Contended: other clients held the lock for all of `timeout`.
+            LockLost: the lock was lost before the block ended.
+            InvalidKey: the name is not a valid key.
+            InvalidValue: `ttl` or `timeout` is not allowed.
+        """
+        key = encode_key(name) + LOCK_SUFFIX
+        new_waiting = partial(Waiting, self._driver, check_timeout(timeout))
+        return LockBlock(
+            lambda: hold(name, self._lease(key, ttl), new_waiting, self._driver.new_block)
+        )
+
+    async def get_or_load(
+        self,
+        key: Key,
+        loader: Loader,
+        ttl: float | None = None,
+        stale: float = 0.0,
+        *,
+        timeout: float = WAIT_S,  # noqa: ASYNC109 - part of the interface
+        strict: bool = False,
+    ) -> Any:
+        """Return the value of a key; if it has none, call `loader` and store what it returns.
+
+        One caller in the whole cluster loads at a time, and the others wait for the value. If the
+        process of that caller ends, another caller loads a few seconds later. If the loader raises,
+        its caller gets the exception and nothing is stored. The callers that waited share one more
+        attempt, and its exception if that fails as well.
+
+        Problems of the cluster do not reach the caller. If the cluster does not answer, does not
+        store the value, or has one that cannot be decoded, the caller still gets what the loader
+        returns, and `statistics().loads` counts it.
+
+        Args:
+            key: `str` or `bytes`.
+            loader: an async function without arguments. It has no time limit other than its
+                caller's.
+            ttl: seconds for which the value is fresh; None: it never expires.
+            stale: seconds after `ttl` in which the old value is still served. One caller reloads
+                the value in a task of the client, and all others get the old value at once. The
+                caller that reloads gets the old value, too, if its loader fails or takes longer
+                than a second. All callers of a key should give the same `stale`.
+            timeout: seconds to wait for another caller that is loading the value.
+            strict: whether errors of the cluster are raised, instead of loading without the
+                cluster.
+
+        Raises:
+            Contended: other callers were loading the value for all of `timeout`.
+            InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
+            InvalidValue: `loader`, `ttl`, `stale` or `timeout` is not allowed.
+        """
+        return await self._loads.get(Loading(key, loader, ttl, stale, strict), timeout)
+
+    def _lease(self, key: bytes, ttl_s: float) -> Lease:
+        return Lease(self._decide, self._driver, encode_key(key), ttl_s, self._timeout_s)
+
+    # ---------------------------------------------------------------- the cluster
+
+    async def control(
+        self,
+        topic: str,
+        /,
+        *,
+        node: str | None = None,
+        timeout: float | None = None,  # noqa: ASYNC109 - as above
+        **arguments: str | float | bool,
+    ) -> Any:
+        """Send a question or order to a node by the control protocol, for tools.
+
+        Args:
+            topic: `status`, `members`, `ring`, `stats`, ...
+            node: id or address of the node to ask; None: any node.
+            timeout: seconds.
+            arguments: as the topic takes them.
+
+        Raises:
+            InvalidValue: the node does not know the topic or refuses an argument.
+        """
+        _, deadline = self._how(None, timeout)
+        operation = ControlOperation(
+            Consistency.ONE, deadline, [b"control"], topic, arguments, node
+        )
+        await self._driver.run(operation)
+        return single(operation.outcomes)
+
+    @property
+    def last_chain(self) -> int:
+        """Chain id of the last request, to find it in the traces of the nodes; 0: none.
+
+        It is meant for callers that make one request at a time. A batch travels as several
+        requests, and this is the id of the last one. Requests that were sent as one bundle share
+        one chain id, which may be that of another caller's request.
+        """
+        return self._driver.core.last_chain
+
+    def statistics(self) -> Statistics:
+        """Return the client's counters and the state of every connection."""
+        loads = attrs.evolve(self._loads.statistics)
+        near = None if self._near is None else self._near.statistics()
+        return attrs.evolve(self._driver.statistics(), loads=loads, near=near)

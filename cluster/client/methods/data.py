@@ -1,0 +1,352 @@
+"""Methods to get, set, delete, touch and expire keys, one at a time or in batches."""
+
+from collections.abc import Iterable, Mapping
+from typing import Any, TypeVar, overload
+
+from cluster.client.entry import Consistency, Entry, Stamp
+from cluster.client.machine.operation import (
+    DeleteOperation,
+    ExpireOperation,
+    TouchOperation,
+    WriteOperation,
+)
+from cluster.client.methods.calls import Calls, all_or_raise, single, stamps_of
+from cluster.client.near.outcomes import ABSENT, MISSED
+from cluster.client.values import (
+    Key,
+    encode_key,
+    encode_keys,
+    expires_at,
+    has_stamp,
+    has_value,
+    keys_of_batch,
+    pairs_of_batch,
+    ttl_to_ms,
+)
+from cluster.core.messages.operations import AtomicKind
+from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT, stamp_of
+from cluster.errors import ClusterError, InvalidValue
+
+K = TypeVar("K", str, bytes, str | bytes)
+
+
+class DataCache(Calls):
+    """The methods that either read or write a key, at any consistency level; see `Cache`."""
+
+    # ---------------------------------------------------------------- one key
+
+    async def get(
+        self,
+        key: Key,
+        default: Any = None,
+        *,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,  # noqa: ASYNC109 - part of the interface; no scope per call
+    ) -> Any:
+        """Return the value of a key, or `default` if it is absent, deleted or expired.
+
+        Raises:
+            InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
+            InvalidValue: the value cannot be decoded.
+        """
+        encoded = encode_key(key)
+        if self._near is not None:
+            held = await self._nearby(encoded, consistency, timeout)
+            if held is not MISSED:
+                return default if held is ABSENT else held
+        operation = self._reading([encoded], consistency, timeout)
+        await self._run(operation)
+        record = single(operation.outcomes)
+        return self._values.decode(record) if has_value(record) else default
+
+    async def get_entry(
+        self,
+        key: Key,
+        *,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,  # noqa: ASYNC109 - as above
+    ) -> Entry | None:
+        """Return a key's value with its stamp, expiry and how it was read; None if it has no value.
+
+        This always asks the nodes, even if the near cache has the value.
+
+        Raises:
+            InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
+            InvalidValue: the value cannot be decoded.
+        """
+        operation = self._reading([encode_key(key)], consistency, timeout)
+        await self._run(operation)
+        record = single(operation.outcomes)
+        if not has_value(record):
+            return None
+        return Entry(
+            value=self._values.decode(record),
+            stamp=Stamp(stamp_of(record)),
+            expires_at=expires_at(record),
+            level=operation.level,
+            asked=operation.asked,
+            answered=operation.answered,
+            epoch=operation.epoch,
+        )
+
+    async def set(
+        self,
+        key: Key,
+        value: Any,
+        ttl: float | None = None,
+        *,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,  # noqa: ASYNC109 - as above
+    ) -> Stamp:
+        """Store a value, and return its stamp.
+
+        Args:
+            key: `str` or `bytes`.
+            value: `bytes`, `str`, or anything that msgpack or the serializer of `connect` can
+                encode.
+            ttl: seconds until the value expires; None: it never expires.
+            consistency: how many owners must have stored the value before this returns; None: as
+                given to `connect`.
+            timeout: seconds.
+
+        Raises:
+            InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
+            InvalidValue: the value or the ttl is not allowed.
+            ValueTooLarge: the value is larger than the nodes allow.
+        """
+        body = self._body(key, value)
+        level, deadline = self._how(consistency, timeout)
+        ttl_ms = 0 if ttl is None else ttl_to_ms(ttl)
+        operation = WriteOperation(level, deadline, [encode_key(key)], [body], ttl_ms)
+        await self._run(operation)
+        return Stamp(single(operation.outcomes))
+
+    @overload
+    async def delete(
+        self,
+        key: Key,
+        *,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,  # noqa: ASYNC109 - as above
+    ) -> Stamp: ...
+
+    @overload
+    async def delete(
+        self,
+        key: Key,
+        *,
+        expected: Stamp,
+        timeout: float | None = None,  # noqa: ASYNC109 - as above
+    ) -> Stamp | None: ...
+
+    async def delete(
+        self,
+        key: Key,
+        *,
+        expected: Stamp | None = None,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,  # noqa: ASYNC109 - as above
+    ) -> Stamp | None:
+        """Delete a key, whether or not it exists, and return the stamp of the tombstone.
+
+        With `expected` this is an atomic operation: the key is deleted only if it exists and still
+        has this stamp. Otherwise this returns None. Such a call takes no `consistency`.
+
+        Raises:
+            InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
+            InvalidValue: `expected` is not a stamp, or `consistency` is given as well.
+        """
+        if expected is None:
+            level, deadline = self._how(consistency, timeout)
+            operation = DeleteOperation(level, deadline, [encode_key(key)])
+            await self._run(operation)
+            return Stamp(single(operation.outcomes))
+        if consistency is not None:
+            raise InvalidValue("delete with `expected` is always LINEARIZABLE: leave consistency")
+        condition = has_stamp(expected)
+        stamp, _ = await self._decide(key, AtomicKind.DELETE, condition=condition, timeout=timeout)
+        return Stamp(stamp) if stamp else None
+
+    async def touch(
+        self,
+        key: Key,
+        ttl: float,
+        *,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,  # noqa: ASYNC109 - as above
+    ) -> bool:
+        """Let a key expire `ttl` seconds from now at the earliest; False if it is absent.
+
+        A touch never makes a key expire earlier, and never overwrites a newer value.
+
+        Raises:
+            InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
+            InvalidValue: the ttl is not allowed.
+        """
+        if ttl is None:
+            raise InvalidValue("touch needs a ttl in seconds; expire takes None, for no end")
+        level, deadline = self._how(consistency, timeout)
+        operation = TouchOperation(level, deadline, [encode_key(key)], ttl_to_ms(ttl))
+        await self._run(operation)
+        return bool(single(operation.outcomes))
+
+    async def expire(
+        self,
+        key: Key,
+        ttl: float | None,
+        *,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,  # noqa: ASYNC109 - as above
+    ) -> bool:
+        """Set a key to expire `ttl` seconds from now; False if it is absent.
+
+        The key may expire earlier or later than before. This never overwrites a newer value. The
+        key gets a new stamp, as by a write.
+
+        Args:
+            key: `str` or `bytes`.
+            ttl: seconds until the key expires; None: it never expires.
+            consistency: how many owners must have stored the new expiry before this returns; None:
+                as given to `connect`.
+            timeout: seconds.
+
+        Raises:
+            InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
+            InvalidValue: the ttl is not allowed.
+            Unavailable: as for all methods, and also if the nodes run a release without `expire`.
+        """
+        level, deadline = self._how(consistency, timeout)
+        operation = ExpireOperation(level, deadline, [encode_key(key)], ttl_to_ms(ttl))
+        await self._run(operation)
+        return bool(single(operation.outcomes))
+
+    # ---------------------------------------------------------------- batches
+
+    async def get_many(
+        self,
+        keys: Iterable[K],
+        *,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,  # noqa: ASYNC109 - as above
+    ) -> dict[K, Any]:
+        """Return the values of several keys, in the order of `keys`, without those that have none.
+
+        Raises:
+            InvalidKey: one of the keys is not valid, or `keys` is a single key; nothing was read.
+            BatchError: some keys could not be read.
+        """
+        asked = keys_of_batch("get_many", keys)
+        encoded = encode_keys(asked)
+        if self._near is None:
+            found, errors = await self._read_many(asked, encoded, consistency, timeout)
+        else:
+            found, errors = await self._read_what_misses(asked, encoded, consistency, timeout)
+        return all_or_raise("get_many", found, errors, len(asked))
+
+    async def _read_many(
+        self,
+        asked: list[K],
+        encoded: list[bytes],
+        consistency: Consistency | None,
+        timeout_s: float | None,
+    ) -> tuple[dict[K, Any], dict[K, ClusterError]]:
+        """Ask the nodes for several keys; returns the values and the errors."""
+        operation = self._reading(list(dict.fromkeys(encoded)), consistency, timeout_s)
+        outcomes = await self._run_unique(encoded, operation)
+        found: dict[K, Any] = {}
+        errors: dict[K, ClusterError] = {}
+        decode = self._values.decode
+        for key, record in zip(asked, outcomes, strict=True):
+            if type(record) is not bytes:
+                if record is not None:
+                    errors[key] = record
+            elif record[FLAGS_AT] & ENCODING_MASK:
+                try:
+                    found[key] = decode(record)
+                except InvalidValue as error:
+                    errors[key] = error
+        return found, errors
+
+    async def _read_what_misses(
+        self,
+        asked: list[K],
+        encoded: list[bytes],
+        consistency: Consistency | None,
+        timeout_s: float | None,
+    ) -> tuple[dict[K, Any], dict[K, ClusterError]]:
+        """Read several keys, and ask the nodes only for those that the near cache does not have."""
+        near = self._near_for(consistency, timeout_s)
+        if near is None:
+            return await self._read_many(asked, encoded, consistency, timeout_s)
+        if encoded and near.is_rest_due(encoded[0]):
+            await self._driver.sleep(0)
+        held = list(map(near.get, encoded))
+        asked_for = {key for key, value in zip(encoded, held, strict=True) if value is MISSED}
+        missing = [at for at, key in enumerate(encoded) if key in asked_for]
+        for at in missing:  # "a" and b"a" are one key, and have one answer
+            held[at] = MISSED
+        if missing or not held:
+            found, errors = await self._read_many(
+                [asked[at] for at in missing],
+                [encoded[at] for at in missing],
+                consistency,
+                timeout_s,
+            )
+        else:
+            found, errors = {}, {}
+        values = dict(zip(asked, held, strict=True)) | found
+        return {
+            key: value
+            for key, value in values.items()
+            if value is not MISSED and value is not ABSENT
+        }, errors
+
+    async def set_many(
+        self,
+        items: Mapping[K, Any],
+        ttl: float | None = None,
+        *,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,  # noqa: ASYNC109 - as above
+    ) -> dict[K, Stamp]:
+        """Store several values, without order or transaction; returns their stamps.
+
+        A `str` key and its UTF-8 bytes are the same key. Of two such items the last one is written,
+        and both are answered with its stamp.
+
+        Raises:
+            InvalidKey: one of the keys is not valid; nothing was written.
+            InvalidValue: a value or the ttl is not allowed; nothing was written.
+            BatchError: some keys could not be written, for instance because a value is larger than
+                the nodes allow.
+        """
+        keys = list(pairs_of_batch("set_many", items))
+        encoded = encode_keys(keys)
+        unique = dict(zip(encoded, items.values(), strict=True))
+        bodies = self._bodies(unique)
+        ttl_ms = ttl_to_ms(ttl)
+        level, deadline = self._how(consistency, timeout)
+        operation = WriteOperation(level, deadline, list(unique), bodies, ttl_ms)
+        outcomes = await self._run_unique(encoded, operation)
+        return stamps_of("set_many", keys, outcomes)
+
+    async def delete_many(
+        self,
+        keys: Iterable[K],
+        *,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,  # noqa: ASYNC109 - as above
+    ) -> dict[K, Stamp]:
+        """Delete several keys, whether or not they exist; returns the stamps of the tombstones.
+
+        Raises:
+            InvalidKey: one of the keys is not valid, or `keys` is a single key; nothing was
+                deleted.
+            BatchError: some keys could not be deleted.
+        """
+        asked = keys_of_batch("delete_many", keys)
+        encoded = encode_keys(asked)
+        level, deadline = self._how(consistency, timeout)
+        operation = DeleteOperation(level, deadline, list(dict.fromkeys(encoded)))
+        outcomes = await self._run_unique(encoded, operation)
+        return stamps_of("delete_many", asked, outcomes)

@@ -1,0 +1,136 @@
+"""Locks that one client of the cluster holds at a time, with fencing tokens.
+
+    async with cache.lock("invoices", ttl=10) as lock:
+        ledger.append(invoice, token=lock.token)
+
+A lock is a lease (`_lease`): the client renews it until the block ends, and it expires if the
+client ends. So a lock never outlives its holder for long, but it does not prove exclusive access,
+either: a process that was paused for longer than the time to live still believes that it holds the
+lock, until it looks at a clock.
+
+The protected resource has to help. Each holder gets a higher token than all holders before it, so
+the resource remembers the highest token that it has seen and refuses lower ones (Kleppmann, "How to
+do distributed locking", 2016). The reports of Jepsen on etcd 3.4.3 and Hazelcast 3.8.3 show what
+happens without such tokens.
+"""
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    AsyncContextDecorator,
+    asynccontextmanager,
+)
+from types import TracebackType
+from typing import TYPE_CHECKING, Final
+
+import attrs
+
+from cluster.client.entry import Stamp
+from cluster.client.methods.lease import Lease
+from cluster.client.methods.retry_pauses import PASSING, Waiting
+from cluster.client.values import Key
+from cluster.errors import ClusterError, Contended, LockLost, WrongContext
+
+if TYPE_CHECKING:
+    from cluster.client.drivers.base import Block
+
+LOCK_SUFFIX: Final = b":lock"
+"""Added to a lock's name to make its key. So the lock does not touch a value stored under that
+name, and has the same prefix.
+"""
+
+
+@attrs.frozen
+class Lock:
+    """A lock that this client has taken.
+
+    Attributes:
+        name: of the lock.
+        token: higher than the tokens of all earlier holders. Tokens have the same order as bytes
+            and as text.
+    """
+
+    name: Key
+    token: Stamp
+    _lease: Lease | None = attrs.field(default=None, eq=False, repr=False)
+
+    @property
+    def is_held(self) -> bool:
+        """Whether the lock is still held, as far as this client knows."""
+        return self._lease is None or self._lease.is_held
+
+
+class LockBlock(AbstractAsyncContextManager[Lock], AsyncContextDecorator):
+    """The `async with` block of a lock, which can be entered once.
+
+    Args:
+        hold: makes the block itself, see `hold`.
+    """
+
+    def __init__(self, hold: Callable[[], AbstractAsyncContextManager[Lock]]) -> None:
+        self._hold = hold
+        self.held: Final = hold()
+        self._is_entered = False
+
+    def begin(self) -> AbstractAsyncContextManager[Lock]:
+        """Return the block itself, to enter it.
+
+        Raises:
+            WrongContext: it was entered before, perhaps by another thread that still holds it.
+        """
+        if self._is_entered:
+            raise WrongContext("a lock is for one block: call `cache.lock(...)` again for each")
+        self._is_entered = True
+        return self.held
+
+    async def __aenter__(self) -> Lock:
+        return await self.begin().__aenter__()
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> bool | None:
+        return await self.held.__aexit__(kind, error, trace)
+
+    def _recreate_cm(self) -> "LockBlock":
+        """Return a block for one call of a decorated function."""
+        return LockBlock(self._hold)
+
+
+@asynccontextmanager
+async def hold(
+    name: Key,
+    lease: Lease,
+    new_waiting: Callable[[], Waiting],
+    new_block: Callable[[], AbstractContextManager["Block"]],
+) -> AsyncIterator[Lock]:
+    """Hold a lease as a lock while a block runs; see `Cache.lock`."""
+    try:
+        await _take(lease, new_waiting())
+        assert lease.token is not None, "it was taken"
+        with new_block() as block:
+            async with lease.held(on_loss=block.cancel):
+                yield Lock(name, lease.token, lease)
+    finally:
+        await lease.leave()
+    if lease.lost:
+        raise LockLost(
+            f"a lock ended before its block did: {lease.lost}; another client may "
+            "have it since: see what was done, then lock again"
+        )
+
+
+async def _take(lease: Lease, waiting: Waiting) -> None:
+    while True:
+        try:
+            if await lease.try_take():
+                return
+            why: ClusterError = Contended(
+                "the lock was held by others all the time; wait longer (timeout) or try again"
+            )
+        except PASSING as error:
+            why = error
+        await waiting.pause(why)

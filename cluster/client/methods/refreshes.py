@@ -1,0 +1,127 @@
+"""Reloads stale values in the background, a few at a time.
+
+A program that reads many stale values wants all of them reloaded at once. Each reload may be a
+database query and, without an event loop, a thread. So only a few run at a time, and the others
+wait here. The value that was requested last is reloaded next, since it is the most likely to be
+read again.
+"""
+
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
+
+import attrs
+
+from cluster.client.methods.load_request import Loading
+
+AT_ONCE: Final = 8
+"""Stale values that one client reloads at the same time."""
+
+WAITING_MAX: Final = 1_000
+"""Stale values that may wait for a reload; any further one is requested again by its next
+reader.
+"""
+
+PAUSE_S: Final = 1.0
+"""Seconds without a reload after one that brought no new value: the source may be unreachable."""
+
+
+@attrs.frozen
+class _Wanted:
+    """A stale value that waits for its reload."""
+
+    loading: Loading
+    turn: Any
+    """Passed to the load function, which returns the result to the waiting caller through it."""
+
+
+class Refreshes:
+    """The stale values of one client that wait for a reload.
+
+    Args:
+        start_soon: starts a task, or a thread, of the client.
+        now: returns the seconds on the client's clock.
+        load: loads one value, given the request and its turn, and returns whether there is a new
+            one; raises no `Exception`.
+    """
+
+    def __init__(
+        self,
+        start_soon: Callable[..., None],
+        now: Callable[[], float],
+        load: Callable[[Loading, Any], Awaitable[bool]],
+    ) -> None:
+        self._start_soon = start_soon
+        self._now = now
+        self._load = load
+        self._rest_until: dict[bytes, float] = {}
+        self._waiting: dict[bytes, _Wanted] = {}
+        self._places = [None] * AT_ONCE
+        """One item for each further task that may start. Threads take and return items
+        atomically.
+        """
+
+    def ask(self, loading: Loading, turn: Any) -> bool:
+        """Request a reload of a value; returns whether it was accepted.
+
+        It is not if the value waits already, if its last reload failed less than `PAUSE_S` ago, or
+        if too many values wait.
+
+        Requests with `strict` are accepted even shortly after a failure, since their callers want
+        every error.
+
+        Raises:
+            RuntimeError: no task or thread can be started for the reload, for instance because the
+                process has reached its limit of threads.
+        """
+        wanted = _Wanted(loading, turn)
+        rests = self._now() < self._rest_until.get(loading.encoded, 0.0) and not loading.strict
+        if rests or len(self._waiting) >= WAITING_MAX:
+            return False
+        if self._waiting.setdefault(loading.encoded, wanted) is not wanted:
+            return False
+        if self._takes_place():
+            try:
+                self._start_soon(self._work)
+            except BaseException as error:
+                self._places.append(None)
+                if isinstance(error, RuntimeError) and len(self._places) < AT_ONCE:
+                    return True  # the running tasks will load it
+                self._waiting.pop(loading.encoded, None)
+                raise
+        return True
+
+    def _takes_place(self) -> bool:
+        """Reserve a place for one more task; returns whether there was one."""
+        try:
+            self._places.pop()
+        except IndexError:
+            return False
+        return True
+
+    def _next(self) -> _Wanted | None:
+        """Take the value that was requested last; None if no value waits."""
+        try:
+            return self._waiting.popitem()[1]
+        except KeyError:
+            return None
+
+    def _let_rest(self, key: bytes, pause_s: float) -> None:
+        if pause_s:
+            if len(self._rest_until) >= WAITING_MAX:
+                self._rest_until.clear()
+            self._rest_until[key] = self._now() + pause_s
+        else:
+            self._rest_until.pop(key, None)
+
+    async def _work(self) -> None:
+        """Reload waiting values until there are none left."""
+        has_place = True
+        while has_place:
+            try:
+                while (wanted := self._next()) is not None:
+                    is_new = await self._load(wanted.loading, wanted.turn)
+                    self._let_rest(wanted.loading.encoded, 0.0 if is_new else PAUSE_S)
+            finally:
+                self._places.append(None)
+            # A request may have come since, and have found no free place.
+            has_place = bool(self._waiting) and self._takes_place()

@@ -1,0 +1,289 @@
+"""The configuration of one node: all its options, how they are read, and how they must fit.
+
+`Config` is the option table (see `options`): each field is an option, and flags, environment
+variables, TOML keys and `--help` are derived from it. `load` reads all sources, and refuses
+unknown, malformed or contradictory options with a one-line message. The object is immutable, so any
+code may share it. The options themselves are defined in `node_options`, by topic.
+"""
+
+import os
+import re
+import socket
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final
+
+import attrs
+
+from cluster.config.disk import DiskOptions
+from cluster.config.encryption import EncryptionOptions
+from cluster.config.file import TOML_BYTES_MAX, options_in
+from cluster.config.identity import IdentityOptions
+from cluster.config.joining import JoiningOptions
+from cluster.config.membership import MembershipOptions
+from cluster.config.memory import MemoryOptions
+from cluster.config.placement import PlacementOptions
+from cluster.config.repair import RepairOptions
+from cluster.config.requests import RequestOptions
+from cluster.config.watching import WatchingOptions
+from cluster.core.values import NODE_ID_CHARS_MAX
+from cluster.errors import ConfigError
+from cluster.parsing.option_table import (
+    ENVIRONMENT_PREFIX,
+    LineParser,
+    add_options,
+    options_of,
+    release,
+    similar,
+    unknown_variables,
+    unquoted,
+    written,
+)
+from cluster.parsing.text_file import read_text
+from cluster.parsing.values import host_of, is_local, is_wildcard, path, port_of
+
+__all__ = ["CLIENT_VARIABLES", "Config", "load", "node_parser", "refuse_unknown_variables"]
+
+FRAME_VALUES_MIN: Final = 2
+"""A frame must hold this many values of the largest size: room for the value itself, base64 under
+the JSON codec, and envelope."""
+
+TOMBSTONE_MARGIN_S: Final = 600.0
+"""How much longer a tombstone is kept than hints of earlier writes."""
+
+MEMORY_VALUES_MIN: Final = 16
+"""This many values of the largest size must fit into memory, so that one value is a small part."""
+
+CONFIG_VARIABLE: Final = ENVIRONMENT_PREFIX + "CONFIG"
+_OF_SERVICE: Final = re.compile(
+    r"\w+_SERVICE_(HOST|PORT(_\w+)?)=.*|\w+_PORT_[0-9]+_\w+=.*|\w+_PORT=(tcp|udp|sctp)://.*"
+)
+"""Variables that Kubernetes sets in every container for each service, such as one named
+HyperCache."""
+CLIENT_VARIABLES: Final = frozenset(
+    ENVIRONMENT_PREFIX + each for each in ("TARGET", "TIMEOUT", "TOKEN", "JSON", "CONSISTENCY")
+)
+"""Variables of the client commands: a node also starts in a shell that has them set."""
+
+
+# attrs puts the fields of the last base first, so `--help` begins with `JoiningOptions`.
+# No slots: Python allows them in one base only.
+@attrs.frozen(kw_only=True, slots=False)
+class Config(
+    WatchingOptions,
+    IdentityOptions,
+    RepairOptions,
+    MembershipOptions,
+    DiskOptions,
+    MemoryOptions,
+    RequestOptions,
+    PlacementOptions,
+    EncryptionOptions,
+    JoiningOptions,
+):
+    """All options of a node. Built by `load`, or directly with keyword arguments in tests."""
+
+    def validate(self) -> None:
+        """Check the relations between options.
+
+        Raises:
+            ConfigError: two options contradict each other; one line that names both.
+        """
+        if is_wildcard(self.bind) and not self.advertise:
+            raise ConfigError(
+                f"--advertise: needed because --bind {self.bind} is every interface "
+                "and does not identify a machine"
+            )
+        if self.advertise and is_wildcard(self.advertise):
+            raise ConfigError(
+                f"--advertise: {self.advertise} is every interface and does not identify a machine"
+            )
+        if self.join and not self.seeds:
+            raise ConfigError("--join: needs --seed, the address of a node to join")
+        if self.frame_max_bytes < FRAME_VALUES_MIN * self.value_max_bytes:
+            raise ConfigError(
+                f"--frame-max: {self.frame_max_bytes} bytes are too few for --value-max "
+                f"{self.value_max_bytes} bytes; a frame needs {FRAME_VALUES_MIN} times a value"
+            )
+        if self.probe_timeout_s > self.probe_interval_s:
+            raise ConfigError(
+                f"--probe-timeout: {self.probe_timeout_s:g} s are more than --probe-interval "
+                f"{self.probe_interval_s:g} s"
+            )
+        least_s = self.hint_ttl_s + TOMBSTONE_MARGIN_S
+        if self.tombstone_ttl_ms <= least_s * 1000:
+            raise ConfigError(
+                f"--tombstone-ttl: {self.tombstone_ttl_ms / 1000:g} s are too short for --hint-ttl "
+                f"{self.hint_ttl_s:g} s; a delete must be kept for more than {least_s:g} s, "
+                "10 minutes longer than hints"
+            )
+        if 0 < self.memory_max_bytes < MEMORY_VALUES_MIN * self.value_max_bytes:
+            raise ConfigError(
+                f"--memory-max: {self.memory_max_bytes} bytes are too few for --value-max "
+                f"{self.value_max_bytes} bytes; there must be room for {MEMORY_VALUES_MIN} values"
+            )
+        self.check_encryption()
+        self._check_addresses()
+
+    def check_held(self, value_bytes: int) -> None:
+        """Check that frames have room for the longest value that this node has loaded.
+
+        Raises:
+            ConfigError: one line that names the least `--frame-max`.
+        """
+        least = FRAME_VALUES_MIN * value_bytes
+        if self.frame_max_bytes < least:
+            raise ConfigError(
+                f"--frame-max: {self.frame_max_bytes} bytes are too few for a value of "
+                f"{value_bytes} bytes in --data-dir; start all nodes with --frame-max {least}B or "
+                "more, and delete such values before you lower it"
+            )
+
+    def _check_addresses(self) -> None:
+        """Check that each port has an address of its own. Raises as `validate`."""
+        taken = {"--bind": self.bind}
+        for option, address in (("--http", self.http), ("--resp", self.resp)):
+            for other, where in taken.items():
+                if address is not None and _overlap(address, where):
+                    raise ConfigError(
+                        f"{option}: {address} is the address of {other}; choose another port"
+                    )
+            if address is not None:
+                taken[option] = address
+
+    def doubt(self) -> str:
+        """Return a warning about an allowed setting that is probably a mistake; empty: none."""
+        own = self.advertise or self.bind
+        others = [seed for seed in self.seeds if not is_local(seed)]
+        if not (is_local(own) and others):
+            return ""
+        option = "--advertise" if self.advertise else "--bind"
+        return (
+            f"{option} {own} leads other machines to themselves, and {others[0]} seems to be one; "
+            f"write {option} with the address at which it can reach this node"
+        )
+
+    def openness(self) -> str:
+        """Return a warning about open access that `--insecure` has not confirmed; empty: none."""
+        ports = (self.bind, self.http, self.resp)
+        reached = [each for each in ports if each and not is_local(each)]
+        is_encrypted = self.tls_cert is not None and self.tls_mode == "require"
+        shows_certificates = is_encrypted and self.tls_client_auth == "required"
+        if self.insecure or not reached or shows_certificates:
+            return ""
+        if self.auth_file is not None:
+            shown = {self.http: "by HTTP", self.resp: "by clients of Redis"}
+            ways = [f"{how} at {where}" for where, how in shown.items() if where in reached]
+            if not ways or is_encrypted:
+                return ""
+            return (
+                f"tokens that are sent {' or '.join(ways)} can be read on the way: encrypt with "
+                "--tls-cert, or confirm with --insecure that the network is trusted"
+            )
+        return (
+            f"anyone who can reach {' or '.join(reached)} can read and change all data, and stop "
+            "nodes: add access control with --auth-file, or confirm with --insecure that the "
+            "network is trusted"
+        )
+
+    def as_json(self) -> dict[str, Any]:
+        """Return every option by its TOML key, as plain data with the unit in the field's name."""
+        from cluster.parsing.converter import plain  # noqa: PLC0415 - as in `load`
+
+        shown: dict[str, Any] = plain(self)
+        return shown
+
+
+def _overlap(one: str, other: str) -> bool:
+    """Whether two addresses cannot be bound at the same time."""
+    same = host_of(one) == host_of(other) or is_wildcard(one) or is_wildcard(other)
+    return port_of(one) == port_of(other) != 0 and same
+
+
+def node_parser() -> LineParser:
+    """Return the parser for the command line of a node."""
+    parser = LineParser(
+        prog="hypercache node",
+        description="Run one HyperCache node in the foreground. "
+        "SIGTERM or SIGINT shut it down cleanly.",
+        epilog="Every option can also come from HYPERCACHE_<OPTION> in the environment (lists\n"
+        "comma-separated) or from the TOML file of --config; the flag wins, then the environment.\n"
+        "Durations: 250ms, 2s, 5m, 3h. Sizes: 512B, 64KiB, 1MiB; 1MB is 1,000,000 bytes.",
+    )
+    parser.add_argument("--version", action="version", version=f"hypercache {release()}")
+    parser.add_argument(
+        "--config", default=None, metavar="FILE", help="TOML file with options (default: none)"
+    )
+    add_options(parser, options_of(Config))
+    return parser
+
+
+def load(
+    arguments: Sequence[str],
+    environment: Mapping[str, str],
+    *,
+    host_name: str = "",
+    on_file: Callable[[str], object] = lambda _path: None,
+) -> Config:
+    """Read the configuration from the command line, the environment and their TOML file.
+
+    `--help` and `--version` print and raise `SystemExit(0)`.
+
+    Args:
+        arguments: the command line, without the name of the program.
+        environment: the environment variables.
+        host_name: for the default of the node id; empty: that of this machine.
+        on_file: called with the path of the TOML file if there is one.
+
+    Raises:
+        ConfigError: one line that names the option or key, and where it was written.
+    """
+    # Client commands load this module to check variables, and cattrs takes 20 ms to import.
+    from cluster.config.structuring import structured  # noqa: PLC0415
+
+    options = options_of(Config)
+    flags = vars(node_parser().parse_args([_with_dashes(each) for each in arguments]))
+    refuse_unknown_variables(environment)
+    file_name, place = flags["config"], "--config"
+    if file_name is None:
+        file_name, place = environment.get(CONFIG_VARIABLE), CONFIG_VARIABLE
+    given = written(options, flags, environment)
+    if file_name is not None:
+        try:  # an empty name is refused: the file may have the options that protect the node
+            file_name = path(unquoted(file_name))
+        except ValueError as error:
+            raise ConfigError(f"{place}: {error}") from None
+        text = read_text("--config", file_name, TOML_BYTES_MAX)
+        given = options_in(text, file_name, options) | given
+        on_file(file_name)
+    config = structured(Config, given)
+    if not config.node_id:
+        config = attrs.evolve(config, node_id=_default_node_id(config.bind, host_name))
+    config.validate()
+    return config
+
+
+def _with_dashes(argument: str) -> str:
+    """Return a flag with dashes if it is written like the TOML key: `--node_id` for `--node-id`."""
+    flag, equals, value = argument.partition("=")
+    return (flag.replace("_", "-") if flag.startswith("--") else flag) + equals + value
+
+
+def refuse_unknown_variables(environment: Mapping[str, str]) -> None:
+    """Refuse a `HYPERCACHE_` variable that has no meaning: it is most likely misspelt.
+
+    Raises:
+        ConfigError: one line that names the variable.
+    """
+    options = options_of(Config)
+    others = CLIENT_VARIABLES | {CONFIG_VARIABLE}
+    for each in unknown_variables(options, environment):
+        if each in others or _OF_SERVICE.fullmatch(f"{each}={environment[each]}"):
+            continue
+        near = similar(each, [*(option.variable for option in options), *sorted(others)])
+        raise ConfigError(f"{each}: no option has this name{near or '; unset it'} (see --help)")
+
+
+def _default_node_id(bind: str, host_name: str) -> str:
+    suffix = f"-{port_of(bind) or os.getpid()}"
+    host = re.sub(r"[^A-Za-z0-9._-]", "-", host_name or socket.gethostname()) or "node"
+    return host[: NODE_ID_CHARS_MAX - len(suffix)] + suffix

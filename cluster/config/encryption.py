@@ -1,0 +1,96 @@
+"""Options for TLS: this node's certificate, and the certificates that it requires."""
+
+import attrs
+
+from cluster.errors import ConfigError
+from cluster.parsing.option_table import option
+from cluster.parsing.values import one_of, path
+
+
+@attrs.frozen(kw_only=True, slots=False)
+class EncryptionOptions:
+    """One certificate for both ports, and for the connections to other nodes."""
+
+    tls_cert: str | None = option(
+        "tls-cert",
+        path,
+        "FILE",
+        None,
+        "certificate of this node; turns TLS on at both ports",
+        protects=True,
+    )
+    """PEM file with the certificate and the intermediate ones between it and its authority. With
+    it, every connection is encrypted: those of peers and clients, HTTP, and those to other
+    nodes."""
+
+    tls_key: str | None = option(
+        "tls-key",
+        path,
+        "FILE",
+        None,
+        "private key of that certificate",
+        unset="in the file of --tls-cert",
+        protects=True,
+    )
+
+    tls_ca: str | None = option(
+        "tls-ca",
+        path,
+        "FILE",
+        None,
+        "certificate authorities of nodes and clients",
+        unset="those that this machine trusts",
+        protects=True,
+    )
+    """PEM file with the authorities that this node trusts; it holds two while one replaces the
+    other."""
+
+    tls_client_auth: str = option(
+        "tls-client-auth",
+        one_of("none", "optional", "required"),
+        "WHEN",
+        "none",
+        "whether clients need a certificate, at both ports: none, optional or required",
+        protects=True,
+    )
+    """Nodes always show their certificates to each other, whatever this is set to."""
+
+    tls_mode: str = option(
+        "tls-mode",
+        one_of("require", "prefer"),
+        "MODE",
+        "require",
+        "require; or prefer: also accept connections without TLS, while a cluster changes to it",
+    )
+    """With `prefer`, both ports accept connections with and without TLS, and nodes that cannot be
+    dialled with TLS are dialled without. An attacker on the network can then read and change the
+    data; so use it only while a cluster changes to TLS."""
+
+    def plainness(self) -> str:
+        """A warning if this node has TLS, but also accepts connections without; empty otherwise."""
+        if self.tls_mode == "require":
+            return ""
+        return (
+            "connections without TLS are still taken, and can be read on the way: start this node "
+            "without --tls-mode prefer once all others, and all clients, use TLS"
+        )
+
+    def check_encryption(self) -> None:
+        """Check the relations between these options.
+
+        Raises:
+            ConfigError: one line that names both options.
+        """
+        given = {"--tls-key": self.tls_key, "--tls-ca": self.tls_ca}
+        if self.tls_client_auth != "none":
+            given["--tls-client-auth"] = self.tls_client_auth
+        if self.tls_mode != "require":
+            given["--tls-mode"] = self.tls_mode
+        alone = next((name for name, value in given.items() if value), "")
+        if alone and not self.tls_cert:
+            raise ConfigError(f"{alone}: needs --tls-cert, the certificate of this node")
+        if self.tls_client_auth != "none" and not self.tls_ca:
+            raise ConfigError(
+                "--tls-client-auth: needs --tls-ca, the authorities that sign the certificates of "
+                "clients and nodes"
+            )

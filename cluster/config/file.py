@@ -1,0 +1,89 @@
+"""Reads the TOML file of options, in the forms in which people and editors write it.
+
+Any encoding that can be recognised is read. A key may contain dashes like the flag, and may be
+below a table header. Values may be texts, numbers or booleans if their meaning is clear. Invalid
+TOML is refused with the line, and with advice on how to fix it.
+
+Relative paths in the file are looked up in its own folder first, then in the working directory.
+"""
+
+import os
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+from cluster.errors import ConfigError
+from cluster.parsing.option_table import Option, Written, unquoted
+from cluster.parsing.toml import TomlError, parse_toml
+from cluster.parsing.values import check_one_meaning, with_home
+from cluster.parsing.values import path as path_value
+
+TOML_BYTES_MAX: Final = 1024 * 1024
+GROUPS_MAX: Final = 4
+"""Deepest nesting of tables, as in `[tool.hypercache]`."""
+LINE_CHARS_MAX: Final = 80
+"""Most characters of a line that an error message shows."""
+
+
+def options_in(text: str, path: str, table: Sequence[Option]) -> dict[str, Written]:
+    """Read the options in a file, by option key. Unknown keys are kept as they are written.
+
+    Raises:
+        ConfigError: the text is no TOML, has a key twice, or a path with two meanings.
+    """
+    known = {each.key: each for each in table}
+    plurals = {f"{each.key}s": each.key for each in table if each.repeatable}
+    found: dict[str, Written] = {}
+    for place, name, value in _flat(_parse(path, text), known, path):
+        key = name.replace("-", "_").lower()
+        key = plurals.get(key, key)
+        if key not in known:
+            found[name] = [value], path
+            continue
+        if key in found:
+            raise ConfigError(f"{place}: is set twice, also as {found[key][1]}; remove one")
+        values = value if known[key].repeatable and isinstance(value, list) else [value]
+        if known[key].parse is path_value:
+            try:
+                values = [_beside(path, each) if isinstance(each, str) else each for each in values]
+            except ValueError as error:
+                raise ConfigError(f"{place}: {error}") from None
+        found[key] = values, place
+    return found
+
+
+def _parse(path: str, text: str) -> dict[str, Any]:
+    try:
+        return parse_toml(text)
+    except TomlError as error:
+        if not error.line:
+            raise ConfigError(f"{path}: {error}") from None
+        shown = text.split("\n")[error.line - 1].strip()[:LINE_CHARS_MAX]
+        raise ConfigError(
+            f"{path}: line {error.line} is no TOML: {shown!r}: {error.why}; write texts as in "
+            'node_id = "n1"'
+        ) from None
+
+
+def _flat(
+    toml: Mapping[str, Any], known: Mapping[str, Option], place: str, depth: int = 0
+) -> Iterator[tuple[str, str, Any]]:
+    """Yield place, name and value of all keys. A table that is no option only groups its keys."""
+    if depth > GROUPS_MAX:
+        raise ConfigError(
+            f"{place}: too many nested tables; write options at the top level or in one table"
+        )
+    for name, value in toml.items():
+        if isinstance(value, dict) and name.replace("-", "_").lower() not in known:
+            yield from _flat(value, known, f"{place}: [{name:.{LINE_CHARS_MAX}}]", depth + 1)
+        else:
+            yield f"{place}: {name}", name, value
+
+
+def _beside(path: str, text: str) -> str:
+    name, there = unquoted(text), os.path.exists  # which takes any text, even one that is too long
+    beside = str(Path(path).parent / name)
+    if with_home(name) != name or name.partition("/")[0] == "~":
+        check_one_meaning(name, beside)
+        return text
+    return beside if name and (there(beside) or not there(name)) else text

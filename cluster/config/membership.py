@@ -1,0 +1,58 @@
+"""Options for failure detection."""
+
+import attrs
+
+from cluster.core.ring.ring_spec import MEMBERS_MAX
+from cluster.parsing.option_table import count, option, seconds
+from cluster.parsing.values import NEVER, between, duration_s, either, one_of
+
+
+@attrs.frozen(kw_only=True, slots=False)
+class MembershipOptions:
+    """How this node probes other members."""
+
+    membership: str = option(
+        "membership",
+        one_of("swim", "static"),
+        "NAME",
+        "swim",
+        "which members are alive: those that answer probes (swim), or all connected ones (static)",
+    )
+    """With `swim`, members probe each other, and requests avoid a member that no prober can reach.
+    With `static`, every connected member counts as alive. Use the same on all nodes; otherwise
+    those with `static` are simply never suspected."""
+
+    probe_interval_s: float = seconds(
+        "probe-interval", "50ms", "1m", "1s", "pause between two probes of other members"
+    )
+    """Seconds. An unreachable member is suspected after at most as many intervals as there are
+    members, and usually far sooner. It is declared dead at least four intervals later."""
+
+    probe_timeout_s: float = seconds(
+        "probe-timeout",
+        "10ms",
+        "1m",
+        "500ms",
+        "time without an answer after which other members probe, too",
+    )
+    """Seconds. After twice this time without any answer, the member is suspected. At most
+    `probe_interval`."""
+
+    probe_sample: int = count(
+        "probe-sample",
+        "0",
+        str(MEMBERS_MAX),
+        "0",
+        "random members to probe in each interval; 0: one, in turn",
+    )
+    """Members probed in each interval. A member that was not chosen is never suspected for that."""
+
+    remove_dead_after_s: float | None = option(
+        "remove-dead-after",
+        either(NEVER, between(duration_s, "1m", "365d")),
+        "DURATION",
+        "never",
+        "remove members that were unreachable for this long, unless data would be lost",
+    )
+    """Seconds. Other nodes then hold its copies, and it no longer belongs to the ring when it comes
+    back. So set this to more than any repair takes of a machine that keeps its name."""

@@ -1,0 +1,52 @@
+"""Options for the placement of copies."""
+
+from typing import Final
+
+import attrs
+
+from cluster.core.ring.placement.limits import WEIGHT_MAX, WEIGHT_MIN
+from cluster.core.values import VIRTUAL_NODES_DEFAULT, VIRTUAL_NODES_MAX, VIRTUAL_NODES_MIN
+from cluster.parsing.option_table import count, option
+from cluster.parsing.values import between, either, name, number, power_of_two
+
+REPLICATION_FACTOR_MAX: Final = 16
+
+
+@attrs.frozen(kw_only=True, slots=False)
+class PlacementOptions:
+    """The number of copies, and this node's share of them."""
+
+    replication_factor: int = count(
+        "replication-factor", "1", str(REPLICATION_FACTOR_MAX), "3", "copies of every key"
+    )
+    """Copies of every record, on distinct nodes; fewer while there are fewer members. A quorum is
+    floor(n/2)+1 of n = min(replication factor, members). It must be the same on all nodes: the
+    handshake refuses a difference."""
+
+    virtual_nodes: int = option(
+        "virtual-nodes",
+        between(power_of_two, str(VIRTUAL_NODES_MIN), str(VIRTUAL_NODES_MAX)),
+        "N",
+        str(VIRTUAL_NODES_DEFAULT),
+        "partitions of the whole cluster, a power of two",
+    )
+    """Partitions of the hash ring, in the whole cluster, 256 to 65,536. It must be the same on all
+    nodes. Balance is within 5 % as long as each node gets a few dozen copies: virtual_nodes *
+    replication_factor / nodes."""
+
+    zone: str = option(
+        "zone",
+        either({"": ""}, name),
+        "NAME",
+        "",
+        "failure domain, such as a data centre; copies go to different zones",
+    )
+
+    weight: float = option(
+        "weight",
+        between(number, str(WEIGHT_MIN), str(WEIGHT_MAX)),
+        "NUMBER",
+        "1.0",
+        "share of the keys, relative to the other nodes",
+    )
+    """A node of weight 2 owns twice the copies of one of weight 1, up to one copy per partition."""

@@ -1,0 +1,62 @@
+"""Options for the limits of requests, and for how they are served."""
+
+import attrs
+
+from cluster.core.values import VALUE_BYTES_MAX, Level
+from cluster.parsing.option_table import milliseconds, option, seconds, size, switch
+from cluster.parsing.values import choice
+
+
+@attrs.frozen(kw_only=True, slots=False)
+class RequestOptions:
+    """Limits of requests, and measures against slow ones."""
+
+    request_timeout_s: float = seconds(
+        "request-timeout", "1ms", "1h", "2s", "time limit of one HTTP request"
+    )
+    """Seconds that a request to the management port may take, including its requests to actors.
+    Requests over the websocket, for data and management, carry a deadline from their client."""
+
+    read_consistency: Level = option(  # noqa: RUF009 - makes an attrs field, not a value
+        "read-consistency",
+        choice(Level),
+        "LEVEL",
+        "QUORUM",
+        "level of HTTP reads that name none",
+    )
+    """Level of `GET /v1/cache/{key}` without `?consistency=`. Requests over the websocket always
+    name a level: clients have their own default."""
+
+    write_consistency: Level = option(  # noqa: RUF009 - as above
+        "write-consistency",
+        choice(Level),
+        "LEVEL",
+        "QUORUM",
+        "level of HTTP writes and deletes that name none",
+    )
+    """Level of `PUT` and `DELETE /v1/cache/{key}` without `?consistency=` and without a
+    condition."""
+
+    value_max_bytes: int = size(
+        "value-max",
+        "1B",
+        f"{VALUE_BYTES_MAX >> 20}MiB",
+        "1MiB",
+        "largest value that clients can store",
+    )
+    """Largest value in bytes, as the client encoded it. Larger ones are refused with
+    `ValueTooLarge`; those that nodes hold already stay."""
+
+    frame_max_bytes: int = size("frame-max", "64KiB", "256MiB", "4MiB", "largest websocket message")
+    """Largest websocket message in bytes; nothing larger is ever read or allocated. At least 2 *
+    value_max."""
+
+    clock_offset_max_ms: int = milliseconds(
+        "clock-offset-max", "1ms", "1h", "500ms", "how far the clock of another node may be ahead"
+    )
+    """Milliseconds that a peer's clock may be ahead of this node's before its stamps are refused. A
+    client's clock may be ahead by half of that."""
+
+    no_hedging: bool = switch("no-hedging", "do not ask a further owner when a read is slow")
+    """Whether to turn off hedged reads. Without them, a read only asks another owner when it
+    resends its first message, after 200 ms."""

@@ -1,0 +1,61 @@
+"""Creates the options of a node from their written values, with cattrs.
+
+It continues after an error, so that one start reports all wrong values and unknown keys. Client
+commands have few options, and use `options.resolve` instead, since cattrs takes 20 ms to import.
+"""
+
+from collections.abc import Iterator, Mapping
+from itertools import islice
+from typing import Any, Final, TypeVar
+
+import attrs
+from cattrs import Converter
+from cattrs.errors import ClassValidationError, ForbiddenExtraKeysError
+from cattrs.gen import make_dict_structure_fn, override
+
+from cluster.errors import ConfigError
+from cluster.parsing.converter import strict_converter
+from cluster.parsing.option_table import Option, Written, options_of, similar
+
+C = TypeVar("C")
+
+MISTAKES_MAX: Final = 5
+"""Most errors that are reported at once."""
+
+
+def structured(kind: type[C], written: Mapping[str, Written]) -> C:
+    """Create an instance of `kind` from written values by key; missing ones get their defaults.
+
+    Raises:
+        ConfigError: one line with each error and its place.
+    """
+    try:
+        return _CONVERTER.structure(written, kind)
+    except ClassValidationError as error:
+        told = islice(_mistakes(error, written), MISTAKES_MAX)
+        raise ConfigError(" | ".join(told)) from None
+
+
+def _mistakes(error: ClassValidationError, written: Mapping[str, Written]) -> Iterator[str]:
+    for each in error.exceptions:
+        if isinstance(each, ForbiddenExtraKeysError):
+            keys = [option.key for option in options_of(each.cl)]
+            for name in sorted(each.extra_fields):
+                yield f"{written[name][1]}: unknown key {name!r:.80}{similar(name, keys)}"
+        elif isinstance(each, ConfigError):
+            yield str(each)
+        else:
+            raise each
+
+
+def _read(option: Option) -> Any:
+    return override(rename=option.key, struct_hook=lambda said, _: option.value(*said))
+
+
+_CONVERTER: Final = strict_converter()
+
+
+@_CONVERTER.register_structure_hook_factory(attrs.has)
+def _by_option(kind: type, converter: Converter) -> Any:
+    fields = {each.field: _read(each) for each in options_of(kind)}
+    return make_dict_structure_fn(kind, converter, **fields)

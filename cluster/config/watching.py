@@ -1,0 +1,78 @@
+"""Options for logs, traces and metrics, and for fault injection."""
+
+import attrs
+
+from cluster.parsing.option_table import option, switch
+from cluster.parsing.values import between, http_url, new_path, number, one_of
+
+
+@attrs.frozen(kw_only=True, slots=False)
+class WatchingOptions:
+    """Logs, traces, measurements and faults."""
+
+    trace: str | None = option(
+        "trace",
+        new_path,
+        "FILE",
+        None,
+        "write the actor trace log to this file",
+        unset="memory only",
+    )
+    """File for the trace of all actors (read it with `python -m actors`). If unset, there is only
+    the flight recorder in memory."""
+
+    trace_sample: float = option(
+        "trace-sample",
+        between(number, "0", "1"),
+        "SHARE",
+        "1.0",
+        "share of request chains written to --trace",
+    )
+    """Share of chains in the trace file, 0 to 1, chosen by a hash of the chain id, so that all
+    nodes choose the same."""
+
+    otlp: str | None = option(
+        "otlp",
+        http_url,
+        "URL",
+        None,
+        "send spans to the OpenTelemetry collector at this URL, such as http://collector:4318",
+        unset="no spans",
+    )
+    """Where spans of traced requests, and of the node's own work, are sent by OTLP over HTTP. It
+    needs the extra `otel`."""
+
+    otlp_sample: float = option(
+        "otlp-sample",
+        between(number, "0", "1"),
+        "SHARE",
+        "0.01",
+        "share of requests to trace if their client does not trace them",
+    )
+    """Requests that a client traces are always included; see `--otlp`."""
+
+    watch_steps: bool = switch(
+        "watch-steps", "measure the longest step of the event loop; costs 1 to 2 % of throughput"
+    )
+    """Whether to measure the CPU and wall time of each step of the event loop once the node serves.
+    The longest steps are in the metrics."""
+
+    chaos: bool = switch("chaos", "allow fault injection at run time; for tests only")
+    """Whether faults can be injected at run time: into the network, the clock, the event loop and
+    single actors. Without it, the code for faults affects nothing."""
+
+    log_level: str = option(
+        "log-level",
+        one_of("debug", "info", "warning", "error", warn="warning"),
+        "LEVEL",
+        "info",
+        "lowest level of log lines: debug, info, warning or error",
+    )
+
+    log_format: str = option(
+        "log-format",
+        one_of("text", "json"),
+        "FORMAT",
+        "text",
+        "format of log lines: text or json",
+    )

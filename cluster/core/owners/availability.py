@@ -1,0 +1,26 @@
+"""Counts the partitions that can serve requests at `QUORUM` now, as one node sees it."""
+
+from collections import Counter
+from collections.abc import Collection
+
+from cluster.core.owners.joint_quorum import JointQuorum
+from cluster.core.ring.ring import RingView
+from cluster.core.values import Level, NodeId
+
+
+def partitions_without_quorum(
+    view: RingView, reachable: Collection[NodeId], recovering: Collection[NodeId]
+) -> int:
+    """Count the partitions whose reachable owners are no quorum.
+
+    Args:
+        view: the current ring.
+        reachable: members that can be reached.
+        recovering: members that lack copies. They count as if they lacked all copies, so that the
+            number is too high until their last copy is complete.
+    """
+    return sum(
+        partitions
+        for group, partitions in Counter(view.groups).items()
+        if not JointQuorum.of(*view.owner_sets[group], Level.QUORUM).is_met(reachable, recovering)
+    )

@@ -1,0 +1,365 @@
+"""Routes requests to the owners that the ring names, as far as they can be reached.
+
+Reachability changes the routing and nothing else. A quorum is always counted over the owners in the
+table (`Route.owners`), of which `others` are those that a message can be sent to now.
+
+**An earlier boot does not count.** A node loses its memory when it restarts, so its acks and votes
+are valid only as long as no newer boot of it is known (crash-consistent quorums: Michael et al.,
+"Recovering Shared Objects Without Stable Storage", DISC 2017). `learn_boot` is where a newer boot
+is noticed.
+
+**A recovering copy does not vote** (`voting_copies`). This module keeps which copies are believed
+to be recovering. That only decides which owners are asked, and which keys may share a round: the
+answer itself says whether it counts. If a node is known to have restarted, all its copies are
+believed to be recovering until it reports which ones are.
+
+**While owners change** a route leads to the owners in both tables, and needs a quorum in each
+(`Route.joints`). A read at level ONE uses the current table alone (`Route.current_only`).
+"""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Final
+
+import attrs
+
+from cluster.core.messages.operations import sum_of
+from cluster.core.owners.joint_quorum import JointQuorum
+from cluster.core.owners.known_boots import KnownBoots
+from cluster.core.owners.skipped_owners import LEFT_OUT_MS
+from cluster.core.owners.voting_copies import bits_of
+from cluster.core.ring.ring import RingView
+from cluster.core.values import BootId, Level, NodeId, hash_of, is_fence, quorum
+
+_ONLY_GROUP_ONE_KEY: Final[Mapping[int, Sequence[int]]] = {0: (0,)}
+
+
+@attrs.frozen
+class Route:
+    """The owners of one group of partitions, and which of them can be reached and vote.
+
+    Valid until the ring or the reachability of a peer changes.
+    """
+
+    owners: tuple[NodeId, ...]
+    local: bool
+    """Whether this node is one of the owners."""
+    others: tuple[NodeId, ...]
+    """Owners that can be reached now, without this node; never more than `owners`."""
+    quorum: int
+    """floor(n/2)+1 of the owners in the current table, reachable or not."""
+    reachable: int
+    """How many of the current owners can vote now, this node included if it is one."""
+    needed: tuple[int, ...]
+    """Number of answers to wait for, by the number of the level."""
+    serves: tuple[bool, ...]
+    """Whether enough owners can vote now, by the number of the level."""
+    left_out: Sequence[tuple[NodeId, int]] = ()
+    """Owners that cannot be reached, as writes to the others name them: see `left_out`."""
+    warming: tuple[NodeId, ...] = ()
+    """Owners, reachable or not, that are believed to be recovering their copies: they cannot
+    vote."""
+    votes: bool = True
+    """Whether the local copy votes, if this node is an owner."""
+    joints: tuple[JointQuorum | None, ...] = (None,) * (1 + len(Level))
+    """The quorums needed instead while these owners change, by the number of the level."""
+    current_only: "Route | None" = None
+    """While these owners change, the route to the current owners alone; None at other times."""
+
+
+class Routes:
+    """The current ring and the reachable peers."""
+
+    def __init__(self, node_id: NodeId) -> None:
+        self.node_id = node_id
+        self.view: RingView | None = None
+        self._reachable: dict[NodeId, BootId] = {}
+        self._known_boot: dict[NodeId, BootId] = {}
+        self.fences: Final[dict[NodeId, BootId]] = {}
+        """The nodes whose latest known boot is a fence, with that fence."""
+        self.known_boots = KnownBoots()
+        """Takes every new boot; it is read where nodes are let in."""
+        self._cache: dict[int, Route] = {}
+        self._by_owners: dict[tuple[NodeId, ...], Route] = {}
+        self._warming: dict[NodeId, int] = {}
+        """The partitions that each node is recovering, as a bitmap; nodes without any are left
+        out."""
+        self.groups: Sequence[int] = ()
+        """The group of each partition. The partitions of a group have the same owners, of which the
+        same ones are recovering."""
+        self.group_count = 0
+        self._refined: list[tuple[int, tuple[NodeId, ...]]] = []
+        """Groups beyond those of the ring: for each the ring's group, and the owners that are
+        recovering."""
+        self._numbers: dict[tuple[int, tuple[NodeId, ...]], int] = {}
+        self.warming_changes = 0
+        """How often a node began or finished recovering partitions."""
+        self.on_boot: Callable[[], None] = lambda: None
+        """Called after a new boot was learned."""
+        self._told: tuple[int, list[tuple[NodeId, BootId]]] | None = None
+        """The sum of the boots that clients get, and these boots; None: they have changed."""
+        self._confirmed = True
+        self.lost_ms = 0
+        """When this node saw the removal of a member that may have been the only one with some
+        record, in milliseconds on the wall clock; 0: never."""
+        self.closed = 0
+        """Partitions, as a bitmap, that this node will own and for which it takes no writes yet."""
+
+    def set_view(self, view: RingView) -> None:
+        """Route by this ring from now on."""
+        self.view, self._told = view, None
+        self._regroup()
+
+    def peer_up(self, node: NodeId, boot: BootId) -> None:
+        """Add a peer that can be reached, in this boot."""
+        self._reachable[node] = boot
+        self._forget()
+
+    def peer_down(self, node: NodeId) -> None:
+        """Remove a peer that can no longer be reached."""
+        self._reachable.pop(node, None)
+        self._forget()
+
+    @property
+    def confirmed(self) -> bool:
+        """Whether this node has confirmed the ring since it started.
+
+        Until then its copies vote in neither table.
+        """
+        return self._confirmed
+
+    @confirmed.setter
+    def confirmed(self, confirmed: bool) -> None:
+        if confirmed != self._confirmed:
+            self._confirmed = confirmed
+            self._forget()
+
+    def learn_boot(self, node: NodeId, boot: BootId) -> bool:
+        """Learn a boot of a node.
+
+        Returns:
+            Whether it replaces an older known boot, whose answers are now void.
+        """
+        known = self._known_boot.get(node, 0)
+        if boot <= known or node == self.node_id:
+            return False
+        self._known_boot[node], self._told = boot, None
+        self.fences.pop(node, None)
+        if is_fence(boot):
+            self.fences[node] = boot
+        self.known_boots.note(node, boot)
+        self.on_boot()
+        if known != 0 and self.view is not None:
+            self.set_warming(node, (1 << len(self.view.table.rows)) - 1)
+        return known != 0
+
+    def known_boot(self, node: NodeId) -> BootId:
+        """The newest boot of a node that is known; 0 if there is none."""
+        return self._known_boot.get(node, 0)
+
+    def boots(self) -> list[tuple[NodeId, BootId]]:
+        """The known boots of ring members, sorted; of all nodes while there is no ring.
+
+        Answers of other nodes never count, so their boots void nothing and need not be passed on.
+        """
+        view = self.view
+        return sorted(
+            (node, boot)
+            for node, boot in self._known_boot.items()
+            if view is None or view.member(node) is not None
+        )
+
+    def boots_unlike(self, heard: int, own: BootId) -> list[tuple[NodeId, BootId]]:
+        """The boots to send to a client; empty if it has exactly these, and that of this node.
+
+        In one ring boots only grow, so that equal sums mean equal boots.
+
+        Args:
+            heard: the sum of the boots that the client received last; 0: none.
+            own: the boot of this node, which every answer names.
+        """
+        if self._told is None:
+            boots = self.boots()
+            self._told = sum_of((*boots, (self.node_id, own))), boots
+        total, boots = self._told
+        return [] if heard == total else boots
+
+    @property
+    def names(self) -> int:
+        """The number of nodes of which a boot is known."""
+        return len(self._known_boot)
+
+    def warming_of(self, node: NodeId) -> int:
+        """The partitions that a node is believed to be recovering, as a bitmap."""
+        return self._warming.get(node, 0)
+
+    def is_warming(self, node: NodeId, partition: int) -> bool:
+        """Whether a node is believed to be recovering a partition."""
+        return bool(self._warming.get(node, 0) >> partition & 1)
+
+    def set_warming(self, node: NodeId, bits: int) -> None:
+        """Note which partitions of the ring a node is recovering, and no others.
+
+        This refines the groups of the ring. The number of a group keeps its meaning until no
+        partition is recovering any more.
+
+        Args:
+            node: the node.
+            bits: the partitions, as a bitmap.
+        """
+        before = self._warming.get(node, 0)
+        if bits == before:
+            return
+        self.warming_changes += 1
+        if bits:
+            self._warming[node] = bits
+        else:
+            self._warming.pop(node, None)
+        if not self._warming:
+            self._regroup()
+        elif self.view is not None:
+            rows = self.view.table.rows
+            self._refine(p for p in bits_of(bits ^ before) if node in rows[p])
+
+    def _regroup(self) -> None:
+        self._refined, self._numbers = [], {}
+        view = self.view
+        if view is not None:
+            self.groups, self.group_count = view.groups, len(view.owner_sets)
+            if self._warming:
+                self._refine(range(len(view.groups)))
+        self._forget()
+
+    def _refine(self, partitions: Iterable[int]) -> None:
+        assert self.view is not None, "groups are of a ring"
+        view, first = self.view, len(self.view.owner_sets)
+        groups = list(self.groups)
+        size = (len(groups) + 7) // 8
+        bitmaps = {node: bits.to_bytes(size, "little") for node, bits in self._warming.items()}
+        for partition in partitions:
+            base = view.groups[partition]
+            found = tuple(
+                node
+                for node in view.owner_sets[base][0]
+                if node in bitmaps and bitmaps[node][partition // 8] >> partition % 8 & 1
+            )
+            number = base
+            if found:
+                number = self._numbers.setdefault((base, found), first + len(self._refined))
+                if number == first + len(self._refined):
+                    self._refined.append((base, found))
+            groups[partition] = number
+        self.groups, self.group_count = groups, first + len(self._refined)
+
+    def is_current(self, node: NodeId, boot: BootId) -> bool:
+        """Whether an answer given in this boot still counts."""
+        return self._known_boot.get(node, 0) <= boot
+
+    def is_closed(self, keys: Iterable[bytes]) -> bool:
+        """Whether the local copy of one of these keys takes no writes yet."""
+        assert self.view is not None, "partitions are of a ring"
+        shift = self.view.shift
+        return any(self.closed >> (hash_of(key) >> shift) & 1 for key in keys)
+
+    def is_reachable(self, node: NodeId) -> bool:
+        """Whether a message can be sent to this peer now."""
+        return node in self._reachable
+
+    def reachable(self) -> tuple[NodeId, ...]:
+        """The peers that a message can be sent to now, sorted by id."""
+        return tuple(sorted(self._reachable))
+
+    def groups_of(self, keys: Sequence[bytes]) -> Mapping[int, Sequence[int]]:
+        """Indices of the keys by the group of partitions that each key belongs to."""
+        view = self.view
+        assert view is not None, "requests are refused until a ring is in force"
+        if self.group_count == 1:
+            return _ONLY_GROUP_ONE_KEY if len(keys) == 1 else {0: range(len(keys))}
+        groups, shift = self.groups, view.shift
+        if len(keys) == 1:
+            return {groups[hash_of(keys[0]) >> shift]: (0,)}
+        found: dict[int, list[int]] = {}
+        for index, key in enumerate(keys):
+            found.setdefault(groups[hash_of(key) >> shift], []).append(index)
+        return found
+
+    def groups_among(
+        self, keys: Sequence[bytes], indices: Sequence[int]
+    ) -> Mapping[int, Sequence[int]]:
+        """Like `groups_of`, for the keys at these indices only."""
+        found = self.groups_of([keys[index] for index in indices])
+        return {group: [indices[at] for at in some] for group, some in found.items()}
+
+    def of_key(self, key: bytes) -> Route:
+        """The route to the owners of a key."""
+        assert self.view is not None, "no request is routed before a ring is in force"
+        return self.route(self.groups[hash_of(key) >> self.view.shift])
+
+    def route(self, group: int) -> Route:
+        """The route to the owners of a group of partitions (see `groups`)."""
+        route = self._cache.get(group)
+        if route is None:
+            assert self.view is not None, "no request is routed before a ring is in force"
+            sets = self.view.owner_sets
+            base, warming = (group, ()) if group < len(sets) else self._refined[group - len(sets)]
+            current, target = sets[base]
+            if current != target:
+                route = self._make_joint(current, target, warming)
+            else:
+                route = self._make(current, warming) if warming else self.to(current)
+            self._cache[group] = route
+        return route
+
+    def to(self, owners: tuple[NodeId, ...]) -> Route:
+        """The route to exactly these owners, even if the ring has changed since."""
+        route = self._by_owners.get(owners)
+        if route is None:
+            route = self._by_owners[owners] = self._make(owners)
+        return route
+
+    def _make(self, owners: tuple[NodeId, ...], warming: tuple[NodeId, ...] = ()) -> Route:
+        others = tuple(n for n in owners if n != self.node_id and n in self._reachable)
+        local, votes = self.node_id in owners, self._confirmed and self.node_id not in warming
+        reachable = sum(node not in warming for node in others) + (local and votes)
+        left_out = [(n, LEFT_OUT_MS) for n in owners if n not in others and n != self.node_id]
+        needed = (0, *(level.needed(len(owners)) for level in Level))
+        return Route(
+            owners=owners,
+            local=local,
+            others=others,
+            quorum=quorum(len(owners)),
+            reachable=reachable,
+            needed=needed,
+            serves=tuple(reachable >= each for each in needed),
+            left_out=left_out,
+            warming=warming,
+            votes=votes,
+        )
+
+    def _make_joint(
+        self, current: tuple[NodeId, ...], target: tuple[NodeId, ...], warming: tuple[NodeId, ...]
+    ) -> Route:
+        current_only, own = self._make(current, warming), self.node_id
+        every = self._make((*current, *(node for node in target if node not in current)))
+        votes = self._confirmed and (own in target or own not in warming)
+        joints = [JointQuorum.of(current, target, level) for level in Level]
+        able = (*every.others, own) if every.local and votes else every.others
+        return attrs.evolve(
+            every,
+            quorum=current_only.quorum,
+            reachable=current_only.reachable,
+            needed=current_only.needed,
+            serves=(True, *(joint.is_met(able, warming) for joint in joints)),
+            warming=warming,
+            votes=votes,
+            joints=(None, *joints),
+            current_only=current_only,
+        )
+
+    def _forget(self) -> None:
+        self._cache.clear()
+        self._by_owners.clear()
+
+
+def recovering(nodes: Sequence[NodeId]) -> str:
+    """The part of an error text that names recovering owners; empty if there are none."""
+    return f", where copies are being recovered at {', '.join(nodes)}" if nodes else ""

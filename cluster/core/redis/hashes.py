@@ -1,0 +1,232 @@
+"""Commands on hashes and sets. Each reads the whole value, and writes it if it has changed."""
+
+from collections.abc import Collection, Sequence
+from typing import Final
+
+from cluster.core.redis.answers import OK, Answer, Pairs
+from cluster.core.redis.cell import SYNTAX, CommandError, KeyCell, count_in, integer
+from cluster.core.redis.packed import Hash, Set
+from cluster.core.redis.strings import added
+from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN
+
+PICKED_MAX: Final = 10_000
+"""Most members that one command picks at random: it may pick the same one several times."""
+
+
+def pairs_of(arguments: Sequence[bytes], command: str) -> Sequence[tuple[bytes, bytes]]:
+    """Divide arguments into pairs.
+
+    Raises:
+        CommandError: one is left.
+    """
+    if len(arguments) % 2:
+        raise CommandError(f"ERR wrong number of arguments for '{command}' command")
+    return list(zip(arguments[::2], arguments[1::2], strict=True))
+
+
+def chosen(cell: KeyCell, members: Collection[bytes], count: int) -> list[bytes]:
+    """Choose members at random: distinct ones, or any if the number is negative.
+
+    Raises:
+        CommandError: that would be more than `PICKED_MAX`.
+    """
+    every = list(members)
+    if count >= 0 or not every:
+        return cell.rng.sample(every, min(abs(count), len(every)))
+    if -count > PICKED_MAX:
+        raise CommandError(f"ERR value is out of range: at most {PICKED_MAX} are picked here")
+    return cell.rng.choices(every, k=-count)
+
+
+def picks_in(text: bytes, *, has_pairs: bool = False) -> int:
+    """Read how many members a command picks; negative: it may pick one several times.
+
+    Raises:
+        CommandError: it is no integer, or is out of the range that Redis accepts.
+    """
+    count = integer(text)
+    if abs(count) > INTEGER_MAX // (2 if has_pairs else 1):
+        raise CommandError("ERR value is out of range")
+    return count
+
+
+# ---------------------------------------------------------------------- hashes
+
+
+def hset(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+    """HSET key field value [field value ...]."""
+    return _set(cell, pairs_of(arguments, "hset"))
+
+
+def _set(cell: KeyCell, pairs: Sequence[tuple[bytes, bytes]]) -> int:
+    fields = cell.members(Hash)
+    before = len(fields)
+    fields.update(pairs)
+    cell.keep(fields)
+    return len(fields) - before
+
+
+def hmset(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+    """HMSET key field value [field value ...]."""
+    _set(cell, pairs_of(arguments, "hmset"))
+    return OK
+
+
+def hsetnx(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+    """HSETNX key field value."""
+    fields = cell.members(Hash)
+    if arguments[0] in fields:
+        return 0
+    return hset(cell, arguments)
+
+
+def hget(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+    """HGET key field."""
+    return cell.members(Hash).get(arguments[0])
+
+
+def hmget(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+    """HMGET key field [field ...]."""
+    return list(map(cell.members(Hash).get, arguments))
+
+
+def hgetall(cell: KeyCell, _: Sequence[bytes]) -> Answer:
+    """HGETALL key."""
+    return dict[bytes, Answer](cell.members(Hash))
+
+
+def hdel(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+    """HDEL key field [field ...]."""
+    return _without(cell, cell.members(Hash), arguments)
+
+
+def hexists(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+    """HEXISTS key field."""
+    return int(arguments[0] in cell.members(Hash))
+
+
+def hkeys(cell: KeyCell, _: Sequence[bytes]) -> Answer:
+    """HKEYS key."""
+    return list(cell.members(Hash))
+
+
+def hvals(cell: KeyCell, _: Sequence[bytes]) -> Answer:
+    """HVALS key."""
+    return list(cell.members(Hash).values())
+
+
+def hlen(cell: KeyCell, _: Sequence[bytes]) -> Answer:
+    """HLEN key."""
+    return len(cell.members(Hash))
+
+
+def hstrlen(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+    """HSTRLEN key field."""
+    return len(cell.members(Hash).get(arguments[0], b""))
+
+
+def hincrby(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+    """HINCRBY key field increment."""
+    field, amount = arguments[0], integer(arguments[1])
+    fields = cell.members(Hash)
+    try:
+        total = integer(fields.get(field, b"0")) + amount
+    except CommandError:
+        raise CommandError("ERR hash value is not an integer") from None
+    if not INTEGER_MIN <= total <= INTEGER_MAX:
+        raise CommandError("ERR increment or decrement would overflow")
+    fields[field] = b"%d" % total
+    cell.keep(fields)
+    return total
+
+
+def hincrbyfloat(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+    """HINCRBYFLOAT key field increment."""
+    if arguments[1].strip(b"+-").lower() in (b"inf", b"infinity", b"nan"):
+        raise CommandError("ERR value is NaN or Infinity")
+    added(b"0", arguments[1])
+    field, fields = arguments[0], cell.members(Hash)
+    try:
+        fields[field] = added(fields.get(field, b"0"), arguments[1])
+    except CommandError:
+        raise CommandError("ERR hash value is not a float") from None
+    cell.keep(fields)
+    return fields[field]
+
+
+def hrandfield(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+    """HRANDFIELD key [count [WITHVALUES]]."""
+    fields = cell.members(Hash)
+    if not arguments:
+        return next(iter(chosen(cell, fields, 1)), None)
+    has_values = [word.upper() for word in arguments[1:]] == [b"WITHVALUES"]
+    if len(arguments) > 1 and not has_values:
+        raise CommandError(SYNTAX)
+    names = chosen(cell, fields, picks_in(arguments[0], has_pairs=has_values))
+    return Pairs([name, fields[name]] for name in names) if has_values else list[Answer](names)
+
+
+# ---------------------------------------------------------------------- sets
+
+
+def sadd(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+    """SADD key member [member ...]."""
+    members = cell.members(Set)
+    before = len(members)
+    members.update(dict.fromkeys(arguments))
+    if len(members) > before:
+        cell.keep(members)
+    return len(members) - before
+
+
+def srem(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+    """SREM key member [member ...]."""
+    return _without(cell, cell.members(Set), arguments)
+
+
+def _without(cell: KeyCell, members: Hash | Set, names: Sequence[bytes]) -> int:
+    before = len(members)
+    for name in names:
+        members.pop(name, None)
+    if len(members) < before:
+        cell.keep(members)
+    return before - len(members)
+
+
+def smembers(cell: KeyCell, _: Sequence[bytes]) -> Answer:
+    """SMEMBERS key; SUNION, SINTER and SDIFF join the answers for several keys."""
+    return frozenset(cell.members(Set))
+
+
+def sismember(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+    """SISMEMBER key member."""
+    return int(arguments[0] in cell.members(Set))
+
+
+def smismember(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+    """SMISMEMBER key member [member ...]."""
+    members = cell.members(Set)
+    return [int(name in members) for name in arguments]
+
+
+def scard(cell: KeyCell, _: Sequence[bytes]) -> Answer:
+    """SCARD key."""
+    return len(cell.members(Set))
+
+
+def spop(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+    """SPOP key [count]."""
+    count, members = count_in(arguments), cell.members(Set)
+    names = chosen(cell, members, count)
+    _without(cell, members, names)
+    return frozenset(names) if arguments else next(iter(names), None)
+
+
+def srandmember(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+    """SRANDMEMBER key [count]."""
+    if len(arguments) > 1:
+        raise CommandError(SYNTAX)
+    members = cell.members(Set)
+    if arguments:
+        return list[Answer](chosen(cell, members, picks_in(arguments[0])))
+    return next(iter(chosen(cell, members, 1)), None)

@@ -1,0 +1,1 @@
+"""Which members own which partition; `assign` is the entry point."""

@@ -1,0 +1,1 @@
+"""The memory limit of a table, and what it remembers for eviction."""

@@ -1,0 +1,201 @@
+"""The record table of a node that evicts: it counts uses of keys and remembers evictions.
+
+Such a table may know that a missing key was evicted (`watermarks`). Then it refuses older records
+of that key from every sender, and `eviction` tells the sender.
+"""
+
+from collections import deque
+from collections.abc import Collection, Iterable, Sequence
+from typing import Final
+
+from cluster.core.storage.clock import STAMP_BYTES, is_ballot
+from cluster.core.storage.memory.popularity import Popularity
+from cluster.core.storage.memory.watermarks import EvictionLog, Watermarks, is_watermark
+from cluster.core.storage.record import (
+    ENCODING_MASK,
+    EXPIRES,
+    FLAGS_AT,
+    expiry_of,
+    is_expired,
+    is_tombstone,
+)
+from cluster.core.storage.table import RecordTable
+from cluster.core.values import VIRTUAL_NODES_DEFAULT
+
+OVERRULED_MAX: Final = 1_000
+"""Most keys that wait to be evicted at other owners, too; comparisons find the rest."""
+
+
+class EvictingTable(RecordTable):
+    """The record table of a node that evicts.
+
+    `get_many` and `apply_many` count a use of each key; `get` does not. For missing keys the table
+    knows the clock reading up to which they were evicted (`watermarks`), and refuses older records.
+    """
+
+    __slots__ = ("ended", "evictions", "popularity", "queued_markers", "watermarks")
+
+    def __init__(
+        self,
+        popularity: Popularity,
+        partitions: int = VIRTUAL_NODES_DEFAULT,
+        *,
+        slots: int = 1,
+    ) -> None:
+        """Create an empty table.
+
+        Args:
+            popularity: counts how often keys are used.
+            partitions: number of partitions of the ring.
+            slots: watermarks of each partition.
+        """
+        super().__init__(partitions)
+        self.popularity: Final = popularity
+        self.watermarks: Final = Watermarks(partitions, slots)
+        self.evictions: Final = EvictionLog()
+        self.ended: Final = deque[tuple[bytes, int]]()
+        """Keys for which an eviction marker was merged, oldest first, with the marker's expiry in
+        milliseconds."""
+        self.queued_markers: Final[dict[bytes, tuple[bytes, bool]]] = {}
+        """Keys that are evicted here and that other owners may still hold: the eviction marker to
+        send, and whether the evicted record has a value."""
+
+    def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
+        """See `RecordTable.get_many`; counts a use of each key."""
+        self.popularity.note(keys)
+        return super().get_many(keys)
+
+    def apply_many(
+        self, keys: Sequence[bytes], records: Sequence[bytes]
+    ) -> list[tuple[int, bytes]]:
+        """See `RecordTable.apply_many`; counts a use of each key.
+
+        A record of a missing key that is not above the key's watermark has lost against it.
+        """
+        self.popularity.note(keys)
+        highest, gone = self.watermarks.highest, self.gone
+        if highest and keys and min(records)[:STAMP_BYTES] <= highest:
+            lost = self._apply_above(keys, records)
+        else:
+            lost = super().apply_many(keys, records)
+        if self.gone > gone:
+            self._note_markers(keys, records)
+        return lost
+
+    def take_over(self, other: RecordTable) -> None:
+        """See `RecordTable.take_over`."""
+        super().take_over(other)
+        if self.gone:
+            for partition in range(self.partitions):
+                records = self.partition(partition)
+                self._note_markers(records.keys(), records.values())
+
+    def _note_markers(self, keys: Iterable[bytes], records: Iterable[bytes]) -> None:
+        self.ended.extend(
+            (key, expiry_of(record))
+            for key, record in zip(keys, records, strict=True)
+            if record[FLAGS_AT] == EXPIRES and not is_ballot(record)
+        )
+
+    def _apply_above(
+        self, keys: Sequence[bytes], records: Sequence[bytes]
+    ) -> list[tuple[int, bytes]]:
+        lost: dict[int, bytes] = {}
+        held = RecordTable.get_many(self, keys)
+        for at, (key, record, before) in enumerate(zip(keys, records, held, strict=True)):
+            if before is None and record[:STAMP_BYTES] <= self.watermarks.highest:
+                mark = self.watermarks.marker_for(key)[:STAMP_BYTES]
+                if record[:STAMP_BYTES] <= mark:
+                    lost[at] = mark
+        if not lost:
+            return super().apply_many(keys, records)
+        rest = [at for at in range(len(keys)) if at not in lost]
+        beaten = super().apply_many([keys[at] for at in rest], [records[at] for at in rest])
+        same = [at for at, mark in lost.items() if mark == records[at][:STAMP_BYTES]]
+        for at in same:
+            del lost[at]
+        return sorted([*lost.items(), *((rest[at], mark) for at, mark in beaten)])
+
+    def states_of(self, keys: Sequence[bytes]) -> tuple[list[bytes], list[tuple[bytes, bytes]]]:
+        """See `RecordTable.states_of`; an evicted key has the marker that its watermark implies."""
+        records, retired = super().states_of(keys)
+        marker, pairs = self.watermarks.marker, zip(keys, records, strict=True)
+        return [record or marker(key) for key, record in pairs], retired
+
+    def watermarks_of(self, partition: int) -> bytes:
+        """See `RecordTable.watermarks_of`."""
+        return self.watermarks.saved(partition)
+
+    def drop(self, partition: int) -> None:
+        """See `RecordTable.drop`."""
+        super().drop(partition)
+        self.watermarks.drop(partition)
+
+    def implied_marker(self, key: bytes, other: bytes, wall_ms: int) -> bytes | None:
+        """The record to assume for a missing key, given the record of another owner.
+
+        Args:
+            key: a key that this table does not hold.
+            other: the record of another owner, or its version.
+            wall_ms: the wall clock.
+
+        Returns:
+            None if the key was not evicted since: this node lacks the other record. The eviction
+            marker if the key was evicted, so that the other owner needs the marker. `other` itself
+            if that is deleted or expired as well: then no owner needs anything.
+        """
+        if other[:STAMP_BYTES] > self.watermarks.highest:
+            return None
+        over = self.watermarks.marker_for(key)
+        if other[:STAMP_BYTES] > over[:STAMP_BYTES]:
+            return None
+        return other if _is_over(other, wall_ms) else over
+
+    def take_watermarks(self, partition: int, readings: bytes, came: Collection[bytes]) -> None:
+        """Take over the watermarks of another owner that has sent all its records of a partition.
+
+        Records that the other owner lacks and that are not above its watermarks were evicted there,
+        so they are evicted here as well.
+
+        Args:
+            partition: the partition.
+            readings: the watermarks of the other owner.
+            came: the keys that the other owner holds.
+        """
+        missing = (
+            (key, record)
+            for key, record in self.partition(partition).items()
+            if key not in came and record[FLAGS_AT] & ENCODING_MASK
+        )
+        for key, over in self.watermarks.take(partition, readings, missing).items():
+            self.apply(key, over)
+            self.queued_markers[key] = (over, True)
+
+    def queue_markers(
+        self, keys: Sequence[bytes], records: Sequence[bytes], lost: Sequence[tuple[int, bytes]]
+    ) -> None:
+        """Queue markers for another owner whose records are evicted here.
+
+        Expiry markers are left out: not all owners need to have them.
+
+        Args:
+            keys: the keys that the other owner sent.
+            records: one for each key.
+            lost: what `apply_many` returned for them.
+        """
+        for at, newer in lost:
+            flags = records[at][FLAGS_AT]
+            if (
+                is_watermark(newer)
+                and flags != EXPIRES
+                and len(self.queued_markers) < OVERRULED_MAX
+            ):
+                is_evicted = bool(flags & ENCODING_MASK)
+                self.queued_markers[keys[at]] = (self.watermarks.marker_for(keys[at]), is_evicted)
+
+
+def _is_over(version: bytes, wall_ms: int) -> bool:
+    """Whether a record, or the version of one, is deleted or has expired."""
+    if len(version) == STAMP_BYTES:
+        return False
+    return is_tombstone(version) or is_expired(version, wall_ms)

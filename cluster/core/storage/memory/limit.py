@@ -1,0 +1,179 @@
+"""The memory limit for the records of a node, and which writes are refused when it is reached.
+
+There are two limits. Up to `bytes_max` (`--memory-max`) every write is accepted. A node that evicts
+frees memory before that is reached (`eviction`), and lets writes of clients wait meanwhile
+(`backlog`). A node that may not evict refuses client writes that would make it larger than that. Up
+to `hard_max`, a tenth above, all other writes are accepted, so that copies stay equal: repairs,
+hints, transfers, expiries, deletes. Beyond it, every write that makes the node larger is refused,
+whatever its origin. A write that does not make it larger is always accepted: deletes and overwrites
+of held records, and resends of merged ones.
+
+The measure is `RecordTable.held_bytes`: keys, records, and a constant for each. Only records count.
+The other memory of the process does not, nor does the memory that the allocator wastes between
+records of many sizes.
+
+One kind of write is accepted without a check: records that a node pulls while it recovers a
+partition (`recovery`). The node cannot vote before it holds them, so refused records would be
+unavailable for as long as it is full. If it may evict, it frees memory afterwards.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from cluster.core.messages.operations import Origin
+from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.storage.memory.popularity import Popularity
+from cluster.core.storage.memory.watermarks import SLOTS_MAX
+from cluster.core.storage.record import FLAGS_AT, TOMBSTONE
+from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable
+from cluster.core.telemetry.metrics import Counter
+from cluster.core.values import CoreError
+
+HARD_TENTHS: Final = 11
+"""`hard_max` in tenths of `bytes_max`."""
+
+BEGINS_FORTIETHS: Final = 39
+"""`begins_max` in fortieths of `bytes_max`; the rest is for writes that begin at other nodes at the
+same time."""
+
+COUNTER_PER_BYTES: Final = 512
+COUNTERS_MIN: Final = 1 << 12
+COUNTERS_MAX: Final = 1 << 24
+"""Most counters of popularity. Within these bounds there is about one for each record that fits."""
+
+COUNTERS_PER_SLOT: Final = 2
+"""Counters of popularity for each watermark; a partition has at least one watermark."""
+
+
+class NoRoomError(CoreError):
+    """Raised for records of another owner that would make the table larger than allowed."""
+
+
+class MemoryLimit:
+    """The memory limits of one node's table."""
+
+    __slots__ = (
+        "_table",
+        "begins_max",
+        "begun",
+        "bytes_max",
+        "evicts",
+        "hard_max",
+        "missing",
+        "refusals",
+        "wanted",
+    )
+
+    def __init__(self, table: RecordTable, bytes_max: int, *, evicts: bool) -> None:
+        """Watch a table.
+
+        Args:
+            table: the table whose size is limited.
+            bytes_max: the limit, above 0; in terms of `RecordTable.held_bytes`.
+            evicts: whether the node evicts records when the limit is reached.
+        """
+        assert bytes_max > 0, "without a limit there is no need for a room"
+        self._table: Final = table
+        self.bytes_max: Final = bytes_max
+        self.hard_max: Final = bytes_max * HARD_TENTHS // 10
+        self.begins_max: Final = bytes_max * BEGINS_FORTIETHS // 40
+        """Bytes above which a node that evicts lets clients' writes wait (`backlog`)."""
+        self.evicts: Final = evicts
+        self.refusals = Counter()
+        """Number of writes that were refused for lack of memory."""
+        self.wanted = 0
+        """Bytes that waiting writes need."""
+        self.missing = 0
+        """Bytes kept free for a write that was refused and will be sent again."""
+        self.begun = 0
+        """Bytes that the admitted writes need that are not in the table yet."""
+
+    @property
+    def held_bytes(self) -> int:
+        """Bytes that the records take now."""
+        return self._table.held_bytes
+
+    @property
+    def taken_bytes(self) -> int:
+        """Bytes that the records take now, and those kept free for another node's write."""
+        return self._table.held_bytes + self.missing
+
+    def has_room_for(self, keys: Sequence[bytes], records: Sequence[bytes], origin: int) -> bool:
+        """Whether these records may be merged into the table: all of them, or none."""
+        table = self._table
+        limit = self.bytes_max if origin == Origin.CLIENT and not self.evicts else self.hard_max
+        most = sum(map(len, keys)) + sum(map(len, records)) + RECORD_OVERHEAD_BYTES * len(keys)
+        if table.held_bytes + most <= limit:
+            if self.missing and most >= self.missing:
+                self.missing = 0
+            return True
+        grows = table.growth(keys, records)
+        if grows <= 0 or table.held_bytes + grows <= limit:
+            return True
+        if self.evicts and origin == Origin.CLIENT:
+            self.missing = max(self.missing, min(most, self.begins_max // 2))
+        if limit < self.hard_max and table.held_bytes + grows <= self.hard_max:
+            return all(record[FLAGS_AT] & TOMBSTONE for record in records) or self._refuse()
+        return self._refuse()
+
+    def admit(self, keys: Sequence[bytes], records: Sequence[bytes]) -> Sequence[int]:
+        """Let client writes begin at a node that may not evict; returns the positions of those.
+
+        Each is judged by itself: it has room beside those before it, and beside all other writes
+        that have begun and are not in the table yet.
+        """
+        table, grows = self._table, self._table.growth(keys, records)
+        if grows <= 0 or table.held_bytes + self.begun + grows <= self.bytes_max:
+            self.begun += max(grows, 0)
+            return range(len(keys))
+        admitted = []
+        for position, (key, record) in enumerate(zip(keys, records, strict=True)):
+            grows = table.growth((key,), (record,))
+            if grows <= 0 or table.held_bytes + self.begun + grows <= self.bytes_max:
+                self.begun += max(grows, 0)
+                admitted.append(position)
+        self.refusals.value += len(admitted) < len(keys)
+        return admitted
+
+    def _refuse(self) -> bool:
+        self.refusals.value += 1
+        return False
+
+    def why_full(self, grows: int = 0) -> str:
+        """The reason for a refused write, for clients; the node's name has to be put before it.
+
+        Args:
+            grows: by how many bytes the write would have made the node larger; 0 if unknown.
+        """
+        if self.evicts:
+            more = f" and has no room for {grows} more" if grows else ""
+            return (
+                f"holds {self.held_bytes} bytes of --memory-max {self.bytes_max}{more}: evicting "
+                "others takes longer than this write could wait; write less at once, allow it more "
+                "time, or raise --memory-max"
+            )
+        return (
+            f"holds {self.held_bytes} of {self.bytes_max} bytes and may not evict: delete "
+            "something, raise --memory-max, or allow --eviction lfu"
+        )
+
+
+def make_table(partitions: int, bytes_max: int, *, evicts: bool) -> RecordTable:
+    """Create the table for such a limit: one that counts uses of keys if the node evicts.
+
+    Args:
+        partitions: number of partitions of the ring.
+        bytes_max: see `MemoryLimit`; 0 for no limit.
+        evicts: see `MemoryLimit`.
+    """
+    if not (bytes_max and evicts):
+        return RecordTable(partitions)
+    counters = 1 << max(bytes_max // COUNTER_PER_BYTES, COUNTERS_MIN).bit_length()
+    counters = min(counters, COUNTERS_MAX)
+    slots = max(counters // COUNTERS_PER_SLOT // partitions, 1)
+    return EvictingTable(Popularity(counters), partitions, slots=min(slots, SLOTS_MAX))
+
+
+def make_memory_limit(table: RecordTable, bytes_max: int, *, evicts: bool) -> MemoryLimit | None:
+    """Create the limit for a table, see `make_table`; None if `bytes_max` is 0."""
+    return MemoryLimit(table, bytes_max, evicts=evicts) if bytes_max else None

@@ -1,0 +1,1 @@
+"""What a node records about itself: metrics, spans, events and samples."""

@@ -1,0 +1,428 @@
+"""Authenticates principals, checks their permissions, and writes the audit log.
+
+The whole gateway uses one `AccessControl`: the front door in the handshake of each connection, HTTP
+for each request, and the port for Redis when a client connects or authenticates. All get a
+`Principal`, whose identity always follows the current rules. Every request is checked against it.
+"""
+
+from collections.abc import Callable, Collection, Iterable, Mapping
+from functools import partial
+from typing import Any, Final
+
+import attrs
+import trio
+from loguru import logger
+
+from cluster.client.machine.trace_context import ASKED_IN
+from cluster.core.identity.attempts import FailedAttempts, place_of
+from cluster.core.identity.identity import (
+    UNRESTRICTED,
+    DeniedError,
+    ForbiddenError,
+    Identity,
+    Scope,
+)
+from cluster.core.identity.identity_resolver import (
+    ANONYMOUS,
+    NOT_KNOWN,
+    Claim,
+    IdentityResolver,
+    Shown,
+)
+from cluster.core.identity.proofs import SESSION_SECRET_BYTES, Transcript, seal_of, session_covered
+from cluster.core.identity.usage import Usages
+from cluster.core.telemetry.log_throttle import LogThrottle
+from cluster.core.telemetry.metrics import Registry
+from cluster.core.telemetry.spans import TRACE_ID_BYTES
+from cluster.errors import ConfigError, Forbidden, Overloaded, Unauthorized, Unavailable
+from cluster.gateway.access.buffer_limit import KeptBytes
+from cluster.gateway.access.identity_file import Identities
+from cluster.gateway.access.permissions import TOPICS, Keys, Permission
+from cluster.gateway.access.token_verifier import (
+    VERIFIED_AT_ONCE_MAX,
+    VERIFIED_MS,
+    Questions,
+    whose_token,
+)
+from cluster.gateway.arguments import Arguments
+from cluster.net.handshake import Ask, Seal
+from cluster.services.node_clock import NodeClock
+from cluster.wire.credentials import NodeCredential, check_token, transcript_of
+from cluster.wire.handshake import NONCE_BYTES, ROLE_PEER, Challenge, Hello, Proof, Reject, Welcome
+
+REFUSALS_TOTAL: Final = "hypercache_dist_identity_refusals_total"
+
+_TOLD_APART_CHARS: Final = 20
+"""Characters of the reason that distinguish refusals in the log. So failed attempts with tokens are
+not hidden among requests without one."""
+
+AUDIT_MODULE: Final = "cluster.gateway.access_control"
+"""The `module` of audit lines, by which operators filter them; docs/security.md promises it."""
+
+UNKNOWN_TOPIC: Final = "an unknown topic"
+"""Stands for invented topics in the audit log, which never contains text of a client."""
+
+OLD_CLIENT: Final = (
+    "this cluster admits only clients with an identity, and this client is of a release without "
+    "them: install a newer one, and give it a token"
+)
+
+_UNTOLD: Final = (
+    "; if the token is of an identity provider, use TLS, or within one machine write 'Bearer TOKEN'"
+)
+
+
+class Principal:
+    """The principal behind one connection or HTTP request.
+
+    Attributes:
+        claim: the credentials that it has shown.
+        remote: its address, `host:port`.
+        is_old: whether its release knows no identities.
+        session_secret: proves that it may resume its session; empty if it has none.
+    """
+
+    def __init__(
+        self,
+        authority: IdentityResolver,
+        claim: Claim,
+        remote: str,
+        wall_ms: Callable[[], int],
+        *,
+        is_old: bool = False,
+    ) -> None:
+        self.claim: Final = claim
+        self.remote: Final = remote
+        self.is_old: Final = is_old
+        self.session_secret = b""
+        self._authority: Final = authority
+        self._wall_ms: Final = wall_ms
+        self._identity: Identity = UNRESTRICTED
+        self._version = -1
+        self._until_ms = 0
+
+    @property
+    def identity(self) -> Identity:
+        """Its identity by the current rules.
+
+        Raises:
+            Unauthorized: its credentials are no longer valid.
+        """
+        if self._version != self._authority.version or (
+            self._until_ms and self._wall_ms() >= self._until_ms
+        ):
+            self._version = -1
+            try:
+                found = self._authority.identify(self.claim, self._wall_ms())
+            except DeniedError as error:
+                raise Unauthorized(str(error)) from None
+            self._identity, self._until_ms = found
+            self._version = self._authority.version
+        return self._identity
+
+    @property
+    def name(self) -> str:
+        """The name of its identity; empty if it has none, or none that is still valid."""
+        try:
+            return "" if self.claim == ANONYMOUS else self.identity.name
+        except Unauthorized:
+            return ""
+
+    @property
+    def party(self) -> str:
+        """The name under which it shares what the node keeps for clients; see `kept_bytes`.
+
+        Where there are identities, all anonymous clients share as one.
+        """
+        is_anonymous = self.claim == ANONYMOUS and not self._authority.is_open
+        return "anonymous" if is_anonymous else self.counts_as
+
+    @property
+    def counts_as(self) -> str:
+        """The name under which it shares limits: its identity, or its address without one."""
+        identity = self.identity
+        return place_of(self.remote) if self.claim == ANONYMOUS else f"identity {identity.name}"
+
+    def check(self, scopes: Collection[Scope], keys: Iterable[bytes] = ()) -> None:
+        """Check that an operation is allowed.
+
+        Raises:
+            Unauthorized: its credentials are no longer valid.
+            Forbidden: it lacks the permission.
+        """
+        try:
+            self.identity.check(scopes, keys)
+        except ForbiddenError as error:
+            raise Forbidden(str(error)) from None
+
+    def may(self, scopes: Collection[Scope], keys: Iterable[bytes] = ()) -> bool:
+        """Whether an operation is allowed now."""
+        try:
+            self.check(scopes, keys)
+        except (Unauthorized, Forbidden):
+            return False
+        return True
+
+
+class AccessControl:
+    """The gatekeeper of a node.
+
+    Attributes:
+        authority: resolves identities.
+        usages: connections and requests of each identity at this node, over the whole gateway.
+        kept: unfinished messages of clients, and answers that they have not taken yet.
+
+    Args:
+        node_id: for the audit log.
+        identities: the identities that the node knows.
+        environment: clocks and random numbers.
+        registry: for metrics of refusals.
+        threads: whether verifiers may run in threads; never under virtual time.
+        value_bytes_max: the largest value.
+    """
+
+    def __init__(
+        self,
+        node_id: str,
+        identities: Identities,
+        environment: NodeClock,
+        registry: Registry,
+        *,
+        threads: bool,
+        value_bytes_max: int = 0,
+    ) -> None:
+        self.authority: Final = identities.authority
+        self.usages: Final = Usages()
+        self.kept: Final = KeptBytes(value_bytes_max)
+        self._identities: Final = identities
+        self._environment: Final = environment
+        self._limiter: Final = trio.CapacityLimiter(VERIFIED_AT_ONCE_MAX) if threads else None
+        self._attempts: Final = FailedAttempts()
+        self._log: Final = logger.bind(node=node_id).patch(
+            lambda line: line.update({"name": AUDIT_MODULE})
+        )
+        self._lines: Final = LogThrottle()
+        self._refusals: Final = registry.counter(
+            REFUSALS_TOTAL, "Requests and connections refused by access control.", ("reason",)
+        )
+        for reason in ("unknown", "forbidden", "too_many"):
+            self._refusals.labels(reason)
+        self._questions: Final = Questions(self._refusals.labels("too_many"))
+
+    def node_credential(self) -> NodeCredential | None:
+        """The credential that this node shows when it dials others; None if it has none."""
+        authority = self.authority
+        if authority.is_open:
+            return None
+        new_nonce = partial(self._environment.entropy, NONCE_BYTES)
+        return NodeCredential(new_nonce, authority.keys, authority.admits_old_peers)
+
+    # ------------------------------------------------------------------ who comes in
+
+    async def admit(
+        self, names: tuple[str, ...], remote: str, hello: Hello, ask: Ask
+    ) -> tuple[Principal, Seal] | Reject:
+        """Authenticate the client or node that has dialled.
+
+        Args:
+            names: the names in its certificate.
+            remote: its address.
+            hello: introduces it.
+            ask: sends it a challenge, and returns its proof.
+
+        Returns:
+            The principal and the seal for its `Welcome`, or the refusal.
+        """
+        if self.authority.is_open:
+            return self._principal(ANONYMOUS, remote), _unsealed
+        proof, wants_token = Proof(), self._identities.verifier is not None
+        try:
+            if not hello.nonce:
+                claim = self._claim_of_old(hello, names)
+                return self._principal(claim, remote, is_old=True), _unsealed
+            challenge = Challenge(self._environment.entropy(NONCE_BYTES), wants_token)
+            proof, talk = await ask(challenge), transcript_of(hello, challenge)
+            claim = await self._claim(hello, proof, talk, names, remote)
+            principal = self._principal(claim, remote)
+            if claim.kind is Shown.TOKEN and len(proof.session) == SESSION_SECRET_BYTES:
+                principal.session_secret = session_covered(proof.session, claim.digest, talk)
+        except Unavailable as error:
+            return Reject(str(error))
+        except (DeniedError, Unauthorized, Overloaded) as error:
+            text, has_tried = str(error), bool(proof.answer)
+            if wants_token and proof.hint and not proof.token:
+                text += _UNTOLD
+            return Reject(str(self._refused(text, remote, has_tried=has_tried)), is_unknown=True)
+        return principal, partial(_sealed, claim.digest, talk)
+
+    async def principal_of(self, token: str, names: tuple[str, ...], remote: str) -> Principal:
+        """Authenticate an HTTP request.
+
+        Args:
+            token: of the request; empty if there is none.
+            names: the names in its certificate.
+            remote: its address.
+
+        Raises:
+            Unauthorized: the credentials are invalid or missing.
+            Overloaded: too many attempts from this address have failed.
+            Unavailable: the token verifier does not answer.
+        """
+        try:
+            if token and not self.authority.is_open:
+                claim = await self._claim_of_token(token, remote)
+            else:
+                claim = _claim_of_names(names)
+            return self._principal(claim, remote)
+        except (DeniedError, Unauthorized) as error:
+            raise self._refused(str(error), remote, has_tried=bool(token)) from None
+
+    def _principal(self, claim: Claim, remote: str, *, is_old: bool = False) -> Principal:
+        """Create a principal. Raises `Unauthorized` if its claim is not valid."""
+        principal = Principal(
+            self.authority, claim, remote, self._environment.wall_ms, is_old=is_old
+        )
+        principal.identity  # noqa: B018 - raises if the claim is not valid
+        return principal
+
+    def _claim_of_old(self, hello: Hello, names: tuple[str, ...]) -> Claim:
+        """The claim of a release that cannot prove its identity."""
+        rules = self.authority.rules
+        assert rules is not None, "asked only where there are identities"
+        if hello.role == ROLE_PEER:
+            return Claim(Shown.MEMBERSHIP)
+        if rules.anonymous is None and not names:
+            raise DeniedError(OLD_CLIENT)
+        return _claim_of_names(names)
+
+    async def _claim(
+        self, hello: Hello, proof: Proof, talk: Transcript, names: tuple[str, ...], remote: str
+    ) -> Claim:
+        if hello.role == ROLE_PEER:
+            return self.authority.secret_claim(proof.answer, talk)
+        if not proof.hint:
+            return _claim_of_names(names)
+        if proof.token:
+            return await self._claim_of_token(proof.token, remote)
+        return self.authority.covered_claim(proof.hint, proof.answer, talk)
+
+    async def _claim_of_token(self, token: str, remote: str) -> Claim:
+        """The claim of a client that has sent a token. Only unknown tokens go to the verifier.
+
+        Raises:
+            DeniedError: the verifier does not know it either, or it is malformed. Malformed tokens
+                never reach the verifier, which may put them into a request of its own.
+            Overloaded: the verifier was not asked, as too many attempts from this address have
+                failed.
+            Unavailable: the verifier does not answer, or too many tokens wait for it.
+        """
+        authority, now = self.authority, self._environment.now()
+        claim = authority.token_claim(token)
+        verifier = self._identities.verifier
+        if verifier is None or authority.knows(claim, self._environment.wall_ms()):
+            return claim
+        try:
+            check_token(token)
+        except ConfigError:
+            raise DeniedError(NOT_KNOWN) from None
+        if (pause_s := self._attempts.pause_s(remote, now)) and not authority.is_verified(claim):
+            raise _too_many(pause_s)
+        with self._questions.asking(place_of(remote)):
+            found = await whose_token(verifier, token, self._limiter)
+        if found is None:
+            authority.forget_verified(claim)
+        else:
+            identity, until_ms = found
+            authority.remember_verified(
+                claim, identity, until_ms or self._environment.wall_ms() + VERIFIED_MS
+            )
+        return claim
+
+    def _refused(self, text: str, remote: str, *, has_tried: bool) -> Unauthorized | Overloaded:
+        """Count and log a refusal; returns the error for the client."""
+        now = self._environment.now()
+        pause_s = self._attempts.pause_s(remote, now)
+        if has_tried:
+            self._attempts.add(remote, now)
+        self._refusals.labels("too_many" if pause_s and has_tried else "unknown").add()
+        self._log_refusal("unknown", "log in", remote, text)
+        return _too_many(pause_s) if pause_s and has_tried else Unauthorized(text)
+
+    # ------------------------------------------------------------------ what it may do
+
+    def check(
+        self, principal: Principal, what: str, permission: Permission, keys: Iterable[bytes] = ()
+    ) -> None:
+        """Check that an operation is allowed, and write changes of the cluster to the audit log.
+
+        Args:
+            principal: the principal that requests it.
+            what: name of the operation for the audit log; never a key.
+            permission: what it requires.
+            keys: the keys that it affects.
+
+        Raises:
+            Unauthorized: the credentials are no longer valid.
+            Forbidden: the principal lacks the permission.
+        """
+        identity = principal.identity
+        try:
+            principal.check(permission.scopes, keys)
+            if permission.keys is Keys.ALL and identity.key_prefixes:
+                raise Forbidden(f"{identity.name} may see some keys only, and this is about all")  # noqa: TRY301 - told below
+        except Forbidden:
+            self.forbidden(principal, what)
+            raise
+        if permission.changes:
+            self._audit("allowed", identity.name, what, principal.remote)
+
+    def check_topic(
+        self, principal: Principal, topic: str, permission: Permission, given: Mapping[str, Any]
+    ) -> None:
+        """Check that a control topic with its arguments is allowed; see `check`."""
+        keys = []
+        if permission.keys is Keys.ONE:
+            keys = [Arguments(topic, given).key()]
+        what = topic if topic in TOPICS else UNKNOWN_TOPIC
+        self.check(principal, what, permission, keys)
+
+    def forbidden(self, principal: Principal, what: str) -> None:
+        """Count and log an operation that was refused for lack of permission."""
+        self._refusals.labels("forbidden").add()
+        self._log_refusal(principal.identity.name, what, principal.remote)
+
+    def _log_refusal(self, who: str, what: str, remote: str, why: str = "") -> None:
+        """Log a refusal. Repeats are only counted."""
+        about = f"{who} {what} {place_of(remote)} {why:.{_TOLD_APART_CHARS}}"
+        more = self._lines.suffix(about, self._environment.now())
+        if more is not None:
+            self._audit("refused", who, what, remote, f": {why}{more}" if why else more)
+
+    def _audit(self, outcome: str, who: str, what: str, remote: str, why: str = "") -> None:
+        level = "WARNING" if outcome == "refused" else "INFO"
+        log = self._log.bind(audit=outcome, who=who, what=what, source=remote)
+        if asked_in := ASKED_IN.get():
+            log = log.bind(trace_id=asked_in[:TRACE_ID_BYTES].hex())
+        log.log(level, "audit: {}{}", outcome, why)
+
+
+def _claim_of_names(names: tuple[str, ...]) -> Claim:
+    return Claim(Shown.CERTIFICATE, names=names) if names else ANONYMOUS
+
+
+def _too_many(pause_s: float) -> Overloaded:
+    return Overloaded(
+        f"too many attempts from your address have failed: wait {pause_s:.0f} s; a token that "
+        "this node knows gets in at any time",
+        pause_s,
+    )
+
+
+def _unsealed(welcome: Welcome) -> Welcome:
+    return welcome
+
+
+def _sealed(digest: bytes, talk: Transcript, welcome: Welcome) -> Welcome:
+    if not digest:
+        return welcome
+    return attrs.evolve(welcome, seal=seal_of(digest, talk, welcome.node_id, welcome.boot))

@@ -1,0 +1,59 @@
+"""Limits the connected clients of a node, and tracks their requests in flight.
+
+See `core.identity.usage`.
+"""
+
+from typing import Final
+
+from cluster.core.identity.usage import InFlight, Usages
+from cluster.gateway.access.access_control import Principal
+
+
+class ClientSlots:
+    """The places for clients at one node.
+
+    Args:
+        node_id: for messages to refused clients.
+        places: most clients that may be connected.
+        usages: connections and requests of each identity at this node.
+    """
+
+    def __init__(self, node_id: str, places: int, usages: Usages) -> None:
+        self._node_id: Final = node_id
+        self._places: Final = places
+        self._usages: Final = usages
+        self._taken: Final[dict[int, tuple[str, InFlight]]] = {}
+
+    def __len__(self) -> int:
+        return len(self._taken)
+
+    def __getitem__(self, number: int) -> InFlight:
+        """The requests in flight on a connection that has a place."""
+        return self._taken[number][1]
+
+    def take(self, number: int, principal: Principal) -> str | None:
+        """Give a connection a place; returns None, or the reason for a refusal."""
+        if number in self._taken:
+            return None
+        if len(self._taken) >= self._places:
+            return (
+                f"{self._node_id} has {len(self._taken)} clients, as many as fit: ask another "
+                "node, or let this one open more files (ulimit -n)"
+            )
+        name, quota = principal.counts_as, principal.identity.quota
+        usage = self._usages.enter(name, quota, self._places)
+        if usage is None:
+            most = quota.connections_of(self._places)
+            return (
+                f"{name} has {most} connections to {self._node_id}, as many as it may: close some, "
+                "or ask another node"
+            )
+        self._taken[number] = name, InFlight(usage)
+        return None
+
+    def leave(self, number: int) -> None:
+        """Free the place of a connection that has ended, if it had one."""
+        name, flight = self._taken.pop(number, ("", None))
+        if flight is not None:
+            flight.end()
+            self._usages.leave(name)

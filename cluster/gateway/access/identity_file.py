@@ -1,0 +1,113 @@
+"""Reads the file of identities (`--auth-file`) when a node starts and whenever the file changes."""
+
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Final
+
+from loguru import logger
+
+from cluster.config import Config
+from cluster.core.identity.common_words import is_common
+from cluster.core.identity.identity_resolver import IdentityResolver
+from cluster.core.identity.rules import FILE_BYTES_MAX, Rules, RulesError
+from cluster.errors import ConfigError
+from cluster.gateway.access.exposed_files import exposure
+from cluster.gateway.access.identity_rules import parse_rules
+from cluster.gateway.access.token_verifier import TokenVerifier, make_verifier
+from cluster.parsing.text_file import read_text
+from cluster.parsing.values import with_home
+
+
+class Identities:
+    """The identities that a node knows. Without a file, no client has to authenticate.
+
+    Attributes:
+        authority: resolves identities.
+        verifier: checks tokens that are not in the file; None if there is no verifier.
+    """
+
+    def __init__(self) -> None:
+        self.authority: Final = IdentityResolver()
+        self.verifier: TokenVerifier | None = None
+
+
+class IdentityFile(Identities):
+    """The identities in a file.
+
+    Args:
+        path: of the file. It may name the file with the secrets relative to its own folder.
+
+    Raises:
+        ConfigError: a file is invalid; one line that names the place.
+    """
+
+    def __init__(self, path: str) -> None:
+        super().__init__()
+        self._path: Final = path
+        self.reload()
+
+    def paths(self) -> Sequence[str]:
+        """The files to read again when they change."""
+        rules = self.authority.rules
+        return [self._path] if rules is None else [self._path, self._beside(rules.secret_file)]
+
+    def reload(self) -> None:
+        """Read the files again and apply them; raises as `read`."""
+        self.read()()
+
+    def read(self) -> Callable[[], None]:
+        """Read the files again, without applying them yet.
+
+        This may take seconds, if there are thousands of tokens or a new verifier has to be created.
+        Call it in a thread while other tasks run.
+
+        Returns:
+            A function that applies the new content.
+
+        Raises:
+            ConfigError: the files cannot be used; the current identities stay valid.
+        """
+        before = self.authority.rules
+        try:
+            rules = parse_rules(_text_of(self._path), lambda name: _text_of(self._beside(name)))
+            _refuse_common_words(rules)
+        except RulesError as error:
+            raise ConfigError(f"--auth-file: {self._path}: {error}") from None
+        files = (self._path, self._beside(rules.secret_file))
+        exposed = [text for path in files if (text := exposure("--auth-file", path))]
+        verifier = self.verifier
+        if before is None or rules.verifier != before.verifier:
+            verifier = None if rules.verifier is None else make_verifier(rules.verifier)
+
+        def put_in_force() -> None:
+            self.verifier = verifier
+            self.authority.put_in_force(rules)
+            for text in (*exposed, *self.authority.leniency()):
+                logger.warning("{}", text)
+
+        return put_in_force
+
+    def _beside(self, name: str) -> str:
+        return str(Path(self._path).parent / with_home(name))
+
+
+def identities_of(config: Config) -> Identities:
+    """Read the identities that the options of a node name.
+
+    Raises:
+        ConfigError: their file is invalid.
+    """
+    return Identities() if config.auth_file is None else IdentityFile(config.auth_file)
+
+
+def _refuse_common_words(rules: Rules) -> None:
+    for each in rules.tokens.values():
+        if is_common(each.digest):
+            raise RulesError(
+                f"[[token]] {each.identity.name}: sha256 is that of a common word, which anyone "
+                "can guess; make a token with: hypercache token"
+            )
+
+
+def _text_of(path: str) -> str:
+    return read_text("--auth-file", path, FILE_BYTES_MAX)

@@ -1,0 +1,234 @@
+"""Parses the file of identities, and the answers of a token verifier.
+
+docs/security.md describes the file. It is parsed strictly, so that nothing is open by accident:
+unknown, empty or contradictory entries are refused in one line that names the place. No message
+contains a secret.
+"""
+
+import datetime as dt
+import math
+import re
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final, NewType
+
+import attrs
+from attrs.validators import and_, ge, max_len, min_len, optional
+
+from cluster.core.identity.identity import Identity, Scope
+from cluster.core.identity.proofs import hint_of, key_of
+from cluster.core.identity.rules import Rules, RulesError, TokenRule, VerifierRule, parse_secrets
+from cluster.core.identity.usage import Quota
+from cluster.core.values import KEY_BYTES_MAX
+from cluster.parsing.converter import FieldError, exact, strict_converter, structure
+from cluster.parsing.toml import TomlError, parse_toml
+
+ENTRIES_MAX: Final = 10_000
+"""Most tokens, and most certificate names."""
+PREFIXES_MAX: Final = 100
+"""Most key prefixes of one identity."""
+
+_ENTRY: Final = re.compile(r"(token|identity)\[([0-9]+)\](\.|: )")
+
+Moment = NewType("Moment", int)
+"""Milliseconds since the epoch, 0 for never; in TOML a date, or a date and time with a zone."""
+Seconds = NewType("Seconds", int)
+"""Like `Moment`, but given in seconds."""
+Prefix = NewType("Prefix", bytes)
+
+
+def _text(pattern: str, meaning: str, **more: Any) -> Any:
+    """A text field that has to match a pattern."""
+
+    def check(_: Any, field: "attrs.Attribute[str]", value: str) -> None:
+        if not re.fullmatch(pattern, value) or not value.isprintable():
+            raise ValueError(f"{field.name.rstrip('_')} is {meaning}")
+
+    return attrs.field(validator=check, **more)
+
+
+def _count() -> Any:
+    return attrs.field(default=None, validator=optional(ge(1)))
+
+
+@attrs.frozen(kw_only=True)
+class _Grant:
+    """The permissions and limits of one entry."""
+
+    scopes: list[Scope] = attrs.field(validator=min_len(1))
+    key_prefixes: list[Prefix] | None = attrs.field(
+        default=None, validator=optional(and_(min_len(1), max_len(PREFIXES_MAX)))
+    )
+    connections_max: int | None = _count()
+    requests_max: int | None = _count()
+    request_bytes_max: int | None = _count()
+
+    def of(self, name: str) -> Identity:
+        """The identity with this name, these permissions and these limits."""
+        given = {each.name: getattr(self, f"{each.name}_max") for each in attrs.fields(Quota)}
+        quota = Quota(**{name: most for name, most in given.items() if most is not None})
+        return Identity(name, frozenset(self.scopes), tuple(self.key_prefixes or ()), quota)
+
+
+@attrs.frozen(kw_only=True)
+class _Named(_Grant):
+    id: str = _text(r"[A-Za-z0-9._:@/+-]{1,64}", "1 to 64 letters, digits, or . _ : @ / + -")
+
+
+@attrs.frozen(kw_only=True)
+class _Vouched(_Named):
+    expires: Seconds | None = None
+
+
+@attrs.frozen(kw_only=True)
+class _Token(_Named):
+    sha256: str = _text(
+        "[0-9a-fA-F]{64}",
+        "the SHA-256 of a token, 64 hexadecimal digits; hypercache token makes both",
+    )
+    expires: Moment = Moment(0)
+
+
+@attrs.frozen(kw_only=True)
+class _Certificate(_Grant):
+    certificate_name: str = _text(".+", "a name in a certificate")
+
+
+@attrs.frozen(kw_only=True)
+class _Peer:
+    secret_file: str = _text(".*", "the name of a file", default="")
+    required: bool = True
+
+
+@attrs.frozen(kw_only=True)
+class _Verifier:
+    class_: str = _text(r"[A-Za-z_][\w.]*:[A-Za-z_]\w*", "written as in my_module:MyVerifier")
+    options: dict[str, Any] = attrs.field(factory=dict)
+
+
+@attrs.frozen(kw_only=True)
+class _File:
+    peer: _Peer = _Peer()
+    token: list[_Token] = attrs.field(factory=list, validator=max_len(ENTRIES_MAX))
+    identity: list[_Certificate] = attrs.field(factory=list, validator=max_len(ENTRIES_MAX))
+    anonymous: _Grant | None = None
+    verifier: _Verifier | None = None
+
+
+# --------------------------------------------------------------------------- rules
+
+
+def parse_rules(text: str, read_secrets: Callable[[str], str]) -> Rules:
+    """Parse the file of identities.
+
+    Args:
+        text: of the file.
+        read_secrets: returns the text of the file with the secrets of the nodes, given its name.
+
+    Raises:
+        RulesError: the file is invalid; no entry is skipped silently.
+    """
+    try:
+        found = parse_toml(text.replace("\r\n", "\n"))
+        for each in ("token", "identity"):
+            if isinstance(found.get(each), dict):
+                raise RulesError(f"[{each}]: write [[{each}]], since there can be several")
+        if found.get("anonymous") == {}:
+            del found["anonymous"]  # an anonymous principal without permissions is the same as none
+        file = structure(_CONVERTER, found, _File)
+    except TomlError as error:
+        raise RulesError(str(error)) from None
+    except FieldError as error:
+        raise RulesError(_ENTRY.sub(_place, str(error), count=1)) from None
+    if not file.peer.secret_file:
+        raise RulesError(
+            "[peer] secret_file is missing: without a secret that nodes share, anybody could join "
+            "as a node and read everything"
+        )
+    tokens = [
+        TokenRule(bytes.fromhex(each.sha256), each.of(each.id), each.expires) for each in file.token
+    ]
+    strangers, verifier = file.anonymous, file.verifier
+    return Rules(
+        tokens=_by("[[token]]: the same sha256", [(hint_of(each.digest), each) for each in tokens]),
+        certificates=_by(
+            "[[identity]]: the same certificate_name",
+            [(each.certificate_name, each.of(each.certificate_name)) for each in file.identity],
+        ),
+        keys=tuple(map(key_of, parse_secrets(read_secrets(file.peer.secret_file)))),
+        anonymous=None if strangers is None else strangers.of("anonymous"),
+        admits_old_peers=not file.peer.required,
+        verifier=None if verifier is None else VerifierRule(verifier.class_, verifier.options),
+        secret_file=file.peer.secret_file,
+    )
+
+
+def parse_verified(row: Mapping[str, Any]) -> tuple[Identity, int]:
+    """Parse the answer of a verifier about a token.
+
+    Returns:
+        The identity, and when it expires in milliseconds since the epoch; 0 for never.
+
+    Raises:
+        RulesError: the answer is invalid.
+    """
+    try:
+        found = structure(_CONVERTER, _with_plain_texts(row), _Vouched)
+    except FieldError as error:
+        raise RulesError(f"the verifier: {error}") from None
+    for name, value in row.items():
+        if value is None and name != "expires":  # None for key_prefixes would open all keys
+            raise RulesError(f"the verifier: {name} is None; leave it out if there is no limit")
+    return found.of(found.id), found.expires or 0
+
+
+def _with_plain_texts(said: Any) -> Any:
+    """Convert every text to a plain `str`: enumeration members and XML texts are subclasses."""
+    match said:
+        case str():
+            return str.__str__(said)
+        case list():
+            return list(map(_with_plain_texts, said))
+        case Mapping():
+            return {name: _with_plain_texts(value) for name, value in said.items()}
+    return said
+
+
+def _place(entry: re.Match[str]) -> str:
+    """Name an entry by its number, counted from 1."""
+    return f"[[{entry[1]}]] {int(entry[2]) + 1}: "
+
+
+def _by(what: str, pairs: Sequence[tuple[Any, Any]]) -> dict[Any, Any]:
+    found = dict(pairs)
+    if len(found) < len(pairs):
+        raise RulesError(f"{what} is there twice; remove one")
+    return found
+
+
+def _moment(value: Any, _: Any) -> int:
+    if isinstance(value, dt.date) and not isinstance(value, dt.datetime):
+        value = dt.datetime(value.year, value.month, value.day, tzinfo=dt.UTC)
+    if not isinstance(value, dt.datetime) or value.tzinfo is None:
+        raise FieldError(
+            "expected a day or a moment with its zone, as in 2030-01-31 or 2030-01-31T12:00:00Z"
+        )
+    return max(1, round(value.timestamp() * 1000))  # 0 would mean that it never expires
+
+
+def _seconds(value: Any, _: Any) -> int:
+    if not (type(value) is int or type(value) is float) or not 0 <= value < math.inf:
+        raise FieldError("expected a time in seconds since 1970, as in a JWT")
+    return round(value * 1000)
+
+
+def _prefix(value: Any, _: Any) -> bytes:
+    prefix = exact(value, str).encode()
+    if not 1 <= len(prefix) <= KEY_BYTES_MAX:
+        raise FieldError(f"expected a text of 1 to {KEY_BYTES_MAX} bytes")
+    return prefix
+
+
+_CONVERTER: Final = strict_converter()
+_CONVERTER.register_structure_hook(Moment, _moment)
+_CONVERTER.register_structure_hook(Seconds, _seconds)
+_CONVERTER.register_structure_hook(Prefix, _prefix)

@@ -1,0 +1,56 @@
+"""Permissive mode: reports what a node still accepts without TLS or authentication.
+
+A cluster on its way to TLS or identities accepts both for a while. Until that ends, the status,
+doctor and metrics of a node report it.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from cluster.config import Config
+from cluster.core.identity.identity_resolver import IdentityResolver
+from cluster.core.telemetry.metrics import Registry
+from cluster.net.tls.certificates import Certificates
+
+HOSTS_MAX: Final = 10
+"""Most hosts that are named; further ones are only counted."""
+
+
+class PermissiveMode:
+    """The permissive mode of one node.
+
+    Args:
+        config: options of the node.
+        authority: resolves identities.
+        certificates: TLS of its connections; None if it has none.
+        registry: for the metric.
+    """
+
+    def __init__(
+        self,
+        config: Config,
+        authority: IdentityResolver,
+        certificates: Certificates | None,
+        registry: Registry,
+    ) -> None:
+        self._plainness: Final = config.plainness()
+        self._authority: Final = authority
+        self._plain: Final = None if certificates is None else certificates.plain
+        registry.gauge(
+            "hypercache_dist_permissive_modes",
+            "Kinds of unprotected access that are still allowed: without TLS, secret or token.",
+        ).labels().follow(lambda: len(self.texts()))
+
+    def texts(self) -> Sequence[str]:
+        """Old ways in that are still open, each with how to close it; empty if there are none."""
+        found = [*self._authority.leniency()]
+        if self._plainness:
+            found.insert(0, f"{self._plainness} ({self._hosts()})")
+        return found
+
+    def _hosts(self) -> str:
+        hosts = () if self._plain is None else self._plain.hosts()
+        if not hosts:
+            return "no host connected without TLS in the last minutes"
+        more = f" and {len(hosts) - HOSTS_MAX} others" if len(hosts) > HOSTS_MAX else ""
+        return f"in the last minutes {', '.join(hosts[:HOSTS_MAX])}{more} did without"

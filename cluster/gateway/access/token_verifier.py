@@ -1,0 +1,139 @@
+"""Calls a token verifier: a class of the operator that knows tokens which are not in the file.
+
+It is created once, with the options of `[verifier]`. Its method `verify(token)` returns the
+identity as a mapping with the fields of a `[[token]]` (`id`, `scopes`, `key_prefixes`; `expires` in
+seconds since 1970), or None. The method may be slow and may block: it runs in a thread.
+"""
+
+import importlib
+import inspect
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any, Final, Protocol
+
+import trio
+
+from cluster.core.identity.identity import Identity
+from cluster.core.identity.masking import MASK
+from cluster.core.identity.rules import RulesError, VerifierRule
+from cluster.core.telemetry.metrics import Counter
+from cluster.errors import ConfigError, Unavailable
+from cluster.gateway.access.identity_rules import parse_verified
+
+VERIFY_TIMEOUT_S: Final = 3.0
+"""Longest wait for a verifier; shorter than a client waits for its `Welcome`."""
+VERIFIED_MS: Final = 5 * 60 * 1000
+"""Milliseconds for which a verified token is accepted if the verifier names no expiry. Then the
+verifier is asked again, since the token may have been revoked."""
+VERIFIED_AT_ONCE_MAX: Final = 8
+QUESTIONS_MAX: Final = 24
+QUESTIONS_OF_PLACE_MAX: Final = 16
+"""Most tokens that wait for a verifier, in total and from one address; further ones are refused.
+HTTP handles 32 requests at once, so a verifier that hangs does not block all others."""
+
+_OF_SECRET: Final = re.compile("pass|secret|token|key", re.IGNORECASE)
+"""Matches names of options whose values are not repeated in messages."""
+
+
+class TokenVerifier(Protocol):
+    """The interface of an operator's class."""
+
+    def verify(self, token: str) -> Mapping[str, Any] | None:
+        """The identity that a token belongs to; None if the token is unknown."""
+
+
+class Questions:
+    """Counts the tokens that wait for a verifier, by the address they come from.
+
+    Args:
+        refused: counts the tokens that were refused for lack of room.
+    """
+
+    def __init__(self, refused: Counter) -> None:
+        self._refused: Final = refused
+        self._asked: Final[dict[str, int]] = {}
+
+    @contextmanager
+    def asking(self, place: str) -> Iterator[None]:
+        """Count one more token while the verifier checks it.
+
+        Raises:
+            Unavailable: too many tokens are waiting.
+        """
+        asked = self._asked
+        before = asked.get(place, 0)
+        if before >= QUESTIONS_OF_PLACE_MAX or sum(asked.values()) >= QUESTIONS_MAX:
+            self._refused.value += 1
+            raise Unavailable("too many tokens wait for the verifier: try again")
+        asked[place] = before + 1
+        try:
+            yield
+        finally:
+            asked[place] -= 1
+            if not asked[place]:
+                del asked[place]
+
+
+def make_verifier(rule: VerifierRule) -> TokenVerifier:
+    """Create the verifier that the rules name.
+
+    Raises:
+        ConfigError: there is no such class, or it cannot be created with these options.
+    """
+    module, _, name = rule.place.partition(":")
+    try:
+        verifier: TokenVerifier = getattr(importlib.import_module(module), name)(**rule.options)
+    except (Exception, SystemExit) as error:
+        why = f"{type(error).__name__}: {error}"
+        for name, value in rule.options.items():
+            if _OF_SECRET.search(name) and value:
+                why = why.replace(str(value), MASK)
+        text = f"--auth-file: [verifier] {rule.place} cannot be made: {why}"
+        raise ConfigError(text) from error
+    if not callable(getattr(verifier, "verify", None)):
+        raise ConfigError(f"--auth-file: [verifier] {rule.place} has no method verify")
+    if inspect.iscoroutinefunction(verifier.verify):
+        raise ConfigError(
+            f"--auth-file: [verifier] {rule.place}: verify is async; write it without, as it is "
+            "called in a thread"
+        )
+    return verifier
+
+
+async def whose_token(
+    verifier: TokenVerifier, token: str, limiter: trio.CapacityLimiter | None
+) -> tuple[Identity, int] | None:
+    """Ask a verifier about a token.
+
+    Args:
+        verifier: to ask.
+        token: the token.
+        limiter: of threads; None calls it without a thread, as under virtual time.
+
+    Returns:
+        The identity, and when it expires in milliseconds since the epoch (0 if the verifier did not
+        say); None if the token is unknown.
+
+    Raises:
+        Unavailable: the verifier did not answer, or its answer was invalid.
+    """
+
+    def ask() -> tuple[Identity, int] | None:
+        found = verifier.verify(token)
+        return None if found is None else parse_verified(found)
+
+    try:
+        if limiter is None:
+            return ask()
+        with trio.fail_after(VERIFY_TIMEOUT_S):
+            return await trio.to_thread.run_sync(ask, abandon_on_cancel=True, limiter=limiter)
+    except trio.TooSlowError:
+        why = f"no answer within {VERIFY_TIMEOUT_S:g} s"
+    except RulesError as error:
+        why = str(error)
+    except trio.Cancelled:
+        raise
+    except BaseException as error:  # noqa: BLE001 - the code of others; its text may hold the token
+        why = f"it raised {type(error).__name__}"
+    raise Unavailable(f"the token verifier does not answer: {why}")

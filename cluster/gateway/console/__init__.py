@@ -1,1 +1,0 @@
-"""The console: a page about the cluster, for browsers, at the management port of each node."""

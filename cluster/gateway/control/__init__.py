@@ -1,0 +1,1 @@
+"""The control topics: questions and orders to one node, by websocket or HTTP."""

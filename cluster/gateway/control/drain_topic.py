@@ -1,0 +1,107 @@
+"""The control topic `drain`: shut this node down cleanly if the cluster can do without it.
+
+In a cluster of three, each node finds that the other two are enough. All three would stop if they
+were asked at the same moment. Therefore a node first shows in its status that it is `ending`, and
+then asks all other owners for their status: of two nodes, at least one sees the other, and stays.
+"""
+
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any, Final
+
+import trio
+
+from cluster.client import connect
+from cluster.errors import ClusterError, Unavailable
+from cluster.gateway.arguments import Arguments
+from cluster.services.asking import ask
+from cluster.services.messages.peers import STATE_ALIVE, GetMembers
+from cluster.services.node_context import NodeContext
+
+ANSWER_TIMEOUT_S: Final = 1.0
+"""A node that has not answered by then may be ending, too."""
+
+
+class DrainTopic:
+    """Shuts one node down on request.
+
+    Attributes:
+        ending: whether the node is shutting down, or checks whether it may.
+    """
+
+    def __init__(
+        self,
+        node: NodeContext,
+        status: Callable[[float], Awaitable[Mapping[str, Any]]],
+        end: Callable[[], None],
+    ) -> None:
+        """Prepares the topic.
+
+        Args:
+            node: the node to shut down.
+            status: returns its `status` body within the given seconds.
+            end: begins a clean shutdown, as SIGTERM does.
+        """
+        self._node: Final = node
+        self._status: Final = status
+        self._end: Final = end
+        self._turn: Final = trio.Lock()
+        self.ending = False
+
+    async def answer(self, given: Arguments, timeout_s: float) -> Any:
+        """Shut this node down. Repeated requests get the same answer.
+
+        With `force`, it does so even if the cluster needs the node.
+
+        Raises:
+            Unavailable: the node stays, because the cluster needs it; the message says why.
+        """
+        is_forced = given.flag("force")
+        async with self._turn:
+            if not self.ending:
+                is_done = False
+                self.ending = True
+                try:
+                    if not is_forced:
+                        await self._refuse_if_missed(timeout_s)
+                    is_done = True
+                finally:  # the request may have been cancelled
+                    self.ending = is_done
+                self._end()
+        return {"node": self._node.node_id, "ending": True}
+
+    async def _refuse_if_missed(self, timeout_s: float) -> None:
+        """Check whether the cluster can do without this node.
+
+        Raises:
+            Unavailable: it cannot.
+        """
+        status = await self._status(timeout_s)
+        reason = status["unsafe_reason"]
+        if not reason and status["role"] == "owner":
+            reason = await self._who_is_ending(timeout_s)
+        if reason:
+            raise Unavailable(f"{self._node.node_id} is needed: {reason}")
+
+    async def _who_is_ending(self, timeout_s: float) -> str:
+        """Name another owner that is ending or does not answer; empty if there is none."""
+        members = await ask(self._node, "peers", GetMembers(), timeout_s)
+        others = {
+            each.id: each.address
+            for each in members
+            if each.is_owner and each.state == STATE_ALIVE and each.id != self._node.node_id
+        }
+        if not others:
+            return ""
+        node, limit_s = self._node, min(timeout_s / 2, ANSWER_TIMEOUT_S)
+        asked = connect(
+            *others.values(), timeout=limit_s, environment=node.environment, token=node.token()
+        )
+        try:
+            async with asked as cache:
+                for each in others:
+                    status = await cache.control("status", node=each)
+                    if status.get("ending"):  # nodes of the first release do not have this field
+                        return f"{each} is shutting down, too"
+        except ClusterError as error:
+            return str(error)
+        return ""

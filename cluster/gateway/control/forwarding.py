@@ -1,0 +1,105 @@
+"""Passes a control request on to the member that it names.
+
+So browsers and programs that reach only one node can ask it about all others. That node checks the
+permission itself, since it forwards the request with its own credentials.
+"""
+
+import base64
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any, Final, TypeAlias
+
+from cluster.client.control.link import ask_node
+from cluster.core.identity.identity import Identity
+from cluster.errors import Forbidden, InvalidValue
+from cluster.gateway.access.permissions import Keys, permission_of_topic
+from cluster.gateway.arguments import Arguments
+from cluster.services.asking import ask
+from cluster.services.messages.peers import GetMembers
+from cluster.services.node_context import NodeContext
+
+MEMBER: Final = "member"
+"""The argument that names a member."""
+ROWS_DEFAULT: Final = 20
+ROWS_MAX: Final = 100
+"""Rows about keys or requests in one answer: without `limit`, and at most."""
+ROWS: Final[Mapping[str, str]] = {
+    "hot_keys": "keys",
+    "large_keys": "keys",
+    "slow_requests": "requests",
+}
+"""Topics whose answers are rows about keys, and the field with these rows."""
+
+
+AnswerTopic: TypeAlias = Callable[[str, Mapping[str, Any], float], Awaitable[Any]]
+"""Answers a topic at this node, given its name, arguments and a timeout in seconds."""
+
+
+async def ask_member(
+    node: NodeContext,
+    wanted: str,
+    address: str,
+    topic: str,
+    arguments: Mapping[str, str | int],
+    timeout_s: float,
+) -> Any:
+    """The answer of another member, which this node asks with its own credentials."""
+    return await ask_node(
+        address, topic, arguments, timeout_s, node.environment, token=node.token(), node_id=wanted
+    )
+
+
+async def pass_on(
+    node: NodeContext,
+    topic: str,
+    arguments: Mapping[str, Any],
+    timeout_s: float,
+    asker: Identity,
+) -> Any:
+    """The answer of another member, for a request whose permission was checked.
+
+    Args:
+        node: this node.
+        topic: the topic.
+        arguments: with the name of the member.
+        timeout_s: longest time for the answer.
+        asker: the identity that makes the request.
+
+    Raises:
+        InvalidValue: there is no such member, or it refuses the request.
+        Forbidden: the identity may see some keys only, which the other node would not know.
+        ClusterError: the member does not answer.
+    """
+    given = Arguments(topic, arguments, asker)
+    wanted = given.text(MEMBER)
+    is_limited = bool(asker.key_prefixes) and permission_of_topic(topic).keys is not Keys.NONE
+    if is_limited and topic not in ROWS:
+        raise Forbidden(f"{asker.name} may see some keys only: ask {wanted} itself")
+    members = await ask(node, "peers", GetMembers(), timeout_s)
+    address = next((each.address for each in members if each.id == wanted), None)
+    if address is None:
+        raise InvalidValue(f"{topic}: there is no member {wanted!r:.80}")
+    rest = {name: each for name, each in given.as_scalars().items() if name != MEMBER}
+    if not is_limited:
+        return await ask_member(node, wanted, address, topic, rest, timeout_s)
+    limit = given.whole("limit", ROWS_DEFAULT, 1, ROWS_MAX)
+    rest["limit"] = ROWS_MAX  # most rows may be about other keys
+    body = await ask_member(node, wanted, address, topic, rest, timeout_s)
+    return permitted(topic, body, asker, limit)
+
+
+def permitted(topic: str, body: Mapping[str, Any], asker: Identity, limit: int) -> dict[str, Any]:
+    """The answer with the first rows about keys that an identity may see."""
+    field = ROWS[topic]
+    rows = [
+        row
+        for row in body[field]
+        if all(
+            _bytes_of(key).startswith(asker.key_prefixes) for key in row.get("keys") or [row["key"]]
+        )
+    ]
+    return {**body, field: rows[:limit]}
+
+
+def _bytes_of(key: str | Mapping[str, str]) -> bytes:
+    """A key from its form in answers; see `bodies.text_or_b64`."""
+    return key.encode() if isinstance(key, str) else base64.b64decode(key["b64"])

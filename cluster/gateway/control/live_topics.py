@@ -1,0 +1,139 @@
+"""The control topics for people who watch a node: its last minutes, its clients, its hot keys."""
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Any, Final
+
+import attrs
+
+from cluster.core.telemetry.history import STEP_S, Sample
+from cluster.diagnosis.node_answers import METRICS
+from cluster.gateway.arguments import Arguments
+from cluster.gateway.bodies import text_or_b64
+from cluster.gateway.control.forwarding import ROWS_DEFAULT, ROWS_MAX
+from cluster.gateway.control.largest_keys import LargestKeys
+from cluster.gateway.control.record_topics import Topic
+from cluster.services.asking import ask
+from cluster.services.messages.front_door import GetClients, GetHotKeys
+from cluster.services.messages.history import GetHistory
+from cluster.services.messages.replicator import GetSlowRequests
+from cluster.services.node_context import NodeContext
+
+NUMBER_MAX: Final = 1 << 53
+"""Largest number of a sample in a request: beyond it, JSON numbers are not exact."""
+CLIENTS_MAX: Final = 1_000
+"""Most clients in one answer: the latest ones."""
+REPORTED: Final = ("status", "members", "ring", "hints", "stats")
+"""The topics that a report answers together."""
+_METRICS: Final = tuple(f"hypercache_dist_{name}" for name in METRICS)
+
+
+class LiveTopics:
+    """Answers these topics at one node.
+
+    Args:
+        node: this node.
+        answer: answers another topic, given its name, arguments and a timeout in seconds.
+        partitions: number of partitions of the ring.
+    """
+
+    def __init__(
+        self,
+        node: NodeContext,
+        answer: Callable[[str, Mapping[str, Any], float], Awaitable[Any]],
+        partitions: int,
+    ) -> None:
+        self._node: Final = node
+        self._answer: Final = answer
+        self._largest: Final = LargestKeys(node, partitions)
+        self.topics: Final[dict[str, Topic]] = {
+            "report": (self._report, "after"),
+            "slow_requests": (self._slow_requests, "limit"),
+            "hot_keys": (self._hot_keys, "limit"),
+            "large_keys": (self._large_keys, "limit"),
+            "clients": (self._clients,),
+        }
+
+    async def _report(self, given: Arguments, timeout_s: float) -> Any:
+        """All that a live view of the cluster shows about this node, in one answer.
+
+        `status`, `members`, `ring`, `hints` and `stats` are as those topics answer, but `stats` has
+        only the metrics that `cluster.diagnosis` needs. `history` has the samples after `after`.
+        """
+        after = given.whole("after", 0, 0, NUMBER_MAX)
+        body = {
+            topic: await self._answer(topic, {}, timeout_s)
+            for topic in REPORTED
+            if topic != "stats"
+        }
+        found = {name: self._node.registry.find(name) for name in _METRICS}
+        body["stats"] = {"metrics": {name: each.snapshot() for name, each in found.items() if each}}
+        samples: Sequence[Sample] = ()
+        if "history" not in self._node.absent:
+            samples = await ask(self._node, "history", GetHistory(after), timeout_s)
+        body["history"] = {"step_s": STEP_S, "samples": [attrs.asdict(each) for each in samples]}
+        return body
+
+    async def _slow_requests(self, given: Arguments, timeout_s: float) -> Any:
+        """The slowest requests that this node has coordinated in the last ten minutes."""
+        limit = _limit(given)
+        found = await ask(self._node, "replicator", GetSlowRequests(), timeout_s)
+        sees = _sees(given)
+        rows = [
+            {
+                "took_s": round(each.took_s, 6),
+                "at_ms": each.at_ms,
+                "op": each.op,
+                "level": each.level,
+                "outcome": each.outcome,
+                "chain": f"{each.chain:x}",
+                "keys": [text_or_b64(key) for key in each.keys],
+                "key_count": each.key_count,
+            }
+            for each in found
+            if all(map(sees, each.keys))
+        ]
+        return {"node": self._node.node_id, "requests": rows[:limit]}
+
+    async def _hot_keys(self, given: Arguments, timeout_s: float) -> Any:
+        """The keys that clients use most at this node: estimates from a sample."""
+        limit, sees = _limit(given), _sees(given)
+        found = await ask(self._node, "front_door", GetHotKeys(ROWS_MAX), timeout_s)
+        rows = [
+            {
+                "key": text_or_b64(each.key),
+                "reads_per_s": round(each.reads_per_s, 2),
+                "writes_per_s": round(each.writes_per_s, 2),
+            }
+            for each in found
+            if sees(each.key)
+        ]
+        return {"node": self._node.node_id, "keys": rows[:limit]}
+
+    async def _large_keys(self, given: Arguments, timeout_s: float) -> Any:
+        """The largest records of this node, in bytes of key and record."""
+        limit, sees = _limit(given), _sees(given)
+        found = await self._largest.find(timeout_s)
+        rows = [{"key": text_or_b64(key), "bytes": size} for size, key in found if sees(key)]
+        return {"node": self._node.node_id, "keys": rows[:limit]}
+
+    async def _clients(self, _: Arguments, timeout_s: float) -> Any:
+        """The connected clients, also those of Redis, the latest first."""
+        found = await ask(self._node, "front_door", GetClients(), timeout_s)
+        if "resp" not in self._node.absent:
+            found = [*found, *await ask(self._node, "resp", GetClients(), timeout_s)]
+            found.sort(key=lambda each: each.connected_s)
+        rows = [
+            attrs.asdict(each) | {"connected_s": round(each.connected_s, 1)}
+            for each in found[:CLIENTS_MAX]
+        ]
+        return {"node": self._node.node_id, "count": len(found), "clients": rows}
+
+
+def _limit(given: Arguments) -> int:
+    return given.whole("limit", ROWS_DEFAULT, 1, ROWS_MAX)
+
+
+def _sees(given: Arguments) -> Callable[[bytes], bool]:
+    """Whether the identity that asks may see a key."""
+    prefixes = given.asker.key_prefixes
+    return lambda key: not prefixes or key.startswith(prefixes)

@@ -1,0 +1,1 @@
+"""The HTTP port: its endpoints for data and management, and the console."""

@@ -1,0 +1,94 @@
+"""Counts HTTP requests for data towards the limits of their identity, like one more connection.
+
+If an identity has as many requests in flight as it may, further ones wait here, before they take
+one of the places that all identities share.
+"""
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from typing import Final, TypeAlias
+
+import trio
+from starlette.requests import Request
+from starlette.types import ASGIApp
+
+from cluster.core.identity.usage import InFlight, Usage, Usages
+from cluster.core.telemetry.metrics import Registry
+from cluster.errors import Overloaded
+from cluster.gateway.access.access_control import Principal
+from cluster.gateway.access.low_priority import CLIENTS_FULL
+from cluster.gateway.http.request import size_of, standing_clock
+
+Page: TypeAlias = Callable[[Request], Awaitable[ASGIApp]]
+
+
+class _Requests:
+    """The HTTP requests of one identity: those in flight, and those that wait for room."""
+
+    def __init__(self, usage: Usage) -> None:
+        self.waiting: Final = trio.lowlevel.ParkingLot()
+        self.flight: Final = InFlight(usage, on_room=self.waiting.unpark)
+        self.count = 0
+
+
+class HttpInFlight:
+    """The HTTP requests for data at one node.
+
+    Args:
+        usages: connections and requests of each identity at the node.
+        registry: for the metric of requests that had to wait.
+        wait_s: longest time that a request waits.
+        body_bytes_max: assumed size of a body whose length is not announced.
+    """
+
+    def __init__(
+        self, usages: Usages, registry: Registry, wait_s: float, body_bytes_max: int
+    ) -> None:
+        self._usages: Final = usages
+        self._full: Final = registry.counter(*CLIENTS_FULL).labels()
+        self._wait_s: Final = wait_s
+        self._body_bytes_max: Final = body_bytes_max
+        self._requests: Final[dict[str, _Requests]] = {}
+
+    def guard(self, page: Page) -> Page:
+        """The page, called once the identity may have one more request in flight."""
+
+        async def guarded(request: Request) -> ASGIApp:
+            async with self._flight(request):
+                return await page(request)
+
+        return guarded
+
+    @asynccontextmanager
+    async def _flight(self, request: Request) -> AsyncIterator[None]:
+        principal: Principal = request.state.principal
+        name = principal.counts_as
+        usage = self._usages.begin_http(name, principal.identity.quota)
+        own = self._requests.setdefault(name, _Requests(usage))
+        own.count += 1
+        try:
+            if own.flight.is_full or own.waiting:
+                self._full.value += 1
+                await self._wait(request, own.waiting, name)
+            own.flight.begin(1, size_of(request, self._body_bytes_max))
+            try:
+                if not own.flight.is_full:
+                    own.waiting.unpark()
+                yield
+            finally:
+                own.flight.answered(1)
+        finally:
+            own.count -= 1
+            if not own.count:
+                del self._requests[name]
+                self._usages.end_http(name)
+
+    async def _wait(self, request: Request, waiting: trio.lowlevel.ParkingLot, name: str) -> None:
+        with standing_clock(request), trio.move_on_after(self._wait_s):
+            await waiting.park()
+            return
+        raise Overloaded(
+            f"{name} has reached its limit of requests or bytes in flight: send fewer at the same "
+            "time",
+            self._wait_s,
+        )

@@ -1,0 +1,153 @@
+"""Converts HTTP bodies to stored values, and values to bodies.
+
+Texts are stored as text, whatever their charset was, and sent as UTF-8. Values have no headers of
+their own, so a body that needs one to make sense (`Content-Encoding`) is refused.
+"""
+
+import codecs
+import json
+from email.message import Message
+from typing import Final
+
+import msgpack
+import trio
+from starlette.datastructures import Headers
+from starlette.exceptions import HTTPException
+
+from cluster.client.values import Packed
+from cluster.errors import InvalidValue
+from cluster.gateway.http.accept import weight_of
+
+BYTES: Final = "application/octet-stream"
+TEXT: Final = "text/plain; charset=utf-8"
+MSGPACK: Final = "application/msgpack"
+JSON: Final = "application/json"
+FORM: Final = "multipart/form-data"
+
+UTF8: Final = "utf-8"
+CHARSETS: Final = frozenset(
+    (UTF8, "ascii", "iso8859-1", "iso8859-15", "cp1252", "utf-16", "utf-16-le", "utf-16-be")
+)
+"""Accepted charsets by their names in Python. Requests may use any of their many other names."""
+UNSUPPORTED: Final = 415
+JSON_BYTES_MAX: Final = 16 * 1024
+"""Largest msgpack value that is converted to JSON: that takes 6 ms at most, without a pause."""
+ITEMS_AT_ONCE: Final = 5_000
+"""Items of a msgpack value that are checked before other tasks run: some 3 ms."""
+
+_LISTS: Final = frozenset((*range(0x90, 0xA0), 0xDC, 0xDD))
+_MAPS: Final = frozenset((*range(0x80, 0x90), 0xDE, 0xDF))
+"""First bytes of lists and maps in msgpack."""
+
+
+async def value_of_body(headers: Headers, body: bytes) -> bytes | str:
+    """Convert a body to a value; msgpack stays packed.
+
+    Raises:
+        HTTPException: its encoding or charset is not supported.
+        InvalidValue: the body does not match its content type.
+    """
+    if "content-range" in headers:
+        raise InvalidValue("a body is a whole value: send all of it, without Content-Range")
+    encoding = headers.get("content-encoding", "").strip().lower()
+    if encoding not in ("", "identity"):
+        text = f"values have no Content-Encoding: send the body as it is, not as {encoding!r:.40}"
+        raise HTTPException(UNSUPPORTED, text, {"accept-encoding": "identity"})
+    declared = headers.get("content-type", "")
+    kind = declared.partition(";")[0].strip().lower()
+    if kind == FORM:
+        text = f"a value is a body as it is, not {FORM}: use curl -T FILE, or --data-binary"
+        raise HTTPException(UNSUPPORTED, text)
+    try:
+        if kind.startswith("text/"):
+            return body.decode(_charset(declared))
+        if kind == MSGPACK:
+            return await checked(body)
+    except (ValueError, msgpack.UnpackException) as error:
+        raise InvalidValue(f"the body is no {kind}: {str(error) or type(error).__name__}") from None
+    return body
+
+
+def body_of_value(value: bytes | str, accept: str) -> tuple[bytes, str]:
+    """Convert a value to a body and its content type.
+
+    A client that prefers JSON to the value's own type gets JSON. Texts and bytes are then sent
+    unchanged, since it is not recorded whether they are JSON. A msgpack value is converted if JSON
+    can represent it.
+
+    Args:
+        value: as it is stored.
+        accept: the client's `Accept` header; if it is empty, the client accepts every type.
+    """
+    if isinstance(value, Packed):
+        body, own = bytes(value), MSGPACK
+    else:
+        body, own = (value.encode(), TEXT) if isinstance(value, str) else (value, BYTES)
+    if weight_of(JSON, accept) <= weight_of(own.partition(";")[0], accept):
+        return body, own
+    converted = as_json(body) if own is MSGPACK else body
+    return (body, own) if converted is None else (converted, JSON)
+
+
+def as_json(packed: bytes) -> bytes | None:
+    """Convert a msgpack value to JSON; None if it is too large, or JSON cannot represent it."""
+    if len(packed) > JSON_BYTES_MAX:
+        return None
+    try:
+        _reader(packed).skip()  # as in `checked`
+        value = msgpack.unpackb(packed, strict_map_key=False)
+        return json.dumps(value, ensure_ascii=False, allow_nan=False).encode()
+    except (TypeError, ValueError, RecursionError, msgpack.UnpackException):
+        return None
+
+
+def _charset(declared: str) -> str:
+    parsed = Message()
+    parsed["content-type"] = declared
+    name = parsed.get_content_charset(UTF8)
+    try:
+        known = codecs.lookup(name).name
+    except LookupError:
+        known = ""
+    if known not in CHARSETS:
+        raise HTTPException(UNSUPPORTED, f"the charset {name!r:.40} is not known here: send UTF-8")
+    return known
+
+
+async def checked(body: bytes) -> Packed:
+    """Check every item of a msgpack value, a few at a time, without building the value.
+
+    Unpacking allocates a list of the announced length before it reads the items, and announced
+    lists may be nested. Also, 1 MB of valid items may take half a second to unpack.
+    """
+    _reader(body).skip()  # quickly finds truncated or too deeply nested values
+    reader = _reader(body)
+    rows = [[1, 0]]  # items to come in each open list; 1 if keys and values alternate
+    looked_at = 0
+    while rows:
+        row = rows[-1]
+        if not row[0]:
+            rows.pop()
+            continue
+        row[0] -= 1
+        kind = body[reader.tell()]
+        if kind not in _LISTS and kind not in _MAPS:
+            reader.unpack()
+        elif row[1] and row[0] % 2:
+            raise ValueError("a key of a map is a list or a map")
+        elif kind in _LISTS:
+            rows.append([reader.read_array_header(), 0])
+        else:
+            rows.append([2 * reader.read_map_header(), 1])
+        looked_at += 1
+        if looked_at % ITEMS_AT_ONCE == 0:
+            await trio.lowlevel.checkpoint()
+    if reader.tell() != len(body):
+        raise ValueError(f"{len(body) - reader.tell()} bytes after the value")
+    return Packed(body)
+
+
+def _reader(body: bytes) -> msgpack.Unpacker:
+    reader = msgpack.Unpacker(max_buffer_size=len(body), strict_map_key=False)
+    reader.feed(body)
+    return reader

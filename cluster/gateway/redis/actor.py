@@ -1,0 +1,432 @@
+"""The actor that serves clients of Redis.
+
+As for HTTP, the code that builds the node opens the listening sockets once, and they outlive this
+actor. Each connection has a task that reads what has arrived, executes it and writes the answers.
+It executes further commands only once the answers are sent, so a client that does not read its
+answers delays only itself. The rest of a long pipeline is received meanwhile (`pipelines`).
+"""
+
+from contextlib import suppress
+from itertools import count
+from typing import Any, Final
+
+import attrs
+import trio
+
+from actors import Behaviour, Context
+from cluster.core.identity.attempts import place_of
+from cluster.core.identity.shared_capacity import SharedCapacity
+from cluster.core.redis.answers import Problem, encoded
+from cluster.core.telemetry.metrics import Registry
+from cluster.gateway.access.access_control import Principal
+from cluster.gateway.access.client_slots import ClientSlots
+from cluster.gateway.own_client import OwnDriver
+from cluster.gateway.redis.client import RespClient
+from cluster.gateway.redis.connection import RespConnection
+from cluster.gateway.redis.handlers import Services
+from cluster.gateway.redis.local_requests import LocalRequests
+from cluster.gateway.redis.parsing import RequestParser, bytes_max
+from cluster.gateway.redis.pipelines import (
+    RECEIVE_BYTES,
+    ROOM_FACTOR,
+    OverrunError,
+    PipelineRoom,
+    PipelineStream,
+)
+from cluster.gateway.redis.port import RespPort, RespStream
+from cluster.gateway.redis.transactions.execution import Transactions
+from cluster.net.tcp.stream import TcpStream
+from cluster.net.throttled_log import ThrottledLog
+from cluster.net.tls.certificates import Certificates
+from cluster.net.tls.session import TlsFailed
+from cluster.net.websocket.connection import KEPT_BYTES_MIN, REST_WITHIN_S
+from cluster.net.websocket.tls_accepting import accepted
+from cluster.services.messages.front_door import (
+    CloseSlowClient,
+    ConnectedClient,
+    Drain,
+    GetClients,
+    Replies,
+)
+
+OPENING_S: Final = 5.0
+"""How long a client has to agree on TLS."""
+UNKNOWN_S: Final = 10.0
+"""How long a client has to authenticate, if it has to."""
+USUAL_S: Final = 1.0
+"""After this time without authentication, it makes room for any newcomer at a full port."""
+GRACE_S: Final = 2.0
+"""How long commands may take to finish at a stop."""
+LINGER_S: Final = 1.0
+"""How long data is discarded after the last answer, so that the client can read it."""
+OVERRUN_S: Final = 3.0
+"""How long a client whose pipeline has no room may take to send the rest, and to read why."""
+STRANGERS_COMMANDS: Final = 20
+"""Commands of a client that has not authenticated, before other tasks run."""
+ENDED_TOTAL: Final = "hypercache_dist_resp_connections_total"
+MAX_CLIENTS: Final = b"-ERR max number of clients reached\r\n"
+SPEAKS_TLS: Final = b"-ERR this port speaks TLS: connect by rediss://, or with --tls\r\n"
+
+_TLS_BEGINS: Final = b"\x16\x03"
+
+
+@attrs.frozen(eq=False)
+class _Stranger:
+    """A connection until its client has authenticated. Addresses share the places for these."""
+
+    number: int
+    stream: RespStream
+    since: float
+
+
+class RespFace(Behaviour[Any]):
+    """Serves clients of Redis.
+
+    It accepts the replies to `local`, `Drain` and `GetClients`.
+
+    Args:
+        services: what connections share.
+        transactions: executes those of all connections.
+        client: connects this node to the cluster as its commands need it.
+        local: coordinates plain reads and writes at this node.
+        port: accepts the connections; it stays open when this actor stops.
+        registry: for metrics of connections.
+        places: limits connections of all clients, and of each identity.
+        connections_max: most open connections.
+        certificates: TLS of the connections; None serves without TLS.
+    """
+
+    never_waits = True
+
+    def __init__(
+        self,
+        services: Services,
+        transactions: Transactions,
+        client: OwnDriver,
+        local: LocalRequests,
+        port: RespPort,
+        *,
+        registry: Registry,
+        places: ClientSlots,
+        connections_max: int,
+        certificates: Certificates | None = None,
+    ) -> None:
+        self._client: Final = client
+        self._local: Final = local
+        self._port: Final = port
+        self._places: Final = places
+        self._connections_max: Final = connections_max
+        self._certificates: Final = certificates
+        self._open: Final[dict[int, RespStream | None]] = {}
+        """The connections, by number; None while one has a command to execute."""
+        self._clients: Final[dict[int, tuple[RespClient, float]]] = {}
+        """By number: the clients, and when they connected."""
+        self._outcomes: Final[dict[int, str]] = {}
+        """By number: why this node ends connections."""
+        self._strangers: Final = SharedCapacity[_Stranger](
+            connections_max, due=lambda each: each.since + USUAL_S, end=self._send_away
+        )
+        self._room: Final = PipelineRoom(ROOM_FACTOR * bytes_max(services.value_max))
+        self._services: Final = services
+        self._transactions: Final = transactions
+        services.reports.clients = lambda: len(self._open)
+        services.reports.listed = lambda: [client for client, _ in self._clients.values()]
+        services.reports.connections = lambda: self._accepted
+        self._accepted = 0
+        self._accepting: Final = trio.CancelScope()
+        self._stop: Final = trio.Event()
+        self._stopped: Final = trio.Event()
+        self._log: Final = ThrottledLog()
+        connections = registry.gauge(
+            "hypercache_dist_connections", "Accepted connections that are open.", ("kind",)
+        )
+        connections.follow(lambda: len(self._open), "resp")
+        self._ended: Final = registry.counter(
+            ENDED_TOTAL, "Connections of Redis clients that have ended, by how.", ("outcome",)
+        )
+
+    async def started(self, ctx: Context[Any]) -> None:
+        """Start to accept; if that fails, this actor crashes."""
+        ctx.start_task(self._client.run, name="client")
+        ctx.start_task(self._local.run, ctx.ref, name="requests")
+        ctx.start_task(self._services.publisher.watch, name="channels")
+        ctx.start_task(self._transactions.watches.run, name="watches")
+        ctx.start_task(self._serve, name="server")
+
+    def receive(self, ctx: Context[Any], message: Any) -> None:
+        """Pass replies on to the connections that wait for them."""
+        if isinstance(message, Replies):
+            self._local.take(message.replies)
+        elif isinstance(message, Drain):
+            self._local.is_closed = True
+            ctx.reply(None)
+        elif isinstance(message, CloseSlowClient):
+            self._local.lose()
+        elif isinstance(message, GetClients):
+            ctx.reply(self._connected_clients(ctx.now()))
+
+    def _connected_clients(self, now: float) -> list[ConnectedClient]:
+        return [
+            ConnectedClient(
+                client.remote,
+                "" if client.principal is None else client.principal.name,
+                now - since,
+                int(self._open[number] is None),
+                "redis",
+            )
+            for number, (client, since) in reversed(self._clients.items())
+        ]
+
+    async def stopping(self, ctx: Context[Any]) -> None:
+        """Let commands finish, for a limited time.
+
+        If the node stops, its port refuses connections first, so that clients whose connections end
+        find another node.
+        """
+        del ctx
+        self._accepting.cancel("the node stops")
+        if self._local.is_closed:
+            self._port.refuse()
+        self._stop.set()
+        await self._stopped.wait()
+
+    async def _serve(self) -> None:
+        try:
+            async with trio.open_nursery() as connections:
+                with self._accepting:
+                    failures = self._ended.labels("not_accepted")
+                    await self._port.accept(connections, self._accept, failures)
+                for waiting in self._open.values():
+                    if waiting is not None:
+                        waiting.wake_receiver()
+                connections.cancel_scope.deadline = trio.current_time() + GRACE_S
+        finally:
+            self._stopped.set()
+
+    async def _accept(self, tcp: RespStream) -> None:
+        """Serve one connection from its first byte to its last. Raises no `Exception`."""
+        self._accepted += 1
+        number, outcome = self._accepted, "done"
+        stranger = _Stranger(number, tcp, trio.current_time())
+        try:
+            if not self._admit(stranger):
+                outcome = "refused"
+                await _end(tcp, MAX_CLIENTS)
+                return
+            self._open[number] = None
+            stream = await self._opened(tcp)
+            if stream is None:
+                outcome = "refused"
+                return
+            await self._converse(stranger, stream)
+        except* (trio.BrokenResourceError, trio.ClosedResourceError):
+            outcome = "lost"
+        except* TlsFailed as failed:
+            outcome = "refused"
+            why = str(failed.exceptions[0])
+            self._log.say(why, f"resp: connection of {tcp.remote} ended: {why}", peer=tcp.remote)
+        except* Exception as errors:  # noqa: BLE001 - whatever it is, it ends this connection only
+            outcome = "failed"
+            text = f"resp: connection of {tcp.remote} ended by {errors.exceptions!r:.200}"
+            self._log.say("failed", text, errors, peer=tcp.remote)
+        finally:
+            self._ended.labels(self._outcomes.pop(number, outcome)).add()
+            self._open.pop(number, None)
+            self._clients.pop(number, None)
+            self._places.leave(number)
+            self._strangers.leave(stranger)
+            tcp.close()
+
+    def _admit(self, stranger: _Stranger) -> bool:
+        """Give a new connection a place that no client has taken, or that of another stranger."""
+        self._strangers.size = self._connections_max - len(self._places)
+        return self._strangers.enter(place_of(stranger.stream.remote), stranger, stranger.since)
+
+    def _send_away(self, stranger: _Stranger) -> None:
+        self._outcomes[stranger.number] = "refused"
+        stranger.stream.close()
+
+    async def _opened(self, tcp: RespStream) -> RespStream | None:
+        """Agree on TLS if this node has it; None if the client does not do what the node does."""
+        own = self._certificates
+        if own is None:
+            return tcp
+        assert isinstance(tcp, TcpStream), "simulated nodes have no certificates"
+        with trio.move_on_after(OPENING_S):
+            first = await tcp.receive_some(RECEIVE_BYTES)
+            tcp.put_back(first)
+            if own.plain is None and first and not first.startswith(_TLS_BEGINS):
+                await _end(tcp, SPEAKS_TLS)
+                return None
+            return await accepted(tcp, own.current.http, own.plain)
+        return None
+
+    async def _converse(self, stranger: _Stranger, stream: RespStream) -> None:
+        number = stranger.number
+
+        def take_place(principal: Principal) -> str | None:
+            self._places.leave(number)
+            refusal = self._places.take(number, principal)
+            if refusal is None:
+                self._strangers.leave(stranger)
+            elif client.principal is not None:
+                self._places.take(number, client.principal)  # it keeps the place that it had
+            return refusal
+
+        client = RespClient(
+            self._services.access_control,
+            number,
+            stream.remote,
+            stream.certificate_names,
+            take_place,
+        )
+        await client.enter()
+        self._clients[number] = client, trio.current_time()
+        async with trio.open_nursery() as nursery:
+
+            def on_overrun() -> None:
+                nursery.cancel_scope.deadline = trio.current_time() + OVERRUN_S
+                self._note_end(client, "overrun", self._why_overrun())
+
+            pipeline = PipelineStream(
+                stream, self._room, nursery, lambda: client.principal is not None, on_overrun
+            )
+            connection = RespConnection(
+                self._services,
+                self._transactions,
+                client,
+                pipeline,
+                lambda: nursery.start_soon(self._pass_on, client, connection, stream),
+            )
+            try:
+                problem = await self._answer(client, connection, pipeline, stream)
+            except OverrunError:
+                problem = f"ERR {self._why_overrun()}"
+            finally:
+                connection.close()
+                pipeline.close()
+            await pipeline.stop()
+            await _end(stream, encoded(Problem(problem)) if problem else b"")
+            nursery.cancel_scope.cancel("the connection ends")
+
+    def _why_overrun(self) -> str:
+        return (
+            f"more than {self._room.size_bytes} bytes of commands wait for clients that read no "
+            "answers: the rest of this pipeline is not executed; send shorter ones"
+        )
+
+    def _note_end(self, client: RespClient, outcome: str, why: str) -> None:
+        """Count and log that this node ends a connection."""
+        self._outcomes[client.number] = outcome
+        text = f"resp: connection of {client.remote} ended: {why}"
+        self._log.say(outcome, text, peer=client.remote)
+
+    async def _pass_on(
+        self, client: RespClient, connection: RespConnection, stream: RespStream
+    ) -> None:
+        """Send messages of channels; a client that cannot get all of them is cut off."""
+        self._note_end(client, "cut_off", await connection.pass_on())
+        stream.close()
+
+    async def _answer(
+        self,
+        client: RespClient,
+        connection: RespConnection,
+        pipeline: PipelineStream,
+        stream: RespStream,
+    ) -> str:
+        """Answer commands until the connection has to end; returns the error to send, if any."""
+        parser, problem = RequestParser(self._services.value_max), ""
+        may_be_tls = self._certificates is None
+        while not problem and not client.is_leaving and not self._stop.is_set():
+            data = await self._receive(client, pipeline, stream)
+            if not data or (may_be_tls and data.startswith(_TLS_BEGINS)):
+                break
+            may_be_tls = False  # later bytes may be part of a value
+            problem = await _execute(client, connection, parser, data)
+            if parser.unfinished_bytes >= KEPT_BYTES_MIN and not problem:
+                problem = await self._finish(client, connection, parser, pipeline)
+            if len(data) == RECEIVE_BYTES:  # else the next read waits, and lets others run
+                await trio.lowlevel.checkpoint()
+        return problem
+
+    async def _receive(
+        self, client: RespClient, pipeline: PipelineStream, stream: RespStream
+    ) -> bytes:
+        """Wait for commands.
+
+        Returns no bytes if the client has closed the connection or has not authenticated in time,
+        or if this actor stops.
+        """
+        self._open[client.number] = stream
+        try:
+            if client.principal is not None:
+                return await pipeline.receive_some()
+            with trio.move_on_at(client.entered_at + UNKNOWN_S):
+                return await pipeline.receive_some()
+        except trio.ClosedResourceError:
+            if not self._stop.is_set():
+                raise
+        finally:
+            self._open[client.number] = None
+        return b""
+
+    async def _finish(
+        self,
+        client: RespClient,
+        connection: RespConnection,
+        parser: RequestParser,
+        pipeline: PipelineStream,
+    ) -> str:
+        """Receive the rest of a large command, while the node has room for it.
+
+        Returns why the connection has to end, or nothing.
+
+        Raises:
+            trio.BrokenResourceError: it has lost its room while commands were executed.
+        """
+        kept = self._services.access_control.kept
+        party = client.remote if client.principal is None else client.principal.party
+        problem, is_executing = "", False
+        while not problem and (size_bytes := parser.unfinished_bytes) >= KEPT_BYTES_MIN:
+            async with kept.keeping(party, size_bytes) as keeping:
+                while not problem and 0 < parser.unfinished_bytes <= size_bytes:
+                    data = b""
+                    with trio.move_on_after(REST_WITHIN_S):
+                        data = await pipeline.receive_some()
+                    if not data:
+                        return "ERR Protocol error: the rest of a command did not come"
+                    is_executing = True
+                    problem = await _execute(client, connection, parser, data)
+                    is_executing = False
+                    await trio.lowlevel.checkpoint()
+            if is_executing:  # no error is true of it, and an answer may be sent in part
+                raise trio.BrokenResourceError("others needed the room of a large command")
+            if keeping.cancelled_caught:
+                return "TRYAGAIN a large command took long, and others needed the room"
+        return problem
+
+
+async def _execute(
+    client: RespClient, connection: RespConnection, parser: RequestParser, data: bytes
+) -> str:
+    """Execute what has arrived; returns why the connection has to end, or nothing."""
+    turns = count(1)
+    while True:
+        parser.is_known = client.principal is not None
+        parsed = parser.feed(data)
+        if parsed.commands:
+            await connection.answer(parsed.commands)
+        if parsed.problem or not parsed.has_more or client.is_leaving:
+            return parsed.problem
+        data = b""
+        if parser.is_known or not next(turns) % STRANGERS_COMMANDS:
+            await trio.lowlevel.checkpoint()
+
+
+async def _end(stream: RespStream, last_words: bytes = b"") -> None:
+    """Close a connection so that the client can read the last answer."""
+    with trio.move_on_after(LINGER_S), suppress(trio.BrokenResourceError):
+        await stream.send_all(last_words)
+        await stream.linger()
+    stream.close()

@@ -1,0 +1,566 @@
+"""Executes the commands of one client in order, and sends the answers.
+
+Commands on keys that have arrived together are executed as one batch (`batches`). Each other
+command waits until those before it are done. Between MULTI and EXEC, commands are only noted
+(`transactions`).
+"""
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from typing import Final
+
+import trio
+
+from cluster.core.identity.identity import Scope
+from cluster.core.redis.answers import (
+    OK,
+    RESP2,
+    Answer,
+    Problem,
+    Push,
+    bytes_in,
+    encoded,
+    pieces,
+)
+from cluster.core.redis.calls import execute
+from cluster.core.redis.cell import CommandError, cell_of
+from cluster.core.redis.strings import replaces
+from cluster.core.redis.syntax import help_of
+from cluster.core.redis.table import COMMANDS, Join, RedisCommand
+from cluster.core.storage.record import BYTES, HEADER_BYTES
+from cluster.errors import ClusterError, Forbidden, Unauthorized
+from cluster.gateway.access.permissions import Keys, Permission
+from cluster.gateway.control.channels import ChannelListener
+from cluster.gateway.redis.batches import (
+    BATCH_KEYS_MAX,
+    GET_CALLS,
+    LARGE_BYTES,
+    AnswerRoom,
+    CommandBatch,
+    is_large,
+    is_simple,
+    run_large,
+)
+from cluster.gateway.redis.client import RespClient
+from cluster.gateway.redis.handlers import HANDLERS, TEXT_CHARS_MAX, Services, wrong_number
+from cluster.gateway.redis.keyspace import prefix_of
+from cluster.gateway.redis.local_requests import ELSEWHERE, LEFT_OUT
+from cluster.gateway.redis.parsing import bytes_max
+from cluster.gateway.redis.port import SendingStream
+from cluster.gateway.redis.scripts import keys_of_script
+from cluster.gateway.redis.store import problem_of
+from cluster.gateway.redis.transactions.commands import UNQUEUED, TransactionCommands
+from cluster.gateway.redis.transactions.execution import Transactions
+
+SENT_AT_BYTES: Final = 64 * 1024
+"""Answers of this size are sent before the next commands are executed."""
+CHANNELS_MAX: Final = 1_000
+"""Most channels and patterns of one client: each message is compared with all patterns."""
+WORDS_MAX: Final = 10_000
+"""Most words of a command that does not execute a part for each of its keys."""
+
+SLOW: Final = "it took its answers slowly, and others needed the room"
+SAID: Final = "said"
+"""Stands for answers that were written already."""
+_PLAIN_SET: Final = 3
+"""Words of a SET without options."""
+_PLAIN_GET: Final = 2
+_GETS: Final = frozenset((b"GET", b"get"))
+_BYTES: Final = bytes((BYTES,))
+"""The first byte of a body that holds bytes."""
+_WHILE_LISTENING: Final = frozenset(
+    ("ping", "psubscribe", "punsubscribe", "quit", "reset", "subscribe", "unsubscribe")
+)
+"""Commands for clients that listen to channels by version 2 of the protocol."""
+_CHANNELS: Final = frozenset(("psubscribe", "publish", "subscribe"))
+"""Commands whose arguments are names of channels, for which the rules of keys apply."""
+_NO_AUTH: Final = frozenset(("auth", "hello", "quit", "reset"))
+"""Commands for clients that have not authenticated."""
+_ATTACKS: Final = frozenset(("post", "host:"))
+"""Words by which Redis recognises that a web page makes a browser talk to it."""
+
+_SPELLED: Final[Mapping[bytes, RedisCommand]] = {
+    word: each
+    for each in COMMANDS.values()
+    if each.function is not None
+    for word in (each.word, each.word.upper())
+}
+"""Commands on keys, as nearly all clients write them."""
+
+_READS: Final = Permission(frozenset((Scope.READ,)), Keys.ONE)
+_WRITES: Final = Permission(frozenset((Scope.WRITE,)), Keys.ONE)
+_BOTH: Final = Permission(_READS.scopes | _WRITES.scopes, Keys.ONE)
+
+
+class RespConnection:
+    """Executes the commands of one client.
+
+    Args:
+        services: of the node.
+        transactions: executes those of all its clients.
+        client: its protocol, database and identity.
+        stream: takes the answers.
+        start: runs `pass_on`; called when the client listens to its first channel.
+    """
+
+    def __init__(
+        self,
+        services: Services,
+        transactions: Transactions,
+        client: RespClient,
+        stream: SendingStream,
+        start: Callable[[], object],
+    ) -> None:
+        self._x: Final = services
+        self._client: Final = client
+        self._stream: Final = stream
+        self._start: Callable[[], object] | None = start
+        self._out: list[bytes] = []
+        self._out_bytes = 0
+        self._batch = self._new_batch()
+        self._transaction: Final = TransactionCommands(
+            services, transactions, client, self._refusal, self._handle
+        )
+        self._listener: Final = ChannelListener(lambda: client.protocol)
+        client.subscriptions = lambda: (len(self._listener.channels), len(self._listener.patterns))
+        self._queued_bytes_max: Final = bytes_max(services.value_max)
+        self._turn: Final = trio.Lock()
+        """A lock for sending, since a stream takes the bytes of one task at a time."""
+        self._whole: Final = trio.Lock()
+        """Held while an answer is sent in pieces, so that no message of a channel gets into it."""
+        self._own: Final[dict[str, Callable[[Sequence[bytes]], Awaitable[Answer]]]] = {
+            "discard": self._transaction.discard,
+            "psubscribe": self._subscribe,
+            "punsubscribe": self._unsubscribe,
+            "subscribe": self._subscribe,
+            "unsubscribe": self._unsubscribe,
+            "exec": self._exec,
+            "multi": self._transaction.multi,
+            "unwatch": self._transaction.unwatch,
+            "watch": self._transaction.watch,
+        }
+
+    async def answer(self, requests: Sequence[Sequence[bytes]]) -> None:
+        """Execute commands that have arrived together, and send the answers."""
+        self._x.reports.commands += len(requests)
+        if self._client.has_password:
+            await self._client.stay()
+        is_free, prefix = self._is_free(), prefix_of(self._client.database)
+        if is_free and (
+            await self._is_done_alone(requests[0])
+            if len(requests) == 1
+            else await self._are_done_as_gets(requests)
+        ):
+            return
+        for words in requests:
+            command = _SPELLED.get(words[0])
+            if is_free and command is not None and command.takes(len(words)):
+                if command.join is not Join.ONE or not self._batch.add(command, words, prefix):
+                    await self._add(command, words)
+            elif self._client.is_leaving:
+                break
+            else:
+                await self._answer_checked(words)
+                is_free, prefix = self._is_free(), prefix_of(self._client.database)
+        await self._flush()
+        await self._send_out()
+
+    async def _answer_checked(self, words: Sequence[bytes]) -> None:
+        """Execute, note or refuse a command, after all checks."""
+        name = words[0].lower().decode("latin-1")
+        if name in _ATTACKS:
+            self._client.is_leaving = True
+            return
+        command = COMMANDS.get(name)
+        if command is None:
+            self._batch.refuse(self._transaction.refuse(name, unknown(words)))
+        elif (problem := self._refusal(command, words)) and not self._fails_later(command, words):
+            self._batch.refuse(self._transaction.refuse(name, problem))
+        elif self._transaction.is_open and name not in UNQUEUED:
+            await self._flush()
+            self._say(self._transaction.add(command, words))
+        else:
+            await self._execute(command, words)
+
+    def _fails_later(self, command: RedisCommand, words: Sequence[bytes]) -> bool:
+        """Whether a transaction takes a command with a key without its value; EXEC refuses it."""
+        count = len(words)
+        return self._transaction.is_open and command.has_arity(count) and not command.takes(count)
+
+    async def _is_done_alone(self, words: Sequence[bytes]) -> bool:
+        """Execute a command that arrived alone, if it is a plain read or SET of one key.
+
+        Most commands are of this kind. Returns False for all others, and if this node cannot
+        coordinate the command now.
+        """
+        command = _SPELLED.get(words[0])
+        if command is None or command.join is not Join.ONE or not command.takes(len(words)):
+            return False
+        x, key = self._x, prefix_of(self._client.database) + words[1]
+        if not command.is_write:
+            begun = x.store.begin_read((key,))
+        elif (
+            command.word == b"set"
+            and len(words) == _PLAIN_SET
+            and len(words[2]) <= x.value_max
+            and not x.store.is_contended(key)
+        ):
+            begun = x.store.begin_write({key: _BYTES + words[2]}, 0)
+        else:
+            return False
+        (outcome,) = (ELSEWHERE,) if begun is None else begun.outcomes or await begun.wait()
+        if outcome is ELSEWHERE or outcome is LEFT_OUT:
+            return False
+        answer: Answer = OK
+        if isinstance(outcome, ClusterError):
+            answer = problem_of(outcome)
+        elif not command.is_write:
+            cell = cell_of(outcome, x.wall_ms(), x.value_max, next(x.store.seeds))
+            (answer,) = execute([[command.word, *words[2:]]], cell).answers
+        if (size_bytes := bytes_in(answer)) >= LARGE_BYTES:
+            if not x.access_control.kept.has_room(self._party, size_bytes):
+                return False  # the batch reads it again once there is room
+            await self._tell_kept([answer], size_bytes)
+        elif isinstance(answer, list | dict | frozenset):
+            await self._tell(answer)
+            await self._send_out()
+        else:
+            await self._send(encoded(answer, self._client.protocol))
+        return True
+
+    async def _are_done_as_gets(self, requests: Sequence[Sequence[bytes]]) -> bool:
+        """Execute a pipeline of nothing but GET, in fewer steps than a batch needs.
+
+        Returns False for all others, if the answers are large, and if this node cannot read all
+        keys now. Then no command is answered.
+        """
+        if not 0 < len(requests) <= BATCH_KEYS_MAX:
+            return False
+        for words in requests:
+            if len(words) != _PLAIN_GET or words[0] not in _GETS:
+                return False
+        x, prefix = self._x, prefix_of(self._client.database)
+        keys = [prefix + words[1] for words in requests]
+        if len(set(keys)) < len(keys):  # a request has each key once
+            return False
+        begun = x.store.begin_read(keys)
+        records = () if begun is None else begun.outcomes or await begun.wait()
+        if (
+            not records
+            or sum([len(each) for each in records if type(each) is bytes]) >= LARGE_BYTES
+        ):
+            return False
+        answers = list[Answer]()
+        for record in records:
+            if is_simple(record):
+                answers.append(record and record[HEADER_BYTES:])
+            elif type(record) is bytes:
+                answers += execute(GET_CALLS, cell_of(record, x.wall_ms(), x.value_max)).answers
+            else:
+                return False
+        protocol = self._client.protocol
+        await self._send(b"".join([encoded(answer, protocol) for answer in answers]))
+        return True
+
+    def _is_free(self) -> bool:
+        """Whether commands on keys can be executed without a further look at the client."""
+        client = self._client
+        if client.principal is None or client.is_leaving or self._transaction.is_open:
+            return False
+        if len(self._listener) and client.protocol == RESP2:
+            return False
+        try:
+            return client.identity.is_free
+        except Unauthorized:
+            return False
+
+    async def _execute(self, command: RedisCommand, words: Sequence[bytes]) -> None:
+        if command.function is not None:
+            await self._add(command, words)
+            return
+        await self._flush()
+        own = self._own.get(command.name)
+        if own is None:
+            await self._tell_made(await self._handle(command.name, words[1:], self._x))
+            return
+        answer = await own(words)
+        if answer is not SAID:
+            self._say(answer)
+
+    async def _add(self, command: RedisCommand, words: Sequence[bytes]) -> None:
+        """Add a command on keys to those that are executed together."""
+        prefix = prefix_of(self._client.database)
+        if is_large(command, words):
+            await self._flush()
+            async with self._making() as keep:
+                room = AnswerRoom(self._queued_bytes_max, keep)
+                new_batch = partial(self._new_batch, room=room)
+                await self._tell(await run_large(new_batch, command, words, prefix))
+            return
+        if not self._batch.add(command, words, prefix):
+            await self._flush()
+            self._batch.add(command, words, prefix)
+
+    async def _handle(self, name: str, arguments: Sequence[bytes], services: Services) -> Answer:
+        if name == "ping" and len(self._listener) and self._client.protocol == RESP2:
+            return [b"pong", *(arguments or [b""])]  # as messages of channels look
+        if name == "reset":
+            self._say_messages()
+            self.close()
+        if (text := help_of(name, arguments)) is not None:
+            return text
+        try:
+            return await HANDLERS[name](services, self._client, arguments)
+        except CommandError as error:
+            return Problem(error)
+        except ClusterError as error:
+            return problem_of(error)
+
+    # ------------------------------------------------------------------ answers
+
+    def _new_batch(self, *, room: AnswerRoom | None = None) -> CommandBatch:
+        return CommandBatch(self._x.store, self._x.value_max, self._x.wall_ms, room=room)
+
+    def _say(self, answer: Answer) -> None:
+        data = encoded(answer, self._client.protocol)
+        self._out.append(data)
+        self._out_bytes += len(data)
+
+    async def _flush(self) -> None:
+        """Execute the commands on keys that wait, and note their answers."""
+        if not len(self._batch):
+            return
+        batch, self._batch = self._batch, self._new_batch()
+        answers = await batch.run()
+        if answers is not None:
+            size_bytes = sum([bytes_in(answer) for answer in answers if answer is not OK])
+            if size_bytes < LARGE_BYTES:
+                protocol = self._client.protocol
+                self._out += [encoded(answer, protocol) for answer in answers]
+                self._out_bytes += size_bytes
+                return
+            if self._x.access_control.kept.has_room(self._party, size_bytes):
+                await self._tell_kept(answers, size_bytes)
+                return
+        del answers
+        for each, size_bytes in batch.apart():
+            await self._tell_kept(each, size_bytes)
+            await trio.lowlevel.checkpoint()  # others may get the room
+
+    async def _tell_kept(self, answers: Sequence[Answer] | CommandBatch, size_bytes: int) -> None:
+        """Send answers, or those to a batch, once the node has room for this many bytes.
+
+        Raises:
+            trio.BrokenResourceError: the client takes them slowly, and others need the room.
+        """
+        kept = self._x.access_control.kept
+        async with kept.keeping(self._party, min(size_bytes, self._queued_bytes_max)) as keeping:
+            if isinstance(answers, CommandBatch):
+                answers = await answers.run() or ()
+            for answer in answers:
+                await self._tell(answer)
+            await self._send_out()
+        if keeping.cancelled_caught:
+            raise trio.BrokenResourceError(SLOW)
+
+    @asynccontextmanager
+    async def _making(self) -> AsyncIterator[Callable[[int], bool]]:
+        """Count an answer that cannot be made again until it is sent; see `KeptBytes.making`.
+
+        Raises:
+            trio.BrokenResourceError: as in `_tell_kept`.
+        """
+        with (
+            trio.CancelScope() as scope,
+            self._x.access_control.kept.making(self._party, scope) as keep,
+        ):
+            yield keep
+        if scope.cancelled_caught:
+            raise trio.BrokenResourceError(SLOW)
+
+    async def _tell_made(self, answer: Answer) -> None:
+        """Send an answer that cannot be made again.
+
+        Raises:
+            trio.BrokenResourceError: the node has no room for it, or as in `_tell_kept`.
+        """
+        size_bytes = bytes_in(answer)
+        if size_bytes < LARGE_BYTES:
+            self._say(answer)
+            return
+        async with self._making() as keep:
+            if not keep(min(size_bytes, self._queued_bytes_max)):
+                raise trio.BrokenResourceError("other answers take all the room")
+            await self._tell(answer)
+
+    @property
+    def _party(self) -> str:
+        principal = self._client.principal
+        return self._client.remote if principal is None else principal.party
+
+    async def _tell(self, answer: Answer) -> None:
+        """Add an answer to the output, and send that whenever it reaches `SENT_AT_BYTES`.
+
+        Once a piece is sent, all are, before messages of channels follow.
+        """
+        async with self._whole:
+            is_first, is_begun = True, False
+            for piece in pieces(answer, self._client.protocol):
+                if not is_first:
+                    await trio.lowlevel.checkpoint()
+                is_first = False
+                self._out.append(piece)
+                self._out_bytes += len(piece)
+                if self._out_bytes >= SENT_AT_BYTES:
+                    await self._send_out()
+                    is_begun = True
+            if is_begun:
+                await self._send_out()
+
+    async def _send_out(self) -> None:
+        if self._out:
+            out, self._out, self._out_bytes = b"".join(self._out), [], 0
+            await self._send(out)
+            if len(out) >= SENT_AT_BYTES:  # copying it has taken a while
+                await trio.lowlevel.checkpoint()
+
+    async def _send(self, data: bytes) -> None:
+        """Send answers or messages; waits only if the client is slow."""
+        stream = self._stream
+        if not self._turn.locked() and stream.send_now(data):
+            data = b""
+        if data or stream.has_unsent:
+            async with self._turn:
+                await stream.send_all(data)
+
+    async def pass_on(self) -> str:
+        """Send messages of channels as they come; returns why the client gets no further ones."""
+        while await self._listener.wait():
+            async with self._whole:
+                if not self._may_listen():
+                    return "it may no longer hear its channels"
+                self._say_messages()
+                await self._send_out()
+        return self._listener.why_cut_off
+
+    def _say_messages(self) -> None:
+        """Add the messages that wait to the output, behind the answers that were made before."""
+        if self._may_listen() and (data := self._listener.take()):
+            self._out.append(data)
+            self._out_bytes += len(data)
+
+    def _may_listen(self) -> bool:
+        """Whether the rules still allow the client all that it listens to."""
+        principal, listener = self._client.principal, self._listener
+        names = [*listener.channels, *listener.patterns]
+        return not names or (principal is not None and principal.may(_READS.scopes, names))
+
+    def close(self) -> None:
+        """End the client's subscriptions, its transaction and its watch."""
+        self._transaction.reset()
+        self._x.publisher.channels.forget(self._listener)
+
+    # ------------------------------------------------------------------ channels
+
+    async def _subscribe(self, words: Sequence[bytes]) -> Answer:
+        is_pattern = words[0].lower() == b"psubscribe"
+        if self._start is not None:
+            self._start()
+            self._start = None
+        await self._x.publisher.prepare_to_listen()
+        for name in words[1:]:
+            if len(self._listener) >= CHANNELS_MAX:
+                return Problem(f"ERR a client listens to at most {CHANNELS_MAX} channels here")
+            try:
+                self._x.publisher.channels.listen(self._listener, name, is_pattern=is_pattern)
+            except CommandError as error:
+                return Problem(error)
+            self._say(Push([words[0].lower(), name, len(self._listener)]))
+        return SAID
+
+    async def _unsubscribe(self, words: Sequence[bytes]) -> Answer:
+        is_pattern = words[0].lower() == b"punsubscribe"
+        held = self._listener.patterns if is_pattern else self._listener.channels
+        names: list[bytes | None] = [*words[1:]] or [*held] or [None]
+        self._say_messages()
+        for name in names:
+            if name is not None:
+                self._x.publisher.channels.leave(self._listener, name, is_pattern=is_pattern)
+            self._say(Push([words[0].lower(), name, len(self._listener)]))
+        return SAID
+
+    # ------------------------------------------------------------------ transactions
+
+    async def _exec(self, _: Sequence[bytes]) -> Answer:
+        async with self._making() as keep:
+            room = AnswerRoom(self._queued_bytes_max, keep)
+            await self._tell(await self._transaction.execute(room))
+        return SAID
+
+    # ------------------------------------------------------------------ what is refused
+
+    def _refusal(self, command: RedisCommand, words: Sequence[bytes]) -> Problem | None:
+        """Why a command is not executed; None if it is."""
+        if not command.takes(len(words)):
+            return wrong_number(command.name)
+        if len(words) > WORDS_MAX and command.function is None:
+            return Problem(f"ERR '{command.name}' has at most {WORDS_MAX} words here")
+        if self._client.principal is None:
+            is_open = command.name in _NO_AUTH
+            return None if is_open else Problem("NOAUTH Authentication required.")
+        if (
+            len(self._listener)
+            and self._client.protocol == RESP2
+            and command.name not in _WHILE_LISTENING
+        ):
+            return Problem(
+                f"ERR Can't execute '{command.name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / "
+                "PING / QUIT / RESET are allowed in this context"
+            )
+        try:
+            self._check(command, words)
+        except Unauthorized as error:
+            return Problem(f"NOAUTH {error}")
+        except Forbidden as error:
+            return Problem(f"NOPERM {error}")
+        return None
+
+    def _check(self, command: RedisCommand, words: Sequence[bytes]) -> None:
+        """Check that the client may execute a command on its keys."""
+        client = self._client
+        assert client.principal is not None, "checked before"
+        if client.identity.is_free:
+            return
+        if command.name in _CHANNELS:
+            permission = _WRITES if command.name == "publish" else _READS
+            names = words[1:2] if command.name == "publish" else words[1:]
+            self._x.access_control.check(client.principal, command.name.upper(), permission, names)
+        elif command.name == "pubsub":
+            counted = words[2:] if words[1].upper() == b"NUMSUB" else ()
+            self._x.access_control.check(client.principal, "PUBSUB", _READS, counted)
+        elif command.name == "watch":  # the answer to EXEC reveals whether the keys have changed
+            watched = [prefix_of(client.database) + key for key in words[1:]]
+            self._x.access_control.check(client.principal, "WATCH", _READS, watched)
+        if not (command.is_write or "readonly" in command.flags):
+            return
+        keys = command.keys_of(words)
+        permission = _BOTH if command.is_write else _READS
+        if "movablekeys" in command.flags:
+            with suppress(CommandError):  # which the command itself reports
+                keys, _ = keys_of_script(words[2:])
+        elif command.is_write and (not keys or replaces(command.word, words[2:])):
+            permission = _WRITES
+        keys = [prefix_of(client.database) + key for key in keys]
+        self._x.access_control.check(client.principal, command.name.upper(), permission, keys)
+
+
+def unknown(words: Sequence[bytes]) -> Problem:
+    """The answer to a command that is not supported."""
+    name = words[0][:TEXT_CHARS_MAX].decode(errors="replace")
+    shown = ""
+    for word in words[1:]:
+        if len(shown) >= TEXT_CHARS_MAX:
+            break
+        shown += f"'{word[: TEXT_CHARS_MAX - len(shown)].decode(errors='replace')}' "
+    return Problem(f"ERR unknown command '{name}', with args beginning with: {shown}")

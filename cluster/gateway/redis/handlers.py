@@ -1,0 +1,448 @@
+"""The commands that concern no single key: the connection, all keys, the node."""
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
+from typing import Final, TypeAlias
+
+import attrs
+import trio
+
+from cluster.core.identity.identity import Scope
+from cluster.core.redis.answers import OK, RESP2, RESP3, Answer, Problem, Written
+from cluster.core.redis.cell import SYNTAX, CommandError, KeyCell, cell_of, integer
+from cluster.core.redis.syntax import wrong_subcommand
+from cluster.core.redis.table import COMMANDS
+from cluster.core.storage.clock import STAMP_BYTES
+from cluster.core.storage.record import EXPIRY_BYTES
+from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
+from cluster.errors import ClusterError, Forbidden, Unauthorized
+from cluster.gateway.access.access_control import AccessControl
+from cluster.gateway.access.permissions import Keys, Permission
+from cluster.gateway.redis.client import DEFAULT_USER, RespClient
+from cluster.gateway.redis.keyspace import DATABASES, Keyspace, matching, prefix_of, slices
+from cluster.gateway.redis.publisher import Publisher
+from cluster.gateway.redis.reports import Reports
+from cluster.gateway.redis.scripts import Script, ScriptChannels, Scripts, keys_of_script
+from cluster.gateway.redis.store import RecordStore, problem_of
+
+VERSION: Final = b"7.2.0"
+"""The release of Redis that this port reports; from 7.4 on, clients expect `CLIENT TRACKING`."""
+
+SCAN_COUNT: Final = 10
+CURSOR_DIGITS_MAX: Final = 20
+"""Digits of the largest number of 64 bits."""
+TEXT_CHARS_MAX: Final = 128
+"""How much of a client's words is repeated in an answer."""
+
+_PUBLISHES: Final = Permission(frozenset((Scope.WRITE,)), Keys.ONE)
+
+
+@attrs.frozen(kw_only=True)
+class Services:
+    """What all connections of a node share.
+
+    Attributes:
+        store: the cluster.
+        keyspace: the keys of all databases.
+        access_control: authenticates clients, and checks what they may do.
+        reports: answers questions about the node.
+        scripts: runs scripts.
+        publisher: passes messages on to clients that listen.
+        value_max: most bytes of a value.
+        wall_ms: returns the wall clock.
+    """
+
+    store: RecordStore
+    keyspace: Keyspace
+    access_control: AccessControl
+    reports: Reports
+    scripts: Scripts
+    publisher: Publisher
+    value_max: int
+    wall_ms: Callable[[], int]
+
+
+Handler: TypeAlias = Callable[[Services, RespClient, Sequence[bytes]], Awaitable[Answer]]
+"""Executes a command, given its arguments. Raises `CommandError` or `ClusterError`."""
+
+
+def wrong_number(name: str) -> Problem:
+    """The answer to a command with too few or too many arguments."""
+    return Problem(f"ERR wrong number of arguments for '{name}' command")
+
+
+# ---------------------------------------------------------------------- the connection
+
+
+async def _ping(_: Services, __: RespClient, arguments: Sequence[bytes]) -> Answer:
+    if len(arguments) > 1:
+        return wrong_number("ping")
+    return arguments[0] if arguments else "PONG"
+
+
+async def _echo(_: Services, __: RespClient, arguments: Sequence[bytes]) -> Answer:
+    return arguments[0]
+
+
+async def _quit(_: Services, client: RespClient, __: Sequence[bytes]) -> Answer:
+    client.is_leaving = True
+    return OK
+
+
+async def _reset(_: Services, client: RespClient, __: Sequence[bytes]) -> Answer:
+    await client.enter()
+    return "RESET"
+
+
+async def _select(_: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    database = integer(arguments[0])
+    if not 0 <= database < DATABASES:
+        raise CommandError("ERR DB index is out of range")
+    client.database = database
+    return OK
+
+
+async def _auth(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    if len(arguments) > 2:  # noqa: PLR2004 - a user and a password
+        raise CommandError(SYNTAX)
+    if len(arguments) == 1 and x.access_control.authority.is_open:
+        raise CommandError(
+            "ERR AUTH <password> called without any password configured for the default user. Are "
+            "you sure your configuration is correct?"
+        )
+    user = DEFAULT_USER if len(arguments) == 1 else arguments[0]
+    await client.authenticate(user, arguments[-1])
+    return OK
+
+
+async def _hello(_: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    protocol = client.protocol
+    if arguments:
+        try:
+            protocol = integer(arguments[0])
+        except CommandError:
+            text = "ERR Protocol version is not an integer or out of range"
+            raise CommandError(text) from None
+        if protocol not in (RESP2, RESP3):
+            raise CommandError("NOPROTO unsupported protocol version")
+    options, name = list(arguments[1:]), client.name
+    while options:
+        word = options.pop(0)
+        if word.upper() == b"AUTH" and len(options) > 1:
+            await client.authenticate(options.pop(0), options.pop(0))
+        elif word.upper() == b"SETNAME" and options:
+            name = _checked_name(options.pop(0))
+        else:
+            raise CommandError(f"ERR Syntax error in HELLO option '{_shown(word)}'")
+    if client.principal is None:
+        raise CommandError(
+            "NOAUTH HELLO must be called with the client already authenticated, otherwise the "
+            "HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and "
+            "select the RESP protocol version at the same time"
+        )
+    client.protocol, client.name = protocol, name
+    return {
+        b"server": b"redis",
+        b"version": VERSION,
+        b"proto": protocol,
+        b"id": client.number,
+        b"mode": b"standalone",
+        b"role": b"master",
+        b"modules": [],
+    }
+
+
+async def _client(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    word, *rest = arguments
+    what = word.lower().decode("latin-1")
+    if what == "list":
+        return await _client_list(x, client, rest)
+    count, function = _CLIENT.get(what, (0, None))
+    if function is None or len(rest) != count:
+        return wrong_subcommand("client", word, _CLIENT)
+    return function(client, rest)
+
+
+async def _client_list(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    """The clients of this node; without the scope `admin`, those of the same identity."""
+    clients = [*dict.fromkeys([*x.reports.listed(), client])]
+    if client.principal is None or not client.principal.may((Scope.ADMIN,)):
+        clients = (
+            [each for each in clients if each.user == client.user] if client.user else [client]
+        )
+    option, *values = [word.lower() for word in arguments] or [b""]
+    if option == b"type" and len(values) == 1:
+        if values[0] not in (b"normal", b"pubsub", b"master", b"replica", b"slave"):
+            raise CommandError(f"ERR Unknown client type '{_shown(arguments[1])}'")
+        kinds = {False: b"normal", True: b"pubsub"}
+        clients = [each for each in clients if kinds[any(each.subscriptions())] == values[0]]
+    elif option == b"id" and values:
+        try:
+            numbers = dict.fromkeys(map(integer, values))
+        except CommandError:
+            raise CommandError("ERR Invalid client ID") from None
+        by_number = {each.number: each for each in clients}
+        clients = [by_number[number] for number in numbers if number in by_number]
+    elif arguments:
+        raise CommandError(SYNTAX)
+    lines = list[bytes]()
+    for some in slices(clients):
+        lines += [each.described() + b"\n" for each in some]
+        await trio.lowlevel.checkpoint()
+    return b"".join(lines)
+
+
+def _set_name(client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    client.name = _checked_name(arguments[0])
+    return OK
+
+
+def _set_info(client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    kind, value = arguments[0].lower(), arguments[1]
+    if kind not in (b"lib-name", b"lib-ver"):
+        raise CommandError(f"ERR Unrecognized option '{_shown(arguments[0])}'")
+    client.library[kind] = _checked_name(value, kind.decode())
+    return OK
+
+
+_CLIENT: Final[Mapping[str, tuple[int, Callable[[RespClient, Sequence[bytes]], Answer]]]] = {
+    "id": (0, lambda client, _: client.number),
+    "info": (0, lambda client, _: client.described() + b"\n"),
+    "getname": (0, lambda client, _: client.name or None),
+    "setname": (1, _set_name),
+    "setinfo": (2, _set_info),
+    "no-evict": (1, lambda _, __: OK),
+    "no-touch": (1, lambda _, __: OK),
+}
+"""Subcommands of CLIENT: how many arguments they take, and what they do."""
+
+
+def _checked_name(name: bytes, what: str = "Client names") -> bytes:
+    if any(not ord("!") <= char <= ord("~") for char in name):
+        raise CommandError(f"ERR {what} cannot contain spaces, newlines or special characters.")
+    return name
+
+
+def _shown(word: bytes) -> str:
+    return word[:TEXT_CHARS_MAX].decode(errors="replace")
+
+
+# ---------------------------------------------------------------------- all keys
+
+
+async def _scan(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    cursor, *options = arguments
+    if not cursor.isdigit() or len(cursor) > CURSOR_DIGITS_MAX:
+        raise CommandError("ERR invalid cursor")
+    if len(options) % 2:
+        raise CommandError(SYNTAX)
+    given = {word.upper(): value for word, value in zip(options[::2], options[1::2], strict=True)}
+    if not given.keys() <= {b"MATCH", b"COUNT", b"TYPE"}:
+        raise CommandError(SYNTAX)
+    count = integer(given.get(b"COUNT", b"%d" % SCAN_COUNT))
+    if count < 1:
+        raise CommandError(SYNTAX)
+    page = await x.keyspace.page(client.database, client.identity, int(cursor), count)
+    keys = await matching(page.keys, given.get(b"MATCH", b"*"))
+    if b"TYPE" in given:
+        keys = await x.keyspace.of_type(client.database, keys, given[b"TYPE"].lower())
+    return [b"%d" % page.after, list[Answer](keys)]
+
+
+async def _keys(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    found = Written()
+    async for keys in x.keyspace.pages(client.database, client.identity):
+        found.add(await matching(keys, arguments[0]))
+    return found
+
+
+async def _randomkey(x: Services, client: RespClient, _: Sequence[bytes]) -> Answer:
+    return await x.keyspace.any_key(client.database, client.identity)
+
+
+async def _dbsize(x: Services, client: RespClient, _: Sequence[bytes]) -> Answer:
+    pages = x.keyspace.pages(client.database, client.identity)
+    return sum([len(keys) async for keys in pages])
+
+
+async def _flushdb(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    _check_flush(arguments)
+    await x.keyspace.flush(client.database, client.identity)
+    return OK
+
+
+async def _flushall(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    _check_flush(arguments)
+    await x.keyspace.flush(None, client.identity)
+    return OK
+
+
+def _check_flush(arguments: Sequence[bytes]) -> None:
+    if arguments and (len(arguments) > 1 or arguments[0].upper() not in (b"SYNC", b"ASYNC")):
+        raise CommandError(SYNTAX)
+
+
+# ---------------------------------------------------------------------- scripts
+
+
+async def script_of(
+    x: Services, client: RespClient, name: str, arguments: Sequence[bytes]
+) -> Script:
+    """Read the arguments of EVAL or a similar command, given its name.
+
+    Raises:
+        CommandError: they are wrong, or no such script was loaded.
+    """
+    source = arguments[0]
+    if name.startswith("evalsha"):
+        source = await x.scripts.named(source)
+    else:
+        x.scripts.load(source)
+    channels = ScriptChannels(partial(_refused_channel, x, client), x.publisher.publish)
+    keys, others = keys_of_script(arguments[1:])
+    return Script(source, keys, others, channels, writes=COMMANDS[name].is_write)
+
+
+def _refused_channel(x: Services, client: RespClient, channel: bytes) -> Problem | None:
+    assert client.principal is not None, "scripts need an identity"
+    try:
+        x.access_control.check(client.principal, "PUBLISH", _PUBLISHES, [channel])
+    except (Unauthorized, Forbidden) as error:
+        return problem_of(error)
+    return None
+
+
+async def _eval(name: str, x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    script = await script_of(x, client, name, arguments)
+    return await x.scripts.evaluate(script, prefix_of(client.database))
+
+
+async def _script(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    """Scripts are stored as keys, so only clients that may write change those of the cluster."""
+    word, *rest = arguments
+    what = word.lower().decode("latin-1")
+    if what == "load" and len(rest) == 1:
+        x.scripts.check(rest[0])
+        name = x.scripts.load(rest[0])
+        if client.principal is not None and client.principal.may((Scope.WRITE,)):
+            await x.scripts.share(rest[0])
+        return name.encode()
+    if what == "exists" and rest:
+        return [int(await x.scripts.find(name) is not None) for name in rest]
+    if what == "flush":
+        if [each.upper() for each in rest] not in ([], [b"SYNC"], [b"ASYNC"]):
+            raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
+        if client.principal is not None and client.principal.may((Scope.WRITE,), (b"",)):
+            await x.keyspace.flush_scripts()
+        x.scripts.forget()
+        return OK
+    if what == "kill" and not rest:
+        return Problem("NOTBUSY No scripts in execution right now.")
+    return wrong_subcommand("script", word, ("load", "exists", "kill"))
+
+
+# ---------------------------------------------------------------------- channels
+
+
+async def _publish(x: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
+    return await x.publisher.publish(*arguments)
+
+
+async def _pubsub(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    what, *names = arguments
+    survey = x.publisher.survey
+    if what.upper() == b"CHANNELS" and len(names) <= 1:
+        seen, found = client.identity.key_prefixes or b"", await survey((names or [b"*"])[0])
+        return [each for each in found.listeners if each.startswith(seen)]
+    if what.upper() == b"NUMSUB":
+        listeners = (await survey(None, names)).listeners
+        return [part for name in names for part in (name, listeners[name])]
+    if what.upper() == b"NUMPAT" and not names:
+        return len((await survey()).patterns)
+    return Problem(f"ERR unknown subcommand '{_shown(what)}'. Try PUBSUB HELP.")
+
+
+# ---------------------------------------------------------------------- the node
+
+
+async def _command(x: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
+    return x.reports.command(arguments)
+
+
+async def _config(x: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
+    return x.reports.config(arguments)
+
+
+async def _info(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    keyspace = x.keyspace if client.may_read_all else None
+    return await x.reports.info(arguments, VERSION, keyspace, x.wall_ms())
+
+
+async def _sentinel(x: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
+    return await x.reports.sentinel(arguments)
+
+
+async def _role(_: Services, __: RespClient, ___: Sequence[bytes]) -> Answer:
+    return [b"master", 0, []]
+
+
+async def _memory(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    key = prefix_of(client.database) + measured_key(arguments)
+    (record,) = await x.store.read([key])
+    if isinstance(record, ClusterError):
+        raise record
+    return usage_of(key, cell_of(record, x.wall_ms(), x.value_max))
+
+
+def measured_key(arguments: Sequence[bytes]) -> bytes:
+    """The key of MEMORY USAGE; raises `CommandError` for other arguments of MEMORY."""
+    word, *rest = arguments
+    if word.lower() != b"usage" or not rest:
+        raise CommandError(wrong_subcommand("memory", word, ("usage",)))
+    options = [each.upper() for each in rest[1:]]
+    if options and (options[:-1] != [b"SAMPLES"] or integer(options[1]) < 0):
+        raise CommandError(SYNTAX)
+    return rest[0]
+
+
+def usage_of(key: bytes, cell: KeyCell) -> int | None:
+    """What a key counts against `--memory-max` at each of its owners; None if it is absent."""
+    if cell.body is None:
+        return None
+    record_bytes = STAMP_BYTES + len(cell.body) + (EXPIRY_BYTES if cell.expiry_ms else 0)
+    return len(key) + record_bytes + RECORD_OVERHEAD_BYTES
+
+
+async def _time(x: Services, _: RespClient, __: Sequence[bytes]) -> Answer:
+    wall_ms = x.wall_ms()
+    return [b"%d" % (wall_ms // 1000), b"%d" % (wall_ms % 1000 * 1000)]
+
+
+HANDLERS: Final[Mapping[str, Handler]] = {
+    "auth": _auth,
+    "client": _client,
+    "command": _command,
+    "config": _config,
+    "dbsize": _dbsize,
+    "echo": _echo,
+    **{name: partial(_eval, name) for name in ("eval", "eval_ro", "evalsha", "evalsha_ro")},
+    "flushall": _flushall,
+    "flushdb": _flushdb,
+    "hello": _hello,
+    "info": _info,
+    "keys": _keys,
+    "memory": _memory,
+    "ping": _ping,
+    "publish": _publish,
+    "pubsub": _pubsub,
+    "quit": _quit,
+    "randomkey": _randomkey,
+    "reset": _reset,
+    "role": _role,
+    "scan": _scan,
+    "script": _script,
+    "select": _select,
+    "sentinel": _sentinel,
+    "time": _time,
+}
+"""The handlers by command name, for the commands that have no function in the table."""

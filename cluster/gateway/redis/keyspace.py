@@ -1,0 +1,385 @@
+"""Commands about all keys of a database: SCAN, KEYS, DBSIZE, FLUSHDB.
+
+A database is a prefix of keys. Database 0 has none, so that it holds the keys that all other
+clients of the cluster use; the keys of the others are hidden there, as are those of scripts.
+
+Every node lists the keys that it stores, partition by partition. The cursor of SCAN is the number
+of the next partition. An owner may lack the latest writes, so enough nodes have to answer that at
+least one of them has each write. A key that only a minority of its owners lists
+is read to see whether it exists.
+
+FLUSHDB deletes the keys that this node stores first, since these need no listing by others. In a
+small cluster that leaves hardly any.
+"""
+
+import base64
+import random
+import re
+from collections import Counter, deque
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from contextlib import aclosing
+from functools import partial
+from itertools import filterfalse
+from typing import Final, TypeAlias, TypeVar
+
+import attrs
+import trio
+
+from cluster.client.control.ring_answer import copies_per_key
+from cluster.core.identity.identity import Identity
+from cluster.core.redis.cell import cell_of
+from cluster.core.redis.expiry import type_
+from cluster.core.redis.patterns import glob
+from cluster.core.storage import record as rec
+from cluster.core.values import partition_of, partition_shift, quorum
+from cluster.errors import ClusterError, Timeout, Unavailable
+from cluster.gateway.bodies import bytes_of
+from cluster.gateway.control.record_topics import FIRST_CURSOR
+from cluster.gateway.redis.local_requests import LocalCall
+from cluster.gateway.redis.store import RecordStore
+from cluster.services.messages.replicator import RecordPage, ScanKeys
+
+T = TypeVar("T")
+
+DATABASES: Final = 16
+PAGE_KEYS_MAX: Final = 1000
+PAGE_KEYS_MIN: Final = 100
+MATCHED_AT_ONCE: Final = 200
+"""Keys that are compared with a pattern before other tasks run."""
+DELETED_AT_ONCE: Final = 250
+DELETES_MAX: Final = 4
+"""Most keys in a request of FLUSHDB, about 1 ms of work for each owner, and most such requests that
+are under way."""
+PATIENCE_S: Final = 0.25
+"""How long nodes may take to list their keys before others are asked as well."""
+LISTED_AT_ONCE: Final = 500
+"""Keys of a list that are handled before other tasks run."""
+
+READ_AT_ONCE_BYTES: Final = 16 * 1024
+"""Bytes of records whose type is found out before other tasks run."""
+
+_SCRIPTS: Final = b"redis-script:"
+_SCRIPT: Final = re.compile(_SCRIPTS + rb"[0-9a-f]{40}\Z")
+_OTHER: Final = b"redis-"
+_OTHERS: Final = re.compile(rb"redis-db(1[0-5]|[1-9]):|" + _SCRIPT.pattern)
+
+
+def prefix_of(database: int) -> bytes:
+    """The prefix of the keys of a database."""
+    return b"redis-db%d:" % database if database else b""
+
+
+def script_key(name: str) -> bytes:
+    """The key that holds the script with this SHA-1."""
+    return _SCRIPTS + name.encode("latin-1")
+
+
+def database_of(key: bytes) -> int | None:
+    """The database that a key belongs to; None for that of a script."""
+    found = _OTHERS.match(key)
+    return 0 if found is None else int(found[1]) if found[1] else None
+
+
+@attrs.frozen
+class ScanResult:
+    """Some keys of a database, without its prefix.
+
+    `after` is the next partition, 0 after the last one.
+    """
+
+    keys: list[bytes]
+    after: int
+
+
+_Listed: TypeAlias = tuple[list[bytes], int]
+"""The keys that a node stores in some partitions, and the next partition."""
+
+ScanOwn: TypeAlias = Callable[[ScanKeys], Awaitable[RecordPage]]
+"""Scans the records that this node stores. Raises `ClusterError`."""
+
+
+class Keyspace:
+    """The keys of all databases.
+
+    Args:
+        store: the cluster.
+        node_id: of this node.
+        scan_own: scans its keys.
+        partitions: of the ring.
+        rng: chooses keys for RANDOMKEY.
+    """
+
+    def __init__(
+        self,
+        store: RecordStore,
+        node_id: str,
+        scan_own: ScanOwn,
+        partitions: int,
+        rng: random.Random,
+    ) -> None:
+        self._rng: Final = rng
+        self._node_id: Final = node_id
+        self._scan_own: Final = scan_own
+        self._store: Final = store
+        self._partitions: Final = partitions
+        self._shift: Final = partition_shift(partitions)
+        self._late: Final = {node_id: -1.0}
+        """When other nodes have last failed to list their keys in time; this one is asked first."""
+
+    async def page(self, database: int, identity: Identity, start: int, count: int) -> ScanResult:
+        """Return the keys of some partitions, from the one numbered `start` on.
+
+        Args:
+            database: 0 to 15.
+            identity: sees only the keys that it may use.
+            start: 0 for the first page, then `after` of the page before.
+            count: about how many keys are wanted.
+
+        Raises:
+            ClusterError: too few nodes answer.
+        """
+        prefix = prefix_of(database)
+        page = await self._page(prefix, lambda keys: _seen(keys, prefix, identity), start, count)
+        return ScanResult([key[len(prefix) :] for key in page.keys], page.after) if prefix else page
+
+    async def _page(
+        self,
+        prefix: bytes,
+        chosen: Callable[[Sequence[bytes]], Sequence[bytes]],
+        start: int,
+        count: int,
+    ) -> ScanResult:
+        """The same for the keys with a prefix that a function chooses; they keep the prefix."""
+        if not 0 <= start < self._partitions:
+            return ScanResult([], 0)
+        limit = min(PAGE_KEYS_MAX, max(count, PAGE_KEYS_MIN))
+        ring = await self._store.ask("ring")
+        nodes, copies = [each["id"] for each in ring["nodes"]], copies_per_key(ring)
+        if not nodes:
+            raise Unavailable("the cluster has no ring yet")
+        pages = await self._lists(
+            nodes, (copies - 1) // 2, partial(self._listed, prefix, start, limit)
+        )
+        after = min(end for _, end in pages)
+        found = Counter[bytes]()
+        for keys, _ in pages:
+            for some in slices(keys):
+                found.update(some)
+                await trio.lowlevel.checkpoint()
+        needed, sure, doubtful = quorum(copies), list[bytes](), list[bytes]()
+        is_cut = any(end > after for _, end in pages)
+        for some in slices(list(found)):
+            seen = chosen(some)
+            if is_cut:
+                seen = [key for key in seen if partition_of(key, self._shift) < after]
+            sure += [key for key in seen if found[key] >= needed]
+            doubtful += [key for key in seen if found[key] < needed]
+            await trio.lowlevel.checkpoint()
+        sure += await self._existing(doubtful)
+        return ScanResult(sure, after % self._partitions)
+
+    async def _lists(
+        self, nodes: Sequence[str], spared: int, ask: Callable[[str], Awaitable[_Listed]]
+    ) -> list[_Listed]:
+        """Ask nodes until at most `spared` answers are missing.
+
+        Then a majority of the owners of each key has answered. So as many nodes are asked only if
+        others fail or take long, and those are the last to be asked from then on.
+
+        Raises:
+            Unavailable: more than `spared` nodes do not answer.
+        """
+        found: list[_Listed] = []
+        silent: list[str] = []
+        late, waiting = self._late, set[str]()
+        left = deque(sorted(nodes, key=lambda node: late.get(node, 0.0)))
+        async with trio.open_nursery() as nursery:
+
+            def ask_next() -> None:
+                waiting.add(left[0])
+                nursery.start_soon(ask_one, left.popleft())
+
+            async def ask_one(node: str) -> None:
+                try:
+                    found.append(await ask(node))
+                except ClusterError as error:
+                    silent.append(f"{node}: {error}")
+                    late[node] = trio.current_time()
+                    if left:
+                        ask_next()
+                waiting.remove(node)
+                if len(found) >= len(nodes) - spared or len(silent) > spared:
+                    nursery.cancel_scope.cancel("enough is known")
+
+            while len(left) > spared:
+                ask_next()
+            await trio.sleep(PATIENCE_S)
+            late.update(dict.fromkeys(waiting, trio.current_time()))
+            while left:
+                ask_next()
+        if len(silent) > spared:
+            raise Unavailable(f"too few nodes list their keys: {'; '.join(silent)}")
+        return found
+
+    async def _listed(self, prefix: bytes, start: int, wanted: int, node: str) -> _Listed:
+        """List what a node stores of whole partitions; returns the next partition, too."""
+        limit = wanted
+        keys: list[bytes] = []
+        cursor = f"{start:x}."
+        while True:
+            more, cursor = await self._some_keys(prefix, cursor, limit, node)
+            keys += more
+            limit = PAGE_KEYS_MAX
+            at = int(cursor.partition(".")[0], 16) if cursor else self._partitions
+            if not cursor or (at > start and len(keys) >= wanted):
+                while keys and partition_of(keys[-1], self._shift) >= at:
+                    keys.pop()  # the node has not listed all of that partition
+                return keys, at
+
+    async def _some_keys(
+        self, prefix: bytes, cursor: str, limit: int, node: str
+    ) -> tuple[Sequence[bytes], str]:
+        """Keys that a node stores, and the next cursor; it is empty after the last ones."""
+        if node == self._node_id:
+            own = await self._scan_own(ScanKeys(cursor, limit, prefix))
+            return own.keys, own.cursor
+        encoded = base64.b64encode(prefix).decode()
+        page = await self._store.ask("keys", node, cursor=cursor, limit=limit, prefix_b64=encoded)
+        return list(map(bytes_of, page["keys"])), page["cursor"] or ""
+
+    async def _existing(self, keys: Sequence[bytes]) -> list[bytes]:
+        """Read keys that only a minority of their owners lists; returns those that exist.
+
+        A key that a majority lists has not been deleted, and need not be read.
+        """
+        existing = list[bytes]()
+        async for key, record in self._store.look_at(keys):
+            if record is not None and record[rec.FLAGS_AT] & rec.ENCODING_MASK:
+                existing.append(key)
+        return existing
+
+    async def pages(
+        self, database: int, identity: Identity, start: int = 0
+    ) -> AsyncGenerator[list[bytes], None]:
+        """All keys from a partition on, page by page."""
+        while True:
+            page = await self.page(database, identity, start, PAGE_KEYS_MAX)
+            yield page.keys
+            start = page.after
+            if not start:
+                return
+
+    async def stored(self, prefix: bytes = b"") -> AsyncGenerator[list[bytes], None]:
+        """All keys of the cluster with a prefix, whatever their database, page by page."""
+        start = 0
+        while True:
+            page = await self._page(prefix, list, start, PAGE_KEYS_MAX)
+            yield page.keys
+            start = page.after
+            if not start:
+                return
+
+    async def any_key(self, database: int, identity: Identity) -> bytes | None:
+        """One of the keys; None if there is none."""
+        start = self._rng.randrange(self._partitions)
+        for first in (start, 0):
+            async with aclosing(self.pages(database, identity, first)) as pages:
+                async for keys in pages:
+                    if keys:
+                        return self._rng.choice(keys)
+        return None
+
+    async def of_type(self, database: int, keys: Sequence[bytes], kind: bytes) -> list[bytes]:
+        """Those of these keys that hold a value of a type, as TYPE names it."""
+        prefix, found, read_bytes = prefix_of(database), list[bytes](), 0
+        async for key, record in self._store.look_at([prefix + key for key in keys]):
+            read_bytes += len(record or b"")
+            if read_bytes > READ_AT_ONCE_BYTES:
+                read_bytes = 0
+                await trio.lowlevel.checkpoint()
+            if str(type_(cell_of(record, 0, 0), ())).encode() == kind:
+                found.append(key[len(prefix) :])
+        return found
+
+    async def flush(self, database: int | None, identity: Identity) -> None:
+        """Delete the keys of a database, or of all, that an identity may use.
+
+        Raises:
+            Timeout: it has failed, maybe after some deletes.
+        """
+        try:
+            await self._flush(database, identity)
+        except ClusterError as error:
+            what = "the command was executed in part, so that some keys may be deleted"
+            raise Timeout(f"{what}; for others: {error}") from error
+
+    async def _flush(self, database: int | None, identity: Identity) -> None:
+        prefix = prefix_of(database or 0)
+        for each in identity.within(prefix):
+            await self._delete_all(
+                [*filterfalse(_SCRIPT.match, keys)]
+                if database is None
+                else _seen(keys, prefix, identity)
+                async for keys in self._own_pages(each)
+            )
+        for number in range(DATABASES) if database is None else (database,):
+            pages = self.pages(number, identity)
+            own = prefix_of(number)
+            await self._delete_all([own + key for key in keys] async for keys in pages)
+
+    async def flush_scripts(self) -> None:
+        """Delete the scripts that are stored in the cluster."""
+        pages = self.stored(_SCRIPTS)
+        await self._delete_all([*filter(_SCRIPT.match, keys)] async for keys in pages)
+
+    async def _own_pages(self, prefix: bytes) -> AsyncGenerator[list[bytes], None]:
+        """All keys with a prefix that this node stores, page by page."""
+        cursor = FIRST_CURSOR
+        while cursor:
+            page = await self._scan_own(ScanKeys(cursor, PAGE_KEYS_MAX, prefix))
+            cursor = page.cursor
+            yield page.keys
+
+    async def _delete_all(self, pages: AsyncIterator[Sequence[bytes]]) -> None:
+        """Delete keys; the next ones are looked up while the owners work on those before."""
+        under_way = deque[tuple[Sequence[bytes], LocalCall | None]]()
+        async for keys in pages:
+            for at in range(0, len(keys), DELETED_AT_ONCE):
+                if len(under_way) == DELETES_MAX:
+                    await self._deleted(*under_way.popleft())
+                some = keys[at : at + DELETED_AT_ONCE]
+                under_way.append((some, self._store.begin_delete(some)))
+        while under_way:
+            await self._deleted(*under_way.popleft())
+
+    async def _deleted(self, keys: Sequence[bytes], begun: LocalCall | None) -> None:
+        for outcome in await self._store.delete(keys, begun):
+            if isinstance(outcome, ClusterError):
+                raise outcome
+
+
+def slices(keys: Sequence[T]) -> Iterator[Sequence[T]]:
+    """Parts of a list that are short enough to be handled without a pause."""
+    return (keys[at : at + LISTED_AT_ONCE] for at in range(0, len(keys), LISTED_AT_ONCE))
+
+
+def _seen(keys: Sequence[bytes], prefix: bytes, identity: Identity) -> Sequence[bytes]:
+    """Those of these keys that belong to the database with this prefix, and to an identity."""
+    if not prefix:
+        is_other = _OTHERS.match
+        keys = [key for key in keys if not (key.startswith(_OTHER) and is_other(key))]
+    if identity.key_prefixes:
+        keys = [key for key in keys if key.startswith(identity.key_prefixes)]
+    return keys
+
+
+async def matching(keys: Sequence[bytes], pattern: bytes) -> list[bytes]:
+    """The keys that match a pattern, without blocking other tasks."""
+    if pattern == b"*":
+        return list(keys)
+    matches = glob(pattern)
+    found: list[bytes] = []
+    for at in range(0, len(keys), MATCHED_AT_ONCE):
+        found += filter(matches, keys[at : at + MATCHED_AT_ONCE])
+        await trio.lowlevel.checkpoint()
+    return found

@@ -1,0 +1,191 @@
+"""Receives the rest of a long pipeline while its first commands are executed.
+
+Many clients send a whole pipeline before they read any answer. If the node stopped to receive while
+it waits to send, both sides would wait for ever. So it keeps the commands that it cannot execute
+yet. They are the bytes that the client has sent, however large their answers will be.
+
+All connections of a node share the room for them. Half of it is given freely, so that a client can
+finish sending within its timeout. The rest is for clients that take no answers. If that is not
+enough, the connection that holds the most is closed.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from math import inf
+from typing import Final
+
+import trio
+
+from cluster.gateway.redis.port import RespStream
+
+ROOM_FACTOR: Final = 4
+"""The room of a node, as a multiple of the largest command."""
+RECEIVE_BYTES: Final = 64 * 1024
+LONG_BYTES: Final = RECEIVE_BYTES // 2
+"""After this many bytes in one read, more are expected."""
+CHUNK_BYTES: Final = 64
+"""Memory that the bytes of one read take in addition."""
+LOOK_AGAIN_S: Final = 0.05
+"""How often a connection without room looks for some."""
+BLOCKED_S: Final = 0.25
+STUCK_S: Final = 3.0
+"""After answers have waited this long, their connection may use all room, and then make room."""
+
+
+class OverrunError(Exception):
+    """Raised in place of commands that were dropped for lack of room."""
+
+
+class PipelineRoom:
+    """The commands that wait at one node.
+
+    Attributes:
+        size_bytes: most bytes of them, beyond one read for each connection.
+        taken_bytes: their bytes now.
+        streams: the open connections that have held some.
+    """
+
+    def __init__(self, size_bytes: int) -> None:
+        self.size_bytes = size_bytes
+        self.taken_bytes = 0
+        self.streams: Final[dict[PipelineStream, None]] = {}
+
+
+class PipelineStream:
+    """A stream that goes on receiving while its owner executes commands or sends answers.
+
+    Args:
+        stream: the connection.
+        room: of the node.
+        nursery: for the task that receives ahead; most connections never need it.
+        is_known: returns whether the client has authenticated; only then it gets room.
+        on_overrun: called when its commands are dropped. Further ones are discarded, so that the
+            client gets to read why.
+
+    Attributes:
+        held_bytes: of the commands that wait.
+    """
+
+    def __init__(
+        self,
+        stream: RespStream,
+        room: PipelineRoom,
+        nursery: trio.Nursery,
+        is_known: Callable[[], bool],
+        on_overrun: Callable[[], None],
+    ) -> None:
+        self._stream: Final = stream
+        self._room: Final = room
+        self._nursery: Final = nursery
+        self._is_known: Final = is_known
+        self._on_overrun: Final = on_overrun
+        self.held_bytes = 0
+        self._chunks: Final = deque[bytes]()
+        self._ahead: tuple[trio.CancelScope, trio.Event] | None = None
+        """The scope of the task that receives ahead, and whether it has ended."""
+        self._error: Exception | None = None
+        """What `receive_some` raises after the commands that wait."""
+        self._is_receiving = False
+        self._sending_since = inf
+
+    @property
+    def has_unsent(self) -> bool:
+        """See `TcpStream`."""
+        return self._stream.has_unsent
+
+    def send_now(self, data: bytes) -> bool:
+        """See `TcpStream`."""
+        return self._stream.send_now(data)
+
+    async def send_all(self, data: bytes) -> None:
+        """Send everything, and receive meanwhile."""
+        self._sending_since = trio.current_time()
+        self._start()
+        try:
+            await self._stream.send_all(data)
+        finally:
+            self._sending_since = inf
+
+    async def receive_some(self) -> bytes:
+        """Return the next bytes; none at the end of the stream.
+
+        Raises:
+            OverrunError: commands were dropped.
+            trio.BrokenResourceError: the connection broke.
+            trio.ClosedResourceError: see `TcpStream`.
+        """
+        if self._chunks:
+            await trio.lowlevel.checkpoint()
+        if self._ahead is not None and not self._chunks:
+            await self.stop()
+        if self._chunks:
+            self._count(-len(self._chunks[0]) - CHUNK_BYTES)
+            data = self._chunks.popleft()
+        elif self._error is not None:
+            raise self._error
+        else:
+            self._is_receiving = True
+            try:
+                data = await self._stream.receive_some(RECEIVE_BYTES)
+            finally:
+                self._is_receiving = False
+        if len(data) >= LONG_BYTES or self._sending_since < inf:
+            self._start()
+        return data
+
+    async def stop(self) -> None:
+        """Stop to receive ahead, so that the stream can be read directly."""
+        if self._ahead is not None:
+            scope, has_ended = self._ahead
+            scope.cancel("nothing is executed now")
+            await has_ended.wait()
+            self._ahead = None
+
+    def close(self) -> None:
+        """Drop the commands that wait, and discard further ones."""
+        self._error = OverrunError()
+        self._chunks.clear()
+        self._count(-self.held_bytes)
+        self._room.streams.pop(self, None)
+
+    def overrun(self) -> None:
+        """Make room for others, or end a wait that cannot end otherwise."""
+        self.close()
+        self._on_overrun()
+
+    def _count(self, size_bytes: int) -> None:
+        self.held_bytes += size_bytes
+        self._room.taken_bytes += size_bytes
+
+    def _start(self) -> None:
+        is_idle = self._ahead is None and self._error is None and not self._is_receiving
+        if is_idle and self._is_known():
+            self._ahead = trio.CancelScope(), trio.Event()
+            self._nursery.start_soon(self._receive_ahead, *self._ahead)
+
+    async def _receive_ahead(self, scope: trio.CancelScope, has_ended: trio.Event) -> None:
+        try:
+            with scope:
+                await trio.lowlevel.checkpoint_if_cancelled()
+                while data := await self._stream.receive_some(RECEIVE_BYTES):
+                    if self._error is None:
+                        self._room.streams[self] = None
+                        self._chunks.append(data)
+                        self._count(len(data) + CHUNK_BYTES)
+                    await self._wait_for_room()
+        except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
+            self._error = self._error or error
+        finally:
+            has_ended.set()
+
+    async def _wait_for_room(self) -> None:
+        room = self._room
+        await trio.lowlevel.checkpoint()
+        while self._error is None:
+            waited_s = trio.current_time() - self._sending_since
+            if room.taken_bytes < room.size_bytes // (1 if waited_s >= BLOCKED_S else 2):
+                return
+            if waited_s >= STUCK_S:
+                max(room.streams, key=lambda each: each.held_bytes).overrun()
+            else:
+                await trio.sleep(LOOK_AGAIN_S)

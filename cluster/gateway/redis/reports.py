@@ -1,0 +1,330 @@
+"""Answers to COMMAND, CONFIG, INFO and SENTINEL: what programs ask a server about itself.
+
+Monitors show these answers, and programs decide by them. So what is not known is left out.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import aclosing
+from typing import Final, TypeAlias
+
+from cluster.config import Config
+from cluster.core.redis.answers import NO_LIST, OK, Answer, Problem
+from cluster.core.redis.cell import CommandError
+from cluster.core.redis.patterns import glob
+from cluster.core.redis.syntax import described, wrong_subcommand
+from cluster.core.redis.table import COMMANDS, RedisCommand
+from cluster.core.storage.record import expiry_of, is_visible
+from cluster.errors import ClusterError
+from cluster.gateway.redis.client import RespClient
+from cluster.gateway.redis.keyspace import DATABASES, Keyspace, database_of
+from cluster.gateway.redis.store import RecordStore
+from cluster.net.addresses import parse_address
+from cluster.parsing.option_table import release
+from cluster.parsing.values import is_wildcard
+
+SETTINGS: Final[Mapping[str, str]] = {
+    "databases": str(DATABASES),
+    "notify-keyspace-events": "",
+    "save": "",
+    "timeout": "0",
+}
+"""Answers to CONFIG GET that hold for every node."""
+FEW_KEYS: Final = 1_000
+FEW_BYTES: Final = 4 << 20
+"""INFO reads all keys if there are no more, and this node stores no more bytes."""
+
+_SENTINEL: Final = {
+    "masters": 0,
+    **dict.fromkeys(("get-master-addr-by-name", "master", "replicas", "sentinels", "slaves"), 1),
+}
+"""Subcommands of SENTINEL, and how many arguments they take."""
+_DIGITS_MAX: Final = 10
+_Fields: TypeAlias = dict[str, object]
+
+
+def settings_of(config: Config, clients_max: int) -> dict[str, str]:
+    """The options of a node as CONFIG GET names them, as far as Redis has such a setting."""
+    settings = {
+        "appendonly": "no" if config.data_dir is None else "yes",
+        "maxclients": str(clients_max),
+        "maxmemory": str(config.memory_max_bytes),
+        "maxmemory-policy": "noeviction" if config.eviction == "none" else "allkeys-lfu",
+        "proto-max-bulk-len": str(config.value_max_bytes),
+    }
+    if config.data_dir is not None and config.fsync_interval_s in (0, 1):
+        settings["appendfsync"] = "everysec" if config.fsync_interval_s else "always"
+    return settings
+
+
+class Reports:
+    """Answers questions about the server.
+
+    Args:
+        store: the cluster.
+        node_id: of this node.
+        uptime_s: how long the node has run.
+        settings: see `settings_of`.
+        master: the name that SENTINEL knows, and the address of this port.
+
+    Attributes:
+        clients: returns how many clients are connected.
+        listed: returns these clients.
+        connections: returns how many have connected so far.
+        commands: that clients have sent so far.
+    """
+
+    def __init__(
+        self,
+        store: RecordStore,
+        node_id: str,
+        uptime_s: Callable[[], float],
+        settings: Mapping[str, str] | None = None,
+        master: tuple[str, str] = ("", ""),
+    ) -> None:
+        self._store: Final = store
+        self._node_id: Final = node_id
+        self._uptime_s: Final = uptime_s
+        self._settings: Final = {**SETTINGS, **(settings or {})}
+        self._master_name, self._address = master
+        self.clients: Callable[[], int] = lambda: 0
+        self.listed: Callable[[], Iterable[RespClient]] = tuple
+        self.connections: Callable[[], int] = lambda: 0
+        self.commands = 0
+        self._reset_connections = 0
+        """How many had connected at the last CONFIG RESETSTAT."""
+
+    def command(self, arguments: Sequence[bytes]) -> Answer:
+        """COMMAND [COUNT | LIST | INFO [name ...] | DOCS [name ...] | GETKEYS command]."""
+        what, rest = (arguments[0].lower(), arguments[1:]) if arguments else (b"info", ())
+        if what == b"count" and not rest:
+            return len(COMMANDS)
+        if what == b"list":
+            return [name.encode() for name in COMMANDS]
+        names = [word.lower().decode("latin-1") for word in rest] or list(COMMANDS)
+        if what == b"info":
+            return [_described(COMMANDS[name]) if name in COMMANDS else None for name in names]
+        if what == b"docs":
+            return {
+                name.encode(): _documented(COMMANDS[name]) for name in names if name in COMMANDS
+            }
+        if what == b"getkeys" and rest:
+            return _keys_of(rest)
+        return wrong_subcommand("command", arguments[0], ("count", "getkeys"))
+
+    def config(self, arguments: Sequence[bytes]) -> Answer:
+        """CONFIG GET name [name ...] | RESETSTAT."""
+        word, *names = arguments
+        what = word.lower()
+        if what == b"get" and names:
+            wanted = [glob(name.lower()) for name in names]
+            settings = {key.encode(): value.encode() for key, value in self._settings.items()}
+            return {key: value for key, value in settings.items() if any(f(key) for f in wanted)}
+        if what == b"resetstat" and not names:
+            self.commands, self._reset_connections = 0, self.connections()
+            return OK
+        if what in (b"set", b"rewrite"):
+            return Problem("ERR options of a node are set where it is started: see hypercache node")
+        return wrong_subcommand("config", word, ("get", "resetstat"))
+
+    async def sentinel(self, arguments: Sequence[bytes]) -> Answer:
+        """Answer as a sentinel whose only master is this node.
+
+        That is down unless it is ready, and reaches a quorum for half of the keys or more.
+        A client asks its addresses in turn, so no node has to know the ports of the others.
+        """
+        word, *names = arguments
+        what = word.lower().decode("latin-1")
+        if _SENTINEL.get(what) != len(names):
+            return wrong_subcommand("sentinel", word, _SENTINEL)
+        name = self._master_name.encode()
+        if names and names != [name]:
+            is_asked_where = what == "get-master-addr-by-name"
+            return NO_LIST if is_asked_where else Problem("ERR No such master with that name")
+        if what in ("replicas", "sentinels", "slaves"):
+            return []
+        host, port = parse_address(self._address)
+        try:
+            status = await self._store.ask("status", self._node_id)
+        except ClusterError:  # this node does not take part now
+            status = {"ready": False, "address": self._address}
+        if is_wildcard(self._address):
+            host = parse_address(status["address"])[0]
+        is_up = status["ready"] and 2 * status["partitions_without_quorum"] <= status["partitions"]
+        if what == "get-master-addr-by-name":
+            return [host.encode(), b"%d" % port] if is_up else NO_LIST
+        master: Answer = {
+            b"name": name,
+            b"ip": host.encode(),
+            b"port": b"%d" % port,
+            b"flags": b"master" if is_up else b"s_down,master",
+            b"role-reported": b"master",
+            b"num-slaves": b"0",
+            b"num-other-sentinels": b"0",
+            b"quorum": b"1",
+        }
+        return master if names else [master]
+
+    async def info(
+        self, arguments: Sequence[bytes], version: bytes, keyspace: Keyspace | None, wall_ms: int
+    ) -> Answer:
+        """Answer INFO [section ...].
+
+        Args:
+            arguments: the sections.
+            version: of Redis.
+            keyspace: None if the client may not read all keys: it gets no sizes then.
+            wall_ms: the wall clock.
+        """
+        named = {word.lower() for word in arguments}
+        wants_all = not named or not named.isdisjoint((b"default", b"all", b"everything"))
+        sections: dict[str, Callable[[], Awaitable[_Fields | None]]] = {
+            "Server": lambda: self._server(version),
+            "Clients": self._of_clients,
+            "Memory": _nothing if keyspace is None else self._memory,
+            "Persistence": self._persistence,
+            "Stats": self._statistics,
+            "Replication": self._replication,
+            "Cluster": self._cluster,
+            "Keyspace": _nothing
+            if keyspace is None
+            else lambda: self._keyspace(keyspace, wall_ms, is_named=b"keyspace" in named),
+        }
+        lines: list[str] = []
+        for name, section in sections.items():
+            is_wanted = wants_all or name.lower().encode() in named
+            if is_wanted and (fields := await section()) is not None:
+                lines += [f"# {name}", *(f"{key}:{value}" for key, value in fields.items()), ""]
+        return "\r\n".join(lines).encode()
+
+    async def _server(self, version: bytes) -> _Fields:
+        uptime_s = int(self._uptime_s())
+        return {
+            "redis_version": version.decode(),
+            "redis_mode": "standalone",
+            "hypercache_version": release(),
+            "hypercache_node": self._node_id,
+            "arch_bits": 64,
+            "uptime_in_seconds": uptime_s,
+            "uptime_in_days": uptime_s // 86_400,
+        }
+
+    async def _of_clients(self) -> _Fields:
+        return {"connected_clients": self.clients(), "blocked_clients": 0}
+
+    async def _memory(self) -> _Fields:
+        """The memory that the records of this node need."""
+        try:
+            status = await self._store.ask("status", self._node_id)
+        except ClusterError:
+            return {}
+        used, policy = status["memory_bytes"], self._settings.get("maxmemory-policy")
+        return {
+            "used_memory": used,
+            "used_memory_human": f"{used / 2**20:.2f}M",
+            "maxmemory": status["memory_max"],
+            **({"maxmemory_policy": policy} if policy else {}),
+        }
+
+    async def _statistics(self) -> _Fields:
+        return {
+            "total_connections_received": self.connections() - self._reset_connections,
+            "total_commands_processed": self.commands,
+        }
+
+    async def _persistence(self) -> _Fields:
+        return {"loading": 0}
+
+    async def _replication(self) -> _Fields:
+        return {"role": "master", "connected_slaves": 0}
+
+    async def _cluster(self) -> _Fields:
+        return {"cluster_enabled": 0}
+
+    async def _keyspace(
+        self, keyspace: Keyspace, wall_ms: int, *, is_named: bool
+    ) -> _Fields | None:
+        """The keys of each database; None if they are not counted.
+
+        Many keys are counted only for a client that names this section, and their expiry is not.
+        """
+        try:
+            status = await self._store.ask("status", self._node_id)
+            are_few = status["keys"] <= FEW_KEYS and status["bytes"] <= FEW_BYTES
+            if not (are_few or is_named):
+                return None
+            counts, few = Counter[int | None](), list[bytes]()
+            async with aclosing(keyspace.stored()) as pages:
+                async for keys in pages:
+                    counts.update(map(database_of, keys))
+                    are_few = are_few and counts.total() <= FEW_KEYS
+                    if are_few:
+                        few += keys
+                    elif not is_named:
+                        return None
+            if are_few:
+                return await self._with_expiry(few, wall_ms)
+        except ClusterError:
+            if is_named:
+                raise
+            return None
+        return {f"db{at}": f"keys={counts[at]}" for at in range(DATABASES) if counts[at]}
+
+    async def _with_expiry(self, keys: Sequence[bytes], wall_ms: int) -> _Fields:
+        """The lines of the databases that have these keys."""
+        expiries = defaultdict[int | None, list[int]](list)
+        for key, record in zip(keys, await self._store.read(keys) if keys else (), strict=True):
+            if isinstance(record, ClusterError):
+                raise record
+            if record is not None and is_visible(record, wall_ms):
+                expiries[database_of(key)].append(expiry_of(record))
+        fields: _Fields = {}
+        for at in filter(expiries.get, range(DATABASES)):
+            left_ms = [each - wall_ms for each in expiries[at] if each]
+            mean_ms = sum(left_ms) // max(1, len(left_ms))
+            fields[f"db{at}"] = f"keys={len(expiries[at])},expires={len(left_ms)},avg_ttl={mean_ms}"
+        return fields
+
+
+async def _nothing() -> _Fields:
+    return {}
+
+
+def _described(command: RedisCommand) -> Answer:
+    """A command as COMMAND INFO shows it."""
+    places = (command.first, command.last, command.step)
+    groups = [f"@{command.group}"]
+    return [
+        command.name.encode(),
+        command.arity,
+        sorted(command.flags),
+        *places,
+        groups,
+        [],
+        [],
+        [],
+    ]
+
+
+def _documented(command: RedisCommand) -> Answer:
+    """A command as COMMAND DOCS shows it."""
+    return {
+        b"summary": command.summary.encode(),
+        b"group": command.group.encode(),
+        b"arguments": described(command.name),
+    }
+
+
+def _keys_of(words: Sequence[bytes]) -> Answer:
+    command = COMMANDS.get(words[0].lower().decode("latin-1"))
+    if command is None:
+        raise CommandError("ERR Invalid command specified")
+    is_script = "movablekeys" in command.flags
+    if not (command.first or is_script or command.name == "watch"):
+        raise CommandError("ERR The command has no key arguments")
+    if not command.has_arity(len(words)):
+        raise CommandError("ERR Invalid number of arguments specified for command")
+    if is_script:
+        count = int(words[2]) if words[2].isdigit() and len(words[2]) < _DIGITS_MAX else 0
+        return list[Answer](words[3 : 3 + count] if 3 + count <= len(words) else ())
+    return list[Answer](command.keys_of(words) if command.first else words[1:])

@@ -1,0 +1,287 @@
+"""MULTI, EXEC, DISCARD, WATCH and UNWATCH: the transaction of one connection."""
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from itertools import count
+from math import inf
+from typing import Final, TypeAlias
+
+import attrs
+import trio
+
+from cluster.core.redis.answers import NO_LIST, OK, Answer, Problem
+from cluster.core.redis.calls import discarded, limit_in
+from cluster.core.redis.cell import CommandError
+from cluster.core.redis.table import RedisCommand
+from cluster.errors import ClusterError
+from cluster.gateway.redis.batches import AnswerRoom, answer_of
+from cluster.gateway.redis.client import RespClient
+from cluster.gateway.redis.handlers import Services, measured_key, script_of
+from cluster.gateway.redis.keyspace import prefix_of
+from cluster.gateway.redis.parsing import WORDS_MAX, bytes_max
+from cluster.gateway.redis.store import problem_of
+from cluster.gateway.redis.transactions.execution import (
+    IN_PART,
+    SCRIPT_LIMITS,
+    Execution,
+    StoppedError,
+    Transactions,
+)
+from cluster.gateway.redis.transactions.listings import EarlierKeyspace
+from cluster.gateway.redis.transactions.plan import (
+    FLUSHES,
+    LISTINGS,
+    Answered,
+    Entry,
+    Keyless,
+    Part,
+    Scripted,
+    TransactionPlan,
+)
+from cluster.gateway.redis.transactions.watches import Watch
+
+QUEUED_MAX: Final = 100_000
+"""Most commands of a transaction, and most watched keys."""
+HANDLED_AT_ONCE: Final = 500
+"""Commands and keys that are planned or answered before other tasks run."""
+
+UNQUEUED: Final = frozenset(("discard", "exec", "multi", "quit", "reset", "watch"))
+"""Commands that are executed within a transaction, not noted."""
+_UNQUEUEABLE: Final = frozenset(("psubscribe", "punsubscribe", "subscribe", "unsubscribe"))
+_AT_ONCE: Final = frozenset(("script", "select"))
+"""Commands that are executed while the plan is made, since those behind them depend on them."""
+
+_FLUSHED_IN_PART: Final = "ERR the command was executed in part"
+_RETRIED: Final = ("CLUSTERDOWN", "TRYAGAIN")
+"""Errors after which programs send a whole transaction again."""
+
+_Queue: TypeAlias = list[tuple[RedisCommand, Sequence[bytes]]]
+
+
+@attrs.define
+class _Queued:
+    """The commands since MULTI, and whether one of them was refused."""
+
+    commands: _Queue = attrs.field(factory=list)
+    is_spoilt: bool = False
+    size_bytes: int = 0
+    words: int = 0
+
+
+class TransactionCommands:
+    """The transaction and the watched keys of one client.
+
+    Args:
+        services: of the node.
+        shared: by its transactions.
+        client: its database and identity.
+        refusal: returns why the client may not execute a command; None if it may.
+        handle: executes a command without a key, given its name, arguments and services.
+
+    Attributes:
+        is_open: whether MULTI was sent, and the transaction has not ended.
+    """
+
+    def __init__(
+        self,
+        services: Services,
+        shared: Transactions,
+        client: RespClient,
+        refusal: Callable[[RedisCommand, Sequence[bytes]], Problem | None],
+        handle: Callable[[str, Sequence[bytes], Services], Awaitable[Answer]],
+    ) -> None:
+        self._x: Final = services
+        self._shared: Final = shared
+        self._client: Final = client
+        self._refusal: Final = refusal
+        self._handle: Final = handle
+        self._bytes_max = bytes_max(services.value_max)
+        self._watch = Watch()
+        self.reset()
+
+    def reset(self) -> None:
+        """End the transaction, and forget the watched keys."""
+        self.is_open = False
+        self._queued = _Queued()
+        self._shared.watches.end(self._watch)
+        self._watch = Watch()
+
+    def refuse(self, name: str, problem: Problem) -> Problem:
+        """Take note of a command that was refused; returns its answer."""
+        if name == "exec":
+            self.reset()
+            return discarded(problem)
+        if name == "watch" and not self.is_open:
+            self._watch.until = -inf
+        self._queued.is_spoilt |= self.is_open
+        return problem
+
+    def add(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
+        """Note a command of the open transaction."""
+        queued = self._queued
+        queued.size_bytes += sum(map(len, words))
+        queued.words += len(words)
+        if command.name in _UNQUEUEABLE:
+            why = f"{command.name.upper()} is not allowed in transactions"
+        elif len(queued.commands) >= QUEUED_MAX:
+            why = f"a transaction has at most {QUEUED_MAX} commands"
+        elif queued.words > WORDS_MAX:
+            why = f"a transaction has at most {WORDS_MAX} words"
+        elif queued.size_bytes > self._bytes_max:
+            why = f"a transaction has at most {self._bytes_max} bytes"
+        else:
+            queued.commands.append((command, words))
+            return "QUEUED"
+        return self.refuse(command.name, Problem(f"ERR {why} here"))
+
+    async def multi(self, _: Sequence[bytes]) -> Answer:
+        """MULTI."""
+        if self.is_open:
+            return Problem("ERR MULTI calls can not be nested")
+        self.is_open = True
+        return OK
+
+    async def discard(self, _: Sequence[bytes]) -> Answer:
+        """DISCARD."""
+        if not self.is_open:
+            return Problem("ERR DISCARD without MULTI")
+        self.reset()
+        return OK
+
+    async def unwatch(self, _: Sequence[bytes]) -> Answer:
+        """UNWATCH, outside of a transaction."""
+        self.reset()
+        return OK
+
+    async def watch(self, words: Sequence[bytes]) -> Answer:
+        """WATCH key [key ...]. If it fails, so does the next EXEC, which may have been sent."""
+        if self.is_open:
+            return Problem("ERR WATCH inside MULTI is not allowed")
+        prefix, watched = prefix_of(self._client.database), self._watch.versions
+        keys = [key for each in dict.fromkeys(words[1:]) if (key := prefix + each) not in watched]
+        if len(watched) + len(keys) > QUEUED_MAX:
+            self._watch.until = -inf
+            return Problem(f"ERR a client watches at most {QUEUED_MAX} keys here")
+        try:
+            await self._shared.watches.add(self._watch, keys)
+        except ClusterError as error:
+            self._watch.until = -inf
+            return problem_of(error)
+        return OK
+
+    async def execute(self, room: AnswerRoom) -> Answer:
+        """EXEC, with this room for the answers."""
+        if not self.is_open:
+            return Problem("ERR EXEC without MULTI")
+        queued, watched, until = self._queued, self._watch.versions, self._watch.until
+        self.reset()
+        if queued.is_spoilt:
+            return Problem("EXECABORT Transaction discarded because of previous errors.")
+        client, plan, outcome = self._client, TransactionPlan(), "done"
+        database = client.database
+        try:
+            if trio.current_time() > until:
+                raise StoppedError(NO_LIST, "changed")  # noqa: TRY301 - counted as all others
+            await self._plan(plan, queued.commands)
+            selected = client.database
+            answer: Answer = await self._run(plan, watched, room)
+            database = selected
+        except StoppedError as stopped:
+            answer, outcome = stopped.answer, stopped.outcome
+        client.database = database
+        names = [command.name for command, _ in queued.commands]
+        self._shared.note(plan.scope(watched), outcome, client.remote, names)
+        return answer
+
+    async def _plan(self, plan: TransactionPlan, queue: _Queue) -> None:
+        handled = count(1)
+        for command, words in queue:
+            database = self._client.database
+            if problem := self._refusal(command, words):  # another database may be selected now
+                plan.add_answer(problem)
+            elif command.function is not None:
+                for _ in plan.add(command, words, database):
+                    if not next(handled) % HANDLED_AT_ONCE:
+                        await trio.lowlevel.checkpoint()
+            elif "movablekeys" in command.flags:
+                await self._plan_script(plan, command, words)
+            else:
+                await self._plan_other(plan, command.name, words[1:])
+            if not next(handled) % HANDLED_AT_ONCE:
+                await trio.lowlevel.checkpoint()
+
+    async def _plan_script(
+        self, plan: TransactionPlan, command: RedisCommand, words: Sequence[bytes]
+    ) -> None:
+        try:
+            script = await script_of(self._x, self._client, command.name, words[1:])
+        except CommandError as error:
+            if limit := limit_in([Problem(error)], SCRIPT_LIMITS):
+                raise StoppedError(discarded(limit), "refused") from None
+            plan.add_answer(Problem(error))
+        else:
+            plan.add_script(script, self._client.database)
+
+    async def _plan_other(
+        self, plan: TransactionPlan, name: str, arguments: Sequence[bytes]
+    ) -> None:
+        if name == "memory":
+            try:
+                plan.add_usage(measured_key(arguments), self._client.database)
+            except CommandError:  # the answer is that error, or the help
+                plan.add_answer(await self._handle(name, arguments, self._x))
+        elif name in _AT_ONCE:
+            plan.add_answer(await self._handle(name, arguments, self._x))
+        elif name == "unwatch":
+            plan.add_answer(OK)
+        else:
+            plan.add_keyless(name, arguments, self._client.database)
+
+    async def _run(
+        self, plan: TransactionPlan, watched: Mapping[bytes, bytes], room: AnswerRoom
+    ) -> list[Answer]:
+        """Execute the keys of each part, and then all commands without a key."""
+        execution, entries = Execution(self._shared, room), list[Entry]()
+        for part in plan.parts:
+            await execution.run(part, watched)
+            entries += await self._with_all_keys(part, room)
+            watched = {}
+        answers = list[Answer]()
+        for number, entry in enumerate(entries, 1):
+            if isinstance(entry, Keyless):
+                answers.append(await self._answer(entry, self._x, room))
+            elif isinstance(entry, Scripted):
+                answers.append(await entry.finish())
+            else:
+                answers.append(entry.answer if isinstance(entry, Answered) else answer_of(entry))
+            if not number % HANDLED_AT_ONCE:
+                await trio.lowlevel.checkpoint()
+        return [_after_execution(each) if isinstance(each, Problem) else each for each in answers]
+
+    async def _with_all_keys(self, part: Part, room: AnswerRoom) -> list[Entry]:
+        """Answer the commands of a part that concern all keys; returns its entries."""
+        entries, listings = part.entries, count()
+        for at, entry in enumerate(entries):
+            if isinstance(entry, Keyless) and entry.name in LISTINGS:
+                types = part.types_at(next(listings), entry.database)
+                x = attrs.evolve(self._x, keyspace=EarlierKeyspace(self._x.keyspace, types))
+                entries[at] = Answered(await self._answer(entry, x, room))
+            elif isinstance(entry, Keyless) and entry.name in FLUSHES:
+                answer = await self._answer(entry, self._x, room)
+                if isinstance(answer, Problem) and answer.startswith(_FLUSHED_IN_PART):
+                    raise StoppedError(Problem(IN_PART + answer.removeprefix("ERR ")), "partial")
+                entries[at] = Answered(answer)
+        return entries
+
+    async def _answer(self, entry: Keyless, services: Services, room: AnswerRoom) -> Answer:
+        self._client.database = entry.database
+        answer = await self._handle(entry.name, entry.arguments, services)
+        room.add(answer)
+        is_short = isinstance(answer, int | str)  # as are those of all commands with an effect
+        return answer if is_short or room.problem is None else room.problem
+
+
+def _after_execution(problem: Problem) -> Problem:
+    """The error of one command, as it stands among the answers of an executed transaction."""
+    if problem.startswith(_RETRIED):
+        return Problem(f"ERR the transaction was executed, but not this command: {problem}")
+    return problem

@@ -1,0 +1,438 @@
+"""Reads and writes the keys of a transaction.
+
+1. **Read** the watched keys, those that are only read, and those of scripts.
+2. **Rehearse** the commands here, if several keys are written or there are scripts. So a limit is
+   met before the first write. Where nodes may be full, ask one of them for room, too.
+3. **Write** in the waves of the plan. A watched key is written only if it still has its version.
+   So is the key of a script, which runs again otherwise.
+
+Commands on a key that are too much for one step of its coordinator are treated like a script: they
+run here, and only their outcome is written.
+
+The answer is nil only if nothing was written. A failure after a write is an error that says so.
+"""
+
+import random
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+import trio
+
+from cluster.core.backoff import RetryDelays
+from cluster.core.redis.answers import NO_LIST, OK, Answer, Problem
+from cluster.core.redis.calls import (
+    CALLS_MAX,
+    DISCARDED,
+    OVERHEAD_BYTES_MAX,
+    TOO_MUCH,
+    Call,
+    calls_that_store,
+    discarded,
+    execute,
+    has_version,
+    is_discarded,
+    limit_in,
+    version_of,
+)
+from cluster.core.redis.cell import KeyCell, cell_of
+from cluster.core.storage.record import HEADER_BYTES
+from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
+from cluster.core.telemetry.metrics import Registry
+from cluster.errors import ClusterError, Contended, StoreFull
+from cluster.gateway.redis.batches import (
+    KEYS_AT_ONCE,
+    NO_ROOM,
+    READ_AT_ONCE_BYTES,
+    READS_AT_ONCE,
+    SMALL_BYTES,
+    AnswerRoom,
+    execute_each,
+    read_with,
+    replaced,
+)
+from cluster.gateway.redis.handlers import Services, usage_of
+from cluster.gateway.redis.scripts import PAUSE_FIRST_S, PAUSE_MAX_S, call_on
+from cluster.gateway.redis.store import problem_of
+from cluster.gateway.redis.transactions.plan import (
+    USAGE,
+    Part,
+    TransactionStep,
+    waves,
+    why_invalid,
+)
+from cluster.gateway.redis.transactions.watches import Watches
+from cluster.net.throttled_log import ThrottledLog
+
+TRANSACTIONS_TOTAL: Final = "hypercache_dist_resp_transactions_total"
+IN_PART: Final = "ERR the transaction was executed in part, so that some keys are written: "
+SCRIPT_LIMITS: Final = (
+    "a script has at most",
+    "a script uses one key",
+    "the arguments of one call have too many bytes",
+    "the list is too much work",
+    "the pattern is too much work",
+    "the script needs more than",
+    "the script takes too long",
+    "the text of string.rep is too long",
+    "the texts of one call have more than",
+)
+"""Words in the errors of scripts that have met a limit, and hardly in their own errors."""
+
+_DELETES: Final = frozenset((b"del", b"unlink"))
+_WARNINGS: Final = {
+    "several_keys": "uses several keys: others can see one of them changed before the next",
+    "watch_across_keys": "uses WATCH with several keys: a change just before a write can be missed",
+    "partial": "was executed in part",
+}
+
+
+class StoppedError(Exception):
+    """Raised when a transaction cannot continue.
+
+    Attributes:
+        answer: to EXEC.
+        outcome: the label of its metric.
+    """
+
+    def __init__(self, answer: Answer, outcome: str) -> None:
+        super().__init__(answer)
+        self.answer: Final = answer
+        self.outcome: Final = outcome
+
+
+class Transactions:
+    """What the transactions of one node share.
+
+    Args:
+        services: of the node.
+        registry: for the metric.
+        timeout_s: how long scripts may run again while others change their key.
+        rng: for the pauses between such attempts.
+        may_fill: whether nodes refuse writes when their memory is full.
+    """
+
+    def __init__(
+        self,
+        services: Services,
+        registry: Registry,
+        timeout_s: float,
+        rng: random.Random,
+        *,
+        may_fill: bool = False,
+    ) -> None:
+        self.services: Final = services
+        self.timeout_s: Final = timeout_s
+        self.rng: Final = rng
+        self.may_fill: Final = may_fill
+        self.watches: Final = Watches(services)
+        self._log: Final = ThrottledLog()
+        self._has_warned = False
+        self._ended: Final = registry.counter(
+            TRANSACTIONS_TOTAL,
+            "Transactions of Redis clients, by the keys that they use and how they ended.",
+            ("scope", "outcome"),
+        )
+
+    def note(self, scope: str, outcome: str, remote: str, names: Sequence[str]) -> None:
+        """Count a transaction, and log it if it needs an order between keys.
+
+        Several keys without WATCH are logged only once: most such programs do not need that order.
+        """
+        self._ended.labels(scope, outcome).add()
+        subject = outcome if outcome in _WARNINGS else scope
+        if subject == "several_keys":
+            if self._has_warned:
+                return
+            self._has_warned = True
+        if subject in _WARNINGS:
+            what = f"a transaction of {remote} ({' '.join(dict.fromkeys(names)).upper():.100})"
+            text = f'resp: {what} {_WARNINGS[subject]}; see "Transactions" in docs/redis.md'
+            self._log.say(subject, text, peer=remote)
+
+
+class Execution:
+    """The reads and writes of one transaction; see the module.
+
+    Args:
+        shared: of the node.
+        room: for the answers.
+    """
+
+    def __init__(self, shared: Transactions, room: AnswerRoom) -> None:
+        self._shared: Final = shared
+        self._x: Final = shared.services
+        self._room: Final = room
+        self._watched: Mapping[bytes, bytes] = {}
+        self._has_written = False
+
+    async def run(self, part: Part, watched: Mapping[bytes, bytes]) -> None:
+        """Give all steps of a part their answers.
+
+        Args:
+            part: of the plan.
+            watched: the versions that keys must have.
+
+        Raises:
+            StoppedError: a watched key has changed, a limit was met, or the cluster has failed.
+        """
+        self._watched = watched
+        await self._prepare(part)
+        order = waves(part.steps.values(), watched)
+        if self._shared.may_fill and order:
+            await self._ask_for_room(order)
+        for wave in order:
+            for at in range(0, len(wave), KEYS_AT_ONCE):
+                if at:
+                    await trio.lowlevel.checkpoint()
+                await self._write(wave[at : at + KEYS_AT_ONCE])
+        self._has_written = True  # a further part follows a flush
+
+    def _stop(self, why: Problem | ClusterError | None) -> StoppedError:
+        """The error for a limit, a failure, or a watched key that has changed (None)."""
+        if isinstance(why, ClusterError):
+            if why.executed is not False and not self._has_written:
+                return StoppedError(problem_of(why), "unknown")
+            why = problem_of(why)
+        elif why is not None and why != NO_ROOM and not self._has_written:
+            why = why if why.startswith(DISCARDED) else discarded(why)
+        if self._has_written:
+            text = (why or "a watched key has changed").removeprefix(DISCARDED)
+            return StoppedError(Problem(IN_PART + text.removeprefix("ERR ")), "partial")
+        return StoppedError(NO_LIST, "changed") if why is None else StoppedError(why, "refused")
+
+    def _check(self, problem: str | None) -> None:
+        if problem:
+            raise self._stop(Problem(problem))
+
+    # ------------------------------------------------------------------ before the first write
+
+    async def _prepare(self, part: Part) -> None:
+        """Answer the steps that only read, and find out what the others have to write."""
+        x, watched, steps = self._x, self._watched, part.steps
+        is_alone = len(steps) == 1 and not part.scripts
+        unread = dict.fromkeys(watched)
+        for number, step in enumerate(steps.values(), 1):
+            self._check(why_invalid(step, x.value_max))
+            step.version = watched.get(step.key, b"")
+            if not step.is_write or step.is_local or not self._is_prepared(step, is_alone):
+                unread[step.key] = None
+            if not number % KEYS_AT_ONCE:
+                await trio.lowlevel.checkpoint()
+        await self._read([*unread], steps)
+        for step in part.scripts:
+            await self._rehearse(step, None)
+            self._count(step)
+
+    def _is_prepared(self, step: TransactionStep, is_alone: bool) -> bool:
+        """Prepare a step that writes, if that needs no look at the key."""
+        x = self._x
+        if step.version:
+            return False
+        if not x.store.is_contended(step.key):
+            step.value = replaced(step, x.wall_ms, x.value_max)
+        if step.answers:
+            if step.answers != (OK,):  # else a plain SET, as most are
+                self._check(limit_in(step.answers))
+                self._count(step)
+            if step.value is not None:
+                step.sent = step.calls
+                step.size_bytes = step.growth_bytes = len(step.value[1])
+            return True
+        if is_alone or all(call[0] in _DELETES for call in step.calls):
+            step.sent = step.calls  # the coordinator sees to the limits
+            return not why_invalid(step, x.value_max)
+        return False
+
+    async def _read(self, keys: Sequence[bytes], steps: Mapping[bytes, TransactionStep]) -> None:
+        """Check and rehearse keys; few records are held at a time until they prove to be small."""
+        at, size = 0, READS_AT_ONCE
+        while some := keys[at : at + size]:
+            if at:
+                await trio.lowlevel.checkpoint()
+            records, read_bytes = await self._records(some), 0
+            for key, record in zip(some, records, strict=True):
+                self._check_watched(key, record)
+            for key, record in zip(some, records, strict=True):
+                if key in steps:
+                    await self._rehearse(steps[key], record)
+                    self._count(steps[key])
+                read_bytes += len(record or b"")
+                if read_bytes > READ_AT_ONCE_BYTES:
+                    read_bytes = 0
+                    await trio.lowlevel.checkpoint()
+            at += size
+            is_small = all(len(record or b"") <= SMALL_BYTES for record in records)
+            size = KEYS_AT_ONCE if is_small else READS_AT_ONCE
+
+    def _check_watched(self, key: bytes, record: bytes | None) -> None:
+        version = self._watched.get(key)
+        if version and not has_version(record, version, self._x.wall_ms()):
+            raise self._stop(None)
+
+    async def _records(self, keys: Sequence[bytes]) -> Sequence[bytes | None]:
+        records: Sequence[Any]
+        try:
+            records = await self._x.store.read(keys)
+        except ClusterError as error:  # this node does not take part now
+            records = [error]
+        for record in records:
+            if isinstance(record, ClusterError):
+                stopped = self._stop(record)
+                is_read = stopped.outcome == "unknown"  # a read has no effect
+                raise StoppedError(stopped.answer, "refused") if is_read else stopped
+        return records
+
+    async def _rehearse(self, step: TransactionStep, record: bytes | None) -> None:
+        """Execute the calls of a step here, on a record."""
+        x, wall_ms = self._x, self._x.wall_ms()
+        cell = cell_of(record, wall_ms, x.value_max, next(x.store.seeds))
+        before_bytes = len(cell.body or b"")
+        if step.is_local:
+            await self._execute_locally(step, cell)
+            step.version = self._watched.get(step.key) or version_of(record, wall_ms)
+        elif step.is_write:
+            step.answers, step.sent = execute(step.calls, cell, is_sent=True).answers, step.calls
+        else:
+            step.answers = await read_with(step.calls, cell, self._room)
+        invalid = why_invalid(step, x.value_max) if step.sent else ""
+        is_too_much = invalid or (not step.is_local and step.answers[-1] == TOO_MUCH)
+        if is_too_much and _becomes_heavy(step):
+            await self._rehearse(step, record)
+            return
+        self._check(limit_in(step.answers, SCRIPT_LIMITS) or invalid)
+        if step.sent:
+            step.size_bytes = len(cell.body or b"")
+            step.growth_bytes = step.size_bytes - before_bytes
+
+    async def _execute_locally(self, step: TransactionStep, cell: KeyCell) -> None:
+        """Execute calls and scripts one by one, each with the limits that it has alone."""
+        before, room = cell.copy(), AnswerRoom(self._room.left_bytes)
+        answers, written, written_bytes = list[Answer](), list[Call](), 0
+        for at in range(len(step.calls)):
+            cell.handled = 0
+            answer, calls = self._execute_one(step, at, cell)
+            answers.append(answer)
+            room.add(answer)
+            self._check(room.problem)
+            written_bytes += sum(len(word) for call in calls for word in call)
+            step.is_heavy |= written_bytes > cell.value_max + OVERHEAD_BYTES_MAX
+            if not step.is_heavy:
+                written += calls
+            await trio.lowlevel.checkpoint()
+        if step.is_heavy and cell.is_changed:
+            written = calls_that_store(cell, before)
+            self._check(None if written else TOO_MUCH)
+        step.answers, step.sent = answers, written
+
+    def _execute_one(
+        self, step: TransactionStep, at: int, cell: KeyCell
+    ) -> tuple[Answer, list[Call]]:
+        """Execute the call at a position; returns as `call_on`."""
+        if step.calls[at] is USAGE:
+            return usage_of(step.key, cell), []
+        if at not in step.scripts:
+            return call_on(cell, step.calls[at])
+        run = step.runs[at] = self._x.scripts.run_on(cell, step.scripts[at])
+        if run.messages:  # they are held until the end, and so is a copy of the value
+            self._room.add([cell.body, *(text for each in run.messages for text in each)])
+            self._check(self._room.problem)
+        else:
+            del step.runs[at]
+        return run.answer, run.written
+
+    def _count(self, step: TransactionStep) -> None:
+        """Find room for the answers of a step, unless `read_with` has."""
+        if step.is_write or step.is_local:
+            for answer in step.answers:
+                self._room.add(answer)
+        self._check(self._room.problem)
+
+    async def _ask_for_room(self, order: Sequence[Sequence[TransactionStep]]) -> None:
+        """Ask the owner of the value that grows most whether it has room for all that grow.
+
+        A coordinator judges commands by their size. So this sends a read of that size.
+        """
+        growing = [step for wave in order for step in wave if step.growth_bytes > 0]
+        if not growing or growing == order[0][:1] == order[0]:
+            return
+        most, value_max = max(growing, key=lambda step: step.growth_bytes), self._x.value_max
+        size_bytes = most.size_bytes + sum(
+            step.growth_bytes + len(step.key) + HEADER_BYTES + RECORD_OVERHEAD_BYTES
+            for step in growing
+            if step is not most
+        )
+        question = [[b"hexists", bytes(min(size_bytes, value_max))]]
+        (outcome,) = await execute_each(self._x.store, {most.key: question}, value_max)
+        if isinstance(outcome, StoreFull):  # the writes report other errors themselves
+            raise self._stop(outcome)
+
+    # ------------------------------------------------------------------ writes
+
+    async def _write(self, steps: Sequence[TransactionStep]) -> None:
+        """Write steps at the same time; local ones run again while others change their keys."""
+        shared = self._shared
+        delays = RetryDelays(PAUSE_FIRST_S, PAUSE_MAX_S, shared.rng)
+        until = trio.current_time() + shared.timeout_s
+        while overtaken := await self._attempt(steps):
+            if trio.current_time() > until:
+                raise self._stop(Contended("others changed a key at every attempt"))
+            await trio.sleep(delays.next_delay())
+            for step in overtaken:
+                (record,), is_counted = await self._records([step.key]), bool(step.answers)
+                self._check_watched(step.key, record)
+                await self._rehearse(step, record)
+                if not is_counted:
+                    self._count(step)
+            steps = [step for step in overtaken if step.sent]
+
+    async def _attempt(self, steps: Sequence[TransactionStep]) -> list[TransactionStep]:
+        """Write steps once; returns those that have to be executed here again."""
+        outcomes, overtaken = await self._outcomes(steps), list[TransactionStep]()
+        failures = list[Problem | ClusterError | None]()
+        for step in steps:
+            outcome = outcomes[step.key]
+            if outcome is None and step.key not in self._watched:
+                overtaken.append(step)
+            elif outcome is None or isinstance(outcome, ClusterError):
+                failures.append(outcome)
+            elif outcome == [discarded(TOO_MUCH)] and _becomes_heavy(step):
+                overtaken.append(step)
+            elif step.value is None and is_discarded(outcome[0]):
+                failures.append(outcome[0])
+            else:
+                self._has_written = True
+                if step.value is None and not step.is_local:
+                    for answer in () if step.answers else outcome:
+                        self._room.add(answer)
+                    step.answers = outcome
+        if failures:  # a write that may have taken effect matters most
+            raise self._stop(max(failures, key=lambda why: getattr(why, "executed", 0) is None))
+        return overtaken
+
+    async def _outcomes(self, steps: Sequence[TransactionStep]) -> dict[bytes, Any]:
+        """By key: the stamp of a plain write, or as `RecordStore.execute` says."""
+        store, outcomes = self._x.store, dict[bytes, Any]()
+        values: dict[int, dict[bytes, bytes]] = {}
+        for step in steps:
+            if step.value is not None:
+                values.setdefault(step.value[0], {})[step.key] = step.value[1]
+        begun = {ttl_ms: store.begin_write(new, ttl_ms) for ttl_ms, new in values.items()}
+        if calls := {step.key: step.sent for step in steps if step.value is None}:
+            versions = {step.key: step.version for step in steps}
+            found = await execute_each(store, calls, self._x.value_max, versions)
+            outcomes.update(zip(calls, found, strict=True))
+        for ttl_ms, new in values.items():
+            try:
+                found = await store.stamps(new, ttl_ms, begun[ttl_ms])
+            except ClusterError as error:  # this node does not take part now
+                found = [error] * len(new)
+            outcomes.update(zip(new, found, strict=True))
+        return outcomes
+
+
+def _becomes_heavy(step: TransactionStep) -> bool:
+    """Let this node execute a step that is too much for a coordinator; False if that is no help."""
+    if step.is_heavy or len(step.calls) > CALLS_MAX:
+        return False
+    step.is_local = step.is_heavy = True
+    return True

@@ -1,0 +1,1 @@
+"""The websocket port, at which clients and other nodes connect."""

@@ -1,0 +1,345 @@
+"""The session actor of one client: the only writer of its connection.
+
+Waiting replies are sent together, and at once if the connection is idle. A large reply is encoded
+once the client has taken those before it and there is room for it (`kept_bytes`). Until then no
+further requests of the client are read. The session also answers control requests, a limited number
+at a time, without blocking replies about data. The front door's reader reads the connection, and
+tells the session when it has ended.
+"""
+
+from collections import deque
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import asynccontextmanager
+from typing import Any, Final, TypeAlias
+
+import attrs
+import trio
+
+from actors import Behaviour, Context, Request
+from cluster.core.identity.usage import InFlight
+from cluster.core.messages.operations import (
+    AtomicReply,
+    ClientReply,
+    FailureCode,
+    ReadReply,
+    Refused,
+    ReplicaReadReply,
+    ReplicaReply,
+    ReplicaWriteReply,
+    WriteReply,
+)
+from cluster.core.storage.clock import STAMP_BYTES
+from cluster.environment import Environment
+from cluster.errors import (
+    ClusterError,
+    ConnectionLost,
+    Forbidden,
+    InvalidKey,
+    InvalidValue,
+    Overloaded,
+    Timeout,
+    Unauthorized,
+    Unavailable,
+)
+from cluster.net.close_codes import CLOSE_REFUSED
+from cluster.net.interface import Connection, Keep
+from cluster.services.membership.outbox import Outbox
+from cluster.services.membership.traffic import Traffic
+from cluster.services.messages.followers import OVER, SendInvalidations
+from cluster.services.messages.front_door import CloseSlowClient, Replies
+from cluster.wire.client_messages import FrameHeader, RingState
+from cluster.wire.codec import Codec
+from cluster.wire.control import ControlReply, ControlRequest
+
+_NO_HEADER: Final = FrameHeader(0, 0, 0)
+
+FAILURE_BYTES: Final = 200
+"""Assumed size of a failure of one key, most of it text."""
+
+NO_REQUEST: Final = 0
+"""Request id of a refusal that applies to all requests without an answer. Ids of clients begin at
+1."""
+
+CUT_OFF: Final = "too many replies wait for this client, which reads too slowly"
+
+LARGE_BYTES: Final = 16 * 1024
+SLICE_BYTES: Final = 256 * 1024
+"""Replies that hold more than `LARGE_BYTES` together are encoded in slices of this size."""
+
+CONTROL_MAX: Final = 16
+"""Most control requests of one client that are handled at a time."""
+
+Answer: TypeAlias = Callable[[str, Mapping[str, Any], float], Awaitable[Any]]
+"""Answers a control request, given its topic, arguments and timeout in seconds."""
+
+
+@attrs.frozen
+class HangUp:
+    """Tells the session that its connection has ended."""
+
+
+@attrs.frozen
+class WriteAndClose(Request[None]):
+    """Asks the session to write all waiting replies, then `reason` as the last message if any.
+
+    The answer comes when everything is sent; then the session stops.
+    """
+
+    reason: str
+
+
+@attrs.frozen
+class SendRing:
+    """Asks the session to send this node's ring to the client, which has a different one."""
+
+    header: FrameHeader
+    state: RingState
+
+
+@attrs.frozen
+class _Answered:
+    message: ControlReply | Refused
+
+
+def weigh(message: Any) -> int:
+    """Estimate the bytes that a waiting message holds; small messages count as 0.
+
+    Replies note it, so that the session need not find it out again.
+    """
+    if isinstance(message, SendInvalidations):
+        return len(message.message.changes)
+    if not isinstance(message, Replies):
+        return 0
+    total = 0
+    for reply in message.replies:
+        if isinstance(reply, (ReplicaWriteReply, Refused)):
+            continue
+        if isinstance(reply, (ReplicaReadReply, ReadReply, AtomicReply)):
+            total += sum(map(len, filter(None, reply.records)))
+            if isinstance(reply, ReplicaReadReply):
+                continue
+        total += FAILURE_BYTES * len(reply.failures)
+        if not isinstance(reply, ReadReply):
+            stamps = reply.restamped if isinstance(reply, WriteReply) else reply.stamps
+            total += STAMP_BYTES * len(stamps)
+    message.size_bytes = total
+    return total
+
+
+class ClientWriter(Behaviour[Any]):
+    """The actor; see the module."""
+
+    never_waits = True
+
+    def __init__(
+        self,
+        connection: Connection,
+        codec: Codec,
+        environment: Environment,
+        traffic: Traffic,
+        answer: Answer,
+        *,
+        on_cut_off: Callable[[str, str], None],
+        may_follow: Callable[[], bool] = lambda: True,
+        flight: InFlight | None = None,
+        keep: Keep | None = None,
+    ) -> None:
+        """Creates the session.
+
+        Args:
+            connection: written by this actor alone.
+            codec: of the connection.
+            environment: clock for deadlines.
+            traffic: metrics of frames and messages.
+            answer: answers control requests.
+            on_cut_off: called with the address of a client that is cut off, and the reason.
+            may_follow: whether the client may still get invalidations: its permissions may have
+                changed.
+            flight: counts the requests in flight.
+            keep: limits the large replies of many clients together; None does not.
+        """
+        self._keep: Final = keep
+        self._large: Final[deque[tuple[FrameHeader, Any]]] = deque()
+        """Replies that are not encoded yet, and all replies behind them."""
+        self._flight: Final = flight
+        self._may_follow: Final = may_follow
+        self._on_cut_off: Final = on_cut_off
+        self._connection: Final = connection
+        self._outbox: Final = Outbox(codec, traffic, _too_large)
+        self._environment: Final = environment
+        self._answer: Final = answer
+        self._asked: dict[int, None] = {}
+        """Ids of the control requests that are being handled."""
+        self._is_cut_off = False
+
+    def receive(self, ctx: Context[Any], message: Any) -> Awaitable[None] | None:
+        """Encode messages for the client."""
+        if isinstance(message, Replies):
+            if self._flight is not None:
+                self._flight.answered(len(message.replies))
+            if message.size_bytes > LARGE_BYTES or self._large:
+                self._wait(message)
+            else:
+                self._outbox.put(message.header, message.replies, ctx.now())
+        elif isinstance(message, ControlRequest):
+            self._ask(ctx, message)
+        elif isinstance(message, SendInvalidations):
+            told = message if self._may_follow() else OVER
+            if self._large:  # it must not overtake a reply with an older value
+                self._large.append((_NO_HEADER, told.message))
+            else:
+                self._outbox.put(_NO_HEADER, [told.message], ctx.now())
+        elif isinstance(message, SendRing):
+            self._outbox.put(message.header, [message.state], ctx.now())
+        elif isinstance(message, _Answered):
+            self._asked.pop(message.message.request_id, None)
+            self._outbox.put(_NO_HEADER, [message.message], ctx.now())
+        else:
+            return self._end(ctx, message)
+        return None
+
+    def _end(self, ctx: Context[Any], message: Any) -> Awaitable[None] | None:
+        """Handle a message with which the session ends."""
+        if isinstance(message, CloseSlowClient):
+            return None if self._is_cut_off else self._cut_off(ctx)
+        if isinstance(message, WriteAndClose):
+            return self._part(ctx, message.reason)
+        assert isinstance(message, HangUp), "there is no other message"
+        ctx.stop()
+        return None
+
+    def settled(self, ctx: Context[Any]) -> Awaitable[None] | None:
+        """Write waiting replies: at once if possible, unless more may follow soon."""
+        environment, connection = self._environment, self._connection
+        if self._large:
+            return self._write_large(ctx)
+        if environment.is_buggified and environment.buggify("session_one_message_per_frame"):
+            return self._outbox.write(connection, one_by_one=True)
+        gathers = self._flight is None or self._flight.requests > 0
+        if self._outbox.write_now(connection, gathers=gathers):
+            return None
+        return self._outbox.write(connection)
+
+    def _wait(self, message: Replies) -> None:
+        """Queue replies until the client has taken those before them."""
+        if self._flight is not None:
+            self._flight.is_behind = True
+        self._large.extend((message.header, reply) for reply in message.replies)
+
+    async def _write_large(self, ctx: Context[Any]) -> None:
+        """Encode and write large replies as the client takes them."""
+        outbox, connection = self._outbox, self._connection
+        await outbox.write(connection)
+        try:
+            while self._large:
+                replies, size_bytes = self._next_replies()
+                async with self._room(size_bytes) as kept:
+                    await connection.flush()  # raises if the connection has ended
+                    for header, reply in replies:
+                        outbox.put(header, [reply], ctx.now())
+                    await outbox.write(connection)
+                if kept.cancelled_caught:
+                    self._on_cut_off(connection.remote, CUT_OFF)
+        except ConnectionLost:
+            self._large.clear()
+        if self._flight is not None:
+            self._flight.caught_up()
+
+    def _next_replies(self) -> tuple[list[tuple[FrameHeader, Any]], int]:
+        """Take the next replies that are sent together, and how many bytes they hold."""
+        replies, size_bytes = list[tuple[FrameHeader, Any]](), 0
+        while self._large:
+            more = _record_bytes(self._large[0][1])
+            if replies and size_bytes + more > SLICE_BYTES:
+                break
+            replies.append(self._large.popleft())
+            size_bytes += more
+        return replies, size_bytes
+
+    @asynccontextmanager
+    async def _room(self, size_bytes: int) -> AsyncIterator[trio.CancelScope]:
+        """Keep a reply during the block; see `net.base.Keep`."""
+        if self._keep is None or size_bytes <= LARGE_BYTES:
+            yield trio.CancelScope()
+            return
+        async with self._keep(size_bytes) as kept:
+            yield kept
+
+    async def _cut_off(self, ctx: Context[Any]) -> None:
+        """Disconnect a client that has lost an answer for lack of room: it must not wait for it."""
+        self._is_cut_off = True
+        if self._flight is not None:
+            self._flight.end()
+        self._on_cut_off(self._connection.remote, CUT_OFF)
+        self._large.clear()
+        self._outbox.clear()
+        ctx.stop()
+        await self._connection.aclose(CUT_OFF, CLOSE_REFUSED)
+
+    async def _part(self, ctx: Context[Any], reason: str) -> None:
+        """Write every answer and then, as the very last message, that no other answers follow."""
+        if self._large:
+            await self._write_large(ctx)
+        refused = [
+            Refused(each, FailureCode.INTERNAL, "the connection ended before there was an answer")
+            for each in self._asked
+        ]
+        if reason:
+            refused.append(Refused(NO_REQUEST, FailureCode.DRAINING, reason))
+        self._outbox.put(_NO_HEADER, refused, ctx.now())
+        await self._outbox.write(self._connection)
+        ctx.stop()
+        ctx.reply(None)
+
+    # ------------------------------------------------------------------ control
+
+    def _ask(self, ctx: Context[Any], request: ControlRequest) -> None:
+        if len(self._asked) >= CONTROL_MAX:
+            text = f"{CONTROL_MAX} control requests are in progress: wait for their answers"
+            refused = Refused(request.request_id, FailureCode.OVERLOADED, text, 100)
+            self._outbox.put(_NO_HEADER, [refused], ctx.now())
+            return
+        self._asked[request.request_id] = None
+        ctx.start_task(self._work, ctx, request, name=f"control-{request.request_id}")
+
+    async def _work(self, ctx: Context[Any], request: ControlRequest) -> None:
+        timeout_s = max(0.0, request.deadline - self._environment.now())
+        message: ControlReply | Refused
+        try:
+            body = await self._answer(request.topic, request.arguments, timeout_s)
+            message = ControlReply(request.request_id, body)
+        except ClusterError as error:
+            message = _refused(request.request_id, error)
+        ctx.ref.tell_control(_Answered(message))
+
+
+def _record_bytes(message: Any) -> int:
+    """The bytes of the records in a message."""
+    return sum(map(len, filter(None, getattr(message, "records", ()))))
+
+
+def _too_large(message: ClientReply | ReplicaReply | ControlReply, error: ValueError) -> Refused:
+    """The refusal that replaces a reply too large for any frame."""
+    if isinstance(message, ReplicaReply):
+        return Refused(message.round_id, FailureCode.OVERLOADED, str(error))
+    code = FailureCode.OVERLOADED if isinstance(message, ReadReply) else FailureCode.INTERNAL
+    return Refused(message.request_id, code, f"{error}: ask for fewer keys at once")
+
+
+def _refused(request_id: int, error: ClusterError) -> Refused:
+    """Convert the error of a control request to an answer."""
+    if isinstance(error, Overloaded):
+        retry_after_ms = round(error.retry_after_s * 1000)
+        return Refused(request_id, FailureCode.OVERLOADED, str(error), retry_after_ms)
+    code = FailureCode.INTERNAL
+    if isinstance(error, (InvalidValue, InvalidKey)):
+        code = FailureCode.INVALID
+    elif isinstance(error, Timeout):
+        code = FailureCode.TIMEOUT
+    elif isinstance(error, Unavailable):
+        code = FailureCode.UNAVAILABLE
+    elif isinstance(error, Unauthorized):
+        code = FailureCode.UNAUTHORIZED
+    elif isinstance(error, Forbidden):
+        code = FailureCode.FORBIDDEN
+    return Refused(request_id, code, str(error))

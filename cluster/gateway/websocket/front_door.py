@@ -1,0 +1,492 @@
+"""The front door: the websocket port for peers and clients.
+
+One actor listens. Each accepted connection passes the handshake and is then read by its own task
+(`readers`). A client's requests go to the replicator as one item per frame, a peer's messages to
+the actors they are for. A reader never waits for a mailbox: if the replicator is full, the reader
+refuses the requests at once. A frame that breaks the protocol ends its connection. The other side
+and the log get the reason, and nothing else is affected.
+
+A session actor for each client (`client_writer`) sends its replies. Nothing is ever sent to a peer
+on the connection that the peer dialled: this node sends on its own connection,
+`services.membership.link`.
+"""
+
+import math
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
+from typing import Any, Final, TypeAlias
+
+import attrs
+import trio
+
+from actors import (
+    Behaviour,
+    ChildSpec,
+    Context,
+    MailboxSpec,
+    Outcome,
+    Overflow,
+    Ref,
+    Reply,
+    Restart,
+)
+from cluster.core.identity.usage import InFlight
+from cluster.core.owners.known_boots import KnownBoots
+from cluster.core.ring.ring_spec import MEMBERS_MAX
+from cluster.errors import ConnectionLost
+from cluster.gateway.access.access_control import AccessControl, Principal
+from cluster.gateway.access.client_slots import ClientSlots
+from cluster.gateway.access.low_priority import LowPriorityQueue
+from cluster.gateway.websocket.client_writer import ClientWriter, HangUp, weigh
+from cluster.gateway.websocket.connected_principals import ConnectedPrincipals
+from cluster.gateway.websocket.duplicate_ids import still_runs
+from cluster.gateway.websocket.graceful_close import GracefulClose
+from cluster.gateway.websocket.metrics import FrontDoorMetrics
+from cluster.gateway.websocket.readers import ClientReader, PeerReader, ReaderContext, may_follow
+from cluster.gateway.websocket.request_samples import RequestSamples
+from cluster.net.compressed_connection import compressed
+from cluster.net.handshake import Ask, Seal, accept_handshake
+from cluster.net.interface import AcceptedConnection, Connection, Keep
+from cluster.net.websocket.pending_handshakes import PendingHandshakes
+from cluster.services.messages.front_door import (
+    Bound,
+    ConnectedClient,
+    DisconnectClients,
+    Drain,
+    GetClients,
+    GetHotKeys,
+    KeysUsed,
+    PeerConnection,
+)
+from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
+from cluster.services.messages.replicator import ClientGone
+from cluster.services.messages.republish import Republish
+from cluster.services.messages.ring_keeper import RingChanged
+from cluster.services.node_context import NodeContext
+from cluster.wire.client_messages import FrameHeader
+from cluster.wire.codec import Codec
+from cluster.wire.formats.limits import FrameLimits
+from cluster.wire.handshake import (
+    ROLE_CLIENT,
+    Hello,
+    LocalNode,
+    Reject,
+    Welcome,
+    judge,
+)
+
+REPLIES_MAX: Final = 4096
+REPLIES_BYTES: Final = 64 << 20
+"""Most replies, and their bytes, that may wait for one client. A client with more is cut off."""
+
+SESSION_MAILBOX: Final = MailboxSpec(
+    capacity=REPLIES_MAX, overflow=Overflow.REJECT, weigh=weigh, weight_max=REPLIES_BYTES
+)
+
+CLIENTS_MAX: Final = 10_000
+
+PENDING_HANDSHAKES_MAX: Final = 256
+"""Most connections that may be open without having shown who they are."""
+
+RING_LATE_S: Final = 0.25
+"""How much longer than expected clients wait for the first ring of a node."""
+
+CONNECTION_BITS: Final = 40
+"""Bits of a connection's number; those above them hold the front door's incarnation."""
+
+
+AnswerTo: TypeAlias = Callable[[Principal, str, Mapping[str, Any], float], Awaitable[Any]]
+"""Answers a control request, given its principal, topic, arguments and timeout in seconds."""
+
+
+@attrs.frozen(kw_only=True)
+class FrontDoorOptions:
+    """Options of the front door.
+
+    Attributes:
+        bind: returns the address to listen on, `host:port`; after the first start with the port
+            that was bound.
+        local: describes this node in handshakes, given the bound address.
+        limits: of frames, for decoding.
+        access_control: authenticates connections and checks permissions.
+        answer: answers control requests.
+        on_bound: called with the bound address.
+        known_boots: the boots of other nodes, to refuse those with an old journal.
+        clients_max: most clients that may be connected. Further ones are refused in the handshake,
+            so that peers always find room.
+        ring_within_s: seconds after which a starting node has a ring, if that is known. Clients
+            that connect earlier wait for it. With 0 they are accepted at once, and learn that there
+            is no ring.
+    """
+
+    bind: Callable[[], str]
+    local: Callable[[str], LocalNode]
+    limits: FrameLimits
+    access_control: AccessControl
+    answer: AnswerTo
+    on_bound: Callable[[str], None]
+    known_boots: KnownBoots = attrs.field(factory=KnownBoots)
+    clients_max: int = CLIENTS_MAX
+    ring_within_s: float = 0.0
+
+
+@attrs.frozen
+class _Listening:
+    address: str
+
+
+@attrs.frozen
+class _ListeningEnded:
+    outcome: Outcome[None]
+
+
+class FrontDoor(Behaviour[Any]):
+    """The actor; see the module."""
+
+    def __init__(self, node: NodeContext, options: FrontDoorOptions) -> None:
+        self._node: Final = node
+        self._options: Final = options
+        self._local: LocalNode | None = None
+        self._reader_context: Final = ReaderContext(
+            node,
+            node.actor("replicator"),
+            options.access_control,
+            LowPriorityQueue(node.environment, node.registry),
+            RequestSamples(node),
+            readings=options.known_boots.readings,
+        )
+        self._connected: Final[dict[int, tuple[Principal, InFlight, float]]] = {}
+        """By number: the clients, their requests in flight, and when they connected."""
+        self._bound: Final = trio.Event()
+        self._failure: OSError | None = None
+        self._has_ring: Final = trio.Event()
+        self._ring_by = -math.inf
+        """Until when clients wait for the first ring."""
+        self._peer_sessions: dict[int, PeerConnection] = {}
+        self._peer_scopes: dict[int, trio.CancelScope] = {}
+        self._clients: Final = GracefulClose()
+        self._metrics: Final = FrontDoorMetrics(
+            node.registry,
+            node.environment.transport,
+            open_clients=lambda: len(self._clients),
+            open_peers=lambda: len(self._peer_sessions),
+        )
+        self._principals: Final = ConnectedPrincipals(
+            options.access_control, self._metrics.refused, self._clients.end
+        )
+        self._client_slots: Final = ClientSlots(
+            node.node_id, options.clients_max, options.access_control.usages
+        )
+        self._pending_handshakes: Final = PendingHandshakes(PENDING_HANDSHAKES_MAX)
+        self._boots: dict[str, int] = {}
+        self._accepted = 0
+
+    async def started(self, ctx: Context[Any]) -> None:
+        """Listen; ask the ring keeper and the peers actor to publish their state again."""
+        for name in ("ring_keeper", "peers"):
+            self._node.actor(name).tell_control(Republish(ctx.ref))
+        ctx.start_task(self._principals.follow_rules, name="rules")
+        ctx.start_task(self._listen, ctx, then=_ListeningEnded, name="listen")
+        await self._bound.wait()
+        if self._failure is not None:
+            raise self._failure
+
+    def receive(self, ctx: Context[Any], message: Any) -> None:
+        """Handle changes of the ring and the peers, and requests of the node's shutdown."""
+        reader_context = self._reader_context
+        if isinstance(message, RingChanged):
+            reader_context.view = message.view
+            reader_context.header = FrameHeader(0, message.view.epoch, message.view.digest)
+            self._has_ring.set()
+        elif isinstance(message, PeerUp):
+            reader_context.links[message.node_id] = message.link
+            self._note_boot(message.node_id, message.boot)
+        elif isinstance(message, PeerDown):
+            reader_context.links.pop(message.node_id, None)
+        elif isinstance(message, PeersReset):
+            reader_context.links.clear()
+        elif isinstance(message, _Listening):
+            self._on_listening(ctx, message.address)
+        elif isinstance(message, Republish):
+            self._tell_again(ctx, message.to)
+        elif isinstance(message, _ListeningEnded):
+            message.outcome.unwrap()
+        else:
+            self._on_request(ctx, message)
+
+    def _on_request(self, ctx: Context[Any], message: Any) -> None:
+        if isinstance(message, Drain):
+            self._reader_context.draining = True
+            ctx.reply(None)
+        elif isinstance(message, DisconnectClients):
+            ctx.start_task(self._disconnect_clients, ctx.take_reply(), message.idle, name="part")
+        elif isinstance(message, GetHotKeys):
+            ctx.reply(self._reader_context.samples.keys.top(ctx.now(), message.limit))
+        elif isinstance(message, KeysUsed):
+            hot_keys = self._reader_context.samples.keys
+            hot_keys.note(message.keys, ctx.now(), 1, is_write=message.is_write)
+        elif isinstance(message, GetClients):
+            ctx.reply(self._connected_clients(ctx.now()))
+
+    # ------------------------------------------------------------------ listening
+
+    async def _listen(self, ctx: Context[Any]) -> None:
+        transport = self._node.environment.transport
+        async with trio.open_nursery() as nursery:
+            try:
+                handle = partial(self._handle, ctx)
+                address = await nursery.start(transport.serve, self._options.bind(), handle)
+            except OSError as error:
+                self._failure = error
+            else:
+                ctx.ref.tell_control(_Listening(address))
+            self._bound.set()
+
+    def _on_listening(self, ctx: Context[Any], address: str) -> None:
+        self._local = self._options.local(address)
+        if self._options.ring_within_s:
+            self._ring_by = ctx.now() + self._options.ring_within_s + RING_LATE_S
+        for name in ("ring_keeper", "peers"):
+            self._node.actor(name).tell_control(Bound(self._local.address), cause=ctx.message_id)
+        self._options.on_bound(address)
+
+    def _tell_again(self, ctx: Context[Any], to: Ref[Any]) -> None:
+        if self._local is not None:
+            to.tell_control(Bound(self._local.address), cause=ctx.message_id)
+        for session in self._peer_sessions.values():
+            to.tell_control(session, cause=ctx.message_id)
+
+    # ------------------------------------------------------------------ connections
+
+    async def _handle(self, ctx: Context[Any], accepted: AcceptedConnection) -> None:
+        """Serve one accepted connection until it ends."""
+        # Numbered before the handshake, so that the newest connection of a client has the highest
+        # number: a client dials again only after it has given up the connection before.
+        self._accepted += 1
+        number = self._accepted
+        try:
+            hello, answer, codec = await self._shake_hands(accepted, number)
+            limit = self._options.limits.frame_bytes_max
+            connection = compressed(accepted, answer.compression, limit)
+            if hello.role == ROLE_CLIENT:
+                accepted.keep = self._keep(number)
+                with self._client(ctx, connection, codec, hello, number) as (session, reader):
+                    with self._clients.reading(number, reader):
+                        await reader.run()
+                    is_exact = not self._principals.may_get_older_answers(number)
+                    await self._clients.close_connection(
+                        session, connection, reader, is_exact=is_exact
+                    )
+            else:
+                with self._peer(connection, codec, hello, number) as reader:
+                    await reader.run()
+        finally:
+            self._client_slots.leave(number)
+            self._principals.gone(number)
+
+    async def _shake_hands(
+        self, connection: AcceptedConnection, number: int
+    ) -> tuple[Hello, Welcome, Codec]:
+        greeting = self._pending_handshakes.enter(connection.remote)
+        admit = self._principals.admitting(connection, number)
+
+        async def admitted(hello: Hello, ask: Ask) -> Seal | Reject:
+            seal = await admit(hello, ask)
+            if not isinstance(seal, Reject):
+                self._pending_handshakes.leave(greeting)
+            return seal
+
+        def judged(hello: Hello) -> Welcome | Reject:
+            answer = self._answer(hello, number)
+            if isinstance(answer, Reject):
+                self._metrics.refused(hello)
+            return answer
+
+        try:
+            with greeting.scope:
+                return await accept_handshake(
+                    connection, judged, self._options.limits, admit=admitted, doubt=self._check
+                )
+        except ConnectionLost:
+            self._metrics.silent.value += 1
+            raise
+        finally:
+            self._pending_handshakes.leave(greeting)
+        self._metrics.silent.value += 1
+        raise ConnectionLost(
+            f"closed {connection.remote} during the handshake: others needed its place"
+        )
+
+    def _answer(self, hello: Hello, number: int) -> Welcome | Reject:
+        if self._local is None:
+            return Reject("the node is starting: try again")
+        reader_context = self._reader_context
+        wire = None if reader_context.view is None else list(reader_context.view.as_wire())
+        known_boot = self._boots.get(hello.id, 0)
+        answer = judge(
+            hello,
+            self._local,
+            wire,
+            known_boot,
+            self._options.known_boots.without_journal(
+                hello.id, hello.boot, hello.journal_boots, hello.journal_end_ms
+            ),
+            stops=reader_context.draining,
+        )
+        if isinstance(answer, Reject):
+            later = self._other_boot(hello) if answer.known_boot else None
+            return answer if later is None else attrs.evolve(answer, namesake=later.address)
+        if hello.role == ROLE_CLIENT:
+            refusal = self._client_slots.take(number, self._principals[number])
+            return answer if refusal is None else Reject(refusal)
+        return answer
+
+    def _other_boot(self, hello: Hello) -> PeerConnection | None:
+        """The connection of a node with the same id in another boot; None if there is none."""
+        for up in self._peer_sessions.values():
+            if up.node_id == hello.id and up.boot != hello.boot:
+                return up
+        return None
+
+    async def _check(self, hello: Hello) -> Reject | None:
+        """Delay a client until this node has a ring, and refuse a node whose id is taken."""
+        if hello.role != ROLE_CLIENT:
+            return await self._refuse_duplicate_id(hello)
+        with trio.move_on_at(self._ring_by):
+            await self._has_ring.wait()
+        return None
+
+    async def _refuse_duplicate_id(self, hello: Hello) -> Reject | None:
+        """Refuse a node that has just started if another node with the same id still runs.
+
+        The running node holds data, and would lose its vote once the new boot is known.
+        """
+        other = self._other_boot(hello)
+        if other is None or not await self._still_runs(other):
+            return None
+        self._metrics.refused(hello)
+        return Reject(
+            f"node id {hello.id} is taken by the node at {other.address}, which runs: "
+            f"stop one of the two, or give it another --node-id",
+            namesake=other.address,
+        )
+
+    async def _still_runs(self, other: PeerConnection) -> bool:
+        node = self._node
+        return await still_runs(other, node.environment, self._options.limits, node.token())
+
+    def _note_boot(self, node_id: str, boot: int) -> None:
+        """Remember the highest boot in which a peer was connected, for the most recent peers."""
+        self._boots[node_id] = max(boot, self._boots.pop(node_id, 0))
+        if len(self._boots) > MEMBERS_MAX:
+            del self._boots[next(iter(self._boots))]
+
+    @contextmanager
+    def _client(
+        self, ctx: Context[Any], connection: Connection, codec: Codec, hello: Hello, number: int
+    ) -> Iterator[tuple[Ref[Any], ClientReader]]:
+        """Provide the session and the reader of a client while its connection is served."""
+        principal, flight = self._principals[number], self._client_slots[number]
+        keep = self._keep(number)  # the writer may begin only after the connection has ended
+        session = ctx.start_child(
+            ChildSpec(
+                f"session-{number}",
+                lambda: ClientWriter(
+                    connection,
+                    codec,
+                    self._node.environment,
+                    self._metrics.clients,
+                    partial(self._options.answer, principal),
+                    on_cut_off=self._on_cut_off,
+                    may_follow=partial(may_follow, principal),
+                    flight=flight,
+                    keep=keep,
+                ),
+                restart=Restart.TEMPORARY,
+                mailbox=SESSION_MAILBOX,
+            )
+        )
+        reader_context = self._reader_context
+        self._connected[number] = principal, flight, ctx.now()
+        grown = (ctx.incarnation << CONNECTION_BITS) + number
+        try:
+            yield (
+                session,
+                ClientReader(
+                    reader_context,
+                    connection,
+                    codec,
+                    hello.boot,
+                    grown,
+                    session,
+                    self._metrics.clients,
+                    principal,
+                    flight,
+                ),
+            )
+        finally:
+            del self._connected[number]
+            self._clients.connection_ended(number)
+            session.tell_control(HangUp())
+            reader_context.replicator.tell_control(ClientGone(hello.boot, grown))
+
+    def _connected_clients(self, now: float) -> list[ConnectedClient]:
+        return [
+            ConnectedClient(principal.remote, principal.name, now - since, flight.requests)
+            for principal, flight, since in reversed(self._connected.values())
+        ]
+
+    def _keep(self, number: int) -> Keep:
+        """Limits what the node keeps for a client and for others together."""
+        return partial(self._options.access_control.kept.keeping, self._principals[number].party)
+
+    async def _disconnect_clients(self, reply: Reply[None], idle: bool) -> None:
+        await self._clients.close_all(self._reader_context, idle=idle)
+        reply.send(None)
+
+    def _on_cut_off(self, remote: str, reason: str) -> None:
+        self._metrics.cut_off.value += 1
+        self._node.log("warning", f"client {remote} was disconnected: {reason}", peer=remote)
+
+    @contextmanager
+    def _peer(
+        self, connection: Connection, codec: Codec, hello: Hello, number: int
+    ) -> Iterator[PeerReader]:
+        """Provide the reader of a peer while its connection is served."""
+        reader_context = self._reader_context
+        self._note_boot(hello.id, hello.boot)
+        # Without a journal, the node shows that no earlier journal of it is current any more.
+        self._options.known_boots.note_proven(
+            hello.id, max(hello.journal_boots, default=hello.boot)
+        )
+        up = PeerConnection(
+            hello.id,
+            hello.boot,
+            hello.address,
+            up=True,
+            changes_ring=hello.changes_ring,
+            keeps_hints=hello.keeps_hints,
+        )
+        self._peer_sessions[number] = up
+        self._node.actor("peers").tell_control(up)
+        scope = self._peer_scopes[number] = trio.CancelScope()
+        self._end_older(hello)
+        try:
+            with scope:
+                yield PeerReader(
+                    reader_context, connection, codec, hello.id, hello.boot, self._metrics.peers
+                )
+        except ConnectionLost as lost:
+            self._node.log("info", f"the connection from {hello.id} ended: {lost}", peer=hello.id)
+            raise
+        finally:
+            del self._peer_sessions[number], self._peer_scopes[number]
+            if up not in self._peer_sessions.values():
+                self._node.actor("peers").tell_control(attrs.evolve(up, up=False))
+
+    def _end_older(self, hello: Hello) -> None:
+        """End the connections of older boots. A node that still runs dials again and is refused."""
+        for number, up in self._peer_sessions.items():
+            if up.node_id == hello.id and up.boot < hello.boot:
+                self._peer_scopes[number].cancel("a later boot of this node is connected")

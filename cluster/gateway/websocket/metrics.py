@@ -1,0 +1,57 @@
+"""Metrics of the front door: open and refused connections, and their traffic."""
+
+from collections.abc import Callable
+from typing import Final
+
+from cluster.core.telemetry.metrics import Registry
+from cluster.net.interface import Transport
+from cluster.services.membership.traffic import Traffic
+from cluster.wire.handshake import ROLE_CLIENT, Hello
+
+
+class FrontDoorMetrics:
+    """The metrics of the front door, shared by all its incarnations.
+
+    Attributes:
+        clients: frames and messages of clients.
+        peers: frames and messages of peers.
+        silent: connections that ended without a `Hello`.
+        cut_off: clients that were cut off because too many replies waited for them.
+    """
+
+    def __init__(
+        self,
+        registry: Registry,
+        transport: Transport,
+        *,
+        open_clients: Callable[[], int],
+        open_peers: Callable[[], int],
+    ) -> None:
+        self.clients: Final = Traffic(registry, "client")
+        self.peers: Final = Traffic(registry, "peer")
+        connections = registry.gauge(
+            "hypercache_dist_connections", "Accepted connections that are open.", ("kind",)
+        )
+        connections.follow(open_clients, "client")
+        connections.follow(open_peers, "peer")
+        failed = registry.counter(
+            "hypercache_dist_connections_failed_total",
+            "Connections that ended before the handshake.",
+            ("reason",),
+        )
+        for reason, counter in transport.turned_away.items():
+            failed.series[reason,] = counter
+        self.silent: Final = failed.labels("silent")
+        self._refused: Final = registry.counter(
+            "hypercache_dist_handshakes_refused_total",
+            "Clients and nodes whose handshake was refused with a reason.",
+            ("kind",),
+        )
+        self.cut_off: Final = registry.counter(
+            "hypercache_dist_clients_cut_off_total",
+            "Clients disconnected because too many replies waited for them.",
+        ).labels()
+
+    def refused(self, hello: Hello) -> None:
+        """Count a client or node that was refused in the handshake."""
+        self._refused.labels("client" if hello.role == ROLE_CLIENT else "peer").value += 1

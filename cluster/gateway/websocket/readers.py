@@ -1,0 +1,550 @@
+"""Reads connections: dispatches the messages in the frames of clients and peers.
+
+Each reader serves one connection in the task of that connection. It decodes frames, sorts their
+messages by the actor they are for, and hands them over without waiting. An unexpected message is a
+protocol error, which ends the connection.
+"""
+
+import math
+from collections.abc import Sequence
+from typing import Any, Final
+
+import attrs
+import trio
+
+from actors import Ref
+from cluster.core.identity.identity import ALL_SCOPES
+from cluster.core.identity.usage import InFlight
+from cluster.core.messages.digests import (
+    Compared,
+    DigestReply,
+    DigestRequest,
+    RecordsReply,
+    RecordsRequest,
+)
+from cluster.core.messages.following import Follow
+from cluster.core.messages.operations import (
+    UNANSWERED,
+    Atomic,
+    Delete,
+    DirectMissed,
+    DirectRead,
+    DirectWrite,
+    Expire,
+    FailureCode,
+    Read,
+    Refused,
+    ReplicaRead,
+    ReplicaReadReply,
+    ReplicaWrite,
+    ReplicaWriteReply,
+    Settled,
+    Touch,
+    Write,
+)
+from cluster.core.messages.paxos import (
+    RegisterAccept,
+    RegisterAccepted,
+    RegisterPrepare,
+    RegisterPromise,
+)
+from cluster.core.messages.swim import (
+    Ack,
+    Gossip,
+    IndirectAck,
+    Nack,
+    Ping,
+    PingRequest,
+    StateDigest,
+    StateList,
+)
+from cluster.core.requests.fair_scheduling import ClientLoad
+from cluster.core.ring.messages import RingAccept, RingAccepted, RingPrepare, RingPromise
+from cluster.core.ring.ring import RingView
+from cluster.core.transfer.source import TransferRead, TransferReply, WarmBits, WarmBitsHeard
+from cluster.errors import Forbidden, ProtocolError, Unauthorized
+from cluster.gateway.access.access_control import AccessControl, Principal
+from cluster.gateway.access.low_priority import LowPriorityQueue
+from cluster.gateway.access.permissions import REQUESTS
+from cluster.gateway.websocket.client_writer import SendRing
+from cluster.gateway.websocket.request_samples import RequestSamples
+from cluster.net.interface import Connection
+from cluster.services.membership.traffic import Traffic
+from cluster.services.messages.anti_entropy import DigestHeard
+from cluster.services.messages.failure_detector import SwimHeard
+from cluster.services.messages.followers import OVER, Followed
+from cluster.services.messages.front_door import CloseSlowClient, Replies
+from cluster.services.messages.link import Outgoing
+from cluster.services.messages.peers import MembersHeard
+from cluster.services.messages.rebalancer import TransferHeard
+from cluster.services.messages.replicator import ClientBatch, PeerBatch
+from cluster.services.messages.ring_keeper import RingAsked, RingHeard, VoteHeard
+from cluster.services.node_context import NodeContext
+from cluster.wire.client_messages import Frame, FrameHeader, RingRequest, RingState
+from cluster.wire.codec import Codec
+from cluster.wire.control import ControlRequest
+from cluster.wire.messages import MembersUpdate
+
+RETRY_AFTER_MS: Final = 50
+"""How long clients should wait before a retry if the replicator's mailbox was full."""
+
+SLICE_KEYS: Final = 500
+"""Most keys that the replicator gets at once: a few milliseconds of work."""
+
+LOW_PRIORITY_SLICE_KEYS: Final = 25
+"""The same for a low-priority client, so that requests of others have to wait only briefly."""
+
+QUEUED_MAX: Final = 128
+"""Most requests of a client that may wait for the replicator. Then its connection is not read for a
+while, so that requests of other clients come in between."""
+
+REQUEST_S: Final = 0.00002
+"""Least node time charged for a request. While requests wait for the replicator, their real time is
+not yet known."""
+
+ANSWERED_S: Final = 65.0
+"""Every request of a client is answered by then, since no deadline is later."""
+
+SLICED_FRAME_BYTES_MIN: Final = 16 * 1024
+"""Smallest frame that is checked for slicing: smaller ones cannot name enough keys."""
+
+BUGGIFY_REFUSE_RATE: Final = 0.03
+"""Share of frames that buggify refuses as overload, in simulation."""
+
+_REQUESTS: Final = frozenset(
+    (Write, Read, Delete, Touch, Expire, Atomic, Settled, DirectWrite, DirectRead, DirectMissed)
+)
+_REPLICA: Final = frozenset(
+    (
+        ReplicaWrite,
+        ReplicaWriteReply,
+        ReplicaRead,
+        ReplicaReadReply,
+        RegisterPrepare,
+        RegisterPromise,
+        RegisterAccept,
+        RegisterAccepted,
+        DigestRequest,
+        RecordsRequest,
+        TransferRead,
+        WarmBits,
+        WarmBitsHeard,
+        DirectMissed,
+    )
+)
+
+
+_SWIM: Final = frozenset(
+    (Ping, Ack, PingRequest, IndirectAck, Nack, Gossip, StateDigest, StateList)
+)
+
+
+@attrs.define
+class ReaderContext:
+    """State that all readers of a node share; the front door keeps it up to date."""
+
+    node: NodeContext
+    replicator: Ref[Any]
+    access_control: AccessControl
+    pauses: LowPriorityQueue
+    samples: RequestSamples
+    view: RingView | None = None
+    header: FrameHeader = attrs.field(factory=lambda: FrameHeader(0, 0, 0))
+    links: dict[str, Ref[Any]] = attrs.field(factory=dict)
+    """By node id: the links for answers that readers give themselves."""
+    draining: bool = False
+    readings: dict[str, int] = attrs.field(factory=dict)
+    """The clock reading in the last frame of each peer; see `KnownBoots`."""
+
+
+class _Reader:
+    """Reads one connection; the common part of the readers of clients and peers."""
+
+    def __init__(
+        self,
+        context: ReaderContext,
+        connection: Connection,
+        codec: Codec,
+        traffic: Traffic,
+        *,
+        is_peer: bool,
+    ) -> None:
+        self._context: Final = context
+        self._connection: Final = connection
+        self._codec: Final = codec
+        self._traffic: Final = traffic
+        self._is_peer: Final = is_peer
+        self._slice_keys: Final = (
+            1 if context.node.environment.buggify("reader_slices_of_one") else SLICE_KEYS
+        )
+        self._room: trio.Event | None = None
+        """Event that lets the reader continue; None while it need not wait."""
+        self._share: Final = ClientLoad()
+        """The node time that this client uses. It stays empty for peers, whose clients are held
+        back there."""
+        self.heard_at = -math.inf
+        """When the replicator last got messages from this connection."""
+        self.invalid_reason = ""
+        """Why the credentials of a client are no longer valid, so that its connection is not read;
+        empty while they are valid."""
+
+    async def run(self) -> None:
+        """Read until the connection ends, or the credentials of a client are no longer valid.
+
+        Raises:
+            ConnectionLost: the connection has ended.
+            ProtocolError: the other side sent a message that only others may send.
+        """
+        environment, traffic, share = self._context.node.environment, self._traffic, self._share
+        wall_ms = environment.wall_ms if self._is_peer else None
+        try:
+            while True:
+                data = await self._connection.receive()
+                size_bytes = len(data)
+                traffic.frames_in.value += 1
+                traffic.bytes_in.value += size_bytes
+                now = began = environment.now()
+                if share.is_low_priority:  # before decoding: later frames stay unread meanwhile
+                    await self._yield_to_others()
+                    began = environment.now()
+                frame = self._codec.decode(data, now, wall_ms)
+                if size_bytes >= SLICED_FRAME_BYTES_MIN:  # decoding took a while: others first
+                    self._worked(began, 0)
+                    await self._yield_to_others()
+                    began = environment.now()
+                messages = self._sort(frame)
+                if not messages:
+                    continue
+                self.heard_at = began
+                pieces = self._pieces(messages, size_bytes)
+                for some in pieces:
+                    self._submit(frame.header, some, size_bytes * len(some) // len(messages))
+                    self._worked(began, len(some))
+                    if self._room is not None:
+                        await self._wait_room()
+                    if some is not pieces[-1]:
+                        await self._yield_to_others()
+                        began = environment.now()
+        except ProtocolError:
+            traffic.protocol_errors.value += 1
+            raise
+        except Unauthorized as error:  # for instance because a token has expired
+            self.invalid_reason = str(error)
+
+    def _worked(self, began: float, messages: int) -> None:
+        """Charge the node time since `began`, spent on this number of messages."""
+
+    async def _yield_to_others(self) -> None:
+        """Let other tasks run."""
+        await trio.lowlevel.checkpoint()
+
+    async def _wait_room(self) -> None:
+        """Wait until fewer requests of this connection are pending."""
+        raise NotImplementedError
+
+    def _pieces(self, messages: list[Any], size_bytes: int) -> Sequence[list[Any]]:
+        """Split the messages of a frame into slices for the replicator."""
+        if self._share.is_low_priority:
+            return slices(messages, min(LOW_PRIORITY_SLICE_KEYS, self._slice_keys))
+        if size_bytes < SLICED_FRAME_BYTES_MIN and self._slice_keys == SLICE_KEYS:
+            return (messages,)
+        return slices(messages, self._slice_keys)
+
+    def _sort(self, frame: Frame) -> list[Any]:
+        """Dispatch messages for other actors; returns those for the replicator."""
+        raise NotImplementedError
+
+    def _submit(self, header: FrameHeader, messages: list[Any], size_bytes: int) -> None:
+        """Hand messages to the replicator, or refuse them if it is full."""
+        raise NotImplementedError
+
+
+def may_follow(principal: Principal) -> bool:
+    """Whether a principal may subscribe to changes, which concern all keys."""
+    return principal.may(REQUESTS[Follow], (b"",))
+
+
+class ClientReader(_Reader):
+    """Reads the connection of one client."""
+
+    def __init__(
+        self,
+        context: ReaderContext,
+        connection: Connection,
+        codec: Codec,
+        session_id: int,
+        number: int,
+        session: Ref[Any],
+        traffic: Traffic,
+        principal: Principal,
+        flight: InFlight,
+    ) -> None:
+        super().__init__(context, connection, codec, traffic, is_peer=False)
+        self._principal: Final = principal
+        self._flight: Final = flight
+        self._session_id: Final = session_id
+        self._number: Final = number
+        self._session: Final = session
+        self._ring_told = 0
+        self._queued = 0
+        """Number of requests that wait for the replicator."""
+        self.refused_at = -math.inf
+        """When it last refused a request because this node drains."""
+
+    async def wait_answered(self, timeout_s: float) -> bool:
+        """Wait until all requests are answered; call it only once reading has stopped.
+
+        Returns:
+            Whether all were answered in time.
+        """
+        flight, none_left = self._flight, trio.Event()
+
+        def look() -> None:
+            if not flight.requests:
+                none_left.set()
+
+        flight.on_room = look
+        look()
+        with trio.move_on_after(timeout_s):
+            await none_left.wait()
+        return none_left.is_set()
+
+    def _sort(self, frame: Frame) -> list[Any]:
+        requests = frame.messages
+        if not _REQUESTS.issuperset(map(type, requests)):
+            for message in requests:
+                if type(message) not in _REQUESTS:
+                    self._dispatch(message)
+            requests = [each for each in requests if type(each) in _REQUESTS]
+        view, digest = self._context.view, frame.header.digest
+        if view is not None and view.digest not in (digest, self._ring_told):
+            # The client has another ring or none: send it each ring of this node once.
+            self._ring_told = view.digest
+            self._tell_session(SendRing(self._context.header, RingState(list(view.as_wire()))))
+        return requests if self._principal.identity.is_free else self._permitted(requests)
+
+    def _dispatch(self, message: Any) -> None:
+        """Dispatch a message that is not for the replicator."""
+        if isinstance(message, ControlRequest):
+            self._tell_session(message)
+        elif isinstance(message, RingRequest):
+            self._ring_told = 0
+        elif isinstance(message, Follow):
+            self._follow(message)
+        else:
+            raise ProtocolError(f"a client sends no {type(message).__name__}")
+
+    def _follow(self, message: Follow) -> None:
+        """Subscribe a client to changes; to none if it may not read all keys."""
+        partitions = message.partitions if may_follow(self._principal) else b""
+        if not self._context.replicator.tell(Followed(self._session, partitions)):
+            self._session.tell_control(OVER)
+
+    def _permitted(self, requests: list[Any]) -> list[Any]:
+        """Refuse requests without permission; returns the others."""
+        principal, permitted = self._principal, []
+        for request in requests:
+            try:
+                scopes = REQUESTS.get(type(request), ALL_SCOPES)
+                principal.check(scopes, getattr(request, "keys", ()))
+            except Forbidden as error:
+                self._context.access_control.forbidden(principal, type(request).__name__.lower())
+                code = FailureCode.INVALID if principal.is_old else FailureCode.FORBIDDEN
+                self._refuse([request], code, str(error), 0)
+            else:
+                permitted.append(request)
+        return permitted
+
+    def _submit(self, header: FrameHeader, messages: list[Any], size_bytes: int) -> None:
+        context = self._context
+        if context.draining:
+            self.refused_at = context.node.environment.now()
+            text = f"{context.node.node_id} is about to stop: ask another node"
+            self._refuse(messages, FailureCode.DRAINING, text, 0)
+            return
+        answered = len(messages)
+        for each in messages:
+            if isinstance(each, UNANSWERED):
+                answered -= 1
+        flight, samples, environment = self._flight, context.samples, context.node.environment
+        flight.begin(answered, size_bytes)
+        batch = ClientBatch(
+            self._session_id,
+            self._session,
+            header,
+            messages,
+            size_bytes,
+            self._number,
+            flight.answered,
+        )
+        samples.wait -= 1
+        began = 0.0 if samples.wait else environment.now()
+        refuses = environment.is_buggified and environment.buggify(
+            "door_refuses_clients", BUGGIFY_REFUSE_RATE
+        )
+        if refuses or not context.replicator.hand_over(batch):
+            flight.answered(answered)
+            text = f"{context.node.node_id} is overloaded: try again later"
+            self._refuse(messages, FailureCode.OVERLOADED, text, RETRY_AFTER_MS)
+        elif not batch.is_taken:
+            self._queued += len(messages)
+            batch.on_taken = self._on_taken
+        if not samples.wait:
+            samples.note(batch, began, context.view)
+        is_full = flight.is_full
+        if is_full:
+            context.pauses.full.value += 1
+        if is_full or self._queued >= QUEUED_MAX:
+            self._room = trio.Event()
+            flight.on_room = self._go_on
+
+    def _worked(self, began: float, messages: int) -> None:
+        context = self._context
+        now = context.node.environment.now()
+        took_s = now - began
+        if self._queued:
+            took_s = max(took_s, messages * REQUEST_S)
+        context.pauses.worked(self._share, took_s, now)
+
+    async def _yield_to_others(self) -> None:
+        """Let other tasks run. A low-priority client waits until the node is idle."""
+        if self._share.is_low_priority:
+            await self._context.pauses.wait(self._share, self._flight.usage)
+        else:
+            await trio.lowlevel.checkpoint()
+
+    async def _wait_room(self) -> None:
+        if self._room is None:
+            return
+        with trio.move_on_after(ANSWERED_S) as waiting:
+            await self._room.wait()
+        if waiting.cancelled_caught:  # one of its requests will never be answered
+            self._room = None
+            self._flight.end()
+
+    def _on_taken(self, batch: ClientBatch) -> None:
+        self._queued -= len(batch.requests)
+        self._go_on()
+
+    def _go_on(self) -> None:
+        """Continue reading if few enough requests of this client are pending."""
+        if self._room is not None and self._queued < QUEUED_MAX and not self._flight.is_full:
+            self._room.set()
+            self._room = self._flight.on_room = None
+
+    def _refuse(
+        self, requests: list[Any], code: FailureCode, text: str, retry_after_ms: int
+    ) -> None:
+        replies: list[Any] = [
+            Refused(request.request_id, code, text, retry_after_ms)
+            for request in requests
+            if not isinstance(request, UNANSWERED)
+        ]
+        self._flight.begin(len(replies), 0)
+        self._tell_session(Replies(self._context.header, replies))
+
+    def _tell_session(self, message: ControlRequest | Replies | SendRing) -> None:
+        if not self._session.tell(message):
+            self._session.tell_control(CloseSlowClient())
+
+
+class PeerReader(_Reader):
+    """Reads the connection of one peer."""
+
+    def __init__(
+        self,
+        context: ReaderContext,
+        connection: Connection,
+        codec: Codec,
+        sender: str,
+        boot: int,
+        traffic: Traffic,
+    ) -> None:
+        super().__init__(context, connection, codec, traffic, is_peer=True)
+        self._sender: Final = sender
+        self._boot: Final = boot
+        self._refuses = False
+        """Whether buggify makes this reader refuse the current frame."""
+
+    def _sort(self, frame: Frame) -> list[Any]:
+        context, header, messages = self._context, frame.header, frame.messages
+        self._refuses = context.node.environment.is_buggified and context.node.environment.buggify(
+            "door_refuses_peers", BUGGIFY_REFUSE_RATE
+        )
+        if header.clock:
+            context.readings[self._sender] = header.clock
+        if _REPLICA.issuperset(map(type, messages)):
+            return messages
+        data, swim = [], []
+        for message in messages:
+            if type(message) in _REPLICA:
+                data.append(message)
+            elif type(message) in _SWIM:
+                swim.append(message)
+            else:
+                self._pass_on(header, message)
+        for detector in context.node.present("failure_detector") if swim else ():
+            detector.hand_over(SwimHeard(self._sender, self._boot, swim))
+        return data
+
+    def _submit(self, header: FrameHeader, messages: list[Any], size_bytes: int) -> None:
+        batch = PeerBatch(self._sender, self._boot, header, messages, size_bytes)
+        if self._refuses or not self._context.replicator.hand_over(batch):
+            self._refuse(messages)
+
+    def _pass_on(self, header: FrameHeader, message: Any) -> None:
+        """Dispatch a message that is not for the replicator; drop it if its actor is off."""
+        actor = self._context.node.actor
+        if isinstance(message, MembersUpdate):
+            actor("peers").tell(MembersHeard(self._sender, header, message.members))
+        elif isinstance(message, (DigestReply, RecordsReply, Compared)):
+            for comparer in self._context.node.present("anti_entropy"):
+                comparer.tell(DigestHeard(self._sender, self._boot, message))
+        elif isinstance(message, TransferReply):
+            actor("rebalancer").tell(TransferHeard(self._sender, message))
+        elif isinstance(message, RingState):
+            heard = RingHeard(self._sender, message.view, message.founding, message.driver)
+            actor("ring_keeper").tell(heard)
+        elif isinstance(message, RingRequest):
+            actor("ring_keeper").tell(RingAsked(self._sender))
+        elif isinstance(message, (RingPrepare, RingPromise, RingAccept, RingAccepted)):
+            actor("ring_keeper").tell(VoteHeard(self._sender, self._boot, message))
+        else:
+            raise ProtocolError(f"a peer sends no {type(message).__name__}")
+
+    def _refuse(self, messages: list[Any]) -> None:
+        """Refuse messages for the replicator, which is full.
+
+        Answers of the peer in the same frame are lost: this node asks for them again.
+        """
+        boot, code = self._context.node.boot, FailureCode.OVERLOADED
+        answers: list[Any] = []
+        for message in messages:
+            if isinstance(message, ReplicaWrite):
+                answers.append(ReplicaWriteReply(message.round_id, boot, [], code))
+            elif isinstance(message, ReplicaRead):
+                answers.append(ReplicaReadReply(message.round_id, boot, 0, [], [], code))
+            elif isinstance(message, RegisterPrepare):
+                answers.append(RegisterPromise(message.round_id, boot, [], [], [], code))
+            elif isinstance(message, RegisterAccept):
+                answers.append(RegisterAccepted(message.round_id, boot, [], code))
+        link = self._context.links.get(self._sender)
+        if answers and link is not None:
+            link.tell(Outgoing(self._context.header, answers))
+
+
+def slices(messages: list[Any], slice_keys: int = SLICE_KEYS) -> Sequence[list[Any]]:
+    """Split the messages of a large frame into slices of about `slice_keys` keys.
+
+    The replicator handles one slice without a pause; between two slices, other requests get their
+    turn.
+    """
+    runs: list[list[Any]] = [[]]
+    keys = 0
+    for message in messages:
+        if keys >= slice_keys:
+            runs.append([])
+            keys = 0
+        runs[-1].append(message)
+        keys += len(getattr(message, "keys", ())) or 1
+    return runs

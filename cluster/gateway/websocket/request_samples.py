@@ -1,0 +1,72 @@
+"""Takes samples of the requests that clients send to this node.
+
+They show which keys are used most (`core.sampling.hot_keys`), and how long requests on the direct
+path take. Coordinated requests are all timed by the replicator.
+"""
+
+from typing import Final
+
+from cluster.core.messages.operations import UNANSWERED, DirectRead, DirectWrite, Read
+from cluster.core.ring.ring import RingView
+from cluster.core.telemetry.hot_keys import HotKeys
+from cluster.core.values import quorum
+from cluster.services.messages.replicator import ClientBatch
+from cluster.services.node_context import NodeContext
+
+_DIRECT: Final = frozenset((DirectRead, DirectWrite))
+_READS: Final = frozenset((DirectRead, Read))
+
+
+class RequestSamples:
+    """The samples of one node.
+
+    Attributes:
+        wait: batches until the next one is noted. The reader counts it down itself, since a call
+            for each batch would cost more than the rest.
+        keys: which keys were used.
+    """
+
+    __slots__ = ("_now", "_seconds", "keys", "wait")
+
+    def __init__(self, node: NodeContext) -> None:
+        self.keys: Final = HotKeys()
+        self.wait = 1
+        self._now: Final = node.environment.now
+        self._seconds: Final = node.registry.histogram(
+            "hypercache_dist_direct_request_seconds",
+            "Time from reading a request on the direct path to answering it; a sample.",
+        ).labels()
+
+    def note(self, batch: ClientBatch, began: float, view: RingView | None) -> None:
+        """Note a batch that the replicator has accepted, and choose the next one.
+
+        Args:
+            batch: the requests of a client.
+            began: when the replicator was given it, in seconds on the node's clock.
+            view: the ring of this node.
+        """
+        self.wait = self.keys.next_wait()
+        now, copies = self._now(), 1 if view is None else view.replication_factor
+        is_direct = False
+        for request in batch.requests:
+            if isinstance(request, UNANSWERED):
+                continue
+            kind = type(request)
+            owners = 1
+            if kind in _DIRECT:
+                is_direct = True
+                owners = quorum(copies) if kind is DirectRead else copies
+            self.keys.note(request.keys, now, owners, is_write=kind not in _READS)
+        if not is_direct:
+            return
+        if batch.is_taken:  # and so answered already
+            self._seconds.observe(now - began)
+            return
+        then = batch.on_taken
+
+        def on_taken(taken: ClientBatch) -> None:
+            if then is not None:
+                then(taken)
+            self._seconds.observe(self._now() - began)
+
+        batch.on_taken = on_taken

@@ -1,0 +1,1 @@
+"""The simulated network in memory, and faults for it and for real connections."""

@@ -1,0 +1,200 @@
+"""One end of a simulated connection: its inbox, its send window, and the reason of its end.
+
+Whatever comes from the other end comes by a plain call of the clock (`deliver`, `end_from_afar`),
+outside of any task. A task that waits is woken.
+"""
+
+from collections import deque
+from typing import Final, Protocol
+
+import trio
+
+from cluster.errors import ConnectionLost
+from cluster.net.close_codes import CLOSE_NORMAL, CLOSE_TOO_BIG
+from cluster.net.interface import SEND_TIMEOUT_S, Keep
+
+WINDOW_BYTES: Final = 1024 * 1024
+"""Most bytes of frames that are sent but not received yet; beyond it the sender waits."""
+_FRAME_COST_BYTES: Final = 64
+
+
+class Carrier(Protocol):
+    """The part of the network that a connection uses."""
+
+    def carry(self, end: "MemoryConnection", frame: bytes) -> None:
+        """Sends a frame to the other end; `booked` and `received` count what is on its way."""
+
+    def carry_end(self, end: "MemoryConnection", reason: str) -> None:
+        """Tells the other end, after all frames, that this end is closed."""
+
+    def forget(self, end: "MemoryConnection") -> None:
+        """Removes this end, which is closed."""
+
+
+class MemoryConnection:
+    """A `Connection` over the simulated network.
+
+    Attributes:
+        number: number of this end in its network; it has no other meaning.
+        host: name of the host of this end.
+        peer: the other end.
+        last_arrival: when the last frame sent so far arrives; later frames do not arrive earlier.
+    """
+
+    has_unsent: Final = False
+    """`send_now` accepts whole frames only, so no part of one is ever left."""
+
+    certificate_names: tuple[str, ...] = ()
+    """There are no certificates, as nothing is encrypted here."""
+
+    def __init__(
+        self, carrier: Carrier, number: int, host: str, remote: str, frame_bytes_max: int
+    ) -> None:
+        self.number: Final = number
+        self.host: Final = host
+        self.peer: MemoryConnection
+        self.last_arrival = 0.0
+        self._carrier = carrier
+        self.remote: Final = remote
+        """The other end, as `host:port`."""
+        self._frame_bytes_max = frame_bytes_max
+        self._received_bytes_max = frame_bytes_max
+        self.keep: Keep | None = None
+        """See `AcceptedConnection.keep`."""
+        self._inbox: deque[bytes] = deque()
+        self._reader: trio.lowlevel.Task | None = None
+        """The task that waits for a frame or the end; None if there is none."""
+        self._room: trio.Event | None = None
+        self._unreceived_bytes = 0
+        self._ended: str | None = None
+        self._deaf = False
+
+    # ----------------------------------------------------------------------- for its user
+
+    async def send(self, frame: bytes) -> None:
+        """Sends a whole frame; see `Connection.send`."""
+        if len(frame) > self._frame_bytes_max:
+            raise ValueError(f"a frame of {len(frame)} bytes, at most {self._frame_bytes_max}")
+        try:
+            await trio.lowlevel.checkpoint()
+            if self._unreceived_bytes >= WINDOW_BYTES:
+                await self._wait_for_room()
+        except trio.Cancelled:
+            self._end("a send was interrupted")
+            raise
+        if self._ended is not None:
+            raise self._lost()
+        self._carrier.carry(self, frame)
+
+    async def _wait_for_room(self) -> None:
+        with trio.move_on_after(SEND_TIMEOUT_S):
+            await self.wait_received(WINDOW_BYTES - 1)
+            return
+        self._end(f"the other side accepted no bytes for {SEND_TIMEOUT_S:g} s")
+
+    async def wait_received(self, left_bytes_max: int) -> None:
+        """Waits until no more than this is on its way, or the connection has ended."""
+        while self._ended is None and self._unreceived_bytes > left_bytes_max:
+            if self._room is None:
+                self._room = trio.Event()
+            await self._room.wait()
+
+    def send_now(self, frame: bytes) -> bool:
+        """Sends a whole frame if there is room for it; see `Connection.send_now`."""
+        fits = self._unreceived_bytes < WINDOW_BYTES and len(frame) <= self._frame_bytes_max
+        if self._ended is not None or not fits:
+            return False
+        self._carrier.carry(self, frame)
+        return True
+
+    async def flush(self) -> None:
+        """Returns at once: there are never unsent bytes."""
+        await trio.lowlevel.checkpoint()
+
+    def limit_frames(self, bytes_max: int | None) -> None:
+        """Accepts no larger frames from now on; see `AcceptedConnection.limit_frames`."""
+        self._received_bytes_max = bytes_max or self._frame_bytes_max
+
+    async def receive(self) -> bytes:
+        """Waits for the next frame; see `Connection.receive`."""
+        if self._inbox:
+            await trio.lowlevel.checkpoint()  # waiting for the event below is a checkpoint, too
+        while self._deaf or not self._inbox:
+            if self._ended is not None:
+                raise self._lost()
+            self._reader = trio.lowlevel.current_task()
+            await trio.lowlevel.wait_task_rescheduled(self._leave)
+        frame = self._inbox.popleft()
+        self.peer.received(frame)
+        return frame
+
+    def _leave(self, _: object) -> trio.lowlevel.Abort:
+        """Forget the waiting reader, which is cancelled."""
+        self._reader = None
+        return trio.lowlevel.Abort.SUCCEEDED
+
+    async def aclose(self, reason: str = "", code: int = CLOSE_NORMAL) -> None:
+        """Ends the connection; see `Connection.aclose`."""
+        self.shut(reason, code)
+
+    def shut(self, reason: str, code: int) -> None:
+        """Ends the connection by a plain call, as there is nothing to wait for."""
+        self._deaf = True
+        if self._ended is None:
+            text = f"closed by the other side ({code})" + (f": {reason}" if reason else "")
+            self._end(f"closed here: {reason}", text)
+
+    # ----------------------------------------------------------------------- for the network
+
+    def booked(self, frame: bytes) -> None:
+        """Counts a frame that is on its way to the other end."""
+        self._unreceived_bytes += len(frame) + _FRAME_COST_BYTES
+
+    def received(self, frame: bytes) -> None:
+        """Stops counting a frame that the other end has received, or that was lost."""
+        self._unreceived_bytes -= len(frame) + _FRAME_COST_BYTES
+        if self._room is not None and self._unreceived_bytes < WINDOW_BYTES:
+            self._room.set()
+            self._room = None
+
+    def deliver(self, frame: bytes) -> None:
+        """Accepts a frame that has arrived from the other end."""
+        if self._ended is not None:
+            self._carrier.carry_end(self, "reset: the other side had closed")
+        elif len(frame) > self._received_bytes_max:
+            text = f"message too big ({CLOSE_TOO_BIG}): at most {self._received_bytes_max} bytes"
+            self._end(text, text)
+        else:
+            self._inbox.append(frame)
+            self._wake()
+
+    def end_from_afar(self, reason: str) -> None:
+        """Ends this end after the other one has closed. Earlier frames can still be received."""
+        if self._ended is None:
+            self._ended = reason
+            self._carrier.forget(self)
+            self._wake()
+
+    def fence(self) -> None:
+        """Ends without sending anything or waking any task, as the host was killed."""
+        self._ended = "the host was killed"
+        self._deaf = True
+        self._reader = self._room = None
+
+    def _end(self, reason: str, reason_there: str = "dropped by the other side") -> None:
+        if self._ended is None:
+            self._ended = reason
+            self._carrier.carry_end(self, reason_there)
+            self._carrier.forget(self)
+            self._wake()
+
+    def _wake(self) -> None:
+        if self._reader is not None:
+            trio.lowlevel.reschedule(self._reader)
+            self._reader = None
+        if self._room is not None and self._ended is not None:
+            self._room.set()
+            self._room = None
+
+    def _lost(self) -> ConnectionLost:
+        return ConnectionLost(f"connection to {self.remote} ended: {self._ended}")

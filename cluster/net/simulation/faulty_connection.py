@@ -1,0 +1,181 @@
+"""One dialled connection under faults: frames travel on simulated lines, too.
+
+The program uses one end of a simulated connection (`memory_connection`), whose lines have the
+faults. Two tasks pass frames on between its other end and the real connection. Late frames wait on
+the lines, up to a window of bytes: beyond it senders wait, and reading stops.
+"""
+
+import heapq
+import math
+import random
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+import trio
+
+from cluster.errors import ConnectionLost
+from cluster.net.close_codes import CLOSE_NORMAL
+from cluster.net.interface import CLOSE_TIMEOUT_S, Connection
+from cluster.net.simulation.connection import WINDOW_BYTES, MemoryConnection
+from cluster.net.simulation.fault_rules import FaultTable, Host
+from cluster.net.simulation.frame_delivery import FrameDelivery
+
+FLUSH_S: Final = CLOSE_TIMEOUT_S / 2
+"""Longest time that closing waits for frames that are still under way."""
+
+
+class FaultyConnection(MemoryConnection):
+    """The end that the program uses.
+
+    Args:
+        lines: carry its frames.
+        inner: the real connection.
+        frame_bytes_max: largest frame that may be sent.
+    """
+
+    def __init__(self, lines: "FaultyLines", inner: Connection, frame_bytes_max: int) -> None:
+        super().__init__(lines, 0, "", inner.remote, frame_bytes_max)
+        self.peer = MemoryConnection(lines, 1, "", inner.remote, frame_bytes_max)
+        self.peer.peer = self
+        self.certificate_names = inner.certificate_names
+        self._inner: Final = inner
+
+    async def aclose(self, reason: str = "", code: int = CLOSE_NORMAL) -> None:
+        """Ends the connection; see `Connection.aclose`. Frames still under way then are lost."""
+        with trio.move_on_after(FLUSH_S, shield=True):
+            await self.wait_received(0)
+        self.shut(reason, code)
+        await self._inner.aclose(reason, code)
+
+    async def pass_on(self) -> None:
+        """Sends the frames that have travelled on the lines by the real connection."""
+        inner = self._inner
+        try:
+            while True:
+                frame = await self.peer.receive()
+                if not inner.send_now(frame):
+                    await inner.send(frame)
+                elif inner.has_unsent:
+                    await inner.flush()
+        except ConnectionLost as lost:
+            self.end_from_afar(self._reason(lost))
+        await inner.aclose()
+
+    async def read(self) -> None:
+        """Sends the frames of the real connection on the lines."""
+        try:
+            while True:
+                await self.peer.wait_received(WINDOW_BYTES - 1)
+                self.peer.send_now(await self._inner.receive())
+        except ConnectionLost as lost:
+            self._carrier.carry_end(self.peer, self._reason(lost))
+
+    def _reason(self, lost: ConnectionLost) -> str:
+        return str(lost).removeprefix(f"connection to {self.remote} ended: ")
+
+
+class FaultyLines:
+    """The lines of one connection to and from another host.
+
+    Args:
+        me: name of this host in rules.
+        other: returns the names of the other host.
+        table: the active faults.
+        rng: source of the random numbers for faults.
+    """
+
+    def __init__(
+        self, me: str, other: Callable[[], Host], table: FaultTable, rng: random.Random
+    ) -> None:
+        self._me: Final = me
+        self._other: Final = other
+        self._timers: Final = _Timers()
+        self._delivery: Final = FrameDelivery(self._timers, rng, table, self)
+        self.keep_time: Final = self._timers.run
+        """Delivers late frames when they are due, until cancelled."""
+        self.close: Final = self._delivery.close
+        """Stops following changes of the fault table."""
+
+    async def ask(self, address: str, timeout_s: float) -> None:
+        """Waits while the request for a connection travels to the other side.
+
+        Raises:
+            ConnectionLost: the request does not arrive in time.
+        """
+        await self._travel(self._me, self._other(), address, timeout_s, timeout_s)
+
+    async def answer(self, address: str, left_s: float, timeout_s: float) -> None:
+        """Waits while the answer travels back. Raises as `ask`."""
+        await self._travel(self._other(), self._me, address, left_s, timeout_s)
+
+    async def _travel(
+        self, source: Host, target: Host, address: str, left_s: float, timeout_s: float
+    ) -> None:
+        arrived = trio.Event()
+        self._delivery.run_after_latency(source, target, arrived.set)
+        with trio.move_on_after(left_s):
+            await arrived.wait()
+            return
+        raise ConnectionLost(f"cannot connect to {address}: no answer within {timeout_s:g} s")
+
+    def _way(self, end: MemoryConnection) -> tuple[Host, Host]:
+        """Where a frame that is sent at this end comes from, and where it goes."""
+        is_own = isinstance(end, FaultyConnection)
+        return (self._me, self._other()) if is_own else (self._other(), self._me)
+
+    # ----------------------------------------------------------------------- for the ends
+
+    def carry(self, end: MemoryConnection, frame: bytes) -> None:
+        """Sends a frame to the other end."""
+        self._delivery.send(*self._way(end), end, frame)
+
+    def carry_end(self, end: MemoryConnection, reason: str) -> None:
+        """Tells the other end, after all frames, that `end` has ended."""
+        self._delivery.follow(*self._way(end), end, partial(end.peer.end_from_afar, reason))
+
+    def forget(self, end: MemoryConnection) -> None:
+        """Does nothing: no list has the ends."""
+
+    # ----------------------------------------------------------------------- for the delivery
+
+    def booked(self, end: MemoryConnection, frame: bytes) -> None:
+        """A frame of `end` is on its way."""
+        end.booked(frame)
+
+    def deliver(self, end: MemoryConnection, frame: bytes) -> None:
+        """A frame of `end` has arrived."""
+        end.peer.deliver(frame)
+
+    def lose(self, end: MemoryConnection, frame: bytes, why: str) -> None:  # noqa: ARG002 - the table counts
+        """A frame of `end` is lost."""
+        end.received(frame)
+
+
+class _Timers:
+    """A timer heap that a task works through; a `frame_delivery.Scheduler`."""
+
+    def __init__(self) -> None:
+        self._heap: list[tuple[float, int, Callable[[], None]]] = []
+        self._count = 0
+        self._sooner = trio.Event()
+
+    def current_time(self) -> float:
+        """Seconds on trio's clock."""
+        return trio.current_time()
+
+    def call_at(self, when: float, fn: Callable[[], None], /) -> None:
+        """Calls `fn` at `when`; calls for the same time run in the order of booking."""
+        self._count += 1
+        heapq.heappush(self._heap, (when, self._count, fn))
+        if self._heap[0][1] == self._count:
+            self._sooner.set()
+
+    async def run(self) -> None:
+        """Makes the calls that are due, until cancelled."""
+        while True:
+            while self._heap and self._heap[0][0] <= trio.current_time():
+                heapq.heappop(self._heap)[2]()
+            self._sooner = trio.Event()
+            with trio.move_on_at(self._heap[0][0] if self._heap else math.inf):
+                await self._sooner.wait()

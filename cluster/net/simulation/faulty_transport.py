@@ -1,0 +1,90 @@
+"""Adds faults to real connections: wraps the transport of nodes started with `--chaos`.
+
+A node applies faults to the connections that it dials, in both directions. On an accepted
+connection, the node that dialled it does so. A `FaultTable`, which may change at any time,
+describes the faults. The same `Lines` as in the simulated network apply them.
+
+A real socket cannot end silently: when this side closes a connection, the other end notices even
+through a cut. When the other end closes while its direction is cut, this side does not notice, so a
+connection can be half open.
+"""
+
+import random
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from typing import Final
+
+import trio
+
+from cluster.net.interface import (
+    DEFAULT_LIMITS,
+    Connection,
+    ConnectionLimits,
+    Transport,
+)
+from cluster.net.nurseries import plain_nursery
+from cluster.net.simulation.fault_rules import FaultTable, Host
+from cluster.net.simulation.faulty_connection import FaultyConnection, FaultyLines
+
+
+class FaultyTransport:
+    """A transport that applies a table of faults to the connections it dials."""
+
+    def __init__(
+        self,
+        inner: Transport,
+        me: str,
+        table: FaultTable,
+        name_of: Callable[[str], str],
+        rng: random.Random,
+        *,
+        limits: ConnectionLimits = DEFAULT_LIMITS,
+    ) -> None:
+        """Wraps a transport.
+
+        Args:
+            inner: the transport that carries the frames.
+            me: name of this host in rules.
+            table: the active faults.
+            name_of: returns the name in rules of the host at an address, or the address itself
+                while the name is unknown. Rules may always use the address.
+            rng: source of the random numbers for faults.
+            limits: of `inner`.
+        """
+        self._inner: Final = inner
+        self.turned_away: Final = inner.turned_away
+        self.serve: Final = inner.serve
+        """The method of `inner`: accepted connections get no faults here."""
+        self._me: Final = me
+        self._table: Final = table
+        self._name_of: Final = name_of
+        self._rng: Final = rng
+        self._limits: Final = limits
+
+    @asynccontextmanager
+    async def dial(self, address: str, *, timeout_s: float) -> AsyncIterator[Connection]:
+        """Opens a connection; see `Transport.dial`."""
+
+        def other() -> Host:
+            name = self._name_of(address)
+            return address if name == address else (name, address)
+
+        lines = FaultyLines(self._me, other, self._table, self._rng)
+        async with plain_nursery() as nursery:
+            try:
+                nursery.start_soon(lines.keep_time)
+                began = trio.current_time()
+                await lines.ask(address, timeout_s)
+                left_s = max(0.0, began + timeout_s - trio.current_time())
+                async with self._inner.dial(address, timeout_s=left_s) as inner:
+                    left_s = max(0.0, began + timeout_s - trio.current_time())
+                    await lines.answer(address, left_s, timeout_s)
+                    connection = FaultyConnection(lines, inner, self._limits.frame_bytes_max)
+                    nursery.start_soon(connection.read)
+                    nursery.start_soon(connection.pass_on)
+                    try:
+                        yield connection
+                    finally:
+                        await connection.aclose()
+            finally:
+                lines.close()

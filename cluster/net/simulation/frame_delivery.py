@@ -1,0 +1,249 @@
+"""Lines between hosts: deliver frames at the right time, with all active faults.
+
+A line is one direction between two hosts. `FrameDelivery` books arrivals at a timer heap: there is
+no task per frame, and sending is a plain call. It keeps the order of each connection, as TCP does,
+unless a fault reorders frames. It holds frames at a clog or a slow link, and loses frames at a cut,
+also when they arrive. The simulated network and the faults of real nodes both use it.
+
+The owner of the lines is notified of every frame: first `booked`, then, at once or later, `deliver`
+or `lose`.
+"""
+
+import random
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Protocol, TypeAlias
+
+import attrs
+
+from cluster.net.simulation.fault_rules import CLEAR, FaultTable, Host, Path
+from cluster.net.simulation.frame_faults import apply_faults, delay_of
+
+LatencyS: TypeAlias = tuple[float, float]
+"""Lowest and highest latency in seconds; drawn uniformly."""
+
+
+class Scheduler(Protocol):
+    """A timer heap; `actors.testing.VirtualClock` is one."""
+
+    def current_time(self) -> float:
+        """The time in seconds."""
+
+    def call_at(self, when: float, fn: Callable[[], None], /) -> Any:
+        """Calls `fn` at `when`; calls for the same time run in the order of booking."""
+
+
+class Direction(Protocol):
+    """One direction of one connection, in which frames stay in order.
+
+    Attributes:
+        last_arrival: when the last frame sent so far arrives; later frames do not arrive earlier.
+    """
+
+    last_arrival: float
+
+
+class Owner(Protocol):
+    """Is notified of what happens to frames; `order` is the argument of `FrameDelivery.send`."""
+
+    def booked(self, order: Any, frame: bytes) -> None:
+        """The frame is on its way."""
+
+    def deliver(self, order: Any, frame: bytes) -> None:
+        """The frame has arrived."""
+
+    def lose(self, order: Any, frame: bytes, why: str) -> None:
+        """The frame is lost."""
+
+
+@attrs.define
+class _HeldFrames:
+    """The frames and events that wait on one line for the end of a clog, or for a slow link."""
+
+    source: Host
+    target: Host
+    items: deque[tuple[int, Callable[[], None], Callable[[], None]]] = attrs.field(factory=deque)
+    bytes_per_second: float = 0.0
+    """Speed of the current transmission; 0 if there is none."""
+    turn: int = 0
+    """Number of the current transmission. A restarted one gets a new number, which makes the timer
+    of the old one void."""
+
+
+class FrameDelivery:
+    """All lines of a network."""
+
+    def __init__(
+        self,
+        scheduler: Scheduler,
+        rng: random.Random,
+        faults: FaultTable,
+        owner: Owner,
+        latency_s: LatencyS | None = None,
+    ) -> None:
+        """Creates lines without faults.
+
+        Args:
+            scheduler: clock and timers.
+            rng: source of the random numbers for latencies and faults.
+            faults: the table of faults.
+            owner: notified of every frame.
+            latency_s: latency of every frame, besides faults; None adds none and draws no number.
+        """
+        self._scheduler = scheduler
+        self._rng = rng
+        self._faults = faults
+        self._owner = owner
+        self._latency_s = latency_s
+        self._waiting: dict[tuple[str, str], _HeldFrames] = {}
+        self._turn = 0
+        self.close = faults.watch(self._faults_changed)
+        """Call this when the lines are no longer used."""
+
+    def send(self, source: Host, target: Host, order: Direction, frame: bytes) -> None:
+        """Sends a frame from `source` to `target`, behind all earlier frames of `order`."""
+        path = self._faults.path(source, target)
+        if path is CLEAR:
+            self._owner.booked(order, frame)
+            self._schedule(source, target, order, frame, self._latency())
+            return
+        fate = apply_faults(path, frame, self._rng)
+        for word in fate.counts:
+            self._faults.counters[word] += 1
+        for lost, why in fate.lost:
+            self._owner.booked(order, lost)
+            self._owner.lose(order, lost, why)
+        for part in fate.parts:
+            self._owner.booked(order, part.frame)
+            delay_s = self._latency() + part.delay_s
+            if part.in_order:
+                self._schedule(source, target, order, part.frame, delay_s)
+            else:
+                arrive = partial(self._arrive, source, target, order, part.frame)
+                self._scheduler.call_at(self._scheduler.current_time() + delay_s, arrive)
+
+    def follow(
+        self, source: Host, target: Host, order: Direction, event: Callable[[], None]
+    ) -> None:
+        """Runs `event` after all frames of `order` have arrived; a cut loses it."""
+        arrival = self._scheduler.current_time() + self._travel_s(source, target)
+        order.last_arrival = arrival = max(arrival, order.last_arrival)
+        self._scheduler.call_at(arrival, partial(self._happen, source, target, event))
+
+    def run_after_latency(self, source: Host, target: Host, event: Callable[[], None]) -> None:
+        """Runs `event` after the latency and delay of one frame; a cut loses it."""
+        arrival = self._scheduler.current_time() + self._travel_s(source, target)
+        self._scheduler.call_at(arrival, partial(self._happen, source, target, event))
+
+    # ----------------------------------------------------------------------- on the way
+
+    def _latency(self) -> float:
+        return 0.0 if self._latency_s is None else self._rng.uniform(*self._latency_s)
+
+    def _travel_s(self, source: Host, target: Host) -> float:
+        delays = self._faults.path(source, target).delays
+        return self._latency() + sum(delay_of(rule, self._rng) for rule in delays)
+
+    def _schedule(
+        self, source: Host, target: Host, order: Direction, frame: bytes, delay_s: float
+    ) -> None:
+        arrival = self._scheduler.current_time() + delay_s
+        order.last_arrival = arrival = max(arrival, order.last_arrival)
+        self._scheduler.call_at(arrival, partial(self._arrive, source, target, order, frame))
+
+    def _arrive(self, source: Host, target: Host, order: Direction, frame: bytes) -> None:
+        path = self._faults.path(source, target)
+        if path is CLEAR and not self._waiting:
+            self._owner.deliver(order, frame)
+            return
+        self._deliver_or_hold(
+            path,
+            source,
+            target,
+            len(frame),
+            partial(self._owner.deliver, order, frame),
+            partial(self._lose, order, frame),
+        )
+
+    def _happen(self, source: Host, target: Host, event: Callable[[], None]) -> None:
+        self._deliver_or_hold(self._faults.path(source, target), source, target, 0, event, _nothing)
+
+    def _lose(self, order: Direction, frame: bytes) -> None:
+        self._faults.counters["lost"] += 1
+        self._owner.lose(order, frame, "cut")
+
+    # ----------------------------------------------------------------------- clogs, slow links
+
+    def _deliver_or_hold(
+        self,
+        path: Path,
+        source: Host,
+        target: Host,
+        size_bytes: int,
+        pass_on: Callable[[], None],
+        lose: Callable[[], None],
+    ) -> None:
+        """Lose, hold or deliver a frame or event that has reached the end of its line."""
+        if path.is_cut:
+            lose()
+            return
+        line = _place(source), _place(target)
+        waiting = self._waiting.get(line)
+        if waiting is None:
+            if not path.holds:
+                pass_on()
+                return
+            waiting = self._waiting[line] = _HeldFrames(source, target)
+        waiting.source, waiting.target = source, target  # more names may be known by now
+        waiting.items.append((size_bytes, pass_on, lose))
+        self._faults.counters["held"] += bool(size_bytes)
+        if not waiting.bytes_per_second:
+            self._resume(line)
+
+    def _resume(self, line: tuple[str, str]) -> None:
+        """Deliver the waiting frames that are free to go, and start the next transmission."""
+        waiting = self._waiting.get(line)
+        if waiting is None:
+            return
+        path = self._faults.path(waiting.source, waiting.target)
+        while waiting.items and not path.holds:
+            self._release(waiting, path)
+            path = self._faults.path(waiting.source, waiting.target)
+        waiting.bytes_per_second = 0.0
+        if not waiting.items:
+            del self._waiting[line]
+        elif not path.is_clogged:
+            waiting.bytes_per_second = path.bytes_per_second
+            self._turn = waiting.turn = self._turn + 1
+            done_at = self._scheduler.current_time() + waiting.items[0][0] / path.bytes_per_second
+            self._scheduler.call_at(done_at, partial(self._transmitted, line, waiting.turn))
+
+    def _transmitted(self, line: tuple[str, str], turn: int) -> None:
+        waiting = self._waiting.get(line)
+        if waiting is not None and waiting.bytes_per_second and waiting.turn == turn:
+            self._release(waiting, self._faults.path(waiting.source, waiting.target))
+            self._resume(line)
+
+    def _release(self, waiting: _HeldFrames, path: Path) -> None:
+        _, pass_on, lose = waiting.items.popleft()
+        (lose if path.is_cut else pass_on)()
+
+    def _faults_changed(self) -> None:
+        """Adapt waiting lines to the changed faults: release them, or transmit at the new speed."""
+        for line, waiting in self._waiting.items():
+            path = self._faults.path(waiting.source, waiting.target)
+            rate = 0.0 if path.is_clogged else path.bytes_per_second
+            if rate != waiting.bytes_per_second:
+                waiting.bytes_per_second = 0.0
+                again = partial(self._resume, line)
+                self._scheduler.call_at(self._scheduler.current_time(), again)
+
+
+def _place(host: Host) -> str:
+    """The stable name of a host: its address, which is the last of several names."""
+    return host if isinstance(host, str) else host[-1]
+
+
+def _nothing() -> None:
+    """Do nothing: no owner is notified of the loss of an event."""

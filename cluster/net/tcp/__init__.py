@@ -1,0 +1,1 @@
+"""TCP sockets: streams, listening ports, and looking up host names."""

@@ -1,0 +1,103 @@
+"""Accepts connections for as long as a port is open, whatever errors the system reports.
+
+`trio.serve_listeners` ends on errors that it does not know, and ends the server with it. While the
+process lacks descriptors, it writes a traceback ten times a second. Here every failure causes a
+pause, is counted, and is logged once a minute.
+"""
+
+import contextlib
+import errno
+import os
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Final, NoReturn
+
+import trio
+
+from cluster.core.telemetry.metrics import Counter
+from cluster.net.forking import notify_after_fork
+from cluster.net.tcp.stream import TcpStream, take_over
+from cluster.net.throttled_log import ThrottledLog
+
+PAUSE_S: Final = 0.1
+"""Pause of a port after a failure. Its cause, mostly a lack of descriptors, needs time to pass."""
+
+_MENDS: Final = {
+    errno.EMFILE: "; close connections or raise the limit on open files (ulimit -n)",
+    errno.ENFILE: "; too many files are open on this machine: close some, or raise its limit",
+}
+
+
+TURNED_AWAY: Final = ("accept", "full", "silent", "stranger")
+"""Why connections fail to open, as labels of a metric.
+
+"accept": the system returned an error. "full": there is no room. "silent": no complete request came
+in time. "stranger": anything else, mostly clients that speak no websocket.
+"""
+
+
+def turned_away() -> Mapping[str, Counter]:
+    """A counter for each reason of `TURNED_AWAY`."""
+    return {reason: Counter() for reason in TURNED_AWAY}
+
+
+class _Port:
+    """A listener that a forked process gives up; see `forking`."""
+
+    def __init__(self, listener: trio.SocketListener, untaken_s: float | None) -> None:
+        self._listener: Final = listener
+        self._untaken_s: Final = untaken_s
+        notify_after_fork(self)
+
+    async def accept(self) -> TcpStream:
+        """Wait for a connection. In a forked process, wait for ever."""
+        with contextlib.suppress(trio.ClosedResourceError):
+            return await take_over(self._listener.accept(), self._untaken_s)
+        return await trio.sleep_forever()
+
+    def forked(self, in_trio: bool) -> None:
+        """Close the listener in a forked process, so that the parent gets all connections."""
+        if in_trio:
+            self._listener.socket.close()
+        else:
+            os.close(self._listener.socket.detach())
+
+
+class Listeners:
+    """Accepts connections at any number of listeners.
+
+    Args:
+        failures: counts the attempts that failed.
+        untaken_s: see `TcpStream`.
+    """
+
+    def __init__(self, failures: Counter, untaken_s: float | None = None) -> None:
+        self._failures: Final = failures
+        self._untaken_s: Final = untaken_s
+        self._log: Final = ThrottledLog()
+
+    async def run(
+        self,
+        listener: trio.SocketListener,
+        nursery: trio.Nursery,
+        handle: Callable[[TcpStream], Awaitable[None]],
+    ) -> NoReturn:
+        """Start `handle` in the nursery for each connection, until cancelled.
+
+        `handle` owns the stream and raises no `Exception`. The listener is closed at the end.
+        """
+        port = _Port(listener, self._untaken_s)
+        async with listener:
+            while True:
+                try:
+                    stream = await port.accept()
+                except OSError as error:
+                    self._note(error)
+                    await trio.sleep(PAUSE_S)
+                else:
+                    nursery.start_soon(handle, stream)
+
+    def _note(self, error: OSError) -> None:
+        self._failures.value += 1
+        reason = os.strerror(error.errno).lower() if error.errno else str(error)
+        mend = _MENDS.get(error.errno or 0, "")
+        self._log.say(reason, f"cannot accept connections: {reason}{mend}")

@@ -1,0 +1,1 @@
+"""TLS over TCP: certificates, trust, encrypted streams and their errors."""

@@ -1,0 +1,173 @@
+"""The TLS configuration of one node, reloaded from files while it runs.
+
+All files are read again together. Their new content applies to connections opened from then on;
+open ones stay as they are. If the new set of files cannot work, nothing changes.
+"""
+
+import ssl
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+import attrs
+
+from cluster.core.telemetry.metrics import Registry
+from cluster.errors import ConfigError
+from cluster.net.tls.files import TlsFiles, accepting_context, dialling_context
+from cluster.net.tls.plain_connections import PlainConnections
+from cluster.net.tls.session import TlsFailed, TlsSession, names_in
+
+CLIENT_AUTH: Final[Mapping[str, ssl.VerifyMode]] = {
+    "none": ssl.CERT_NONE,
+    "optional": ssl.CERT_OPTIONAL,
+    "required": ssl.CERT_REQUIRED,
+}
+EXPIRY: Final = "hypercache_dist_certificate_expiry_timestamp_seconds"
+_EXCHANGES_MAX: Final = 8
+"""Most round trips of a trial handshake. By then it has succeeded, or never will."""
+
+
+@attrs.frozen
+class CurrentFiles:
+    """The TLS contexts made from one set of files.
+
+    Attributes:
+        websocket: for accepted connections of peers and clients.
+        http: for accepted connections at the HTTP port.
+        dialling: for connections to other nodes.
+        itself: for connections to this node itself, by whatever name it is reached.
+        names: the names that the certificate is for.
+        ends_at_s: when the certificate expires, seconds since the epoch; 0 if unknown.
+        why_rejected: why other nodes would reject the certificate, in one line; empty if they would
+            accept it.
+    """
+
+    websocket: ssl.SSLContext
+    http: ssl.SSLContext
+    dialling: ssl.SSLContext
+    itself: ssl.SSLContext
+    names: tuple[str, ...]
+    ends_at_s: float
+    why_rejected: str
+
+
+class Certificates:
+    """The TLS contexts of a node; also the `Trust` for connections that it dials.
+
+    Args:
+        files: certificate, key and authorities of this node.
+        client_auth: whether clients and peers show a certificate: `none`, `optional` or `required`.
+        takes_plain: whether connections without TLS are accepted too, while a cluster changes to
+            TLS.
+
+    Attributes:
+        files: as given.
+        plain: registers connections without TLS; None if they are refused.
+        current: the contexts made from the files as they were last read.
+
+    Raises:
+        ConfigError: a file cannot be used; one line that says which and why.
+    """
+
+    def __init__(self, files: TlsFiles, client_auth: str, *, takes_plain: bool = False) -> None:
+        self.files: Final = files
+        self.plain: Final = PlainConnections() if takes_plain else None
+        self._verify: Final = CLIENT_AUTH[client_auth]
+        self.current = self._read()
+
+    def context_for(self, address: str) -> ssl.SSLContext:
+        """The context for a connection that this node dials; see `Trust`."""
+        del address
+        return self.current.dialling
+
+    def add_metrics(self, registry: Registry) -> None:
+        """Add metrics: when the certificate expires, and how many hosts connect without TLS."""
+        text = "When the certificate of this node expires, in seconds since the epoch."
+        registry.gauge(EXPIRY, text).labels().follow(lambda: self.current.ends_at_s)
+        if self.plain is not None:
+            self.plain.add_metrics(registry)
+
+    def reload(self) -> None:
+        """Read the files again and apply them; raises as `read`."""
+        self.read()()
+
+    def read(self) -> Callable[[], None]:
+        """Read the files again, without applying them yet.
+
+        Returns:
+            A function that applies the new content.
+
+        Raises:
+            ConfigError: the files cannot be used, or other nodes would reject the new certificate
+                although they accept the current one. Nothing has changed.
+        """
+        read = self._read()
+        if read.why_rejected and not self.current.why_rejected:
+            raise ConfigError(read.why_rejected)
+
+        def put_in_force() -> None:
+            self.current = read
+
+        return put_in_force
+
+    def _read(self) -> CurrentFiles:
+        files, verify = self.files, self._verify
+        websocket = accepting_context(files, verify, ["http/1.1"])
+        dialling, another = dialling_context(files), dialling_context(files)
+        another.check_hostname = False
+        why_rejected, shown = "", dict[str, Any]()
+        try:
+            shown = _shown(websocket, another)
+        except TlsFailed as error:
+            why_rejected = f"--tls-cert: other nodes would reject {files.cert}: {error}"
+        return CurrentFiles(
+            websocket=websocket,
+            http=accepting_context(files, verify, ["h2", "http/1.1"]),
+            dialling=dialling,
+            itself=_itself(files),
+            names=names_in(shown),
+            ends_at_s=ssl.cert_time_to_seconds(shown["notAfter"]) if shown else 0,
+            why_rejected=why_rejected,
+        )
+
+
+class TrustInItself:
+    """The `Trust` of a client within a node, which may also connect to that node itself.
+
+    Args:
+        certificates: of the node.
+        bind: returns the address that the node listens on.
+    """
+
+    def __init__(self, certificates: Certificates, bind: Callable[[], str]) -> None:
+        self._certificates: Final = certificates
+        self._bind: Final = bind
+
+    def context_for(self, address: str) -> ssl.SSLContext:
+        """The context to use now; see `Trust`."""
+        current = self._certificates.current
+        return current.itself if address == self._bind() else current.dialling
+
+
+def _itself(files: TlsFiles) -> ssl.SSLContext:
+    """A context that trusts this node's certificate only, whatever name was dialled."""
+    context = dialling_context(attrs.evolve(files, ca=files.cert))
+    context.check_hostname = False
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    return context
+
+
+def _shown(accepting: ssl.SSLContext, dialling: ssl.SSLContext) -> dict[str, Any]:
+    """The certificate of this node as another node with the same files sees it.
+
+    Raises:
+        TlsFailed: the other node would reject it.
+    """
+    near, far = TlsSession(dialling, "itself"), TlsSession(accepting, None)
+    for _ in range(_EXCHANGES_MAX):
+        if data := near.take_outgoing():
+            far.receive(data)
+        if data := far.take_outgoing():
+            near.receive(data)
+        if near.is_open and far.is_open:
+            break
+    return near.certificate

@@ -1,0 +1,1 @@
+"""The real transport: websockets over TCP or TLS."""

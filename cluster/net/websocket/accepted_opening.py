@@ -1,0 +1,162 @@
+"""Reads the opening request at the websocket port, and refuses everything else.
+
+Browsers, health checks and scanners connect to any port. A client that speaks HTTP gets an answer
+that names the right port, so that it need not wait for its own timeout.
+"""
+
+import re
+from email.utils import formatdate
+from typing import TYPE_CHECKING, Final
+
+import attrs
+import trio
+
+from cluster.net.websocket.protocol import accept_of
+
+if TYPE_CHECKING:
+    from cluster.net.tls.stream import ByteStream
+
+HEAD_BYTES_MAX: Final = 16 * 1024
+"""Longest request that is read; clients of this project send 200 bytes."""
+
+_END: Final = re.compile(rb"\n\r?\n")
+_HTTP: Final = re.compile(rb"[A-Z]{1,20}( |\Z)")
+_UPGRADE: Final = re.compile(rb"^upgrade:[ \t]*websocket[ \t]*\r?$", re.IGNORECASE | re.MULTILINE)
+_ORIGIN: Final = re.compile(rb"^origin:", re.IGNORECASE | re.MULTILINE)
+_KEY: Final = re.compile(
+    rb"^sec-websocket-key:[ \t]*([^ \t\r\n]+)[ \t]*\r?$", re.IGNORECASE | re.MULTILINE
+)
+_VERSION: Final = re.compile(
+    rb"^sec-websocket-version:[ \t]*13[ \t]*\r?$", re.IGNORECASE | re.MULTILINE
+)
+TLS_BEGINS: Final = b"\x16\x03"
+
+
+@attrs.frozen
+class Refusal:
+    """Why a connection is refused.
+
+    Attributes:
+        reason: for the log.
+        status: HTTP status of the answer; empty if the other side would not understand HTTP.
+        text: message for the other side.
+        headers: further headers of the answer.
+        has_body: whether the text itself is sent, or only its length.
+    """
+
+    reason: str
+    status: str = ""
+    text: str = ""
+    headers: str = "Connection: close\r\n"
+    has_body: bool = True
+
+    @property
+    def answer(self) -> bytes:
+        """The bytes to send to the other side; empty if it gets no answer."""
+        if not self.status:
+            return b""
+        body = self.text.encode() + b"\n"
+        head = (
+            f"HTTP/1.1 {self.status}\r\n{self.headers}Date: {formatdate(usegmt=True)}\r\n"
+            f"Content-Type: text/plain; charset=utf-8\r\nContent-Length: {len(body)}\r\n\r\n"
+        )
+        return head.encode() + (body if self.has_body else b"")
+
+
+_WRONG_PORT: Final = Refusal(
+    "it sent an HTTP request; HTTP is at the port of --http",
+    "426 Upgrade Required",
+    "This port is for clients and nodes of HyperCache, which speak a protocol of their own. HTTP "
+    "is at the port of --http; the node prints it when it starts.",
+    "Upgrade: websocket\r\nConnection: Upgrade, close\r\n",
+)
+_TOO_LONG: Final = Refusal(
+    f"it sent an HTTP request of more than {HEAD_BYTES_MAX} bytes",
+    "431 Request Header Fields Too Large",
+    "This is no request for a websocket.",
+)
+_WEB_PAGE: Final = Refusal(
+    "a web page wants to connect: browsers let any of them do so, and name it in Origin",
+    "403 Forbidden",
+    "No web page may connect here.",
+)
+_WRONG_VERSION: Final = Refusal(
+    "it speaks another version of websockets than 13",
+    "426 Upgrade Required",
+    "This port takes websockets of version 13.",
+    "Upgrade: websocket\r\nConnection: Upgrade, close\r\nSec-WebSocket-Version: 13\r\n",
+)
+_HALF_REQUEST: Final = Refusal(
+    "its request for a websocket is no GET, or lacks Sec-WebSocket-Key",
+    "400 Bad Request",
+    "A request for a websocket is a GET with Sec-WebSocket-Key.",
+)
+WITH_TLS: Final = Refusal(
+    "it speaks TLS, and this port does not: let it connect without, or give this node --tls-cert",
+    "400 Bad Request",  # a TLS client recognises that this is no TLS
+    "This port speaks no TLS.",
+)
+WITHOUT_TLS: Final = Refusal(
+    "it speaks no TLS, and this port does: clients need tls (--tls-ca), other nodes --tls-cert",
+    "503 Service Unavailable",  # clients of every release show the text of this status
+    "This port speaks TLS: connect by https, with `tls` in a Python client, with --tls-ca in a "
+    "command, or with --tls-cert from a node.",
+)
+_NOISE: Final = Refusal("it sent something that is no request for a websocket")
+
+
+def full(text: str) -> Refusal:
+    """The refusal of a connection for which there is no room."""
+    headers = "Connection: close\r\nRetry-After: 1\r\n"
+    return Refusal(text, "503 Service Unavailable", text, headers)
+
+
+def objection(head: bytes) -> Refusal | None:
+    """Why the first bytes of a connection are refused; None if they are valid so far."""
+    if head.startswith(TLS_BEGINS):
+        return WITH_TLS
+    if not _HTTP.match(head) and not TLS_BEGINS.startswith(head):
+        return _NOISE
+    end = _END.search(head)
+    if end is None:
+        return _TOO_LONG if len(head) > HEAD_BYTES_MAX else None
+    if not _UPGRADE.search(head, 0, end.end()):
+        return attrs.evolve(_WRONG_PORT, has_body=not head.startswith(b"HEAD "))
+    if _ORIGIN.search(head, 0, end.end()):
+        return _WEB_PAGE
+    if not _VERSION.search(head, 0, end.end()):
+        return _WRONG_VERSION
+    is_whole = head.startswith(b"GET ") and _KEY.search(head, 0, end.end())
+    return None if is_whole else _HALF_REQUEST
+
+
+async def read_request(stream: "ByteStream") -> bytes | Refusal:
+    """Wait for a request for a websocket. Bytes after the request stay in the stream.
+
+    Returns:
+        The key of the request, or the reason to refuse it.
+
+    Raises:
+        trio.BrokenResourceError: the other side has closed.
+    """
+    head = b""
+    while True:
+        data = await stream.receive_some(HEAD_BYTES_MAX)
+        head += data
+        refusal = objection(head) if head else None
+        if refusal is not None:
+            return refusal
+        end, key = _END.search(head), _KEY.search(head)
+        if end is not None and key is not None:
+            stream.put_back(head[end.end() :])
+            return key[1]
+        if not data:
+            raise trio.BrokenResourceError("closed before it asked for a websocket")
+
+
+def accepting(key: bytes) -> bytes:
+    """The answer that accepts a request for a websocket."""
+    return (
+        b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
+        b"Sec-WebSocket-Accept: %b\r\n\r\n" % accept_of(key)
+    )

@@ -1,0 +1,294 @@
+"""A websocket connection that is read by the task that waits for its next frame.
+
+There is no reader task, queue or lock: `receive` reads from the kernel, decodes frames, and returns
+the first one in the same step of the event loop. Further frames from the same read follow one by
+one, each after a checkpoint that lets other tasks run.
+
+Two limits protect a node: the other end may send `CONTROL_FRAMES_PER_S` pings and pongs a second in
+the long run, and has `REST_WITHIN_S` for the next bytes of a message that it has begun.
+"""
+
+import contextlib
+from collections import deque
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from cluster.errors import ConnectionLost
+from cluster.net.close_codes import CLOSE_NORMAL
+from cluster.net.forking import FORKED, notify_after_fork
+from cluster.net.interface import CLOSE_TIMEOUT_S, BadFrame, Keep
+from cluster.net.websocket.protocol import WebSocketProtocol
+
+if TYPE_CHECKING:
+    from cluster.net.tls.stream import ByteStream
+
+CONTROL_FRAMES_MAX: Final = 1000
+CONTROL_FRAMES_PER_S: Final = 100.0
+"""Most pings and pongs that a connection may receive at once, and per second in the long run."""
+
+REST_WITHIN_S: Final = 30.0
+"""A connection ends if it has begun a message and sends nothing more for this long."""
+
+KEPT_BYTES_MIN: Final = 16 * 1024
+"""Parts of smaller messages are not limited; see `AcceptedConnection.keep`."""
+
+READ_BYTES: Final = 64 * 1024
+LARGE_READ_BYTES: Final = 256 * 1024
+"""Size of the first read, and of a read after a full one. Buffers above 128 KiB cost a system call
+each, and small ones make large frames three times as slow."""
+
+_DROPPED: Final = "dropped by the other side or the network"
+STREAM_ERRORS: Final = (
+    trio.BrokenResourceError,
+    trio.ClosedResourceError,
+    trio.BusyResourceError,
+)
+
+
+class WebSocketConnection:
+    """A `Connection`; see the module.
+
+    Args:
+        stream: carries the bytes.
+        websocket: encodes and decodes them; its opening may still be incomplete.
+        remote: the other end, as `host:port`.
+        frame_bytes_max: largest frame that may be sent.
+    """
+
+    def __init__(
+        self, stream: "ByteStream", websocket: WebSocketProtocol, remote: str, frame_bytes_max: int
+    ) -> None:
+        self._stream: Final = stream
+        self._websocket: Final = websocket
+        self._frame_bytes_max: Final = frame_bytes_max
+        self.remote: Final = remote
+        """The other end, as `host:port`."""
+        self.certificate_names: Final = stream.certificate_names
+        """See `Connection.certificate_names`."""
+        self.keep: Keep | None = None
+        """See `AcceptedConnection.keep`."""
+        self._frames: Final = deque[bytes]()
+        """Frames from the same read as one that was already returned."""
+        self._read_bytes = READ_BYTES
+        self._counted_at = trio.current_time()
+        """When the allowance for pings and pongs was last raised."""
+        self._ended = ""
+        """Why nothing can be sent or received any more; empty while it can."""
+        self._is_closed = False
+        self._sending: Final = trio.Lock()
+        self._receiving = False
+        self._received: trio.Event | None = None
+        """Set when the receiving task has stopped, for another task that wants to close; None
+        without one."""
+        notify_after_fork(self)
+
+    async def open(self) -> None:
+        """Wait until the other end accepts the connection.
+
+        Raises:
+            ConnectionLost: the other end refuses, or the connection broke; the message says why.
+        """
+        websocket, stream = self._websocket, self._stream
+        try:
+            while not websocket.is_open and not websocket.ended:
+                await self._write_outgoing()
+                data = await stream.receive_some(READ_BYTES)
+                if not data:
+                    raise ConnectionLost(
+                        "closed by the other side before the websocket handshake was done"
+                    )
+                self._frames.extend(websocket.receive(data))
+        except STREAM_ERRORS as error:
+            raise ConnectionLost(stream.trouble or str(error)) from None
+        if not websocket.is_open:
+            raise ConnectionLost(websocket.ended)
+
+    # ------------------------------------------------------------------ receiving
+
+    def limit_frames(self, bytes_max: int | None) -> None:
+        """Accepts no larger frames from now on; see `AcceptedConnection.limit_frames`."""
+        self._websocket.frame_bytes_max = bytes_max or self._frame_bytes_max
+
+    async def receive(self) -> bytes:
+        """Waits for the next frame; see `Connection.receive`."""
+        if self._frames:
+            await trio.lowlevel.checkpoint()
+            if self._frames:  # another task may have closed it meanwhile
+                return self._frames.popleft()
+        websocket, stream = self._websocket, self._stream
+        self._receiving = True
+        try:
+            while not (self._ended or websocket.ended):
+                if websocket.has_more:
+                    data = b""
+                elif websocket.is_in_message:
+                    data = await self._receive_rest()
+                else:
+                    data = await stream.receive_some(self._read_bytes)
+                if frames := self._frames_in(data) or await self._go_on():
+                    self._frames.extend(frames)
+                    return self._frames.popleft()
+        except STREAM_ERRORS:
+            if not self._ended:  # else another task closes the connection
+                self._drop(stream.trouble or _DROPPED)
+        finally:
+            self._receiving = False
+            if self._received is not None:
+                self._received.set()
+        raise self._lost()
+
+    def _frames_in(self, data: bytes) -> list[bytes]:
+        """The frames that received bytes complete; without bytes, those that have waited."""
+        websocket = self._websocket
+        if data:
+            self._read_bytes = LARGE_READ_BYTES if len(data) == self._read_bytes else READ_BYTES
+        elif not websocket.has_more:
+            self._ended = self._ended or _DROPPED
+            return []
+        if websocket.control_frames_left < CONTROL_FRAMES_MAX:
+            self._allow_control_frames()
+        frames = websocket.receive(data)
+        if websocket.outgoing:
+            self._write_outgoing_now()
+        return [] if self._ended else frames
+
+    async def _go_on(self) -> list[bytes]:
+        """Receive the rest of a large message once there is room for it; see `_frames_in`."""
+        await trio.lowlevel.checkpoint()  # parts and pings must not block other tasks
+        websocket, frames = self._websocket, list[bytes]()
+        if self.keep is None or websocket.unfinished_bytes < KEPT_BYTES_MIN:
+            return frames
+        async with self.keep(websocket.unfinished_bytes) as kept:
+            while websocket.is_in_message and not (frames or self._ended or websocket.ended):
+                await trio.lowlevel.checkpoint()
+                frames = self._frames_in(b"" if websocket.has_more else await self._receive_rest())
+        if kept.cancelled_caught:
+            self._ended = "its large message took too long, and other clients needed the memory"
+        return frames
+
+    async def _receive_rest(self) -> bytes:
+        """Receive more of a message that has begun; empty if nothing comes in time."""
+        with trio.move_on_after(REST_WITHIN_S):
+            return await self._stream.receive_some(self._read_bytes)
+        self._ended = f"the rest of a message did not come within {REST_WITHIN_S:g} s"
+        return b""
+
+    def _allow_control_frames(self) -> None:
+        websocket, now = self._websocket, trio.current_time()
+        gained = (now - self._counted_at) * CONTROL_FRAMES_PER_S
+        self._counted_at = now
+        websocket.control_frames_left = min(
+            websocket.control_frames_left + gained, CONTROL_FRAMES_MAX
+        )
+
+    # ------------------------------------------------------------------ sending
+
+    async def send(self, frame: bytes) -> None:
+        """Sends a whole frame; see `Connection.send`."""
+        if len(frame) > self._frame_bytes_max:
+            raise ValueError(f"a frame of {len(frame)} bytes, at most {self._frame_bytes_max}")
+        await self._send_all(self._websocket.framed(frame))
+
+    def send_now(self, frame: bytes) -> bool:
+        """Sends a whole frame if that is possible without waiting; see `Connection.send_now`."""
+        websocket = self._websocket
+        if self._ended or websocket.ended or websocket.outgoing:
+            return False
+        if len(frame) > self._frame_bytes_max:
+            return False
+        try:
+            return self._stream.send_now(websocket.framed(frame))
+        except STREAM_ERRORS:
+            return False
+
+    @property
+    def has_unsent(self) -> bool:
+        """Whether accepted bytes are still unsent."""
+        return self._stream.has_unsent and not self._ended
+
+    async def flush(self) -> None:
+        """Waits until all accepted bytes are sent; see `Connection.flush`."""
+        await self._send_all(b"")
+
+    async def _send_all(self, data: bytes) -> None:
+        """Send data after all that waits. A failure or cancellation ends the connection."""
+        try:
+            async with self._sending:
+                if not (self._ended or self._websocket.ended):
+                    self._websocket.outgoing += data
+                    await self._write_outgoing()
+                    return
+        except STREAM_ERRORS as error:
+            self._drop(self._stream.trouble or str(error))
+        except BaseException:
+            self._drop("a send was interrupted")
+            raise
+        raise self._lost()
+
+    async def _write_outgoing(self) -> None:
+        websocket, stream = self._websocket, self._stream
+        while websocket.outgoing or stream.has_unsent:
+            data, websocket.outgoing = websocket.outgoing, bytearray()
+            await stream.send_all(data)
+
+    def _write_outgoing_now(self) -> None:
+        """Send pongs and the like if that needs no waiting, or else with the next frame."""
+        websocket = self._websocket
+        with contextlib.suppress(*STREAM_ERRORS):
+            if self._stream.send_now(websocket.outgoing):
+                websocket.outgoing = bytearray()
+
+    # ------------------------------------------------------------------ the end
+
+    async def aclose(self, reason: str = "", code: int = CLOSE_NORMAL) -> None:
+        """Ends the connection; see `Connection.aclose`."""
+        if self._is_closed:
+            return
+        self._is_closed = True
+        self._ended = self._ended or f"closed here: {reason}"
+        self._frames.clear()
+        with (
+            trio.move_on_after(CLOSE_TIMEOUT_S, shield=True),
+            contextlib.suppress(*STREAM_ERRORS),
+        ):
+            async with self._sending:
+                self._websocket.close(code, reason)
+                await self._write_outgoing()
+            if self._receiving:
+                self._received = trio.Event()
+                self._stream.wake_receiver()
+                await self._received.wait()
+            await self._receive_close()
+        self._stream.close()
+        self._websocket.forget()
+
+    async def _receive_close(self) -> None:
+        """Receive until the other end has closed, too, so that it can read the reason."""
+        websocket, stream = self._websocket, self._stream
+        if websocket.is_broken:
+            await stream.linger()
+        while not websocket.ended:
+            data = b"" if websocket.has_more else await stream.receive_some(LARGE_READ_BYTES)
+            if not data and not websocket.has_more:
+                return
+            websocket.receive(data)
+            await trio.lowlevel.checkpoint()
+
+    def forked(self, in_trio: bool) -> None:  # noqa: ARG002 - see `Inherited`
+        """Ends in a forked process, where its stream has closed the socket; see `forking`."""
+        self._ended = self._ended or FORKED
+        self._is_closed = True
+        self._frames.clear()  # the parent has them, too
+
+    def _drop(self, reason: str) -> None:
+        """End the connection without telling the other end."""
+        self._ended = self._ended or reason
+        self._is_closed = True
+        self._frames.clear()
+        self._stream.close()
+        self._websocket.forget()
+
+    def _lost(self) -> ConnectionLost:
+        kind = BadFrame if self._websocket.is_broken else ConnectionLost
+        return kind(f"connection to {self.remote} ended: {self._ended or self._websocket.ended}")

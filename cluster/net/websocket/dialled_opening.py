@@ -1,0 +1,91 @@
+"""The dialling end of a websocket without I/O: the opening request, then messages.
+
+It is for drivers that own their sockets. `websocket_protocol` handles what follows the opening.
+"""
+
+import base64
+import random
+from collections.abc import Mapping
+from typing import Final
+
+from cluster.net.websocket.frames import BINARY, frame_of, mask_for
+from cluster.net.websocket.protocol import WebSocketProtocol, accept_of
+
+HEAD_BYTES_MAX: Final = 16 * 1024
+"""Longest head of the answer to the opening request."""
+SAID_BYTES_MAX: Final = 200
+"""Longest text that is shown from a node's refusal."""
+
+_DIGITS_MAX: Final = 9
+_HTTP: Final = b"HTTP/1."
+_HEAD_END: Final = b"\r\n\r\n"
+
+
+class ClientWebSocket(WebSocketProtocol):
+    """One connection, from its opening request to its end.
+
+    Args:
+        address: of the node, `host:port`.
+        rng: makes masks. They need not be secret; they keep proxies from taking messages for HTTP.
+        frame_bytes_max: largest message accepted.
+    """
+
+    __slots__ = ("_accept", "_rng")
+
+    def __init__(self, address: str, rng: random.Random, frame_bytes_max: int) -> None:
+        super().__init__(frame_bytes_max)
+        key = base64.b64encode(rng.randbytes(16))
+        self._accept = accept_of(key)
+        self.outgoing += (
+            b"GET / HTTP/1.1\r\nHost: %b\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
+            b"Sec-WebSocket-Key: %b\r\nSec-WebSocket-Version: 13\r\n\r\n" % (address.encode(), key)
+        )
+        self._rng = rng
+
+    def framed(self, message: bytes) -> bytes:
+        """A message as it crosses the wire."""
+        return frame_of(BINARY, message, mask_for(message, self._rng))
+
+    # ---------------------------------------------------------------- inside
+
+    def _open(self, data: bytes) -> int:
+        """Read the answer to the opening request; returns where it ends."""
+        if not _HTTP.startswith(data[: len(_HTTP)]):
+            self.ended = "no websocket there: the answer is no HTTP"
+            return 0
+        end = data.find(_HEAD_END, 0, HEAD_BYTES_MAX)
+        if end < 0:
+            self._needed = len(data) + 1
+            if len(data) >= HEAD_BYTES_MAX:
+                self.ended = "no websocket there: the answer has no end"
+            return 0
+        first, *lines = data[:end].split(b"\r\n")
+        headers = dict(_header(line) for line in lines)
+        body = data[end + len(_HEAD_END) :]
+        status = first.split(b" ")[1:2]
+        if status == [b"101"] and headers.get(b"sec-websocket-accept") == self._accept:
+            self.is_open = True
+        elif status == [b"503"] and len(body) < _size_said(headers):
+            self._needed = len(data) + 1
+            return 0
+        elif status == [b"503"] and body:
+            said = body[:SAID_BYTES_MAX].decode(errors="replace").strip()
+            self.ended = f"refused: {said.removesuffix('.')}"
+        else:
+            code = b"".join(status).decode(errors="replace")
+            self.ended = f"no websocket there: HTTP status {code:.9}; is it the management port?"
+        return end + len(_HEAD_END)
+
+    def _control_frame(self, opcode: int, payload: bytes | bytearray) -> bytes:
+        return frame_of(opcode, payload, self._rng.getrandbits(32))
+
+
+def _size_said(headers: Mapping[bytes, bytes]) -> int:
+    """How many bytes of the body of an answer to wait for."""
+    length = headers.get(b"content-length", b"")
+    return min(int(length[:_DIGITS_MAX]), SAID_BYTES_MAX) if length.isdigit() else 0
+
+
+def _header(line: bytes) -> tuple[bytes, bytes]:
+    name, _, value = line.partition(b":")
+    return name.strip().lower(), value.strip()

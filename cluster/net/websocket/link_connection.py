@@ -1,0 +1,281 @@
+"""The dialling end of a link between nodes: trio-websocket's connection with a faster way to send.
+
+trio-websocket opens the connection, answers pings, closes, and receives. A link sends all the time
+and receives little, and each message costs that library a turn of the event loop and 30 to 150 µs.
+So frames go straight to the stream, between whole writes of trio-websocket. Two more differences:
+
+* a reader task that fails ends its connection, but not the task that uses the connection;
+* a send that was cancelled or failed drops the connection, as half a frame may be on the wire.
+"""
+
+import contextlib
+import random
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Any, Final, cast
+
+import trio
+import trio_websocket
+
+from cluster.errors import ConnectionLost
+from cluster.net.close_codes import CLOSE_NORMAL, CLOSE_TOO_BIG, CLOSE_UNSUPPORTED
+from cluster.net.forking import FORKED, notify_after_fork
+from cluster.net.interface import CLOSE_TIMEOUT_S
+from cluster.net.websocket.connection import STREAM_ERRORS
+from cluster.net.websocket.frames import BINARY, frame_of, mask_for
+from cluster.net.websocket.protocol import REASON_BYTES_MAX
+
+if TYPE_CHECKING:
+    from cluster.net.tls.stream import ByteStream
+
+MESSAGE_QUEUE_FRAMES: Final = 16
+"""Frames that may wait between trio-websocket's reader and `receive`. Beyond it, TCP slows the
+sender."""
+
+RECEIVE_BUFFER_BYTES: Final = 64 * 1024
+
+REASON_SHOWN_BYTES: Final = 200
+RESOURCE: Final = "/"
+
+_ABNORMAL: Final = 1006
+_NO_ROOM: Final = 503
+_MASKS: Final = random.Random()  # noqa: S311 - no secret, but what proxies must not take for HTTP
+
+
+class _Authority(str):
+    """The value of the `Host` header.
+
+    wsproto takes the port for a part of the host name, which may then be too long for its encoding.
+    """
+
+    __slots__ = ()
+
+    def encode(self, encoding: str = "ascii", errors: str = "strict") -> bytes:
+        """The address, unchanged."""
+        del encoding
+        return super().encode("ascii", errors)
+
+
+class _Reader:
+    """trio-websocket's reader task, run so that its failure is recorded instead of raised.
+
+    The task is shielded from cancellation, because a connection cannot be closed cleanly without
+    it. The owner of the connection ends it by `stop`. `first_bytes` is cancelled when the task
+    ends: while a connection is being opened, trio-websocket waits for an event that would then
+        never
+    come.
+    """
+
+    def __init__(self, nursery: trio.Nursery) -> None:
+        self._nursery = nursery
+        self._scope = trio.CancelScope(shield=True)
+        self.opening: Final = trio.CancelScope()
+        self.failure: Exception | None = None
+
+    def as_nursery(self) -> trio.Nursery:
+        """This object as the nursery that trio-websocket expects; it only uses `start_soon`."""
+        return cast("trio.Nursery", self)
+
+    def start_soon(self, read: Callable[[], Awaitable[Any]]) -> None:
+        """Starts the reader task."""
+        self._nursery.start_soon(self._run, read)
+
+    def stop(self) -> None:
+        """Ends the task, whatever it is doing."""
+        self._scope.cancel()
+
+    @trio.lowlevel.enable_ki_protection  # Ctrl-C is for the program, which has no part in this
+    async def _run(self, read: Callable[[], Awaitable[Any]]) -> None:
+        try:
+            with self._scope:
+                await read()
+        except Exception as error:  # noqa: BLE001 - whatever it is, it ends this connection only
+            self.failure = error
+        finally:
+            self.opening.cancel()
+
+
+class _SharedStream(trio.abc.Stream):
+    """The stream for trio-websocket: its writes wait until a frame that is being sent has left."""
+
+    def __init__(self, stream: "ByteStream") -> None:
+        self._stream: Final = stream
+        self.sending: Final = trio.Lock()
+
+    async def send_all(self, data: bytes | bytearray | memoryview) -> None:
+        """Sends all data, after a frame that is being sent."""
+        async with self.sending:
+            await self._stream.send_all(data)
+
+    async def wait_send_all_might_not_block(self) -> None:
+        """Returns at once; trio-websocket never asks."""
+        await trio.lowlevel.checkpoint()
+
+    async def receive_some(self, max_bytes: int | None = None) -> bytes:
+        """See `trio.abc.ReceiveStream`."""
+        return await self._stream.receive_some(max_bytes)
+
+    async def aclose(self) -> None:
+        """Closes it."""
+        await self._stream.aclose()
+
+
+async def open_link(
+    nursery: trio.Nursery, stream: "ByteStream", address: str, frame_bytes_max: int
+) -> "LinkConnection":
+    """Asks the node at the other end of a stream for a websocket.
+
+    Raises:
+        ConnectionLost: the node refuses, or the connection failed; the message says why.
+    """
+    reader, shared = _Reader(nursery), _SharedStream(stream)
+    try:
+        with reader.opening:
+            websocket = await trio_websocket.wrap_client_stream(
+                reader.as_nursery(),
+                cast("trio.SocketStream", shared),
+                _Authority(address),
+                RESOURCE,
+                message_queue_size=MESSAGE_QUEUE_FRAMES,
+                max_message_size=frame_bytes_max,
+                receive_buffer_size=RECEIVE_BUFFER_BYTES,
+            )
+            return LinkConnection(stream, shared, websocket, reader, address, frame_bytes_max)
+    except BaseException:
+        reader.stop()
+        raise
+    raise ConnectionLost(stream.trouble or _why_not_open(reader.failure))
+
+
+class LinkConnection:
+    """A `Connection` over trio-websocket; see the module. Made by `open_link`."""
+
+    def __init__(
+        self,
+        stream: "ByteStream",
+        shared: _SharedStream,
+        websocket: trio_websocket.WebSocketConnection,
+        reader: _Reader,
+        remote: str,
+        frame_bytes_max: int,
+    ) -> None:
+        self._stream: Final = stream
+        self._sending: Final = shared.sending
+        self._websocket: Final = websocket
+        self._reader: Final = reader
+        self.remote: Final = remote
+        """The other end, as `host:port`."""
+        self.certificate_names: Final = stream.certificate_names
+        """See `Connection.certificate_names`."""
+        self._frame_bytes_max: Final = frame_bytes_max
+        self._ended = ""
+        """Why the connection has ended on this side; empty if it has not."""
+        notify_after_fork(self)
+
+    async def send(self, frame: bytes) -> None:
+        """Sends a whole frame; see `Connection.send`."""
+        if len(frame) > self._frame_bytes_max:
+            raise ValueError(f"a frame of {len(frame)} bytes, at most {self._frame_bytes_max}")
+        await self._send_all(_framed(frame))
+
+    def send_now(self, frame: bytes) -> bool:
+        """Sends a whole frame if that is possible without waiting; see `Connection.send_now`."""
+        is_ended = self._ended or self._websocket.closed
+        if is_ended or self._sending.locked() or len(frame) > self._frame_bytes_max:
+            return False
+        try:
+            return self._stream.send_now(_framed(frame))
+        except STREAM_ERRORS:
+            return False
+
+    @property
+    def has_unsent(self) -> bool:
+        """Whether accepted bytes are still unsent."""
+        return not self._ended and self._stream.has_unsent
+
+    async def flush(self) -> None:
+        """Waits until all accepted bytes are sent; see `Connection.flush`."""
+        await self._send_all(b"")
+
+    async def _send_all(self, data: bytes) -> None:
+        try:
+            async with self._sending:
+                if not (self._ended or self._websocket.closed):
+                    await self._stream.send_all(data)
+                    return
+        except STREAM_ERRORS as error:
+            self._drop(self._stream.trouble or str(error))
+        except BaseException:
+            self._drop("a send was interrupted")
+            raise
+        raise self._lost()
+
+    async def receive(self) -> bytes:
+        """Waits for the next frame; see `Connection.receive`."""
+        if self._ended:
+            raise self._lost()
+        try:
+            frame = await self._websocket.get_message()
+        except trio_websocket.ConnectionClosed:
+            raise self._lost() from None
+        if not isinstance(frame, bytes):
+            await self.aclose("frames are binary messages", CLOSE_UNSUPPORTED)
+            raise self._lost()
+        return frame
+
+    async def aclose(self, reason: str = "", code: int = CLOSE_NORMAL) -> None:
+        """Ends the connection; see `Connection.aclose`."""
+        if self._ended:
+            return
+        closed = self._websocket.closed
+        self._ended = self._why_closed() if closed else f"closed here: {reason}"
+        with trio.move_on_after(CLOSE_TIMEOUT_S, shield=True):
+            if closed is not None and closed.code == CLOSE_TOO_BIG:
+                with contextlib.suppress(*STREAM_ERRORS):
+                    await self._stream.linger()  # it may be sending still, and has to read why
+            else:
+                text = reason.encode()[:REASON_BYTES_MAX].decode(errors="ignore")
+                await self._websocket.aclose(code, text)
+        self._stream.close()
+        self._reader.stop()
+
+    def forked(self, in_trio: bool) -> None:
+        """Ends in a forked process, where its stream has closed the socket; see `forking`."""
+        self._ended = self._ended or FORKED
+        if in_trio:
+            self._reader.stop()
+
+    def _drop(self, reason: str) -> None:
+        if not self._ended:
+            self._ended = reason
+            self._stream.close()
+            self._reader.stop()
+
+    def _lost(self) -> ConnectionLost:
+        return ConnectionLost(
+            f"connection to {self.remote} ended: {self._ended or self._why_closed()}"
+        )
+
+    def _why_closed(self) -> str:
+        closed, failure = self._websocket.closed, self._reader.failure
+        if failure is not None:
+            return f"it broke the websocket protocol: {failure!r}"
+        if closed is None or (closed.code == _ABNORMAL and not closed.reason):
+            return "dropped by the other side or the network"
+        name = closed.name.lower().replace("_", " ")
+        return f"{name} ({closed.code})" + (f": {closed.reason}" if closed.reason else "")
+
+
+def _framed(frame: bytes) -> bytes:
+    return frame_of(BINARY, frame, mask_for(frame, _MASKS))
+
+
+def _why_not_open(failure: Exception | None) -> str:
+    """Why the websocket handshake failed."""
+    if isinstance(failure, trio_websocket.ConnectionRejected):
+        said = (failure.body or b"")[:REASON_SHOWN_BYTES].decode(errors="replace").strip()
+        if failure.status_code == _NO_ROOM and said:
+            return f"refused: {said.removesuffix('.')}"
+        return f"no websocket there: HTTP status {failure.status_code}; is it the management port?"
+    if failure is None:
+        return "closed by the other side before the websocket handshake was done"
+    return f"no websocket there: {failure}"

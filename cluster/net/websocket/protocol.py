@@ -1,0 +1,314 @@
+"""One end of a websocket without I/O: decodes received bytes and encodes messages (RFC 6455).
+
+Both ends of client connections use it, and the accepting end of the links between nodes. It
+supports only what they need: binary messages, pings and closing, but no text and no extensions. A
+message takes a few microseconds; a general library takes 30 to 150.
+
+`client_websocket` adds the request that opens a connection. The accepting end starts after that
+request was answered (`first_bytes`).
+"""
+
+import base64
+import hashlib
+import math
+import sys
+from typing import ClassVar, Final
+
+from cluster.net.close_codes import (
+    CLOSE_NORMAL,
+    CLOSE_PROTOCOL_ERROR,
+    CLOSE_REFUSED,
+    CLOSE_TOO_BIG,
+    CLOSE_UNSUPPORTED,
+)
+from cluster.net.websocket.frames import (
+    BINARY,
+    CLOSE,
+    CONTINUED,
+    CONTROL_BYTES_MAX,
+    EIGHT_BYTES,
+    FIN,
+    KEY_BYTES,
+    MASKED,
+    PING,
+    PONG,
+    TEXT,
+    TWO_BYTES,
+    frame_of,
+    masked,
+)
+
+REASON_BYTES_MAX: Final = 120
+"""A close frame carries at most 123 bytes of reason; longer ones are cut."""
+
+FRAMES_AT_ONCE: Final = 100
+"""Most frames that an accepting end decodes from one read before other tasks run: 256 KiB can hold
+40,000 of them."""
+
+PIECES_MAX: Final = 256
+"""Most parts of an incomplete frame that are kept separately: each takes 30 bytes besides its
+content."""
+
+_ACCEPTED_BY: Final = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
+_CODE_BYTES: Final = 2
+_HEAD_BYTES_MIN: Final = 2
+_WHOLE: Final = FIN | BINARY
+"""The first byte of a frame that is a whole message."""
+_SHORT_BYTES: Final = 8
+"""Longest head of a frame with up to 64 KiB."""
+_NO_MASK: Final = bytes(KEY_BYTES)
+
+
+def accept_of(key: bytes) -> bytes:
+    """The value that accepts a request for a websocket with this key."""
+    return base64.b64encode(hashlib.sha1(key + _ACCEPTED_BY).digest())  # noqa: S324 - RFC
+
+
+class WebSocketProtocol:
+    """One end of a connection; see the module.
+
+    Bytes to send are in `outgoing`; the code that sends them empties it.
+
+    Args:
+        frame_bytes_max: largest message accepted.
+
+    Attributes:
+        outgoing: bytes to send now.
+        is_open: whether messages can go both ways.
+        ended: why no more messages come; empty while they may.
+        is_broken: whether it has ended because the other end broke the protocol, and was told so.
+        is_in_message: whether a message is incomplete.
+        has_more: whole frames may wait here; call `receive` without new bytes to get them.
+        control_frames_left: pings and pongs that the other end may still send.
+        frame_bytes_max: largest message accepted.
+    """
+
+    __slots__ = (
+        "_closing", "_held", "_message", "_needed", "_pieces", "control_frames_left", "ended",
+        "frame_bytes_max", "has_more", "is_broken", "is_in_message", "is_open", "outgoing",
+    )  # fmt: skip
+
+    _mask_bit: ClassVar[int] = 0
+    """`MASKED` if frames from the other end must have a mask, else 0."""
+    _frames_at_once: ClassVar[int] = sys.maxsize
+
+    def __init__(self, frame_bytes_max: int) -> None:
+        self.outgoing = bytearray()
+        self.is_open = False
+        self.ended = ""
+        self.is_broken = False
+        self.is_in_message = False
+        self.has_more = False
+        self.control_frames_left = math.inf
+        self.frame_bytes_max = frame_bytes_max
+        self._pieces: list[bytes] = []
+        """The received parts of the next frame."""
+        self._held = 0
+        self._needed = 1
+        """Bytes needed before decoding can continue."""
+        self._message: bytearray | None = None
+        """The received part of a message in several frames; None if none has begun."""
+        self._closing = False
+
+    @property
+    def unfinished_bytes(self) -> int:
+        """The size of an incomplete message; the largest possible one if that is not known yet."""
+        if not self.is_in_message:
+            return 0
+        return self._needed if self._message is None else self.frame_bytes_max
+
+    def forget(self) -> None:
+        """Free the memory of an incomplete message; nothing is received afterwards."""
+        self._pieces, self._held, self._message = [], 0, None
+
+    def framed(self, message: bytes) -> bytes:
+        """A message as it is sent."""
+        return frame_of(BINARY, message, None)
+
+    def close(self, code: int = CLOSE_NORMAL, reason: str = "") -> None:
+        """Write a close frame with a code and a reason; nothing may be sent afterwards."""
+        if not self._closing and self.is_open:
+            text = reason.encode()[:REASON_BYTES_MAX].decode(errors="ignore").encode()
+            self._control(CLOSE, code.to_bytes(_CODE_BYTES, "big") + text)
+        self._closing = True
+
+    def receive(self, data: bytes) -> list[bytes]:
+        """Decode received bytes; returns the messages that are complete now."""
+        if self.ended:
+            return []
+        if self.is_open and not self.is_in_message and (message := self._only_message(data)):
+            return [message]
+        if self._pieces:
+            self._pieces.append(data)
+            self._held += len(data)
+            if self._held < self._needed:
+                if len(self._pieces) > PIECES_MAX:
+                    self._pieces = [b"".join(self._pieces)]
+                return []
+            data = b"".join(self._pieces)
+        self._needed = 1
+        start = 0 if self.is_open else self._open(data)
+        messages: list[bytes] = []
+        if self.is_open:
+            start = self._read(data, start, messages)
+        self._held = len(data) - start
+        self._pieces = [data[start:]] if self._held else []
+        self.is_in_message = self._held > 0 or self._message is not None
+        return messages
+
+    # ---------------------------------------------------------------- inside
+
+    def _open(self, data: bytes) -> int:
+        """Read the opening of the connection; returns where it ends."""
+        raise NotImplementedError
+
+    def _only_message(self, data: bytes) -> bytes | None:
+        """Return the message if the data is one whole frame of up to 64 KiB; else None.
+
+        Nearly always it is. `_read` handles everything else, and every frame with a fault.
+        """
+        size = len(data)
+        if size <= _SHORT_BYTES or data[0] != _WHOLE:
+            return None
+        length, at = data[1] - self._mask_bit, 2
+        if length == TWO_BYTES:
+            length, at = data[2] << 8 | data[3], 4
+        elif length > TWO_BYTES:
+            return None
+        if self._mask_bit:
+            at += KEY_BYTES
+            if data[at - KEY_BYTES : at] != _NO_MASK:
+                return None
+        return data[at:] if at + length == size <= self.frame_bytes_max else None
+
+    def _read(self, data: bytes, start: int, messages: list[bytes]) -> int:
+        """Decode whole frames; returns where the first incomplete one begins."""
+        size, mask_bit = len(data), self._mask_bit
+        self.has_more = False
+        for _ in range(self._frames_at_once):
+            if size - start < _HEAD_BYTES_MIN or self.ended or data[start] not in _FIRST_BYTES:
+                break
+            first, length, at = data[start], data[start + 1] - mask_bit, start + 2
+            if not 0 <= length < TWO_BYTES:
+                at, length = self._long_head(data, start, length)
+                if not at:
+                    break
+            if mask_bit:
+                at += KEY_BYTES
+            end = at + length
+            if end > size:
+                self._needed = end - start
+                break
+            payload: bytes | bytearray = data[at:end]
+            if mask_bit and (key := data[at - KEY_BYTES : at]) != _NO_MASK:
+                payload = masked(payload, key)
+            start = end
+            if first == FIN | BINARY and self._message is None:
+                messages.append(bytes(payload))
+            else:
+                self._take(first, payload, messages)
+        else:
+            self.has_more = True
+        if start < size and not self.ended and data[start] not in _FIRST_BYTES:
+            self._fail_frame(data[start])  # even if the frame is incomplete
+        return start
+
+    def _long_head(self, data: bytes, start: int, length: int) -> tuple[int, int]:
+        """Decode the length of a frame of 126 bytes or more.
+
+        Returns:
+            Where its head ends, not counting a mask, and its length; two zeros if the head is
+            incomplete or invalid.
+        """
+        if not 0 <= length <= EIGHT_BYTES:
+            self._fail(CLOSE_PROTOCOL_ERROR, "frames of clients have a mask, and no others")
+            return 0, 0
+        at = start + (4 if length == TWO_BYTES else 10)
+        if at > len(data):
+            return 0, 0
+        length = int.from_bytes(data[start + 2 : at], "big")
+        if length > self.frame_bytes_max:
+            self._fail_size(length)
+            return 0, 0
+        return at, length
+
+    def _take(self, first: int, payload: bytes | bytearray, messages: list[bytes]) -> None:
+        """Handle a frame that is not a whole message."""
+        opcode = first & ~FIN
+        if opcode >= CLOSE:
+            self._take_control(first, payload)
+        elif opcode == TEXT:
+            self._fail(CLOSE_UNSUPPORTED, "frames are binary messages")
+        elif opcode == (BINARY if self._message is None else CONTINUED):
+            message = self._message = self._message or bytearray()
+            message += payload
+            if len(message) > self.frame_bytes_max:
+                self._fail_size(len(message))
+            elif first & FIN:
+                messages.append(bytes(message))
+                self._message = None
+        else:
+            self._fail_frame(first)
+
+    def _take_control(self, first: int, payload: bytes | bytearray) -> None:
+        if len(payload) > CONTROL_BYTES_MAX:
+            self._fail_frame(first)
+            return
+        if first == FIN | CLOSE:
+            if len(payload) == 1:
+                self._fail(CLOSE_PROTOCOL_ERROR, "half a code in a close frame")
+                return
+            self.ended = _reason_of(payload)
+            self.close()
+            return
+        self.control_frames_left -= 1
+        if self.control_frames_left < 0:
+            self._fail(CLOSE_REFUSED, "too many pings and pongs per second")
+        elif first == FIN | PING:  # unrequested pongs are allowed
+            self._control(PONG, payload)
+
+    def _fail_frame(self, first: int) -> None:
+        self._fail(CLOSE_PROTOCOL_ERROR, f"a frame that begins with {first:#04x}")
+
+    def _fail_size(self, size: int) -> None:
+        most = self.frame_bytes_max
+        self._fail(CLOSE_TOO_BIG, f"a message of {size} bytes, at most {most} bytes are taken")
+
+    def _fail(self, code: int, what: str) -> None:
+        self.close(code, what)
+        self.is_broken = True
+        self.ended = f"it broke the websocket protocol ({code}): {what}"
+
+    def _control(self, opcode: int, payload: bytes | bytearray) -> None:
+        if not self._closing:
+            self.outgoing += self._control_frame(opcode, payload)
+
+    def _control_frame(self, opcode: int, payload: bytes | bytearray) -> bytes:
+        return frame_of(opcode, payload, None)
+
+
+class ServerWebSocket(WebSocketProtocol):
+    """The accepting end, after the request for a websocket was answered."""
+
+    __slots__ = ()
+
+    _mask_bit = MASKED
+    _frames_at_once = FRAMES_AT_ONCE
+
+    def __init__(self, frame_bytes_max: int, control_frames_max: int) -> None:
+        super().__init__(frame_bytes_max)
+        self.is_open = True
+        self.control_frames_left = control_frames_max
+
+
+_CONTROL: Final = frozenset((FIN | CLOSE, FIN | PING, FIN | PONG))
+_DATA: Final = frozenset((CONTINUED, TEXT, BINARY))
+_FIRST_BYTES: Final = _CONTROL | _DATA | {FIN | opcode for opcode in _DATA}
+"""Valid first bytes of a frame."""
+
+
+def _reason_of(payload: bytes | bytearray) -> str:
+    """Why the other end has closed."""
+    code = int.from_bytes(payload[:_CODE_BYTES], "big") if payload else CLOSE_NORMAL
+    said = payload[_CODE_BYTES:].decode(errors="replace")
+    return f"closed by the other side ({code})" + (f": {said}" if said else "")

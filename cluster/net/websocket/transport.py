@@ -1,0 +1,219 @@
+"""The real network: each frame is one binary websocket message.
+
+Long-lived connections need more than that. On both sides, opening has a deadline, and opening
+connections count against a limit. A send that was cancelled or failed drops the connection, as half
+a frame may be on the wire. Compression is not negotiated. Pings do not show that a node works:
+probes are messages.
+
+This module is the dialling side. The accepting side, which clients never load, is
+`websocket_listener`. Nodes dial each other by `LinkTransport`, over trio-websocket.
+"""
+
+import random
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+from functools import cached_property
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from cluster.errors import ConnectionLost
+from cluster.net.addresses import parse_address
+from cluster.net.interface import (
+    DEFAULT_LIMITS,
+    Connection,
+    ConnectionLimits,
+    Handler,
+    OnError,
+)
+from cluster.net.nurseries import plain_nursery
+from cluster.net.tcp.bind import reason_of
+from cluster.net.tcp.dns_waiting import wait_resolvable
+from cluster.net.tcp.stream import TcpStream, take_over
+from cluster.net.websocket.connection import WebSocketConnection
+from cluster.net.websocket.dialled_opening import ClientWebSocket
+
+if TYPE_CHECKING:
+    from cluster.core.telemetry.metrics import Counter
+    from cluster.net.tls.certificates import Certificates
+    from cluster.net.tls.plain_connections import PlainConnections
+    from cluster.net.tls.stream import ByteStream
+    from cluster.net.tls.trust import Trust
+    from cluster.net.websocket.listener import WebSocketListener
+
+_MASKS: Final = random.Random()  # noqa: S311 - no secret, but what proxies must not take for HTTP
+
+
+class WebSocketTransport:
+    """Dials and serves websocket connections."""
+
+    def __init__(
+        self,
+        limits: ConnectionLimits = DEFAULT_LIMITS,
+        *,
+        on_error: OnError | None = None,
+        trust: "Trust | None" = None,
+        certificates: "Certificates | None" = None,
+    ) -> None:
+        """Prepares the transport; opens nothing yet.
+
+        Args:
+            limits: of connections and frames.
+            on_error: called with the reason when an accepted connection has ended by an error.
+            trust: TLS for dialled connections; None dials without TLS.
+            certificates: TLS for accepted connections; None accepts them without TLS.
+        """
+        self._limits = limits
+        self._on_error = on_error
+        self._trust = trust
+        self._certificates = certificates
+
+    # ----------------------------------------------------------------------- serving
+
+    @cached_property
+    def _listener(self) -> "WebSocketListener":
+        from cluster.net.websocket.listener import (  # noqa: PLC0415 - clients never need it
+            WebSocketListener,
+        )
+
+        return WebSocketListener(self._limits, self._on_error, self._certificates)
+
+    @property
+    def turned_away(self) -> "Mapping[str, Counter]":
+        """Counters of connections that failed to open; see `Transport.turned_away`."""
+        return self._listener.turned_away
+
+    async def serve(
+        self,
+        address: str,
+        handler: Handler,
+        *,
+        task_status: trio.TaskStatus[str] = trio.TASK_STATUS_IGNORED,
+    ) -> None:
+        """Accepts connections until cancelled; see `Transport.serve`."""
+        await self._listener.serve(address, handler, task_status=task_status)
+
+    # ----------------------------------------------------------------------- dialling
+
+    @asynccontextmanager
+    async def dial(self, address: str, *, timeout_s: float) -> AsyncIterator[Connection]:
+        """Opens a connection; see `Transport.dial`."""
+        async with plain_nursery() as nursery:
+            connection = await self._connect(nursery, address, timeout_s)
+            try:
+                yield connection
+            finally:
+                await connection.aclose()
+
+    async def _connect(self, nursery: trio.Nursery, address: str, timeout_s: float) -> Connection:
+        with trio.move_on_after(timeout_s):
+            tcp = await _open_stream(address)
+            plain = None if self._certificates is None else self._certificates.plain
+            try:
+                return await self._open(nursery, tcp, address, self._trust)
+            except ConnectionLost as lost:
+                if plain is None:
+                    raise
+                return await self._open_plainly(nursery, address, plain, str(lost))
+        raise ConnectionLost(f"cannot connect to {address}: no answer within {timeout_s:g} s")
+
+    async def _open(
+        self, nursery: trio.Nursery, tcp: TcpStream, address: str, trust: "Trust | None"
+    ) -> Connection:
+        try:
+            stream = tcp if trust is None else await _encrypted(tcp, trust, address)
+            try:
+                return await self._open_websocket(nursery, stream, address)
+            except ConnectionLost as error:
+                raise ConnectionLost(f"cannot connect to {address}: {error}") from None
+        except BaseException:
+            tcp.close()
+            raise
+
+    async def _open_plainly(
+        self, nursery: trio.Nursery, address: str, plain: "PlainConnections", why: str
+    ) -> Connection:
+        """Connect without TLS while a cluster changes to it.
+
+        An attacker on the network can force this, but can read such a cluster anyway. If one of the
+        two sides insists on TLS, nothing is sent without it.
+
+        Args:
+            nursery: for tasks of the connection.
+            address: the node to dial.
+            plain: registers the connection.
+            why: the error of the attempt with TLS.
+        """
+        tcp = await _open_stream(address)
+        try:
+            connection = await self._open(nursery, tcp, address, None)
+        except ConnectionLost:
+            raise ConnectionLost(why) from None  # the other side insists on TLS, too
+        plain.add_dialled(tcp, address, why.removeprefix(f"cannot connect to {address}: "))
+        return connection
+
+    async def _open_websocket(
+        self,
+        nursery: trio.Nursery,  # noqa: ARG002 - `LinkTransport` has tasks in it
+        stream: "ByteStream",
+        address: str,
+    ) -> Connection:
+        """Asks for a websocket. Raises `ConnectionLost` without the address."""
+        size = self._limits.frame_bytes_max
+        websocket = ClientWebSocket(address, _MASKS, size)
+        connection = WebSocketConnection(stream, websocket, address, size)
+        await connection.open()
+        return connection
+
+
+class LinkTransport(WebSocketTransport):
+    """The transport of a node, which uses trio-websocket for its links to other nodes."""
+
+    async def _open_websocket(
+        self, nursery: trio.Nursery, stream: "ByteStream", address: str
+    ) -> Connection:
+        from cluster.net.websocket.link_connection import open_link  # noqa: PLC0415 - clients never need it
+
+        return await open_link(nursery, stream, address, self._limits.frame_bytes_max)
+
+
+async def _open_stream(address: str) -> TcpStream:
+    try:
+        return await take_over(_open_plain_stream(*parse_address(address)))
+    except ValueError as error:
+        raise ConnectionLost(f"cannot connect: {error}") from None
+    except trio.ClosedResourceError as error:
+        raise ConnectionLost(f"cannot connect to {address}: {error}") from None
+    except OSError as error:
+        raise ConnectionLost(f"cannot connect to {address}: {_why(error)}") from error
+
+
+async def _open_plain_stream(host: str, port: int) -> trio.SocketStream:
+    await wait_resolvable(host)
+    return await trio.open_tcp_stream(host, port)
+
+
+async def _encrypted(tcp: TcpStream, trust: "Trust", address: str) -> "ByteStream":
+    from cluster.net.tls.session import TlsFailed  # noqa: PLC0415 - most clients are on plain ones
+    from cluster.net.tls.stream import encrypted  # noqa: PLC0415
+
+    try:
+        host, _ = parse_address(address)
+        return await encrypted(tcp, trust.context_for(address), host)
+    except (TlsFailed, trio.BrokenResourceError) as error:
+        raise ConnectionLost(f"cannot connect to {address}: {error}") from None
+
+
+def _why(error: OSError) -> str:
+    """The reasons of a failed dial: one for each address that was tried, without repeats."""
+    cause = error.__cause__
+    causes: tuple[BaseException, ...] = (error,)
+    if isinstance(cause, BaseExceptionGroup):
+        causes = cause.exceptions
+    elif isinstance(cause, OSError):
+        causes = (cause,)
+    return "; ".join(dict.fromkeys(map(_reason, causes))).lower()
+
+
+def _reason(error: BaseException) -> str:
+    return reason_of(error) if isinstance(error, OSError) else str(error)

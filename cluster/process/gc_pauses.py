@@ -1,0 +1,61 @@
+"""The garbage collector of a node process: which objects it skips, and how long it pauses the node.
+
+Records are bytes in plain dicts, which the collector does not track; it has to visit only the
+requests under way and the trace in memory. Objects that exist before the node starts, or that it
+creates until it serves, live as long as the process. They are frozen, so that no full collection
+visits them again: the first one would take 12 ms while clients wait.
+
+This concerns the process. Simulated nodes share one, and do not use this module.
+"""
+
+import contextlib
+import gc
+import time
+from collections.abc import Iterator
+from typing import Any, Final
+
+from cluster.core.telemetry.metrics import Registry
+
+PAUSE_MAX: Final = "hypercache_dist_gc_pause_max_seconds"
+
+YOUNG_MAX: Final = 150
+"""New objects after which a young collection runs; the whole node waits for it. On a node with
+little to do, the objects have left the processor's caches by then: Python's default of 700 took up
+to 6 ms. The total number of visited objects stays the same."""
+
+
+def leave_alone() -> None:
+    """Collect garbage now, and exclude all remaining objects from later collections."""
+    gc.collect()
+    gc.freeze()
+    # The next full collection waits until there are a quarter more objects than the last one found,
+    # even if those are frozen since. Without this second call, it would have very many to visit.
+    gc.collect()
+
+
+@contextlib.contextmanager
+def collector_watched(registry: Registry) -> Iterator[None]:
+    """Exclude existing objects from collections, and record the longest one in the block."""
+    longest = registry.gauge(
+        PAUSE_MAX, "The longest collection of garbage so far; everything waits meanwhile."
+    ).labels()
+    began_s = 0.0
+
+    def note(phase: str, _: dict[str, Any]) -> None:
+        nonlocal began_s
+        # Not the environment's clock: this may run in any thread, and only measures a duration.
+        now_s = time.perf_counter()
+        if phase == "start":
+            began_s = now_s
+        elif now_s - began_s > longest.value:
+            longest.set(now_s - began_s)
+
+    leave_alone()
+    before, *others = gc.get_threshold()
+    gc.set_threshold(min(before, YOUNG_MAX), *others)
+    gc.callbacks.append(note)
+    try:
+        yield
+    finally:
+        gc.callbacks.remove(note)
+        gc.set_threshold(before, *others)

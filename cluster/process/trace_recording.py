@@ -1,0 +1,89 @@
+"""Writes the trace of a node's actors: to a file while it runs, and as log lines after a crash.
+
+The trace itself, its file format and the program that reads the files belong to `actors`.
+"""
+
+import errno
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Final
+
+import trio
+from loguru import logger
+
+from actors import CrashReport
+from actors.tracing import TraceLog, TraceWriter, line_of
+from cluster.core.telemetry.metrics import Counter, Registry
+from cluster.errors import NodeFailed
+
+LAST_LINES_MAX: Final = 20
+"""Lines of the flight recorder that are logged with a crash."""
+
+
+TRACE_FAILURES: Final = "hypercache_dist_trace_failures_total"
+
+_FULL: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+
+
+@asynccontextmanager
+async def recording(
+    path: str | None, trace: TraceLog, sample: float, registry: Registry, *, threads: bool
+) -> AsyncIterator[None]:
+    """Write the trace to a file while the block runs, including the orderly stop of its actors.
+
+    Args:
+        path: the file, created or overwritten; None: no trace is written.
+        trace: the trace of the actors that run in the block.
+        sample: part of the chains to write, 0 to 1.
+        registry: counts failures to write the file. The block continues after them.
+        threads: whether to write in a thread, so that a slow disk blocks no actor; not under
+            virtual time.
+
+    Raises:
+        NodeFailed: the file cannot be created.
+    """
+    if path is None:
+        yield
+        return
+    failures = registry.counter(
+        TRACE_FAILURES, "Times that tracing ended because its file could not be written."
+    ).labels()
+    writer = TraceWriter(path, trace, sample=sample, threads=threads)
+    failure: Exception | None = None
+    async with trio.open_nursery() as nursery:
+        # A cancel from outside starts an orderly stop, which must still be written.
+        scope = trio.CancelScope(shield=True)
+        try:
+            await nursery.start(_write, writer, scope, failures)
+            yield
+        except Exception as error:  # noqa: BLE001 - raised below, where no nursery wraps it
+            failure = error
+        finally:
+            scope.cancel("its actors have ended")
+    if failure is not None:
+        raise failure
+
+
+async def _write(
+    writer: TraceWriter,
+    scope: trio.CancelScope,
+    failures: Counter,
+    *,
+    task_status: trio.TaskStatus[None],
+) -> None:
+    with scope:
+        try:
+            await writer.run(task_status=task_status)
+        except OSError as error:
+            if error.errno not in _FULL:
+                raise NodeFailed(f"--trace: cannot write {writer.path}: {error.strerror}") from None
+            logger.error("there is no trace in {}: {}", writer.path, error.strerror)
+            task_status.started()
+            failures.add()
+        if writer.failed:
+            failures.add()
+
+
+def last_lines(report: CrashReport, trace: TraceLog) -> str:
+    """Return the last trace records of a crashed actor, one per line, oldest first."""
+    return "\n".join(line_of(record, trace) for record in report.records[-LAST_LINES_MAX:])

@@ -1,0 +1,65 @@
+"""The effect of bad clients on others: which figures are measured, and that those clients
+misbehave.
+"""
+
+import pytest
+import trio
+
+from cluster.bench.load.rude_clients import BEHAVIOURS, REQUESTS, Crowd, frames
+from cluster.bench.main import job_of, make_parser
+from cluster.bench.measurements import isolation
+from cluster.bench.measurements.isolation import CROWDS, IsolationPlan, rude_clients, run_isolation
+from cluster.net.websocket.transport import WebSocketTransport
+from cluster.wire.codec import Codec
+
+
+def test_a_plan_has_a_step_for_each_crowd():
+    do, plan = job_of(make_parser().parse_args(["--isolation", "--seconds", "2"]))
+    assert do is run_isolation
+    assert plan == IsolationPlan(seconds=2.0)
+    assert plan.steps == len(CROWDS) + 3
+    assert {kind for kind, _, _ in CROWDS} < set(BEHAVIOURS)
+
+
+def test_frames_ask_for_much_and_have_time_left_whenever_they_are_sent():
+    for frame in frames():
+        read = Codec().decode(frame, now=1000.0).messages
+        assert len(read) == REQUESTS
+        assert {round(each.deadline - 1000.0, 3) for each in read} == {2.0}
+
+
+async def test_who_is_turned_away_comes_back():
+    came, enough = [], trio.Event()
+
+    async def handle(connection):
+        came.append(connection.remote)
+        if len(came) == 3:
+            enough.set()
+
+    with trio.fail_after(60):
+        async with trio.open_nursery() as nursery:
+            address = await nursery.start(WebSocketTransport().serve, "127.0.0.1:0", handle)
+            crowd = Crowd("idle", None)
+            await nursery.start(crowd.run, address)
+            await enough.wait()
+            nursery.cancel_scope.cancel()
+    assert crowd.counts.ended >= 2
+    assert crowd.counts.requests == 0
+
+
+@pytest.mark.process
+async def test_clients_that_say_nothing_are_a_process_that_ends_with_its_block(monkeypatch):
+    monkeypatch.setattr(isolation, "give_way", lambda _: None)  # other tests would leave it nothing
+    came = trio.Event()
+
+    async def handle(_connection):
+        came.set()
+        await trio.sleep_forever()
+
+    with trio.fail_after(60):
+        async with trio.open_nursery() as nursery:
+            address = await nursery.start(WebSocketTransport().serve, "127.0.0.1:0", handle)
+            async with rude_clients("idle", [address], 1) as rude:
+                await came.wait()
+                assert await rude.requests() == 0
+            nursery.cancel_scope.cancel()

@@ -1,0 +1,234 @@
+"""Keys with operations of all levels, and numbers that are set, deleted and incremented."""
+
+import random
+
+import attrs
+import pytest
+
+from chaos.checkers.key_history import CLOCK_ERROR_S
+from chaos.checkers.linearizable import linearizability
+from chaos.history.counter_values import COUNT_SPAN
+from chaos.history.violation import LINEARIZABLE
+from tests.chaos.checkers.kit.histories import Maker, numbers
+from tests.chaos.checkers.kit.mixed_store import MIX, TEXTS, MixedStore
+from tests.chaos.checkers.linearizable.test_linearizability import linearizable
+
+HISTORIES = 4000
+ONE, TWO = str(COUNT_SPAN), str(2 * COUNT_SPAN)
+
+
+def check(make):
+    return linearizability.check(make.ordered())
+
+
+def counting_operations(rng, *, ttls):
+    """Return a few operations of level LINEARIZABLE on a number, with random answers."""
+    count = rng.randrange(2, 7)
+    certain = rng.choice((1, 3))
+    make = Maker(level="LINEARIZABLE")
+    sums = [None, "1", "2"]
+    for number in range(count):
+        invoke_s = rng.randrange(3 * count)
+        at = (invoke_s, invoke_s + 1 + rng.randrange(count))
+        kind = rng.choice(("set", "delete", "add", "get", "get", "incr", "incr", "incr"))
+        is_ok = rng.random() < certain / (certain + 1)
+        if kind in ("set", "add"):
+            value = str((number + 1) * COUNT_SPAN)
+            sums += [value, str(int(value) + 1)]
+            how = {"applied": rng.random() < 0.7} if is_ok and kind == "add" else {}
+            how["ttl_s"] = rng.choice((None, None, 1, 5)) if ttls else None
+            make.add(kind, "c1", at, value=value, outcome="ok" if is_ok else "unknown", **how)
+        elif kind == "delete":
+            make.delete("c1", at, outcome="ok" if is_ok else "unknown")
+        elif kind == "get":
+            make.get("c1", rng.choice(sums), at)
+        else:
+            make.incr("c1", int(rng.choice(sums) or 0) + 1 if is_ok else None, at)
+    return make.ordered()
+
+
+@pytest.mark.swarm
+@pytest.mark.parametrize("ttls", [False, True])
+def test_agrees_with_trying_all_orders_of_what_is_set_and_counted(ttls):
+    rng = random.Random(1)
+    bad = 0
+    for _ in range(HISTORIES):
+        operations = counting_operations(rng, ttls=ttls)
+        ends = {
+            str(int(one.value) + count): one.invoke_s + one.ttl_s - CLOCK_ERROR_S
+            for one in operations
+            for count in range(7)
+            if one.ttl_s
+        }
+        expected = linearizable(operations, ends)
+        found = linearizability.check(operations)
+        assert (not found) == expected, "\n".join(map(str, [*operations, *found]))
+        bad += not expected
+    assert HISTORIES / 20 < bad < HISTORIES * 19 / 20
+
+
+@pytest.mark.parametrize("mix", [MIX, TEXTS], ids=["numbers", "texts"])
+@pytest.mark.parametrize(("count", "histories"), [(8, 500), (60, 100), (1500, 3)])
+def test_what_a_store_answers_holds(mix, count, histories):
+    for seed in range(histories):
+        operations = MixedStore(random.Random(seed), mix=mix).history(count)
+        assert linearizability.check(operations) == [], seed
+
+
+def test_an_answer_that_is_wrong_is_mostly_found():
+    found = wrong = 0
+    for seed in range(80):
+        rng = random.Random(seed)
+        operations = MixedStore(rng, mix=MIX).history(60)
+        sums = [at for at, one in enumerate(operations) if one.action == "incr" and one.value]
+        if sums:
+            at = rng.choice(sums)
+            value = str(int(operations[at].value) + rng.choice((-1, 1, COUNT_SPAN)))
+            operations[at] = attrs.evolve(operations[at], value=value)
+            wrong += 1
+            found += bool(linearizability.check(operations))
+    assert found > 0.9 * wrong > 50
+
+
+# ---------------------------------------------------------------- one after the other
+
+
+def test_an_add_that_succeeds_though_a_set_was_answered_before():
+    make = Maker()
+    make.set("c1", "a", (0, 1), "1")
+    make.add("add", "c2", (2, 3), level="LINEARIZABLE", value="b", applied=True)
+    (violation,) = check(make)
+    assert violation.property == LINEARIZABLE
+    assert numbers(violation) == [1, 2]
+
+
+def test_an_acknowledged_set_that_an_increment_does_not_see():
+    make = Maker()
+    make.set("c1", ONE, (0, 1), "1")
+    make.incr("c2", 1, (2, 3), level="LINEARIZABLE")
+    (violation,) = check(make)
+    assert numbers(violation) == [1, 2]
+    assert "made it 1" in violation.text
+
+
+def test_a_counter_begins_anew_after_a_delete_or_its_end():
+    make = Maker(level="LINEARIZABLE")
+    make.incr("c1", 1, (0, 1))
+    make.incr("c1", 2, (2, 3))
+    make.delete("c1", (4, 5), level="QUORUM")
+    make.incr("c1", 1, (6, 7))
+    make.set("c1", ONE, (8, 9), level="QUORUM", ttl_s=10)
+    make.incr("c1", COUNT_SPAN + 1, (10, 11))
+    make.incr("c1", 1, (20, 21))
+    assert check(make) == []
+    make.incr("c1", 1, (22, 23))
+    assert numbers(*check(make))[-1] == 8
+
+
+def test_a_set_that_is_done_twice_and_counted_from_twice():
+    make = Maker()
+    make.set("c1", ONE, (0, 9), "5")
+    make.incr("c2", COUNT_SPAN + 1, (1, 2), level="LINEARIZABLE")
+    make.incr("c3", COUNT_SPAN + 1, (10, 11), level="LINEARIZABLE")
+    assert check(make)
+
+
+def test_an_unknown_increment_counts_once_whatever_was_set_before():
+    make = Maker(level="LINEARIZABLE")
+    make.incr("c1", None, (0, 1))
+    make.set("c1", ONE, (2, 3), level="QUORUM")
+    make.get("c2", str(COUNT_SPAN + 1), (4, 5))
+    assert check(make) == []
+    make.set("c1", TWO, (6, 7), level="QUORUM")
+    make.get("c2", str(2 * COUNT_SPAN + 1), (8, 9))
+    assert check(make)
+
+
+def test_several_unknown_increments_count_after_many_that_were_answered():
+    make = Maker(level="LINEARIZABLE")
+    make.set("c1", ONE, (0, 1), level="QUORUM")
+    make.incr("c2", None, (2, 3))
+    make.incr("c3", None, (2, 3))
+    for count in range(1, 6):
+        make.incr("c1", COUNT_SPAN + count, (2 * count + 2, 2 * count + 3))
+    make.get("c1", str(COUNT_SPAN + 7), (20, 21))
+    assert check(make) == []
+    make.get("c1", str(COUNT_SPAN + 8), (22, 23))
+    assert check(make)
+
+
+# ---------------------------------------------------------------- what QUORUM allows
+
+
+def test_a_write_is_seen_before_and_again_after_another_one_that_overlaps_it():
+    make = Maker()
+    make.set("c1", "a", (0, 9), "3")
+    make.set("c2", "b", (1, 5), "2")
+    make.get("c3", "a", (2, 3), "1")
+    make.get("c3", "b", (6, 7), "2", level="LINEARIZABLE")
+    make.get("c3", "a", (10, 11), "3")
+    assert check(make) == []
+    make.get("c3", "b", (12, 13), "2")
+    assert check(make)
+
+
+def test_nothing_of_a_write_is_seen_again_that_no_ordinary_one_overlaps():
+    make = Maker()
+    make.set("c1", "a", (0, 9), "3")
+    make.set("c2", "b", (1, 5), "2", level="LINEARIZABLE")
+    make.get("c3", "a", (2, 3), "1")
+    make.get("c3", "b", (6, 7), "2")
+    make.get("c3", "a", (10, 11), "3")
+    assert check(make)
+
+
+def test_a_delete_counts_again_only_while_it_is_under_way():
+    make = Maker(level="LINEARIZABLE")
+    make.delete("c1", (0, 5), "3", level="QUORUM")
+    make.set("c2", "a", (1, 4), "2", level="QUORUM")
+    make.add("add", "c3", (2, 3), value="b", applied=True)
+    make.add("add", "c3", (6, 7), value="c", applied=True)
+    assert check(make) == []
+    make.add("add", "c3", (8, 9), value="d", applied=True)
+    assert check(make)
+
+
+def test_what_was_written_at_one_may_be_lost_to_an_atomic_operation():
+    make = Maker(level="LINEARIZABLE")
+    make.set("c1", ONE, (0, 1), "1", level="ONE")
+    make.incr("c2", 1, (2, 3))
+    assert check(make) == []
+    make.get("c2", ONE, (4, 5), "9")
+    assert check(make) == [], "it was brought to the others later"
+    make.incr("c2", 2, (6, 7))
+    assert check(make)
+
+
+def test_who_names_a_value_by_its_version_misses_it_once_an_expire_has_touched_it():
+    make = Maker(level="LINEARIZABLE")
+    make.set("c1", "a", (0, 1), "1")
+    how = {"level": "LINEARIZABLE", "value": "b", "expected": "a", "applied": False}
+    make.add("replace", "c2", (4, 5), expected_stamp="1", **how)
+    assert check(make)
+    make.add("expire", "c2", (2, 3), ttl_s=99.0, found=True, level="QUORUM")
+    assert check(make) == []
+
+
+def test_a_value_near_its_end_is_gone_for_one_and_there_for_the_next():
+    make = Maker(level="LINEARIZABLE")
+    make.set("c1", "a", (0, 0.1), ttl_s=1.0)
+    make.get("c2", None, (0.95, 0.96))
+    make.get("c3", "a", (0.97, 0.98))
+    assert check(make) == []
+    make.get("c3", None, (0.5, 0.6))
+    assert check(make)
+
+
+def test_an_unknown_set_that_has_ended_explains_that_nothing_is_there():
+    make = Maker(level="LINEARIZABLE")
+    make.set("c1", "a", (0, 1))
+    make.set("c1", "b", (2, 3), outcome="unknown")
+    make.get("c2", None, (9, 10))
+    assert check(make)
+    make.set("c1", "c", (4, 5), outcome="unknown", ttl_s=1.0)
+    assert check(make) == []

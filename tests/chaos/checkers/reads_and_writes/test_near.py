@@ -1,0 +1,67 @@
+"""Reads that a client serves from its own memory, in hand-made histories."""
+
+import pytest
+
+from chaos.checkers.promises import check_history
+from chaos.checkers.reads_and_writes import near
+from chaos.history.operations import History
+from chaos.history.violation import NEAR_READS
+from tests.chaos.checkers.kit.histories import Maker, found_by, kinds, numbers
+
+
+def check(make):
+    return found_by(near, make.ordered())
+
+
+@pytest.fixture
+def make():
+    return Maker()
+
+
+def test_it_may_be_as_old_as_its_lease_and_no_older(make):
+    make.set("c1", "old", (0, 1), "10")
+    make.set("c1", "new", (2, 3), "20")
+    make.get("c2", "old", (7.9, 8), near_s=5.0)
+    assert check(make) == []
+    make.get("c3", "old", (8.1, 8.2), near_s=5.0)
+    (violation,) = check(make)
+    assert violation.property == NEAR_READS
+    assert numbers(violation) == [1, 2, 4]
+
+
+def test_a_deleted_key_may_be_there_for_a_lease(make):
+    make.set("c1", "old", (0, 1), "10")
+    make.delete("c1", (2, 3), "20")
+    make.get("c2", "old", (7.9, 8), near_s=5.0)
+    assert check(make) == []
+    make.get("c3", "old", (8.1, 8.2), near_s=5.0)
+    assert NEAR_READS in kinds(check(make))
+
+
+def test_it_is_not_older_than_what_its_session_wrote_or_saw(make):
+    make.set("c1", "old", (0, 1), "10")
+    make.set("c2", "new", (2, 3), "20")
+    make.get("c3", "new", (4, 5), "20", near_s=5.0)
+    make.get("c1", "old", (4, 5), near_s=5.0)
+    assert check(make) == []
+    make.get("c2", "old", (6, 7), near_s=5.0)
+    make.get("c3", "old", (6, 7), near_s=5.0)
+    assert kinds(check(make)) == [NEAR_READS, NEAR_READS]
+
+
+def test_others_are_not_held_to_what_it_has_shown(make):
+    make.set("c1", "old", (0, 1), "10")
+    make.set("c1", "new", (2, 3), "20")
+    make.get("c2", "new", (4, 5), "20")
+    make.get("c3", "old", (6, 7), near_s=5.0)
+    make.get("c4", "new", (8, 9), "20")
+    history = History.from_json(
+        [{**row, "number": number} for number, row in enumerate(_rows(make.ordered()), 1)]
+    )
+    assert check_history(history) == []
+
+
+def _rows(operations):
+    history = History()
+    history._closed = {one.number: one for one in operations}
+    return history.as_json()

@@ -1,0 +1,101 @@
+import shutil
+import sys
+from pathlib import Path
+
+import pytest
+
+from cluster.cli.commands.dev import attend, check_kept, check_options, start_line
+from cluster.cli.main import parse_line
+from cluster.errors import ConfigError
+from cluster.launch import NodeProcess
+from cluster.node import EXIT_UNSAVED
+
+
+def test_a_node_that_is_started_again_by_hand_gets_the_same_options_and_its_own_directory():
+    """Otherwise its data would be out of date at the next start of the cluster."""
+    node = NodeProcess("n2", (), Path(), Path(), print, ws="127.0.0.1:7947")
+    line = start_line(node, ("--data-dir", "/data/{node}", "--memory-max", "64MiB"))
+    assert line.endswith(
+        "node --node-id n2 --bind 127.0.0.1:7947 --http off --data-dir /data/n2 --memory-max 64MiB"
+    )
+
+
+def test_the_printed_command_can_be_pasted_if_the_program_runs_as_a_module(monkeypatch):
+    node = NodeProcess("n2", (), Path(), Path(), print, ws="127.0.0.1:7947")
+    monkeypatch.setattr(shutil, "which", lambda _: None)
+    monkeypatch.setattr(sys, "argv", ["/a b/cluster/__main__.py", "dev"])
+    monkeypatch.setattr(sys, "executable", "/a b/python")
+    assert start_line(node, ()).startswith("'/a b/python' -m cluster node --node-id n2 ")
+
+
+def test_words_after_two_dashes_are_options_of_all_nodes():
+    parsed = parse_line(["dev", "--nodes", "1", "--", "--memory-max", "64MiB", "--no-hints"])
+    assert parsed.options == ["--memory-max", "64MiB", "--no-hints"]
+    check_options(parsed.options)
+    assert parse_line(["dev"]).options == []
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        (["--bind=:1"], "--bind is not for all nodes: use --base-port"),
+        (["--memory-max", "much"], "--memory-max"),
+        (["3"], "takes options only, not '3'"),
+    ],
+)
+def test_options_that_nodes_cannot_have_are_refused_before_any_starts(options, message):
+    with pytest.raises(ConfigError, match=message):
+        check_options(options)
+
+
+def test_an_option_of_the_nodes_belongs_after_two_dashes():
+    with pytest.raises(ConfigError) as refused:
+        parse_line(["dev", "--memory-max", "64MiB"])
+    assert str(refused.value) == (
+        "dev: there is no option --memory-max; write options of the nodes after --, "
+        "as in: -- --memory-max"
+    )
+
+
+def test_kept_data_needs_at_least_as_many_nodes_as_before(tmp_path):
+    assert check_kept(str(tmp_path / "new"), 2) == str(tmp_path / "new")
+    for node in ("n1", "n2", "n3"):
+        (tmp_path / node).mkdir()
+        (tmp_path / node / "journal-0000000001").touch()
+        (tmp_path / node / "journal-0000000002").touch()
+        assert check_kept(str(tmp_path), 3) == str(tmp_path)  # also after an interrupted start
+    with pytest.raises(ConfigError, match="has the data of 3 nodes: use --nodes 3, or another"):
+        check_kept(str(tmp_path), 2)
+
+
+class Node(NodeProcess):
+    """A node that ends with these exit codes, one after the other."""
+
+    def __init__(self, *codes):
+        super().__init__("n1", (), Path(), Path(), print, ws="127.0.0.1:7946")
+        self.codes = list(codes)
+        self.starts = 1
+
+    async def wait(self):
+        return self.codes.pop(0)
+
+    async def restart(self):
+        self.starts += 1
+
+
+@pytest.mark.parametrize(("restarts", "starts"), [(True, 3), (False, 1)])
+async def test_a_killed_node_is_started_again_if_asked_until_it_stops_cleanly(
+    restarts, starts, autojump_clock
+):
+    node, said = Node(-9, 1, 0), []
+    await attend(node, (), said.append, restarts=restarts)
+    assert node.starts == starts
+    assert "to start it again, in another terminal" in said[-1]
+    assert len(said) == starts
+
+
+async def test_a_node_that_was_stopped_with_unsaved_changes_stays_down(autojump_clock):
+    node, said = Node(EXIT_UNSAVED, 0), []
+    await attend(node, (), said.append, restarts=True)
+    assert node.starts == 1
+    assert said[0].startswith("node n1: the disk did not take the last changes")

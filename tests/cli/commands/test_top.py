@@ -1,0 +1,156 @@
+"""The live view in a terminal: once in a pipe, sorted, and with nodes that do not answer."""
+
+import io
+import json
+
+import pytest
+import trio
+
+from actors.testing import virtual
+from cluster.cli.commands.activity import busiest_keys, slowest_requests
+from cluster.cli.commands.top import look, with_members
+from cluster.cli.commands.top_page import PIPED_COLUMNS, View, page, piped_rows
+from cluster.cli.main import parse_line
+from cluster.errors import Unavailable
+from tests.cli.kit.simulated_shell import SimulatedShell
+from tests.cluster.kit.memory_cluster import memory_cluster
+
+
+def node(name, **fields):
+    return {
+        "id": name,
+        "error": "",
+        "ready": True,
+        "reason": "",
+        "requests_per_s": 10.0,
+        "p99_s": 0.002,
+        "keys": 1000,
+        "memory_bytes": 2048,
+        "memory_max": 4096,
+        "hints": 0,
+        "safe_to_restart": True,
+    } | fields
+
+
+def step(requests_per_s, at_ms=0):
+    return {
+        "at_ms": at_ms,
+        "requests_per_s": requests_per_s,
+        "failures_per_s": 0.0,
+        "hit_ratio": 0.931,
+        "p50_s": 0.0004,
+        "p99_s": 1.5,
+        "memory_bytes": 1 << 20,
+        "evicted_per_s": 0.0,
+        "hints": 3,
+    }
+
+
+def view(*nodes, history=(), findings=(), change=None, at_ms=0, **more):
+    overview = {"cluster": "shop", "at_ms": at_ms, "nodes": nodes, "ring": {"change": change}}
+    return View(overview | {"history": history, "findings": findings}, **more)
+
+
+def names(seen, sort):
+    return [row[0] for row in piped_rows(seen, sort)]
+
+
+def test_nodes_are_sorted_by_name_or_the_greatest_first_and_silent_ones_come_last():
+    silent = {"id": "n0", "error": "refused"}
+    seen = view(node("n2", keys=5), silent, node("n1", keys=4), node("n3", keys=9, p99_s=None))
+    assert names(seen, "node") == ["n1", "n2", "n3", "n0"]
+    assert names(seen, "keys") == ["n3", "n2", "n1", "n0"]
+    assert names(seen, "latency") == ["n1", "n2", "n3", "n0"]
+    assert {len(row) for row in piped_rows(seen, "node")} == {len(PIPED_COLUMNS)}
+
+
+def test_the_page_begins_with_the_figures_of_all_nodes_and_with_what_is_wrong():
+    """The newest step may lack the part of some nodes, so the one before counts."""
+    wrong = {"word": "WRONG", "check": "members answer", "seen": "n3", "advice": "start it"}
+    well = {"word": "ok", "check": "clocks agree", "seen": "0 ms", "advice": ""}
+    seen = view(node("n1"), history=[step(1.0), step(8412.4), step(2.0)], findings=[wrong, well])
+    head, problems, *_ = page(seen, "node", 200).split("\n\n")
+    assert "requests 8,412/s" in head
+    assert "hits 93.1 %" in head
+    assert "p50 0.4 ms   p99 1.5 s" in head
+    assert problems == "WRONG  members answer: n3\n       start it"
+    assert "no figures yet" in page(view(node("n1")), "node", 200)
+
+
+def test_a_curve_shows_the_greatest_rate_of_each_part_of_the_last_ten_minutes():
+    rates = {0: 9.0, 540_000: 40.0, 545_000: 20.0, 595_000: 80.0, 600_000: 10.0}
+    history = [step(rate, at_ms=300_000 + at_ms) for at_ms, rate in rates.items()]
+    text = page(view(node("n1"), history=history, at_ms=900_000), "node", 40)
+    [curve] = [line for line in text.splitlines() if line.endswith("up to 80")]
+    assert curve == "requests/s          ▅█  up to 80", "ten characters: a minute each"
+    assert "last ten minutes" not in page(view(node("n1")), "node", 40)
+
+
+def test_a_ring_change_is_shown_as_it_moves():
+    change = {"text": "n4 joins", "partitions": 1024, "to_go": 1000, "waits_for": ["n4"]}
+    text = page(view(node("n1"), change=change), "node", 200)
+    assert "ring change: n4 joins, 24 of 1,024 copies are complete\n" in text
+    assert "n4, which cannot" in text
+
+
+def test_of_each_key_the_busiest_node_counts():
+    def row(key, reads, writes):
+        return {"key": key, "reads_per_s": reads, "writes_per_s": writes}
+
+    answers = [{"keys": [row("a", 5, 1), row("b", 9, 0)]}, {"keys": [row("a", 20, 1)]}]
+    assert busiest_keys(answers) == [row("a", 20, 1), row("b", 9, 0)]
+
+
+def test_keys_cannot_control_the_terminal():
+    key = {"key": "\x1b[2J\n", "reads_per_s": 1.0, "writes_per_s": 0.0}
+    request = {
+        "took_s": 2.0,
+        "at_ms": 0,
+        "op": "get",
+        "level": "QUORUM",
+        "outcome": "ok",
+        "keys": ["\x1b[2J"],
+        "key_count": 7,
+    }
+    slow = slowest_requests([{"node": "n1", "requests": [request]}])
+    text = page(view(node("n1"), hot_keys=[key], slow_requests=slow), "node", 200)
+    assert "\x1b" not in text
+    assert "and 6 more" in text
+
+
+@virtual()
+async def test_in_a_pipe_it_prints_a_row_for_each_node():
+    async with memory_cluster(3) as cluster:
+        shell = SimulatedShell(cluster)
+        ran = await shell.run("top", "--sort", "requests")
+        columns, *rows = [line.split("\t") for line in ran.out.decode().splitlines()]
+        assert tuple(columns) == PIPED_COLUMNS
+        assert [row[:2] for row in rows] == [["n1", "ready"], ["n2", "ready"], ["n3", "ready"]]
+
+        cluster.kill("n3")
+        await trio.sleep(15)
+        found = json.loads((await shell.run("top", "--json")).out)
+        [silent] = [row for row in found["overview"]["nodes"] if row["error"]]
+        assert silent["id"] == "n3"
+
+
+@virtual()
+async def test_without_an_answer_it_says_which_node_is_silent():
+    async with memory_cluster(1) as cluster:
+        ran = await SimulatedShell(cluster).run("top", "--target", "nowhere:7946")
+        assert ran.code == 3
+        assert "nowhere:7946" in ran.err
+
+
+@virtual()
+async def test_it_goes_on_when_the_only_target_fails():
+    async with memory_cluster(3) as cluster:
+        parsed = parse_line(["top", "--target", cluster["n1"].address])
+        shell = SimulatedShell(cluster).surroundings(parsed, io.BytesIO(), io.StringIO())
+        seen = await look(shell)
+        cluster.kill("n1")
+        await trio.sleep(15)
+        with pytest.raises(Unavailable):
+            await look(shell)
+        seen = await look(with_members(shell, seen))
+        assert [row["id"] for row in seen.nodes("node") if row["error"]] == ["n1"]

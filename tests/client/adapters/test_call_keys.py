@@ -1,0 +1,381 @@
+"""The key of a function call: one for each set of arguments, and the same in every process."""
+
+import datetime as dt
+import enum
+import http
+import logging
+import os
+import subprocess
+import sys
+from collections import OrderedDict
+from dataclasses import dataclass
+from decimal import Decimal
+from functools import cache, partial
+from ipaddress import ip_address
+from pathlib import Path
+from random import Random
+from typing import NamedTuple
+
+import attrs
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from pydantic import BaseModel
+
+from cluster.client.adapters.call_keys import CallKeys, text_of
+from cluster.client.caching import cached
+from cluster.errors import InvalidKey
+
+UTC = dt.UTC
+
+
+class Colour(enum.Enum):
+    RED = 1
+
+
+def report(user, full=False, *more, **options):
+    """A function with a cache."""
+
+
+KEYS = CallKeys(report)
+NAME = f"{__name__}.report"
+
+
+def test_calls_that_are_one_have_one_key():
+    assert KEYS.key_of(7) == KEYS.key_of(user=7) == KEYS.key_of(7, False)
+    assert KEYS.key_of(7) == f"{NAME}(7, False, tuple[], dict[])"
+    assert KEYS.key_of(7, a=1, b=2) == KEYS.key_of(7, b=2, a=1)
+    assert KEYS.key_of({3, 1, 2}) == KEYS.key_of({1, 2, 3})
+
+
+def test_calls_that_differ_have_other_keys():
+    values = [
+        1, True, 1.0, "1", b"1", None, (1,), [1], {1}, {1: 1}, ("1, 1",), ("1", "1"), Colour.RED,
+        Decimal(1), dt.date(2024, 1, 1), "2024-01-01", dt.datetime(2024, 1, 1, tzinfo=UTC),
+        "x" * 500, "x" * 501,
+    ]  # fmt: skip
+    assert len({KEYS.key_of(value) for value in values}) == len(values)
+
+
+simple = st.none() | st.booleans() | st.integers() | st.text() | st.binary()
+values = st.recursive(
+    simple,
+    lambda inner: st.lists(inner) | st.tuples(inner, inner) | st.dictionaries(simple, inner),
+    max_leaves=10,
+)
+
+
+@given(values, values)
+def test_texts_are_the_same_if_and_only_if_the_values_are(one, other):
+    same = repr(one) == repr(other)  # repr distinguishes True from 1
+    if same:
+        assert text_of(one) == text_of(other)
+    elif one != other:
+        assert text_of(one) != text_of(other)
+
+
+def test_long_arguments_make_no_long_key():
+    assert len(KEYS.key_of("x" * 100_000)) < 200
+
+
+def test_what_differs_from_process_to_process_is_refused():
+    for value in (object(), report, [object()], CallKeys(report)):
+        with pytest.raises(InvalidKey, match=r"report: an argument of type \w+ .* give `key`"):
+            KEYS.key_of(value)
+
+
+SCRIPT = """
+import functools
+import sys
+from cluster.client.adapters.call_keys import CallKeys
+
+def load(wanted):
+    pass
+
+class Shop:
+    pass
+
+print(CallKeys(load).key_of({"a", "b", "c", "d"}), CallKeys(functools.cache(load)).key_of(Shop))
+
+def made(by):
+    return lambda x: x * by if x in {"a", "b", "c", "d"} else load
+
+print(CallKeys(made(2)).key_of(1), file=sys.stderr)
+"""
+
+
+def test_every_process_makes_the_same_key_as_program_or_module(tmp_path):
+    (tmp_path / "shop.py").write_text(SCRIPT)
+    path = os.pathsep.join(["", *sys.path])
+    said, made = set(), set()
+    for seed, command in (("1", ["shop.py"]), ("2", ["shop.py"]), ("3", ["-c", "import shop"])):
+        done = subprocess.run(
+            [sys.executable, *command], cwd=tmp_path, capture_output=True, text=True, check=True,
+            env=os.environ | {"PYTHONHASHSEED": seed, "PYTHONPATH": path},
+        )  # fmt: skip
+        said.add(done.stdout)
+        made.add(done.stderr)
+    assert said == {"shop.load(set['a', 'b', 'c', 'd']) shop.load(type[shop.Shop])\n"}
+    assert len(made) == 1
+    assert made.pop().startswith("shop.made.<locals>.<lambda><")
+
+
+class Safe(str):
+    """A text type like that of templates."""
+
+    __slots__ = ()
+
+    def __html__(self):
+        return self
+
+
+class Plain(str):  # noqa: SLOT000 - as people write them
+    """A text type like that of forms."""
+
+
+class Marked(str):  # noqa: SLOT000 - as above
+    role = ""
+
+
+class Celsius(NamedTuple):
+    degrees: int
+
+
+class Fahrenheit(NamedTuple):
+    degrees: int
+
+
+class Number:
+    """A number type like the scalars of numpy."""
+
+    def __init__(self, value):
+        self.value = value
+
+    def item(self):
+        return self.value
+
+
+Number.__module__, Number.__qualname__ = "numpy", "generic"
+
+
+def test_values_that_stand_for_plain_ones_have_the_key_of_these():
+    same = [
+        (Plain("a"), "a"), (Number(7), 7), (Number(1.5), 1.5), (Number(True), True),
+        (http.HTTPStatus(200), http.HTTPStatus.OK),
+    ]  # fmt: skip
+    for value, plain in same:
+        assert KEYS.key_of(value) == KEYS.key_of(plain)
+
+
+def test_values_of_derived_types_have_keys_of_their_own_if_they_may_mean_something_else():
+    values = [
+        "a", Safe("a"), Path("a"), 20, (20,), Celsius(20), Fahrenheit(20), {"a": 1},
+        OrderedDict(a=1), ip_address("127.0.0.1"), ip_address("::1"), int, float,
+    ]  # fmt: skip
+    assert len({KEYS.key_of(value) for value in values}) == len(values)
+
+
+def test_a_text_that_carries_more_than_its_characters_has_no_key():
+    marked = Marked("a")
+    KEYS.key_of(marked)
+    marked.role = "admin"
+    with pytest.raises(InvalidKey, match="type Marked"):
+        KEYS.key_of(marked)
+
+
+@dataclass
+class Page:
+    number: object
+
+
+@attrs.frozen
+class Range:
+    start: int
+
+
+@dataclass
+class Rows(list):
+    """An object whose fields do not identify its rows."""
+
+    table: str
+
+
+class Filter(BaseModel):
+    colour: str = "red"
+
+
+def test_objects_that_are_declared_by_their_fields_have_the_key_of_these():
+    for make in (Page, Range, lambda number: Filter(colour=str(number))):
+        assert KEYS.key_of(make(1)) == KEYS.key_of(make(1))
+    values = [Page(1), Page(2), Page("1"), Range(1), Range(2), Filter(), Filter(colour="blue"), 1]
+    assert len({KEYS.key_of(value) for value in values}) == len(values)
+    with pytest.raises(InvalidKey, match="type object"):
+        KEYS.key_of(Page(object()))
+    with pytest.raises(InvalidKey, match="type Rows"):
+        KEYS.key_of(Rows("users"))
+
+
+# ---------------------------------------------------------------- functions
+
+
+def scaled(by):
+    def scale(price):
+        return price * by
+
+    return scale
+
+
+def twice(function):
+    def wrapper(price):
+        return function(function(price))
+
+    return wrapper
+
+
+def listed(kind):
+    if kind == "net":
+
+        def price(item):
+            return item
+    else:
+
+        def price(item):
+            return item + 1
+
+    return price
+
+
+def remembered(by):
+    return cache(scaled(by))
+
+
+def countdown():
+    def count(number):
+        return [number, *count(number - 1)] if number else []
+
+    return count
+
+
+def key_of(function):
+    keys = CallKeys(function)
+    assert not keys.flaw
+    return keys.key_of(1)
+
+
+def test_functions_of_one_name_are_told_apart():
+    functions = [
+        lambda price: price, lambda price: price * 2, lambda price: {price in {"a", "b"}},
+        scaled(2), scaled(3), scaled("2"), twice(scaled(2)), twice(scaled(3)), twice(report),
+        listed("net"), listed("gross"), countdown(),
+        partial(report, 7), partial(report, 8), partial(report, full=True),
+    ]  # fmt: skip
+    assert len({key_of(function) for function in functions}) == len(functions)
+
+
+def test_functions_with_a_cache_of_their_own_are_told_apart():
+    for make in (remembered, lambda by: twice(remembered(by))):
+        assert key_of(make(2)) == key_of(make(2)) != key_of(make(3))
+
+
+def test_a_function_may_use_a_log():
+    log = logging.getLogger(__name__)
+    assert key_of(lambda price: log.info("%s", price))
+
+
+def test_a_function_may_use_one_that_is_made_after_it():
+    def made(by):
+        keys = CallKeys(twice(lambda price: later(price) + 1))
+
+        def later(price):
+            return price * by
+
+        return keys
+
+    assert made(2).key_of(1) == made(2).key_of(1) != made(3).key_of(1)
+    keys = made(Shop())
+    assert not keys.flaw
+    keys.key_of(1)
+    assert "'by', which it uses, of type Shop has no text" in keys.flaw
+
+
+def test_a_method_may_use_its_class():
+    class Local:
+        def price(self, item):
+            return super().__eq__(item)
+
+        keys = CallKeys(price)
+
+    assert not Local.keys.flaw
+
+
+def test_a_function_that_is_made_again_is_the_same():
+    for make in (partial(scaled, 2), partial(listed, "net"), countdown, lambda: twice(scaled(2))):
+        assert key_of(make()) == key_of(make())
+
+
+def test_a_function_with_arguments_given_is_that_function():
+    assert CallKeys(partial(report, 7)).key_of(full=True) == KEYS.key_of(7, True)
+    assert CallKeys(partial(partial(report, 7), full=True)).key_of() == KEYS.key_of(7, True)
+    assert CallKeys(partial(report, full=True)).key_of(7, full=False) == KEYS.key_of(7)
+
+
+class Shop:
+    def __init__(self, *items):
+        if items:
+            self.items = items
+
+    def price(self, item):
+        """Not called."""
+
+    __call__ = price
+
+    @classmethod
+    def owner(cls, name):
+        """Not called."""
+
+
+class Branch(Shop):
+    pass
+
+
+def test_objects_that_can_be_called_are_told_apart_by_what_is_in_them():
+    functions = [Shop(), Branch(), Shop(1), Shop(2), Shop.owner, Branch.owner]
+    assert len({key_of(function) for function in functions}) == len(functions)
+    assert key_of(Shop(1)) == key_of(Shop(1))
+
+
+def test_methods_that_are_not_written_in_python_are_told_apart_by_their_objects():
+    assert key_of({1: "a"}.get) == key_of({1: "a"}.get) != key_of({1: "b"}.get)
+    assert "of type Random has no text" in CallKeys(Random(1).getrandbits).flaw
+    assert key_of(len) == "builtins.len(1)"
+
+
+def test_a_function_may_use_another_one_with_a_cache():
+    def made(inner):
+        other = cached(None, 60)(inner)
+        return lambda price: other(price) + 1
+
+    functions = [made(scaled(2)), made(scaled(3)), made(report)]
+    assert len({key_of(function) for function in functions}) == len(functions)
+    assert "of type partial" in CallKeys(made(partial(scaled(2), 1))).flaw
+
+
+def test_what_nothing_tells_apart_is_said_with_its_name():
+    assert "'by', which it uses, of type Shop has no text" in CallKeys(scaled(Shop())).flaw
+    assert "of type Shop has no text" in CallKeys(Shop(Shop())).flaw
+    with pytest.raises(InvalidKey, match=r"price: an argument of type Shop"):
+        CallKeys(Shop().price).key_of(1)
+    CallKeys(scaled(Shop())).key_of(1)  # deleting an absent key does no harm
+
+
+class Proxy:
+    """An object like `flask.current_app` outside of an application."""
+
+    def __getattribute__(self, name):
+        raise RuntimeError("working outside of an application")
+
+
+def test_proxies_are_not_asked_what_they_stand_for():
+    with pytest.raises(InvalidKey, match="type Proxy"):
+        KEYS.key_of(Proxy())
+    assert "type Proxy" in CallKeys(scaled(Proxy())).flaw

@@ -1,0 +1,54 @@
+"""Clearing a cache takes only the rights to read and write."""
+
+import pytest
+
+from cluster.client.adapters.clearing import delete_prefixed
+from cluster.core.identity.identity import Scope
+from cluster.errors import Forbidden, Unavailable
+from cluster.gateway.access.permissions import permission_of_topic
+
+RING = {"nodes": [{"id": f"n{n}", "copies": 513, "primaries": 171} for n in (1, 2, 3)]}
+
+
+class Cache:
+    """A client with some scopes, whose nodes hold a few keys; nodes in `silent` do not answer."""
+
+    def __init__(self, scopes, silent=(), ring=RING):
+        self.scopes, self.silent, self.ring = scopes, silent, ring
+        self.keys = {"pages:1", "pages:2", "other"}
+
+    def control(self, topic, **arguments):
+        if not permission_of_topic(topic).scopes <= self.scopes:
+            raise Forbidden(topic)
+        if topic == "ring":
+            return self.ring
+        if arguments["node"] in self.silent:
+            raise Unavailable("silent")
+        return {
+            "keys": sorted(each for each in self.keys if each.startswith(arguments["prefix"])),
+            "cursor": None,
+        }
+
+    def delete_many(self, keys):
+        self.keys -= set(keys)
+
+
+def test_who_may_read_and_write_clears_the_keys_of_a_prefix():
+    cache = Cache({Scope.READ, Scope.WRITE}, silent=["n2"])
+    delete_prefixed(cache, "pages:")
+    assert cache.keys == {"other"}
+
+
+def test_keys_may_be_left_if_a_majority_of_their_owners_is_silent():
+    with pytest.raises(Unavailable, match="may be left"):
+        delete_prefixed(Cache({Scope.READ, Scope.WRITE}, silent=["n1", "n2"]), "pages:")
+
+
+def test_who_may_not_read_is_told_so():
+    with pytest.raises(Forbidden):
+        delete_prefixed(Cache({Scope.WRITE}), "pages:")
+
+
+def test_without_a_ring_nothing_is_cleared():
+    with pytest.raises(Unavailable, match="no ring yet"):
+        delete_prefixed(Cache({Scope.READ, Scope.WRITE}, ring={"nodes": []}), "pages:")

@@ -1,0 +1,211 @@
+"""The caches of Django and Flask when nodes fail, and when values cannot be read."""
+
+import logging
+import pickle
+import signal
+import sys
+import time
+import types
+
+import pytest
+
+pytest.importorskip("cachelib")
+pytest.importorskip("django")
+
+from cluster.client import django, flask
+from cluster.client.adapters import framework_store
+from cluster.client.adapters.framework_store import FrameworkStore
+from cluster.client.adapters.objects import Objects
+from cluster.client.blocking import connect
+from cluster.client.methods import error_log as _warnings
+from cluster.core.messages.operations import FailureCode, Read, Refused
+from cluster.core.storage import record as rec
+from cluster.core.telemetry.log_throttle import LogThrottle
+from cluster.errors import BatchError, Unavailable, ValueTooLarge
+from tests.client.kit.fake_cluster import PATIENCE_S
+from tests.client.kit.threaded_nodes import nodes_beside, wait_for
+
+KEY = "session:0123456789abcdef"
+
+
+@pytest.fixture
+def town(monkeypatch):
+    monkeypatch.setattr(framework_store, "PAUSE_S", 0.02)
+    with nodes_beside(value_max=1000, wall_ms=lambda: time.time_ns() // 1_000_000) as town:
+        yield town
+
+
+@pytest.fixture
+def store(town):
+    with connect(*town.addresses, timeout=PATIENCE_S) as client:
+        yield FrameworkStore(client, PATIENCE_S)
+
+
+def refuse(town, *kinds):
+    """Let all nodes refuse requests of these types, or all, until `serve` is called."""
+
+    def script(message):
+        if kinds and not isinstance(message, kinds):
+            return NotImplemented
+        return Refused(message.request_id, FailureCode.UNAVAILABLE, "too few owners")
+
+    for node in town.nodes:
+        node.script = script
+
+
+def serve(town):
+    for node in town.nodes:
+        node.script = None
+
+
+def test_what_was_to_be_deleted_goes_though_nobody_can_say_whether_it_was_there(town, store):
+    store.set(KEY, "ada", 60)
+    refuse(town, Read)
+    assert store.delete(KEY)
+    serve(town)
+    assert store.get(KEY, None) is None
+    assert not store.delete(KEY)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda store: store.delete(KEY),
+        lambda store: store.delete_many([KEY]),
+        lambda store: store.set(KEY, "newer", 60),
+        lambda store: store.set_many({KEY: "newer"}, 60),
+    ],
+    ids=["delete", "delete_many", "set", "set_many"],
+)
+def test_after_a_change_that_failed_the_old_value_goes_as_soon_as_nodes_answer(
+    town, store, monkeypatch, change
+):
+    # The old value counts as old at once, although a busy client may be behind the nodes' clock.
+    monkeypatch.setattr(framework_store, "OWN_S", -PATIENCE_S)
+    monkeypatch.setattr(framework_store, "APART_S", PATIENCE_S)
+    store.set(KEY, "ada", 60)
+    refuse(town)
+    with pytest.raises((Unavailable, BatchError)):
+        change(store)
+    serve(town)
+    wait_for(lambda: town.nodes[0].table[KEY.encode()][rec.FLAGS_AT] & rec.ENCODING_MASK == 0)
+    assert store.get(KEY, None) is None
+
+
+def test_what_others_have_written_since_stays(town, store):
+    store.set(KEY, "ada", 60)
+    refuse(town)
+    with pytest.raises(Unavailable):
+        store.delete(KEY)
+    time.sleep(2 * framework_store.APART_S)
+    node = town.nodes[0]
+    node.table[KEY.encode()] = rec.make(node._stamp(), b"\x02grace", 0)
+    serve(town)
+    wait_for(lambda: not store._old)
+    assert store.get(KEY, None) == "grace"
+
+
+def test_a_value_that_is_too_large_leaves_none(store):
+    store.set(KEY, "small", 60)
+    with pytest.raises(ValueTooLarge, match="1001 bytes; the nodes store at most 1000"):
+        store.set(KEY, "n" * 1001, 60)
+    assert store.get(KEY, None) is None
+    store.set_many({KEY: "small", "other": "small"}, 60)
+    with pytest.raises(BatchError) as caught:
+        store.set_many({KEY: "n" * 1001, "other": "new"}, 60)
+    assert list(caught.value.errors) == [KEY]
+    assert store.get_many([KEY, "other"]) == {"other": "new"}
+
+
+def flask_cache(town):
+    return flask.Cache(*town.addresses, timeout=PATIENCE_S)
+
+
+def django_cache(town, **options):
+    return django.Cache(list(town.addresses), {"OPTIONS": {"timeout": PATIENCE_S, **options}})
+
+
+@pytest.fixture(params=[flask_cache, django_cache], ids=["flask", "django"])
+def cache(request, town):
+    cache = request.param(town)
+    yield cache
+    cache._client.close()
+
+
+def test_an_object_whose_class_is_gone_counts_as_missing(cache, monkeypatch, caplog):
+    shop = types.ModuleType("shop")
+    monkeypatch.setitem(sys.modules, "shop", shop)
+    shop.Cart = type("Cart", (), {"__module__": "shop"})
+    cache.set(KEY, {"cart": shop.Cart()})
+    cache.set("other", [1])
+    assert cache.get(KEY)["cart"]
+    del shop.Cart
+    assert cache.get(KEY) is None
+    found = cache.get_many([KEY, "other"]) if hasattr(cache, "key_prefix") else None
+    assert found in (None, {"other": [1]})
+    assert KEY not in caplog.text
+
+
+class TimeIsUpError(Exception):
+    """The exception that a framework's signal handler raises."""
+
+
+class Interrupted:
+    """A serializer that is interrupted by a signal."""
+
+    dumps = staticmethod(pickle.dumps)
+
+    def loads(self, _data):
+        signal.raise_signal(signal.SIGUSR1)
+
+
+def test_what_a_signal_handler_raises_while_an_object_is_read_goes_to_the_caller():
+    def stop(*_):
+        raise TimeIsUpError
+
+    before = signal.signal(signal.SIGUSR1, stop)
+    try:
+        with pytest.raises(TimeIsUpError):
+            framework_store.loaded(Objects(Interrupted()), b"stored", None)
+    finally:
+        signal.signal(signal.SIGUSR1, before)
+
+
+def test_what_another_program_has_stored_in_its_own_way_counts_as_missing(town, cache):
+    with connect(*town.addresses, serializer=pickle, timeout=PATIENCE_S) as other:
+        made = cache.make_key(KEY) if hasattr(cache, "make_key") else cache._front + KEY
+        other.set(made, {"visits": 1})
+    assert cache.get(KEY) is None
+
+
+def test_while_the_cache_is_away_the_log_shows_no_key_and_counts_what_is_repeated(
+    town, caplog, monkeypatch
+):
+    monkeypatch.setattr(_warnings, "_lines", LogThrottle())  # forget earlier log lines
+    cache = django_cache(town, ignore_errors=True)
+    cache.set(KEY, {"user": "ada"})
+    refuse(town)
+    with caplog.at_level(logging.DEBUG, "cluster"):
+        for _ in range(20):
+            assert cache.get(KEY) is None
+            cache.set(KEY, {"user": "grace"})
+            assert cache.delete(KEY) is False
+    assert 0 < len(caplog.records) <= 3
+    assert not any(secret in caplog.text for secret in (KEY, "ada", "grace"))
+    cache._client.close()
+
+
+def test_a_write_that_began_before_a_failed_delete_brings_nothing_back(town, store, monkeypatch):
+    store.set(KEY, "ada", 60)
+
+    def logged_out_meanwhile(*_):
+        time.sleep(2 * framework_store.APART_S)
+        refuse(town)
+        with pytest.raises(Unavailable):
+            store.delete(KEY)
+        serve(town)
+
+    monkeypatch.setattr(store.client, "set", logged_out_meanwhile)  # which was done before that
+    store.set(KEY, "ada", 60)
+    wait_for(lambda: not store._old)
+    assert store.get(KEY, None) is None

@@ -1,0 +1,48 @@
+"""Connecting while the cluster cannot be reached."""
+
+import pytest
+import trio
+
+from cluster.errors import Unavailable
+from tests.client.kit.fake_cluster import everywhere, in_time, until
+
+
+@everywhere()
+async def test_what_needs_no_cluster_to_start_begins_at_once_and_finds_it_later(town):
+    for node in town.nodes:
+        town.stop(node)
+    await trio.sleep(0.01)
+    with trio.fail_after(60):
+        async with town.connect(*town.addresses, required=False, timeout=100) as cache:
+            with pytest.raises(Unavailable, match="no node can be reached") as caught:
+                await cache.get("k")
+            assert all(address in str(caught.value) for address in town.addresses)
+            await town.serve(town.nodes[1], town.addresses[1])
+            await until(lambda: cache.statistics().links[1].state == "up")
+            await cache.set("k", 1)
+            assert await cache.get("k") == 1
+
+
+@everywhere()
+async def test_addresses_may_come_from_a_list_with_blanks_after_its_commas(town):
+    async with town.connect(*", ".join(town.addresses).split(",")) as cache:
+        await cache.set("k", "v")
+        assert await cache.get("k") == "v"
+
+
+@in_time
+async def test_who_gives_no_answer_is_waited_for_as_long_as_the_timeout(town):
+    town.network.faults.cut(["client"], ["n1"])
+    async with town.connect(required=False, timeout=0.5) as cache:
+        assert trio.current_time() == pytest.approx(0.5)
+        with pytest.raises(Unavailable):
+            await cache.get("k")
+
+
+@everywhere()
+async def test_who_insists_takes_no_node_that_asks_nobody_who_he_is(town):
+    async with town.connect(token="web") as cache:
+        await cache.set("k", 1)
+    with pytest.raises(Unavailable, match="has not asked who this is"):
+        async with town.connect(token="web", mutual_auth=True):
+            pass

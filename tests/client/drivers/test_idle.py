@@ -1,0 +1,135 @@
+"""A cluster that moves to other addresses while a program sends no requests."""
+
+import socket
+import threading
+
+import pytest
+
+from cluster.client import blocking
+from cluster.client.blocking import connect
+from cluster.client.drivers.background import IdleWatch
+from cluster.core.ring.ring import RingView
+from cluster.core.ring.ring_spec import RingMember
+from cluster.net.tcp import dns_threads as host_lookup
+from tests.client.kit.fake_cluster import PATIENCE_S
+from tests.client.kit.fakes import address_of
+from tests.client.kit.threaded_nodes import nodes_beside, wait_for
+from tests.client.kit.world import World, cluster
+
+
+@pytest.fixture
+def town():
+    with nodes_beside() as town:
+        yield town
+
+
+def move(town, node):
+    """Start a node at another address, which the others report from then on."""
+    at = town.nodes.index(node)
+    town.stop(node)
+    node.boot += 10
+    wait_for(lambda: is_free(town.addresses[at]))
+    town.addresses[at] = town.open(node)
+    members = tuple(map(RingMember, (each.node_id for each in town.nodes), town.addresses))
+    ring = RingView(node.ring.epoch + 1, members, 256, 3)
+    for each in town.nodes:
+        each.ring = ring
+
+
+def is_free(address):
+    host, port = address.split(":")
+    with socket.socket() as sock:
+        return bool(sock.connect_ex((host, int(port))))
+
+
+def watches():
+    return [each for each in threading.enumerate() if each.name == "cluster.client while idle"]
+
+
+@pytest.mark.swarm
+def test_a_client_that_nobody_uses_follows_nodes_that_move():
+    with nodes_beside(2) as town, connect(*town.addresses, timeout=PATIENCE_S) as cache:
+        cache.set("k", 1)
+        core = cache._driver.core  # other questions would have the sockets looked at
+        for node in town.nodes:
+            move(town, node)
+            wait_for(
+                lambda: {link.address for link in core._links.up.values()} == set(town.addresses)
+            )
+        assert cache.get("k") == 1
+
+
+def test_a_closed_client_has_no_thread(town):
+    before = watches()
+    with connect(*town.addresses, timeout=PATIENCE_S):
+        assert len(watches()) == len(before) + 1
+    assert watches() == before
+
+
+def test_a_session_begins_where_an_earlier_one_has_found_the_nodes():
+    nodes = cluster("n1", "n2", "n3")
+    members = World(nodes, [address_of("n1")]).core.members
+    later = World(nodes, ["gone:1"], members=members)
+    assert later.connected == set(map(address_of, ("n1", "n2", "n3")))
+
+
+def test_a_forked_process_knows_what_its_parent_has_learnt(town):
+    with connect(town.addresses[0], timeout=PATIENCE_S) as cache:
+        cache.set("k", 1)
+        town.stop(town.nodes[0])
+        cache._forked()  # as in the child
+        assert cache.get("k") == 1
+
+
+def test_no_thread_looks_after_connections_at_the_moment_of_a_fork(town):
+    """Python 3.12 and later warn if a process with several threads forks."""
+    before = watches()
+    with connect(*town.addresses, timeout=PATIENCE_S) as cache:
+        blocking._pause_watches()  # as before a fork
+        assert cache.set("k", 1)
+        assert watches() == before
+        blocking._resume_watches()  # as after it, in the parent
+        assert len(watches()) == len(before) + 1
+
+
+def test_a_name_is_looked_up_anew_when_all_nodes_are_lost(town, monkeypatch):
+    """An example is the name of a Kubernetes service whose nodes have all been replaced."""
+    behind = [town.addresses[0]]
+    places = host_lookup._places
+
+    def look_up(host, port, flags=0):
+        if host != "nodes.example":
+            return places(host, port, flags)
+        if flags:
+            raise socket.gaierror(socket.EAI_NONAME, "no number")
+        return places(*behind[0].split(":"))
+
+    monkeypatch.setattr(host_lookup, "_places", look_up)
+    node = town.nodes[0]
+    for each in town.nodes:
+        each.ring = None  # nodes report no addresses, so that only the host name leads to them
+    with connect("nodes.example:1", timeout=PATIENCE_S) as cache:
+        cache.set("k", 1)
+        town.stop(node)
+        behind[0] = town.addresses[1]
+        wait_for(lambda: "n2" in cache._driver.core._links.up)
+        assert cache.get("k") == 1
+
+
+def test_an_interrupted_start_leaves_one_thread_that_ends(monkeypatch):
+    def start(thread, begin=threading.Thread.start):
+        begin(thread)
+        monkeypatch.undo()
+        raise KeyboardInterrupt  # as Ctrl-C does while the new thread is awaited
+
+    before, watch = set(watches()), IdleWatch(lambda: 1.0)
+    monkeypatch.setattr(threading.Thread, "start", start)
+    with pytest.raises(KeyboardInterrupt):
+        watch.start()
+    (thread,) = set(watches()) - before
+    watch.start()
+    assert watch.is_running
+    assert set(watches()) - before == {thread}
+    watch.end()
+    thread.join(PATIENCE_S)
+    assert not thread.is_alive()

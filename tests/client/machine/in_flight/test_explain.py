@@ -1,0 +1,84 @@
+"""Error messages: enough to act on, and without keys, since programs log them."""
+
+import pytest
+
+from cluster.client.machine.in_flight.explain import no_node
+from cluster.client.machine.in_flight.refusals import without_key
+from cluster.core.messages.operations import FailureCode, Read, Refused, Write
+from cluster.core.values import Level
+from cluster.errors import Timeout, Unavailable, ValueTooLarge
+from tests.client.kit.fakes import FakeNode, address_of, ring_of
+from tests.client.kit.world import World, cluster
+
+SECRET = b"session:0123456789abcdef"
+
+
+@pytest.mark.parametrize(
+    "key", [SECRET, b"it's", b'"', b"of b'x' at ONE", b": nothing was done", b"k" * 90]
+)
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("get of {} at QUORUM: 1 of 2 answered", "get at QUORUM: 1 of 2 answered"),
+        ("set of {} at ALL needs 3: nothing was done", "set at ALL needs 3: nothing was done"),
+        ("set of {}: nothing was done, as n1 is full", "set: nothing was done, as n1 is full"),
+        ("n1 has 9 requests pending", "n1 has 9 requests pending"),
+    ],
+)  # fmt: skip
+def test_keys_that_nodes_of_older_releases_name_are_left_out(key, text, expected):
+    assert without_key(text.format(f"{key!r:.80}")) == expected
+
+
+def errors_of(world):
+    """Return the errors of reads and writes, of one key and of several."""
+    operations = [
+        world.get(SECRET),
+        world.get(SECRET, b"k"),
+        world.set(SECRET),
+        world.set(SECRET, b"k"),
+    ]
+    world.advance(3.0)
+    return [error for operation in operations for error in operation.outcomes]
+
+
+def test_no_error_names_a_key():
+    nodes = cluster("n1", "n2", "n3")
+    world = World(nodes, [address_of("n1")])
+    world.hold_replies = set(map(address_of, ("n1", "n2", "n3")))
+    errors = errors_of(world)
+    assert {type(error) for error in errors} == {Timeout}
+    for node in nodes:
+        world.cut(address_of(node.node_id))
+    world.advance(60.0)
+    errors += errors_of(world)
+    assert {type(error) for error in errors} == {Timeout, Unavailable}
+    assert not any("session" in str(error) for error in errors)
+
+
+def test_a_node_that_refuses_a_batch_for_one_large_value_is_asked_for_each_key():
+    """The client does not know the limit before the node has welcomed it."""
+
+    def refuse(message):
+        if isinstance(message, Write) and max(map(len, message.bodies)) > 100:
+            return Refused(message.request_id, FailureCode.VALUE_TOO_LARGE, "a value is too large")
+        return NotImplemented
+
+    node = FakeNode("n1", 101, ring_of("n1"), script=refuse)
+    world = World([node], [address_of("n1")])
+    outcomes = world.set(b"a", b"b", b"c", bodies=[b"\x01a", b"\x01" * 101, b"\x01c"]).outcomes
+    assert [type(outcome) for outcome in outcomes] == [bytes, ValueTooLarge, bytes]
+    assert world.get(b"a", b"b", level=Level.ONE).outcomes[1] is None
+    assert any(isinstance(message, Read) for message in node.requests)
+
+
+@pytest.mark.parametrize(
+    ("reason", "advice"),
+    [
+        ("cannot connect to n1:1: connection refused", "; check that a node runs there"),
+        ("cannot connect to n1:1: no answer in time", "; check that a node runs there"),
+        ("connection to n1:1 ended: it requires a client certificate, and none was sent", ""),
+        ("cannot connect to n1:1: name or service not known", ""),
+    ],
+)
+def test_only_a_silent_address_is_to_be_checked_for_a_node(reason, advice):
+    assert str(no_node(reason, 2.0)) == f"no node took this client within 2 s; {reason}{advice}"

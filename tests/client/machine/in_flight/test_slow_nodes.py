@@ -1,0 +1,133 @@
+"""Late nodes: another node gets the read, and the late one is the last choice for a while."""
+
+import pytest
+
+from cluster.client.machine.in_flight.slow_nodes import (
+    AVOID,
+    LATE_MAX_S,
+    LATE_MIN_S,
+    SlowNodes,
+)
+from cluster.client.machine.links import ClientLink
+from cluster.core.backoff import RetryDelays
+from tests.client.kit.fakes import address_of
+from tests.client.kit.world import World, cluster, key_of
+
+LATE = address_of("n1")
+
+
+def late_world():
+    """Return three nodes, of which the primary owner of the key no longer answers, and the key."""
+    world = World(cluster("n1", "n2", "n3"), [LATE])
+    key = key_of(world.core.view, "n1")
+    world.set(key)
+    world.hold_replies = {LATE}
+    return world, key
+
+
+def asked(world):
+    return len(world.nodes[LATE].requests)
+
+
+def test_a_read_that_a_node_is_late_with_is_asked_of_another():
+    world, key = late_world()
+    read = world.get(key)
+    world.advance(LATE_MIN_S - 0.001)
+    assert not read.done
+    world.advance(0.002)
+    assert read.done
+    assert read.outcomes[0][-len(key) :] == key
+
+
+def test_a_write_is_never_asked_of_another():
+    world, key = late_world()
+    write = world.set(key)
+    world.advance(0.9)
+    assert not write.done
+    world.release()
+    assert write.done
+
+
+def test_a_late_node_is_asked_last_for_a_while_and_twice_as_long_if_it_is_late_again():
+    world, key = late_world()
+    for avoided_s in (1.0, 2.0, 4.0, 8.0, 8.0):
+        began_at = world.now
+        assert not world.get(key).done
+        before = asked(world)
+        world.advance(0.1)
+        world.release()
+        world.advance(began_at + avoided_s - world.now)
+        assert world.get(key).done
+        assert asked(world) == before, f"avoided for {avoided_s} s"
+        world.advance(0.1)
+    world.hold_replies = set()
+    before = asked(world)
+    assert world.get(key).done
+    assert asked(world) == before + 1
+    assert world.core._links.up["n1"].times_late == 0, "it has answered in time"
+
+
+def test_where_all_are_late_they_are_asked_all_the_same():
+    world, key = late_world()
+    world.hold_replies = set(world.nodes)
+    reads = [world.get(key)]
+    world.advance(0.5)
+    world.hold_replies = set()
+    reads.append(world.get(key))
+    world.release()
+    assert all(read.done for read in reads)
+
+
+def test_where_all_were_late_those_are_asked_that_answer_again():
+    world, key = late_world()
+    world.hold_replies = set(world.nodes)
+    world.get(key)
+    world.advance(0.5)  # by now all have been asked for it
+    world.held.clear()
+    last = world.get(key)
+    [(silent, _, _)] = world.held
+    world.held.clear()
+    world.hold_replies = {silent}
+    other = next(address for address in world.nodes if address != silent)
+    world.core.received(other, world.nodes[other].header(), [], world.now)
+    world.settle()
+    assert last.done
+    before = len(world.nodes[silent].requests)
+    assert all(world.get(b"key%d" % number).done for number in range(10))
+    assert len(world.nodes[silent].requests) == before, "the others are merely avoided"
+
+
+def test_a_client_that_was_busy_itself_takes_nobody_for_late():
+    world, key = late_world()
+    read = world.get(key)
+    world.now += 0.5  # its loop stood still: the answer waits to be read
+    world.core.tick(world.now)
+    assert not world.core._links.up["n1"].is_late
+    world.release()
+    assert read.done
+    assert world.core.statistics().moved_keys == 0
+
+
+def link_since(since):
+    link = ClientLink("a:1", RetryDelays(0.1, 1.0, None))
+    link.unanswered_since = since
+    return link
+
+
+@pytest.mark.parametrize(("took_s", "late_s"), [(0.001, 0.05), (0.1, 0.4), (3.0, 1.0)])
+def test_late_is_who_takes_several_times_as_long_as_is_usual(took_s, late_s):
+    slow_nodes = SlowNodes()
+    for _ in range(500):
+        slow_nodes.answered(link_since(0.0), took_s)
+    assert slow_nodes.late_after_s == pytest.approx(late_s, rel=0.1)
+    assert LATE_MIN_S <= slow_nodes.late_after_s <= LATE_MAX_S
+
+
+def test_how_long_a_node_is_avoided_is_bounded():
+    slow_nodes, link = SlowNodes(), link_since(0.0)
+    for _ in range(20):
+        slow_nodes.mark_late(link, 100.0)
+    assert link.avoided_until == 100.0 + AVOID.max_s
+    slow_nodes.answered(link, 0.01)
+    slow_nodes.mark_late(link, 200.0)
+    assert link.avoided_until == 200.0 + AVOID.first_s

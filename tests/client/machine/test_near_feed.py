@@ -1,0 +1,135 @@
+"""Which partitions a client with a near cache follows, and how it handles invalidations."""
+
+import random
+
+import pytest
+
+from cluster.client.machine.links import ClientLink
+from cluster.client.machine.near_feed import IN_VAIN_MAX, Feed
+from cluster.core.messages.following import Changed, Follow
+from cluster.core.messages.operations import Delete, Read, Settled
+from cluster.core.values import Level, hash_of, partition_of, partition_shift
+from tests.client.kit.fakes import ring_of, stamp_at
+
+RING = ring_of("n1", "n2", "n3")
+SHIFT = partition_shift(RING.virtual_nodes)
+KEYS = [b"key %d" % number for number in range(20)]
+IN_ALL = {partition_of(key, SHIFT) for key in KEYS}
+
+
+class Heard:
+    """A feed, and what it reports."""
+
+    def __init__(self):
+        self.changes, self.missed, self.held = [], [], set()
+        self.feed = Feed(self._changed, self._missed, lambda _: self.held)
+
+    def _changed(self, changes):
+        self.changes.append(changes)
+        return 0
+
+    def _missed(self, partitions, count):
+        assert count == RING.virtual_nodes
+        self.missed.append(set(partitions))
+
+    def asks(self, link, *keys, ring=RING):
+        """Return the partitions that the feed follows after a read of these keys; None: they
+        are unchanged.
+        """
+        messages = [Read(1, Level.QUORUM, 1.0, list(keys)), Settled(1)]
+        asked = self.feed.asks(link, messages, ring)
+        if not asked:
+            return None
+        (follow,) = asked
+        assert type(follow) is Follow
+        bits = int.from_bytes(follow.partitions, "little")
+        return {each for each in range(RING.virtual_nodes) if bits >> each & 1}
+
+
+def link_to(name, tag=16):
+    return ClientLink(f"{name}:1", None, node_id=name, request_tag_max=tag)
+
+
+@pytest.fixture
+def heard():
+    return Heard()
+
+
+def change(key, number):
+    return hash_of(key).to_bytes(8, "big") + stamp_at(number)
+
+
+def test_who_is_asked_for_a_key_is_followed_for_its_partition(heard):
+    first, second = link_to("n1"), link_to("n2")
+    assert heard.asks(first, *KEYS[:10]) == {partition_of(key, SHIFT) for key in KEYS[:10]}
+    assert heard.asks(first, *KEYS[:5]) is None
+    assert heard.asks(second, *KEYS[:5]) is None, "one node is enough"
+    assert heard.asks(first, *KEYS) == IN_ALL
+    delete = Delete(2, Level.QUORUM, 1.0, [b"other"])
+    assert heard.feed.asks(second, [delete], RING)
+
+
+def test_an_older_node_is_asked_for_nothing(heard):
+    assert heard.asks(link_to("n1", tag=7), *KEYS) is None
+    assert heard.asks(link_to("n1"), *KEYS, ring=None) is None
+
+
+def test_a_gap_in_the_numbers_ends_what_is_held(heard):
+    link = link_to("n1")
+    heard.asks(link, *KEYS)
+    heard.feed.heard(link, Changed(1, change(KEYS[0], 1)))
+    heard.feed.heard(link, Changed(2, change(KEYS[0], 2)))
+    assert (heard.changes, heard.missed) == ([change(KEYS[0], 1), change(KEYS[0], 2)], [])
+    heard.feed.heard(link, Changed(4, change(KEYS[1], 3)))
+    assert heard.missed == [IN_ALL]
+    heard.feed.heard(link, Changed(5, b""))
+    assert heard.missed == [IN_ALL]
+
+
+@pytest.mark.parametrize("end", ["lost", "dropped", "moved"])
+def test_what_nobody_tells_of_any_more_ends_and_is_followed_anew(heard, end):
+    link, other = link_to("n1"), link_to("n1")
+    heard.asks(link, *KEYS)
+    if end == "lost":
+        heard.feed.lost(link)
+    elif end == "dropped":
+        heard.feed.heard(link, Changed(0, b""))
+    ring = ring_of("n1", "n2") if end == "moved" else RING
+    assert heard.asks(other, *KEYS, ring=ring) == IN_ALL
+    assert heard.missed == [IN_ALL]
+    heard.feed.heard(link, Changed(9, change(KEYS[0], 1)))
+    assert heard.changes == [], "of a connection that is over"
+    heard.feed.heard(other, Changed(1, change(KEYS[0], 1)))
+    assert len(heard.changes) == 1
+
+
+def test_what_is_followed_for_nothing_is_given_up(heard):
+    link = link_to("n1")
+    heard.asks(link, *KEYS)
+    heard.held = {partition_of(KEYS[0], SHIFT)}
+    for number in range(1, IN_VAIN_MAX + 2):
+        heard.feed.heard(link, Changed(number, change(KEYS[5], number)))
+    assert heard.asks(link, KEYS[1]) == {partition_of(key, SHIFT) for key in KEYS[:2]}
+    assert heard.asks(link, KEYS[5]) >= {partition_of(KEYS[5], SHIFT)}
+    gone = {partition_of(key, SHIFT) for key in KEYS} - {
+        partition_of(key, SHIFT) for key in KEYS[:2]
+    }
+    assert heard.missed == [gone], "an answer that is under way would not be told of"
+
+
+def test_whatever_is_asked_is_followed_somewhere():
+    rng = random.Random(1)
+    heard = Heard()
+    links = [link_to("n1"), link_to("n2"), link_to("n3")]
+    followed = {}
+    for _ in range(500):
+        link = rng.choice(links)
+        if rng.random() < 0.1:
+            heard.feed.lost(link)
+            followed.pop(link, None)
+            continue
+        key = rng.choice(KEYS)
+        asked = heard.asks(link, key)
+        if asked is not None:
+            followed[link] = asked
+        assert sum(partition_of(key, SHIFT) in each for each in followed.values()) == 1

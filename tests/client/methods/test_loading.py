@@ -1,0 +1,244 @@
+"""get_or_load: one loader per key in the cluster, however it ends."""
+
+from contextlib import AsyncExitStack
+
+import pytest
+import trio
+
+from cluster.core.messages.operations import Atomic, Read
+from cluster.errors import Contended, InvalidKey, InvalidValue
+from tests.client.kit.fake_cluster import LOOPS, everywhere, in_both, in_time, until
+from tests.client.kit.fakes import VALUE_MAX
+
+CALLERS = 20
+
+
+class Source:
+    """A loader that counts its calls, and how many run at a time."""
+
+    def __init__(self, takes_s=1.0, fails=0):
+        self.calls = self.now = self.most = 0
+        self.takes_s = takes_s
+        self.fails = fails
+
+    async def load(self):
+        self.calls += 1
+        self.now += 1
+        self.most = max(self.most, self.now)
+        number = self.calls
+        try:
+            await trio.sleep(self.takes_s)
+        finally:
+            self.now -= 1
+        if number <= self.fails:
+            raise ZeroDivisionError(f"loader {number}")
+        return {"load": number}
+
+
+async def ask_all(caches, source, results, **options):
+    async def ask(cache):
+        try:
+            results.append(await cache.get_or_load("report", source.load, **options))
+        except ZeroDivisionError as error:
+            results.append(str(error))
+
+    async with trio.open_nursery() as nursery:
+        for number in range(CALLERS):
+            nursery.start_soon(ask, caches[number % len(caches)])
+
+
+@everywhere()
+async def test_it_is_loaded_once_and_then_there(town):
+    async with town.connect() as cache:
+        source = Source(0.01)
+        assert await cache.get_or_load("report", source.load, ttl=60) == {"load": 1}
+        assert await cache.get_or_load("report", source.load, ttl=60) == {"load": 1}
+        assert await cache.get("report") == {"load": 1}
+        assert await cache.get("report:load") is None, "the lease is gone"
+        none = await cache.get_or_load("nothing", _nothing)
+        assert none is None
+        assert (await cache.get_entry("nothing")).value is None, "None is a value"
+
+
+async def _nothing():
+    await trio.lowlevel.checkpoint()
+
+
+@in_time
+async def test_of_all_callers_in_the_cluster_one_loads(town):
+    async with town.client("a") as one, town.client("b") as other:
+        source, results = Source(), []
+        await ask_all([one, other], source, results, ttl=60)
+        assert results == [{"load": 1}] * CALLERS
+        assert source.calls == 1
+        assert trio.current_time() < 2
+        assert len(town.requests(Atomic)) < 20, "one caller of each client asks for the lease"
+
+
+@in_time
+async def test_a_slow_loader_keeps_its_lease(town):
+    async with town.client("a") as one, town.client("b") as other:
+        source, results = Source(20.0), []
+        await ask_all([one, other], source, results, ttl=60)
+        assert source.calls == 1
+
+
+@in_time
+async def test_an_exception_reaches_its_caller_and_the_others_get_the_next_value(town):
+    async with town.client("a") as one, town.client("b") as other:
+        source, results = Source(fails=1), []
+        await ask_all([one, other], source, results, ttl=60)
+        assert results.count("loader 1") == 1
+        assert len([result for result in results if isinstance(result, dict)]) == CALLERS - 1
+        assert source.calls <= 3, "one more attempt for each process"
+
+
+@in_time
+async def test_while_a_source_fails_slowly_nobody_waits_for_more_than_two_attempts(town):
+    async with AsyncExitStack() as stack:
+        clients = [await stack.enter_async_context(town.client(name)) for name in "abcdef"]
+        source, results = Source(5.0, fails=1000), []
+        before = trio.current_time()
+        await ask_all(clients, source, results, ttl=60)
+        assert all(result.startswith("loader") for result in results)
+        assert trio.current_time() - before < 2 * 5.0 + 1
+        assert source.calls <= 2 * len(clients)
+
+
+@in_time
+async def test_processes_do_not_queue_for_a_value_that_is_too_large_to_be_kept(town):
+    async with AsyncExitStack() as stack:
+        clients = [await stack.enter_async_context(town.client(name)) for name in "abcdef"]
+        results, calls = [], []
+
+        async def load():
+            calls.append(1)
+            await trio.sleep(5)
+            return b"x" * (VALUE_MAX + 1)
+
+        async def ask(cache):
+            results.append(len(await cache.get_or_load("report", load)))
+
+        async with trio.open_nursery() as nursery:
+            for number in range(CALLERS):
+                nursery.start_soon(ask, clients[number % len(clients)])
+        assert results == [VALUE_MAX + 1] * CALLERS
+        assert trio.current_time() < 2 * 5.0 + 1
+        assert len(calls) == len(clients)
+
+
+@everywhere()
+async def test_who_waits_for_a_loader_that_fails_gets_its_exception_or_that_of_the_next(town):
+    async with town.connect() as cache:
+        source, results = Source(0.1, fails=1000), []
+        await ask_all([cache], source, results, ttl=60)
+        assert len(results) == CALLERS
+        assert source.calls <= CALLERS // 2, "two, and more for who came late on a busy machine"
+
+
+@in_time
+async def test_when_the_process_of_a_loader_dies_another_one_loads(town):
+    async with town.client("a") as one, town.client("b") as other, trio.open_nursery() as nursery:
+        doomed, source = Source(8.0), Source()
+        returned = []
+
+        async def load():
+            returned.append(await one.get_or_load("report", doomed.load, ttl=60))
+
+        nursery.start_soon(load)
+        await until(lambda: doomed.now == 1)
+        town.network.kill("a")
+        killed_at = trio.current_time()
+        assert await other.get_or_load("report", source.load, ttl=60) == {"load": 1}
+        assert 4 < trio.current_time() - killed_at < 8
+        await other.set("report", "newer")
+        await until(lambda: returned)
+        assert await other.get("report") == "newer", "who lost the lease stores nothing"
+
+
+@in_time
+async def test_the_old_value_is_served_while_one_loads_anew(town):
+    async with town.client("a") as one, town.client("b") as other:
+        source = Source(0.5)
+        how = {"ttl": 10, "stale": 30}
+        assert await one.get_or_load("report", source.load, **how) == {"load": 1}
+        await trio.sleep(9)
+        assert await one.get_or_load("report", source.load, **how) == {"load": 1}
+        assert source.calls == 1, "it is fresh"
+        await trio.sleep(2)
+        results = []
+        await ask_all([one, other], source, results, **how)
+        assert results.count({"load": 1}) == CALLERS - 1
+        assert results[-1] == {"load": 2}, "who loads waits, and nobody else"
+        assert await other.get_or_load("report", source.load, **how) == {"load": 2}
+        await trio.sleep(41)
+        assert await other.get("report") is None
+        assert await other.get_or_load("report", source.load, **how) == {"load": 3}
+
+
+@in_time
+async def test_waiting_is_bounded(town):
+    async with town.client("a") as one, town.client("b") as other, trio.open_nursery() as nursery:
+        source = Source(100.0)
+        nursery.start_soon(one.get_or_load, "report", source.load)
+        await until(lambda: source.now == 1)
+        started = trio.current_time()
+        for cache in (one, other):
+            with pytest.raises(Contended, match="the value was being loaded by another caller"):
+                await cache.get_or_load("report", source.load, timeout=3)
+        assert 4 < trio.current_time() - started < 6.5
+        nursery.cancel_scope.cancel()
+
+
+@in_time
+async def test_a_caller_that_leaves_hands_on(town):
+    async with town.client("a") as cache, trio.open_nursery() as nursery:
+        source, results = Source(), []
+
+        async def leave():
+            with trio.move_on_after(0.5):
+                await cache.get_or_load("report", source.load)
+
+        async def stay():
+            results.append(await cache.get_or_load("report", source.load))
+
+        nursery.start_soon(leave)
+        await until(lambda: source.now == 1)
+        nursery.start_soon(stay)
+        await until(lambda: results)
+        assert results == [{"load": 2}]
+        assert source.most == 1
+        assert trio.current_time() < 2
+
+
+@everywhere()
+async def test_a_hit_costs_one_read(town):
+    async with town.connect() as cache:
+        await cache.set("report", 1)
+        for node in town.nodes:
+            node.requests.clear()
+        assert await cache.get_or_load("report", _nothing) == 1
+        asked = len(town.requests(Read))
+        assert asked == 1 or town.kind != "memory", "a busy machine may be taken for a late node"
+        assert town.requests(Atomic) == []
+
+
+@everywhere()
+async def test_bad_arguments(town):
+    async with town.connect() as cache:
+        for options in ({"stale": 5}, {"ttl": 0}, {"ttl": 5, "stale": -1}, {"timeout": 0}):
+            with pytest.raises(InvalidValue):
+                await cache.get_or_load("k", _nothing, **options)
+        with pytest.raises(InvalidKey):
+            await cache.get_or_load("", _nothing)
+        with pytest.raises(InvalidValue, match="without calling it"):
+            await cache.get_or_load("k", {"the": "value"})
+        assert await cache.get("k:load") is None
+
+
+@in_both(worlds=LOOPS)
+async def test_a_loader_that_is_not_async_is_refused(town):
+    async with town.connect() as cache:
+        with pytest.raises(InvalidValue, match="write `async def`"):
+            await cache.get_or_load("k", lambda: 1)
+        assert await cache.get("k:load") is None

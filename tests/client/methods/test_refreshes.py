@@ -1,0 +1,137 @@
+"""Values that are reloaded in the background: a few at a time, while the old ones are served."""
+
+import threading
+from itertools import pairwise
+
+import pytest
+import trio
+
+from cluster.client import blocking
+from cluster.client.methods.load_request import Loading
+from cluster.client.methods.refreshes import AT_ONCE, PAUSE_S, WAITING_MAX, Refreshes
+from tests.client.kit.fake_cluster import NODES, PATIENCE_S, in_time, run_in
+from tests.client.kit.fakes import WALL_MS
+
+VALUES = 300
+HOW = {"ttl": 10, "stale": 3600}
+
+
+@in_time
+async def test_many_values_near_their_end_are_renewed_a_few_at_a_time(town):
+    async with town.client("a") as cache:
+        now, most, loaded = 0, 0, []
+
+        def loader(number):
+            async def load():
+                nonlocal now, most
+                now += 1
+                most = max(most, now)
+                await trio.sleep(2)
+                now -= 1
+                loaded.append(number)
+                return -number
+
+            return load
+
+        await cache.set_many({f"k{number}": number for number in range(VALUES)}, ttl=3605)
+        await trio.sleep(10)
+        asked_at = trio.current_time()
+        found = [
+            await cache._loads.get(
+                Loading(f"k{number}", loader(number), 10, 3600, refresh_wait_s=0.0), 5.0
+            )
+            for number in range(VALUES)
+        ]
+        assert found == list(range(VALUES))
+        assert trio.current_time() - asked_at < VALUES * 0.1, "nobody waited for a loader"
+        await trio.sleep(2.5 * VALUES / AT_ONCE)
+        assert most == AT_ONCE
+        assert sorted(loaded) == list(range(VALUES)), "each was renewed, and once"
+        assert await cache.get_many(["k1", "k299"]) == {"k1": -1, "k299": -299}
+
+
+def loading(number):
+    return Loading(f"k{number}", int, 10, 10)
+
+
+async def nothing(*_):
+    """A loader without a value."""
+    return True
+
+
+def test_what_is_too_much_or_asked_for_already_is_left_out():
+    refreshes = Refreshes(lambda _function: None, lambda: 0.0, nothing)
+    assert refreshes.ask(loading(0), None)
+    assert not refreshes.ask(loading(0), None)
+    assert all(refreshes.ask(loading(number), None) for number in range(1, WAITING_MAX))
+    assert not refreshes.ask(loading(WAITING_MAX), None)
+
+
+@in_time
+async def test_a_source_that_fails_is_asked_again_after_a_pause_and_not_by_every_reader(town):
+    async with town.client("a") as cache:
+        calls = []
+
+        async def load():
+            calls.append(trio.current_time())
+            raise ZeroDivisionError
+
+        await cache.set("report", "old", ttl=3605)
+        await trio.sleep(10)
+        for _ in range(1000):
+            assert await cache.get_or_load("report", load, **HOW) == "old"
+            await trio.sleep(0.01)
+        assert len(calls) >= 5
+        assert all(later - earlier >= PAUSE_S for earlier, later in pairwise(calls))
+
+
+def test_where_nothing_more_can_be_started_those_at_work_go_on():
+    started, loaded = [], []
+
+    def start(function):
+        if started:
+            raise RuntimeError("can't start new thread")
+        started.append(function)
+
+    async def load(wanted, _turn):
+        loaded.append(wanted.key)
+        if wanted.key == "k1":
+            refreshes.ask(loading(3), None)
+        return True
+
+    refreshes = Refreshes(start, lambda: 0.0, load)
+    assert refreshes.ask(loading(1), None)
+    assert refreshes.ask(loading(2), None)
+    with pytest.raises(StopIteration):
+        started[0]().send(None)
+    assert loaded == ["k2", "k1", "k3"]
+    with pytest.raises(RuntimeError):
+        refreshes.ask(loading(4), None)
+    started.clear()
+    assert refreshes.ask(loading(4), None), "it was not left behind as one that waits"
+
+
+def test_a_value_is_served_and_one_that_is_missing_loaded_where_no_thread_is_to_be_had(monkeypatch):
+    wall_ms = [WALL_MS]
+
+    def refuse(_thread):
+        raise RuntimeError("can't start new thread")
+
+    def use(addresses):
+        with blocking.connect(*addresses, timeout=PATIENCE_S) as cache:
+            assert cache.get_or_load("old", lambda: 1, **HOW) == 1
+            wall_ms[0] += 11_000
+            cache.get("any")  # every answer contains the node's time
+            with monkeypatch.context() as patched:
+                patched.setattr(threading.Thread, "start", refuse)
+                assert cache.get_or_load("old", lambda: 2, **HOW) == 1, "there is no thread"
+                assert cache.get_or_load("new", lambda: 3, **HOW) == 3
+            assert cache.statistics().loads.failed_refreshes == 1
+            assert cache.get("new") == 3
+            assert cache.get("new:load") is None
+            assert cache.get_or_load("old", lambda: 2, **HOW) == 2
+
+    async def check(town):
+        await trio.to_thread.run_sync(use, town.addresses)
+
+    run_in("websocket", check, NODES, {"wall_ms": lambda: wall_ms[0]})

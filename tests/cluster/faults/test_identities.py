@@ -1,0 +1,402 @@
+"""A whole cluster with identities, on a simulated network: authentication and permissions."""
+
+import datetime as dt
+
+import pytest
+import trio
+
+from actors.testing import run_virtual, virtual
+from chaos.simulated.cluster import WALL_START_MS
+from cluster.core.identity.proofs import digest_of
+from cluster.errors import BatchError, ConfigError, Forbidden, Timeout, Unauthorized, Unavailable
+from cluster.wire import credentials
+from tests.cluster.kit.memory_cluster import QUIET, QUORUM, memory_cluster
+
+SECRET = "0123456789abcdef" * 4
+OTHER = "f" * 32
+ALL = '["read", "write", "admin"]'
+
+
+@pytest.fixture
+def identities(tmp_path):
+    """Return a function that writes a file of identities and returns its path."""
+
+    def write(name="auth.toml", secret=SECRET, more="", **tokens):
+        (tmp_path / f"{name}.secret").write_text(secret)
+        rows = [
+            f'[[token]]\nid = "{token}"\nsha256 = "{digest_of(token).hex()}"\n{rest}\n'
+            for token, rest in tokens.items()
+        ]
+        path = tmp_path / name
+        peer = f'[peer]\nsecret_file = "{name}.secret"\n'
+        path.write_text("".join(rows) + peer + more)
+        return str(path)
+
+    return write
+
+
+def scopes(*names):
+    return f"scopes = {list(names)}".replace("'", '"')
+
+
+@virtual()
+async def test_a_cluster_with_identities_serves_those_who_are_known(identities):
+    path = identities(
+        web=scopes("read", "write"),
+        reader=scopes("read"),
+        job=scopes("read", "write") + '\nkey_prefixes = ["job:"]',
+    )
+    async with memory_cluster(3, auth_file=path) as cluster:
+        async with cluster.client(token="web") as cache:
+            await cache.set("k", 1)
+            assert await cache.incr("n") == 1
+            assert await cache.get("k") == 1
+            with pytest.raises(Forbidden, match="admin"):
+                await cache.control("config")
+        async with cluster.client(token="reader") as cache:
+            assert await cache.get("k") == 1
+            with pytest.raises(Forbidden, match="write"):
+                await cache.set("k", 2)
+            with pytest.raises(Forbidden, match="write"):
+                await cache.incr("n")
+        async with cluster.client(token="job") as cache:
+            await cache.set("job:1", "x")
+            with pytest.raises(Forbidden, match="job:"):
+                await cache.get("k")
+            with pytest.raises(BatchError) as caught:
+                await cache.set_many({"job:2": 2, "k": 3, "job:4": 4})
+            assert list(caught.value.errors) == ["k"]
+            assert isinstance(caught.value.errors["k"], Forbidden)
+            assert await cache.get_many(["job:2", "job:4"]) == {"job:2": 2, "job:4": 4}
+        for token in (None, "wrong"):
+            with pytest.raises(Unauthorized, match="token"):
+                async with cluster.client(token=token):
+                    pass
+        assert cluster.logged("warning", "audit: refused")
+        assert not cluster.logged("job:")
+
+
+@virtual()
+async def test_one_caller_s_mistake_fails_no_other(identities):
+    """The requests of many tasks leave as one request."""
+    path = identities(job=scopes("read", "write") + '\nkey_prefixes = ["job:"]')
+    async with memory_cluster(3, auth_file=path) as cluster, cluster.client(token="job") as cache:
+        outcomes = {}
+
+        async def put(key):
+            try:
+                outcomes[key] = await cache.set(key, 1) is not None
+            except Forbidden:
+                outcomes[key] = False
+
+        async with trio.open_nursery() as nursery:
+            for number in range(20):
+                nursery.start_soon(put, f"{'job' if number % 7 else 'other'}:{number}")
+    assert outcomes == {key: key.startswith("job:") for key in outcomes}
+    assert len(outcomes) == 20
+
+
+@virtual()
+async def test_a_node_without_the_secret_joins_nothing(identities):
+    path = identities(web=scopes("read", "write"))
+    stranger = identities("other.toml", secret=OTHER, web=scopes("read", "write"))
+    async with memory_cluster(3, auth_file=path) as cluster:
+        for name, options in (("n4", {}), ("n5", {"auth_file": stranger})):
+            await cluster.start(name, seeds=("n1",), **options)
+            await trio.sleep(10)
+            assert cluster[name].node.serving.is_set() is False
+        members = await cluster.ask("n1", "members")
+        assert {each["id"] for each in members["members"]} == {"n1", "n2", "n3"}
+        assert cluster.logged("n4 warning", "--auth-file")
+        assert cluster.logged("n5 warning", "secret_file must hold one that the others have")
+
+
+@virtual()
+async def test_a_token_that_is_taken_out_ends_what_is_open(identities):
+    path = identities(web=scopes("read", "write"), old=scopes("read", "write"))
+    async with (
+        memory_cluster(3, auth_file=path) as cluster,
+        cluster.client(token="old") as old,
+        cluster.client(token="web") as web,
+    ):
+        await old.set("k", 1)
+        identities(web=scopes("read", "write"))
+        for life in cluster.lives.values():
+            life.node.identities.reload()
+        await trio.sleep(3)
+        assert await web.get("k") == 1
+        with pytest.raises(Unauthorized, match="not known"):
+            await old.get("k")
+
+
+@pytest.mark.swarm
+@pytest.mark.parametrize("direct", [False, True])
+@virtual()
+async def test_who_is_taken_out_while_it_writes_hears_so_soon_and_knows_what_was_done(
+    identities, direct
+):
+    path = identities(web=scopes("read", "write"), old=scopes("read", "write"))
+    async with (
+        memory_cluster(3, auth_file=path) as cluster,
+        cluster.client(token="old", direct=direct, timeout=60) as old,
+        cluster.client(token="web") as web,
+    ):
+        done, refused_at = {}, []
+
+        async def write(kind, key):
+            done[key] = 0
+            try:
+                while True:
+                    if kind == "incr":
+                        await old.incr(key)
+                    else:
+                        await old.set(key, done[key] + 1)
+                    done[key] += 1
+            except Unauthorized:
+                refused_at.append(trio.current_time())
+
+        async with trio.open_nursery() as nursery:
+            for number in range(8):
+                kind = ("incr", "set")[number % 2]
+                nursery.start_soon(write, kind, f"{kind}-{number}")
+            await trio.sleep(0.3)
+            identities(web=scopes("read", "write"))
+            ended_at = trio.current_time()
+            for life in cluster.lives.values():
+                life.node.identities.reload()
+                await trio.sleep(0.1)
+        assert min(done.values()) > 10
+        assert max(refused_at) < ended_at + 3
+        assert await web.get_many(done) == done
+
+
+@virtual()
+async def test_who_is_taken_out_while_a_write_hangs_is_told_that_its_end_is_unknown(identities):
+    path = identities(old=scopes("read", "write"))
+    async with (
+        memory_cluster(3, auth_file=path, **QUIET) as cluster,
+        cluster.only("n1", token="old", timeout=60) as old,
+    ):
+        await old.set("k", 1)
+        cluster.network.faults.partition("n1", ["n2", "n3"])
+
+        async def take_out():
+            await trio.sleep(0.1)
+            identities(web=scopes("read", "write"))
+            cluster["n1"].node.identities.reload()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(take_out)
+            began = trio.current_time()
+            with pytest.raises(Timeout, match=r"shut out while node n1 had it.*not known here"):
+                await old.set("k", 2)
+            assert trio.current_time() - began < 10
+
+
+@virtual()
+@pytest.mark.parametrize(
+    ("new_id", "end"), [("web", "removed"), ("other", "removed"), ("web", "expired")]
+)
+async def test_a_client_whose_token_is_replaced_goes_on(identities, new_id, end):
+    """No request fails, and none is executed twice."""
+    tokens = ["first"]
+
+    def rules(**ids):
+        rows = [
+            f'[[token]]\nid = "{name}"\nsha256 = "{digest_of(token).hex()}"\n{rest}\n'
+            for token, (name, rest) in ids.items()
+        ]
+        return identities(more="".join(rows))
+
+    rights = scopes("read", "write")
+    async with (
+        memory_cluster(3, auth_file=rules(first=("web", rights))) as cluster,
+        cluster.client(token=lambda: tokens[-1]) as cache,
+    ):
+        counts = dict.fromkeys(("a", "b", "c", "d", "e"), 0)
+
+        async def count(key):
+            while counts[key] < 100:
+                counts[key] += 1
+                assert await cache.incr(key) == counts[key]
+
+        ends = dt.datetime.fromtimestamp(WALL_START_MS / 1000 + trio.current_time() + 0.2, dt.UTC)
+        expires = f"\nexpires = {ends.isoformat()}" if end == "expired" else ""
+        async with trio.open_nursery() as nursery:
+            for key in counts:
+                nursery.start_soon(count, key)
+            second = {"second": (new_id, rights)}
+            for step in ({"first": ("web", rights + expires), **second}, second):
+                rules(**step)
+                for life in cluster.lives.values():
+                    life.node.identities.reload()
+                tokens.append("second")
+                await trio.sleep(0.1 if not expires else 1)
+                assert min(counts.values()) < 100 or expires
+        assert set(counts.values()) == {100}
+
+
+@virtual()
+async def test_who_has_no_other_token_is_told_that_it_has_expired(identities):
+    ends = dt.datetime.fromtimestamp(WALL_START_MS / 1000 + 60, dt.UTC)
+    path = identities(web=scopes("read", "write") + f"\nexpires = {ends.isoformat()}")
+    async with memory_cluster(1, auth_file=path) as cluster, cluster.client(token="web") as cache:
+        await cache.set("k", 1)
+        await trio.sleep_until(60)
+        for _ in range(2):
+            with pytest.raises(Unauthorized, match="web has expired: it was good until"):
+                await cache.set("k", 2)
+        assert trio.current_time() < 62
+
+
+class Vouches:
+    """A verifier that does not return when a token expires."""
+
+    def __init__(self):
+        self.known, self.asked = {"ada"}, 0
+
+    def verify(self, token):
+        self.asked += 1
+        return {"id": token, "scopes": ["read", "write"]} if token in self.known else None
+
+
+@pytest.mark.swarm
+@virtual()
+@pytest.mark.parametrize("is_told", [False, True])
+async def test_a_token_that_its_provider_revokes_is_good_for_minutes_at_most(
+    identities, monkeypatch, is_told
+):
+    """Until then no call fails, though the token provider is called again and again."""
+    monkeypatch.setattr(credentials, "_is_local", lambda _: True)
+    verifier = Vouches()
+    async with memory_cluster(1, auth_file=identities()) as cluster:
+        [life] = cluster.lives.values()
+        life.node.identities.verifier = verifier
+        async with cluster.client(token="Bearer ada") as cache:
+            for _ in range(700):
+                await cache.incr("n")
+                await trio.sleep(1)
+            assert 3 <= verifier.asked <= 4
+            verifier.known.clear()
+            assert await cache.incr("n") == 701
+            if is_told:
+                life.node.identities.authority.ask_again()
+            await trio.sleep(1 if is_told else 300)
+            with pytest.raises(Unauthorized, match=r"not known here|too many attempts"):
+                await cache.get("n")
+
+
+@pytest.mark.swarm
+@virtual()
+async def test_the_secret_of_the_nodes_changes_while_they_serve(identities):
+    """No request fails, whichever nodes have already read the new file."""
+    path = identities(web=scopes("read", "write"))
+    steps = [f"{SECRET}\n{OTHER}", f"{OTHER}\n{SECRET}", OTHER]
+    async with (
+        memory_cluster(3, auth_file=path) as cluster,
+        cluster.client(token="web") as cache,
+        trio.open_nursery() as nursery,
+    ):
+        done = 0
+
+        async def work():
+            nonlocal done
+            while True:
+                await cache.set("k", done, consistency=QUORUM)
+                assert await cache.get("k") == done
+                done += 1
+                await trio.sleep(0.01)
+
+        nursery.start_soon(work)
+        for secret in steps:
+            identities(secret=secret, web=scopes("read", "write"))
+            for life in cluster.lives.values():
+                await trio.sleep(1)
+                life.node.identities.reload()
+            await trio.sleep(5)
+        assert done > 1000
+        nursery.cancel_scope.cancel()
+
+
+@virtual()
+async def test_a_running_cluster_gets_identities_node_by_node(identities):
+    """Old nodes and clients continue beside new ones, as long as the file allows it."""
+    change = f"required = false\n[anonymous]\nscopes = {ALL}\n"
+    path = identities(web=scopes("read", "write"), more=change)
+    async with memory_cluster(3) as cluster, cluster.client() as cache:
+        await cache.set("k", 1)
+        for name in ("n1", "n2", "n3"):
+            await cluster.stop(name)
+            await cluster.start(name, seeds=("n1", "n2", "n3"), auth_file=path)
+            await cluster.serving(name)
+            assert await cache.get("k") == 1
+            async with cluster.client(name, token="web") as known:
+                assert await known.get("k") == 1
+        identities(web=scopes("read", "write"))
+        for life in cluster.lives.values():
+            life.node.identities.reload()
+        await trio.sleep(3)
+        with pytest.raises(Unauthorized):
+            await cache.get("k")
+        async with cluster.client(token="web") as known:
+            assert await known.get("k") == 1
+
+
+@virtual()
+async def test_nodes_without_identities_take_any_token():
+    async with memory_cluster(3) as cluster, cluster.client(token="web") as cache:
+        await cache.set("k", 1)
+        assert await cache.get("k") == 1
+
+
+def test_equal_seeds_give_equal_runs_with_identities_too(identities):
+    path = identities(web=scopes("read", "write"))
+
+    async def traced():
+        async with memory_cluster(3, seed=5, auth_file=path) as cluster:
+            async with cluster.client(token="web") as cache:
+                await cluster.note("c", cache, "set", "k", 1)
+            return cluster.trace()
+
+    assert run_virtual(traced, seed=5) == run_virtual(traced, seed=5)
+
+
+@virtual()
+async def test_who_may_not_read_all_keys_is_told_of_no_changes(identities):
+    path = identities(
+        reader=scopes("read"), writer=scopes("write"),
+        job=scopes("read", "write") + '\nkey_prefixes = ["job:"]',
+    )  # fmt: skip
+    async with (
+        memory_cluster(1, auth_file=path) as cluster,
+        cluster.client(token="reader", near=100) as reader,
+        cluster.client(token="writer", near=100) as writer,
+        cluster.client(token="job", near=100) as job,
+    ):
+        await writer.set("job:1", "old")
+        for cache in (reader, job):
+            assert await cache.get("job:1") == "old"
+        await trio.sleep(0.2)
+        await writer.set("job:1", "new")
+        await trio.sleep(0.2)
+        assert await reader.get("job:1") == "new"
+        assert await job.get("job:1") == "old", "its lease goes on"
+
+
+@virtual()
+async def test_a_client_that_insists_takes_only_nodes_that_know_its_token(identities):
+    path = identities(web=scopes("read", "write"))
+    async with (
+        memory_cluster(1, auth_file=path) as cluster,
+        cluster.client(token="web", mutual_auth=True) as cache,
+    ):
+        await cache.set("k", 1)
+    async with memory_cluster(1) as cluster:
+        async with cluster.client(token="web") as cache:
+            await cache.set("k", 1)
+        with pytest.raises(Unavailable, match="has not asked who this is"):
+            async with cluster.client(token="web", mutual_auth=True):
+                pass
+        with pytest.raises(ConfigError, match="needs a token"):
+            async with cluster.client(mutual_auth=True):
+                pass

@@ -1,0 +1,84 @@
+"""A node that is told to stop during its work shuts down cleanly, and no client notices."""
+
+import trio
+
+from actors.testing import virtual
+from cluster.gateway.websocket.graceful_close import ACTIVE_WAIT_MAX_S, CLOSE_MAX_S
+from tests.cluster.kit.memory_cluster import memory_cluster
+
+CALLERS = 40
+PAUSE_S = 0.004
+WAY_S = (0.01, 0.02)
+"""How long a client needs to hear that a node stops; meanwhile it still sends requests."""
+
+
+class Load:
+    """Callers of a client that write, increment and read in a loop; any error ends the test."""
+
+    def __init__(self, cache):
+        self.cache = cache
+        self.added = 0
+        self.longest_s = 0.0
+
+    async def call(self, number):
+        cache, key, turn = self.cache, f"key-{number}", 0
+        while True:
+            turn += 1
+            began = trio.current_time()
+            await cache.set(key, turn)
+            await cache.incr("counter")
+            self.added += 1
+            assert await cache.get(key) == turn
+            self.longest_s = max(self.longest_s, trio.current_time() - began)
+            await trio.sleep(PAUSE_S)
+
+
+@virtual()
+async def test_all_nodes_restart_one_after_the_other_and_no_caller_notices():
+    async with memory_cluster(3) as cluster, cluster.client(timeout=2.0) as cache:
+        cluster.network.faults.delay("client-1", cluster.names, *WAY_S)
+        cluster.network.faults.delay(cluster.names, "client-1", *WAY_S)
+        load = Load(cache)
+        async with trio.open_nursery() as nursery:
+            for number in range(CALLERS):
+                nursery.start_soon(load.call, number)
+            for _ in range(2):
+                for name in cluster.names:
+                    await trio.sleep(0.1)
+                    others = tuple(each for each in cluster.names if each != name)
+                    life = await cluster.stop(name)
+                    assert life.failure is None
+                    await cluster.start(name, seeds=others, bootstrap_expect=3)
+                    await cluster.serving(name)
+            nursery.cancel_scope.cancel()
+        # Callers were in the middle of something at the end.
+        assert load.added <= await cache.get("counter") <= load.added + CALLERS
+        assert load.longest_s < 1.0
+
+
+@virtual()
+async def test_a_client_that_takes_nothing_holds_up_the_end_for_a_stated_time_only():
+    async with memory_cluster(1) as cluster, cluster.client() as cache:
+        await cache.set("key", b"x" * 1_000_000)
+        cluster["n1"].node.system.suspend("front_door/session-1")
+        began = trio.current_time()
+        await cluster.stop("n1")
+        assert trio.current_time() - began < ACTIVE_WAIT_MAX_S + CLOSE_MAX_S + 1.0
+
+
+@virtual()
+async def test_a_node_with_hints_stops_without_a_crash():
+    async with memory_cluster(3) as cluster, cluster.client(timeout=2.0) as cache:
+        crashes = []
+        for name in cluster.names:
+            cluster[name].node.system.on_crash.add(crashes.append)
+        await cache.set("key", 1)
+        cluster.kill("n3")
+        await cluster.wait_reachable("n1", "n2")
+        await cluster.wait_reachable("n2", "n1")
+        for number in range(20):
+            await cache.set(f"key-{number}", number)
+        life = await cluster.stop("n2")
+        assert life.failure is None
+        await cluster.stop("n1")
+        assert crashes == []

@@ -1,0 +1,113 @@
+"""Expired registers are purged at all nodes, which compare their copies by themselves."""
+
+from contextlib import AsyncExitStack
+
+import pytest
+import trio
+
+from actors.testing import virtual
+from cluster.client import Consistency
+from tests.cluster.kit.memory_cluster import ALL, ONE, QUORUM, memory_cluster
+
+LINEARIZABLE = Consistency.LINEARIZABLE
+KEYS = [f"lock-{number}" for number in range(50)]
+
+
+async def held(cluster):
+    """Return the numbers of records and of retired registers at each node."""
+    stats = [(await cluster.ask(name, "stats"))["replicator"] for name in cluster.names]
+    return [(each["records"], each["registers_given_up"]) for each in stats]
+
+
+async def expire_registers(cache):
+    for key in KEYS:
+        assert await cache.add(key, 1, ttl=5)
+
+
+@virtual()
+async def test_expired_registers_are_given_up_and_then_forgotten():
+    async with memory_cluster(3) as cluster, cluster.client() as cache:
+        await expire_registers(cache)
+        seen = set()
+        for _ in range(40):
+            await trio.sleep(10)
+            seen.update(await held(cluster))
+        assert await held(cluster) == [(0, 0)] * 3
+        assert (0, len(KEYS)) in seen, "all given up, none forgotten"
+        for name in cluster.names:
+            assert cluster[name].counter("hypercache_dist_expired_purged_total") == len(KEYS)
+
+
+async def set_apart(cluster):
+    """Let nodes purge at different times: every 30 s from their first record that expires."""
+    for name, wait_s in (("n1", 11), ("n2", 9), ("n3", 0)):
+        others = [each for each in cluster.names if each != name]
+        faults = cluster.network.faults.partition(name, others)
+        async with cluster.only(name) as cache:
+            await cache.set(f"first of {name}", 1, ttl=10, consistency=ONE)
+        await trio.sleep(wait_s)
+        for fault in faults:
+            fault.stop()
+    await trio.sleep(10)
+
+
+@pytest.mark.swarm
+@pytest.mark.parametrize("level", [QUORUM, ALL, LINEARIZABLE])
+@pytest.mark.parametrize("are_registers", [False, True], ids=["ordinary", "registers"])
+@virtual()
+async def test_readers_do_not_keep_what_is_over(level, are_registers):
+    async with memory_cluster(3) as cluster, cluster.client() as cache:
+        await set_apart(cluster)
+        if are_registers:
+            await expire_registers(cache)
+        else:
+            await cache.set_many(dict.fromkeys(KEYS, 1), ttl=5)
+        await trio.sleep(5)
+        seen = set()
+        for _ in range(400):
+            await trio.sleep(1)
+            assert await cache.get_many(KEYS, consistency=level) == {}
+            seen.add(tuple(await held(cluster)))
+        assert len(seen) > 3, "the nodes forget them at different times"
+        assert await held(cluster) == [(0, 0)] * 3
+
+
+@virtual()
+async def test_an_owner_that_was_started_again_recovers_what_was_given_up_and_forgets_it():
+    async with memory_cluster(3) as cluster, cluster.client() as cache:
+        await expire_registers(cache)
+        for _ in range(400):
+            if (0, len(KEYS)) in await held(cluster):
+                break
+            await trio.sleep(1)
+        cluster.kill("n2")
+        await cluster.start("n2", seeds=("n1", "n3"))
+        await trio.sleep(5)
+        assert (await held(cluster))[1][1] > 0
+        await trio.sleep(400)
+        assert await held(cluster) == [(0, 0)] * 3
+
+
+@pytest.mark.swarm
+@virtual()
+async def test_ordinary_writes_are_done_at_every_moment_until_a_register_is_forgotten():
+    """Every second a node writes one of the keys; then all nodes must read the new value."""
+    async with memory_cluster(3) as cluster, AsyncExitStack() as stack:
+        caches = [await stack.enter_async_context(cluster.only(name)) for name in cluster.names]
+        keys = [f"lock-{number}" for number in range(300)]
+        for key in keys:
+            assert await caches[0].add(key, 0, ttl=5)
+        await trio.sleep(5)
+        given_up = 0
+        for second, key in enumerate(keys, 1):
+            await trio.sleep(1)
+            given_up += any(count for _, count in await held(cluster))
+            await caches[second % 3].set(key, second, consistency=QUORUM)
+            for cache in caches:
+                assert await cache.get(key, consistency=QUORUM) == second
+        assert given_up > 60
+        await trio.sleep(300)
+        for cache in caches:
+            found = await cache.get_many(keys, consistency=QUORUM)
+            assert found == {key: second for second, key in enumerate(keys, 1)}
+        assert await held(cluster) == [(len(keys), 0)] * 3

@@ -1,0 +1,38 @@
+"""The number of partitions without a quorum, compared with a count one by one."""
+
+from functools import lru_cache
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from cluster.core.owners.availability import partitions_without_quorum
+from cluster.core.ring.decisions import begin
+from cluster.core.ring.ring import RingView
+from cluster.core.values import quorum
+from tests.core.replication.coordination import view_of
+
+ring = lru_cache(view_of)
+
+
+NODES = st.sets(st.sampled_from([f"n{each}" for each in range(1, 8)]))
+
+
+def lacks(row, reachable, recovering=()):
+    there = [owner for owner in row if owner in reachable and owner not in recovering]
+    return len(there) < quorum(len(row))
+
+
+@given(st.integers(1, 7), st.integers(1, 5), NODES, NODES)
+def test_each_partition_needs_a_majority_of_its_owners(nodes, copies, reachable, recovering):
+    view = ring(nodes, copies)
+    expected = sum(lacks(row, reachable, recovering) for row in view.table.rows)
+    assert partitions_without_quorum(view, reachable, recovering) == expected
+
+
+def test_while_the_ring_changes_both_sets_of_owners_need_one():
+    before = ring(4, 3)
+    view = RingView.of(begin(before.spec, before.members[:3]))
+    for reachable in ({"n1", "n2"}, {"n1", "n4"}, {"n1", "n2", "n3"}):
+        rows = zip(view.table.rows, view.target_table.rows, strict=True)
+        expected = sum(lacks(now, reachable) or lacks(then, reachable) for now, then in rows)
+        assert partitions_without_quorum(view, reachable, ()) == expected

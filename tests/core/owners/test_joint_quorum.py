@@ -1,0 +1,110 @@
+"""Joint quorums: any two quorums share an owner, whichever of the rings they use."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from cluster.core.messages.operations import Uncounted
+from cluster.core.owners.joint_quorum import JointQuorum
+from cluster.core.replication.quorum import ReadRound, WriteRound
+from cluster.core.values import Level, quorum
+
+NODES = tuple("abcdefg")
+LATE, NOWHERE = Uncounted.CURRENT, Uncounted.CURRENT | Uncounted.TARGET
+
+owners = st.sets(st.sampled_from(NODES), min_size=1, max_size=5).map(lambda s: tuple(sorted(s)))
+uncounted = st.lists(st.sampled_from([0, 0, 0, LATE, NOWHERE]), min_size=7, max_size=7)
+answers = st.tuples(st.permutations(NODES), uncounted).map(
+    lambda both: list(zip(*both, strict=True))
+)
+
+
+def joint_of(current, target, level=Level.QUORUM):
+    return JointQuorum.of(tuple(current), tuple(target), level)
+
+
+def write(current, target, acks):
+    """Return the owners that have a completed write; None if these acks are too few."""
+    joint = joint_of(current, target) if current != target else None
+    every = tuple(dict.fromkeys((*current, *target)))
+    round_ = WriteRound(1, every, quorum(len(current)), False, keys=[b"k"], joint=joint)
+    for node, uncounted in acks:
+        if node in every and round_.counts(node, uncounted):
+            round_.ack(node, 1, ())
+            if round_.done:
+                return set(round_.acked), round_.late
+    return None
+
+
+def read(current, target, acks):
+    """Return the owners that answered a complete read; None if these answers are too few."""
+    joint = joint_of(current, target) if current != target else None
+    every = tuple(dict.fromkeys((*current, *target)))
+    need = quorum(len(current))
+    round_ = ReadRound(1, every, need, need, None, keys=[b"k"], joint=joint)
+    for node, uncounted in acks:
+        if node in every and round_.counts(node, uncounted):
+            round_.answer(node, 1, 1, [0], [None])
+            if round_.complete:
+                return set(round_.answers), round_.late
+    return None
+
+
+@given(owners, owners, answers, answers, st.sampled_from(["before", "while", "after"]))
+def test_a_read_meets_every_write_of_its_epoch_and_of_the_ones_beside_it(
+    current, target, acks, answers, written
+):
+    """A completed write and a later read share an owner whose answer has a vote in the table."""
+    tables = {"before": (current, current), "while": (current, target), "after": (target, target)}
+    done = write(*tables[written], acks)
+    for reading in tables if written == "while" else ("while", written):
+        complete = read(*tables[reading], answers)
+        if done is None or complete is None:
+            continue
+        (holders, late), (asked, also_late) = done, complete
+        both = holders & asked
+        if "after" not in (written, reading):
+            assert (both & {*current}) - late - also_late, "a copy that counts in the old table"
+        if "before" not in (written, reading):
+            assert both & {*target}, "a copy that is there when the target takes over"
+
+
+@pytest.mark.parametrize(
+    ("level", "enough", "too_few"),
+    [
+        (Level.ONE, ["a"], ["d"]),
+        (Level.ONE, ["c", "d"], ["c"]),
+        (Level.QUORUM, ["a", "b"], ["a", "c"]),
+        (Level.QUORUM, ["a", "c", "d"], ["a", "d"]),
+        (Level.ALL, ["a", "b", "c", "d"], ["a", "b", "c"]),
+    ],
+)
+def test_each_level_waits_for_its_number_in_both_tables(level, enough, too_few):
+    joint = joint_of("abc", "abd", level)
+    assert joint.is_met(enough)
+    assert not joint.is_met(too_few)
+
+
+def test_who_is_late_counts_in_the_target_only():
+    joint = joint_of("abc", "abd")
+    assert not joint.is_met("ab", late="b")
+    assert joint.is_met("abc", late="b")
+
+
+def test_two_answers_do_where_one_of_three_changes():
+    joint = joint_of("abc", "abd")
+    assert joint.choose("dcba", None, ()) == ["b", "a"]
+    assert joint.choose("dcb", "a", ()) == ["b"]
+    assert joint.choose("dcb", "a", late="b") == ["d", "c"], "b has no say about what was before"
+    assert joint.choose("cb", "d", ()) == ["b", "c"]
+
+
+@given(
+    owners, owners, st.permutations(NODES), st.sampled_from(Level), st.sets(st.sampled_from(NODES))
+)
+def test_who_is_asked_first_is_enough_if_anybody_is(current, target, nodes, level, late):
+    joint = joint_of(current, target, level)
+    chosen = joint.choose(nodes, None, late)
+    assert joint.is_met(chosen, late) == joint.is_met(nodes, late)
+    if joint.is_met(chosen, late) and current == target and not late:
+        assert len(chosen) == joint.need

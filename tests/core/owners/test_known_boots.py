@@ -1,0 +1,68 @@
+from cluster.core.owners.known_boots import BOOTS_KEPT, LAG_MS, KnownBoots
+from cluster.core.ring.ring_spec import MEMBERS_MAX
+from cluster.core.values import COUNTER_BITS
+
+NOW_MS = 1_700_000_000_000
+
+
+def known(*boots):
+    found = KnownBoots()
+    for boot in boots:
+        found.note_proven("n1", boot)
+    return found
+
+
+def test_a_boot_that_the_journal_lacks_is_found():
+    boots = known(10, 20, 30)
+    assert boots.without_journal("n1", 30, [10, 20], NOW_MS) == 0
+    assert boots.without_journal("n1", 30, [10], NOW_MS) == 20
+    assert boots.without_journal("n1", 40, [10, 20], NOW_MS) == 30
+    assert boots.without_journal("n2", 30, [10], NOW_MS) == 0
+
+
+def test_a_boot_that_may_have_saved_nothing_is_not_missed():
+    boots = known(10)
+    boots.note("n1", 20)
+    assert boots.without_journal("n1", 30, [10], NOW_MS) == 0
+
+
+def test_what_was_before_the_journal_does_not_matter():
+    assert known(10, 20).without_journal("n1", 40, [20, 30], NOW_MS) == 0
+    assert known(10, 20).without_journal("n1", 40, [30], NOW_MS) == 0
+    assert known(10, 20).without_journal("n1", 40, [], NOW_MS) == 0, "it has loaded nothing"
+
+
+def test_the_boot_under_way_is_not_in_the_journal_yet():
+    assert known(10, 20).without_journal("n1", 20, [10], NOW_MS) == 0
+
+
+def test_some_boots_of_the_latest_nodes_are_kept():
+    boots = known(*range(1, BOOTS_KEPT + 3))
+    assert boots.as_rows() == [
+        ["n1", *(number for boot in range(3, BOOTS_KEPT + 3) for number in (boot, 0))]
+    ]
+    for number in range(MEMBERS_MAX):
+        boots.note(f"x{number}", 5)
+    assert len(boots.as_rows()) == MEMBERS_MAX
+    assert boots.without_journal("n1", 40, [1], NOW_MS) == 0
+
+
+def test_saved_boots_are_known_again():
+    boots, restored = known(10, 20), KnownBoots()
+    boots.readings["n1"] = 7 << COUNTER_BITS
+    boots.note_comparison("n1", 20)
+    restored.restore(boots.as_rows())
+    assert restored.as_rows() == boots.as_rows()
+    assert restored.changes > 0
+
+
+def test_a_journal_that_ends_long_before_a_comparison_is_an_old_copy():
+    boots = known(10)
+    boots.readings["n1"] = NOW_MS << COUNTER_BITS
+    boots.note_comparison("n1", 10)
+    assert boots.without_journal("n1", 20, [10], NOW_MS - LAG_MS) == 0
+    assert boots.without_journal("n1", 20, [5, 10], NOW_MS - LAG_MS - 1) == 10
+    boots.readings["n1"] = (NOW_MS - 5) << COUNTER_BITS
+    boots.note_comparison("n1", 10)
+    assert boots.without_journal("n1", 20, [10], NOW_MS - LAG_MS - 1) == 10
+    assert boots.without_journal("n1", 10, [5], 0) == 0, "it still runs"

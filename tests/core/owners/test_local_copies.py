@@ -1,0 +1,265 @@
+"""Which copies a node keeps from one ring to the next, by the numbers of their tables."""
+
+import random
+
+import attrs
+import pytest
+
+from cluster.core.owners.voting_copies import PulledFrom, VotingCopies, VotingRule, bits_of
+from cluster.core.ring import decisions
+from cluster.core.ring.ring import RingView
+from cluster.core.ring.ring_spec import RingMember
+from tests.core.replication.coordination import view_of
+
+PARTITIONS = 256
+WARM, COLD = PulledFrom(1, warming=False), PulledFrom(1, warming=True)
+ALL = (1 << PARTITIONS) - 1
+
+
+def current(_node, _boot):
+    return True
+
+
+def members(*numbers):
+    return tuple(RingMember(f"n{each}", f"127.0.0.1:{7000 + each}") for each in numbers)
+
+
+def begun(ring, *numbers, **options):
+    return RingView.of(decisions.begin(ring, members(*numbers), **options))
+
+
+def finished(ring):
+    return RingView.of(decisions.finish(ring))
+
+
+def cancelled(ring):
+    return RingView.of(decisions.cancel(ring))
+
+
+def owned(view, node, *, target=False):
+    table = view.target_table if target else view.table
+    return set() if table is None else {p for p, row in enumerate(table.rows) if node in row}
+
+
+def in_ring(node, view, *, warm=True):
+    """Return the copies of a node at the bootstrap, all of which vote."""
+    made = VotingCopies(node, PARTITIONS)
+    made.enter_ring(view, 1, {each.id: 1 for each in view.members})
+    if warm:
+        pull(made, view)
+    return made
+
+
+def pull(made, view, partitions=range(PARTITIONS), **options):
+    """Let the node pull these partitions from every owner at this epoch."""
+    for each in partitions:
+        heard = {node: PulledFrom(1, warming=False) for node in view.table.rows[each]}
+        made.try_complete(each, heard, current, **options)
+
+
+def test_who_joins_owns_nothing_that_counts_until_the_change_is_over():
+    founded = view_of(3)
+    made = in_ring("n4", founded)
+    changing = begun(founded, 1, 2, 3, 4)
+    assert made.enter_ring(changing, 1, {}) == []
+    own = owned(changing, "n4", target=True)
+    assert set(bits_of(made.unsynced)) == set(bits_of(made.refusing_bits)) == own
+    assert made.incomplete == made.non_voting_bits == made.unsynced
+    assert (made.recovering_bits, made.owned) == (0, 0)
+    pull(made, changing)
+    assert made.unsynced == 0
+    made.enter_ring(finished(changing), 1, {})
+    assert (made.recovering_bits, made.owned, made.non_voting_bits) == (0, len(own), 0)
+
+
+def test_who_has_not_synced_all_of_it_warms_the_rest_after_the_finish():
+    founded = view_of(3)
+    made = in_ring("n4", founded)
+    changing = begun(founded, 1, 2, 3, 4)
+    made.enter_ring(changing, 1, {})
+    own = sorted(owned(changing, "n4", target=True))
+    pull(made, changing, own[10:])
+    made.enter_ring(finished(changing), 1, {})
+    assert list(bits_of(made.recovering_bits)) == own[:10]
+
+
+def test_who_leaves_drops_everything_and_the_others_what_they_own_no_more():
+    founded = view_of(5)
+    changing = begun(founded, 1, 2, 3, 4)
+    stable = finished(changing)
+    for node in ("n1", "n5"):
+        made = in_ring(node, founded)
+        assert made.enter_ring(changing, 1, {}) == []
+        pull(made, changing)
+        gone = owned(founded, node) - owned(stable, node)
+        assert set(made.enter_ring(stable, 1, {})) == gone
+        assert made.recovering_bits == 0
+
+
+def test_a_copy_that_was_made_for_a_cancelled_target_is_no_copy_for_the_next_one():
+    founded = view_of(3)
+    made = in_ring("n4", founded)
+    first = begun(founded, 1, 2, 3, 4)
+    made.enter_ring(first, 1, {})
+    pull(made, first)
+    again = begun(cancelled(first), 1, 2, 3, 4)
+    own = owned(again, "n4", target=True)
+    assert set(made.enter_ring(again, 1, {})) == own
+    assert set(bits_of(made.unsynced)) == own
+
+
+def test_a_cancel_and_another_begin_leave_the_table_in_force_as_it_is():
+    founded = view_of(3)
+    made = in_ring("n1", founded)
+    for view in (first := begun(founded, 1, 2, 3, 4), cancelled(first)):
+        assert made.enter_ring(view, 1, {}) == []
+        assert made.recovering_bits == 0
+
+
+def test_who_slept_through_a_whole_change_begins_anew():
+    founded = view_of(3)
+    made = in_ring("n1", founded)
+    later = finished(begun(founded, 1, 2, 3, 4))
+    assert made.enter_ring(later, 1, {}) == list(range(PARTITIONS))
+    own = owned(later, "n1")
+    assert set(bits_of(made.recovering_bits)) == own
+
+
+def test_the_same_ring_once_more_changes_nothing():
+    founded = view_of(3)
+    made = in_ring("n4", founded)
+    changing = begun(founded, 1, 2, 3, 4)
+    made.enter_ring(changing, 1, {})
+    first, *rest = sorted(owned(changing, "n4", target=True))
+    pull(made, changing, [first])
+    moved = attrs.evolve(changing.members[0], address="127.0.0.1:9")
+    assert (
+        made.enter_ring(attrs.evolve(changing, members=(moved, *changing.members[1:])), 1, {}) == []
+    )
+    assert list(bits_of(made.unsynced)) == rest
+
+
+@pytest.mark.parametrize(
+    ("heard", "how"),
+    [
+        ({"n1": WARM, "n2": WARM, "n3": WARM}, VotingRule.QUORUM),
+        ({"n1": WARM, "n2": WARM}, None),
+        ({"n1": WARM, "n2": WARM, "n3": COLD}, None),
+        ({"n1": WARM, "n2": WARM, "n4": WARM}, None),
+    ],
+)
+def test_a_copy_for_the_target_takes_every_owner_and_each_of_them_warm(heard, how):
+    founded = view_of(3)
+    made = in_ring("n4", founded)
+    changing = begun(founded, 1, 2, 3, 4)
+    made.enter_ring(changing, 1, {})
+    partition = min(owned(changing, "n4", target=True))
+    assert made.try_complete(partition, heard, current) is how
+    assert made.unsynced >> partition & 1 == (how is None)
+
+
+def test_an_owner_in_both_tables_syncs_with_the_others_where_owners_change():
+    founded = view_of(3)
+    made = in_ring("n1", founded)
+    changing = begun(founded, 1, 2, 3, 4)
+    made.enter_ring(changing, 1, {})
+    moving = {p for p in owned(changing, "n1", target=True) if changing.moves(p)}
+    assert set(bits_of(made.unsynced)) == moving
+    assert (made.recovering_bits, made.incomplete, made.refusing_bits) == (0, 0, 0)
+    partition = min(moving)
+    assert made.try_complete(partition, {"n2": WARM}, current) is None
+    assert made.try_complete(partition, {"n2": WARM, "n3": WARM}, current) is VotingRule.QUORUM
+
+
+@pytest.mark.parametrize(
+    ("removed", "loss", "heard", "how"),
+    [
+        (["n3"], False, ["n1", "n2"], VotingRule.QUORUM),
+        (["n3"], False, ["n1"], None),
+        (["n2", "n3"], False, ["n1"], None),
+        (["n2", "n3"], True, ["n1"], VotingRule.LOSS),
+        (["n1", "n2", "n3"], True, [], VotingRule.LOSS),
+    ],
+)
+def test_nobody_waits_for_removed_members_but_too_few_are_a_loss(removed, loss, heard, how):
+    founded = view_of(3)
+    made = in_ring("n4", founded)
+    rest = [each for each in (1, 2, 3) if f"n{each}" not in removed]
+    changing = begun(founded, *rest, 4, 5, removed=removed, loss=loss)
+    made.enter_ring(changing, 1, {})
+    partition = min(owned(changing, "n4", target=True))
+    assert made.try_complete(partition, dict.fromkeys(heard, WARM), current) is how
+    assert made.lost == (how is VotingRule.LOSS)
+    assert bool(made.refusing_bits) == (len(removed) < 3), "who has nobody to ask waits for nobody"
+
+
+def test_a_new_owner_takes_writes_once_an_owner_of_the_partition_was_heard():
+    founded = view_of(5, 2)
+    made = in_ring("n6", founded)
+    changing = begun(founded, 1, 2, 3, 4, 5, 6)
+    made.enter_ring(changing, 1, {})
+    own = owned(changing, "n6", target=True)
+    assert not made.accept_writes("n7")
+    assert made.accept_writes("n1")
+    assert set(bits_of(made.refusing_bits)) == {
+        p for p in own if "n1" not in changing.table.rows[p]
+    }
+    for node in ("n2", "n3", "n4", "n5"):
+        made.accept_writes(node)
+    assert made.refusing_bits == 0
+
+
+def test_what_a_node_says_counts_nowhere_until_it_has_made_sure_of_the_ring():
+    changing = begun(view_of(3), 1, 2, 3, 4)
+    made = VotingCopies("n1", PARTITIONS)
+    made.enter_ring(changing, 1, {}, confirmed=False)
+    pull(made, changing)
+    assert (made.recovering_bits, made.non_voting_in([b"k"]), made.answers([b"k"])) == (
+        ALL,
+        3,
+        False,
+    )
+    made.enter_ring(changing, 1, {})
+    key = next(
+        key
+        for key in (b"%d" % each for each in range(1000))
+        if changing.partition_of(key) in owned(changing, "n1", target=True)
+    )
+    assert (made.non_voting_in([key]), made.answers([key])) == (1, True)
+    pull(made, changing)
+    assert (made.recovering_bits, made.non_voting_in([key])) == (0, 0)
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_whatever_happens_a_copy_counts_only_for_the_table_that_it_was_made_for(seed):
+    """Rings follow each other; the node adopts some of them, and pulls some of the copies."""
+    rng = random.Random(seed)
+    ring = view_of(rng.randint(1, 5))
+    made, known = in_ring("n1", ring), ring
+    whole = {(1, each) for each in owned(ring, "n1")}
+    """Table and partition of copies that this node has pulled, or had from the start."""
+    for _ in range(40):
+        if ring.is_changing:
+            ring = rng.choice((finished, cancelled))(ring)
+        else:
+            ring = begun(ring, *rng.sample(range(1, 7), rng.randint(1, 5)))
+        if rng.random() < 0.4:
+            continue
+        before, known = known, ring
+        dropped = made.enter_ring(ring, 1, {})
+        assert not set(dropped) - owned(before, "n1") - owned(before, "n1", target=True)
+        for partition in owned(known, "n1"):
+            is_whole = (known.table_number, partition) in whole
+            assert made.recovering_bits >> partition & 1 == (not is_whole)
+        target = owned(known, "n1", target=True)
+        pulled = [
+            each for each in bits_of(made.recovering_bits | made.unsynced) if rng.random() < 0.7
+        ]
+        pull(made, known, pulled)
+        whole |= {(known.table_number, each) for each in owned(known, "n1") & {*pulled}}
+        whole |= {(known.epoch, each) for each in target & {*pulled}}
+        whole |= {
+            (known.epoch, each)
+            for each in target
+            if not known.moves(each) and (known.table_number, each) in whole
+        }

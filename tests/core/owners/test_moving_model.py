@@ -1,0 +1,205 @@
+"""A partition whose owners change (`moving_world`) keeps all guarantees, but not if a rule is left
+out.
+
+For most rules a seed is named whose random schedule breaks a guarantee without the rule. Three
+rules matter so rarely that the schedule is written out.
+"""
+
+import attrs
+import pytest
+
+from cluster.core.owners import local_copies, voting_copies
+from cluster.core.owners.voting_copies import VotingCopies, VotingRule, sources_needed
+from tests.core.owners.moving_world import (
+    LIFE,
+    TTL,
+    Node,
+    Operation,
+    Ring,
+    ViolationError,
+    World,
+    play,
+)
+
+FOUNDED = Ring(1, 1, ("a", "b", "c"))
+
+
+@pytest.mark.parametrize(
+    "seeds", [range(200), pytest.param(range(200, 2_500), marks=pytest.mark.swarm)]
+)
+def test_with_all_rules_no_promise_is_broken(seeds):
+    found = {seed: play(seed, restarts=bool(seed % 2)) for seed in seeds}
+    assert {seed: violated for seed, violated in found.items() if violated} == {}
+
+
+def keep_everything(node, view, _, old):
+    """A node that held a copy of the partition keeps it, whatever happened in between."""
+    new = local_copies.begin(node, view)
+    kept = old.held & new.held
+    return attrs.evolve(new, warming=new.warming & ~kept), old.held & ~new.held
+
+
+def trust_common_owners(node, view):
+    """A node that owns the partition in both tables counts as complete."""
+    copies = begin(node, view)
+    return attrs.evolve(copies, unpulled=copies.unpulled & ~copies.current)
+
+
+def sync_from_some(self, partition, owners, valid):
+    """Finish after pulling from as few voting owners as a restarted node needs."""
+    copies = self._copies
+    votes = sum(not each.warming for each in valid.values())
+    if votes + (copies.current & ~copies.warming) < sources_needed(owners):
+        return None
+    self._set(attrs.evolve(copies, unpulled=0))
+    return VotingRule.QUORUM
+
+
+begin = local_copies.begin
+PLANTED = {
+    "a copy belongs to a table": [(voting_copies, "carry_over", keep_everything)],
+    "owners in both tables sync": [
+        (local_copies, "begin", trust_common_owners),
+        (voting_copies, "begin", trust_common_owners),
+    ],
+    "every owner is pulled from": [(VotingCopies, "_sync", sync_from_some)],
+}
+
+
+@pytest.mark.parametrize(
+    ("without", "seed"),
+    [
+        ("own epoch only", 6),
+        ("both tables", 952),
+        ("a copy belongs to a table", 691),
+        ("owners in both tables sync", 59),
+        ("every owner is pulled from", 3890),
+        ("confirm", 12645),
+    ],
+)
+def test_without_a_rule_a_promise_is_broken(without, seed, monkeypatch):
+    restarts = bool(seed % 2)
+    assert play(seed, restarts=restarts) == ""
+    for where, name, planted in PLANTED.get(without, ()):
+        monkeypatch.setattr(where, name, planted)
+    assert "was done" in play(seed, without, restarts=restarts)
+
+
+class Written:
+    """A fixed schedule: messages arrive at once, except at nodes that are cut off."""
+
+    def __init__(self, without, first=FOUNDED.current):
+        self.world = World(0, without, restarts=False, first=first)
+        self.world.lost = 0.0
+
+    def decide(self, ring, *names):
+        """Decide the next ring, and let these nodes adopt it."""
+        self.world.rings.append(ring)
+        self.world.reports = {}
+        for name in names:
+            self.world.adopt(self.world.nodes[name], ring, confirmed=True)
+
+    def operate(self, number, ring, stamp=0):
+        """Let a coordinator write by this ring, or read if no stamp is given."""
+        who = self.world.coordinators[number]
+        who.ring = ring
+        reads, done = not stamp, self.world.done
+        who.operation = Operation(stamp, done, reads=reads, one=False, ring=ring)
+        self.ask_again(number)
+
+    def ask_again(self, number):
+        """Let a coordinator resend to the owners that have not answered."""
+        who = self.world.coordinators[number]
+        self.world.ask(who, who.operation)
+        self.world.arrive()
+
+    def restart(self, name):
+        """Restart a node with empty memory."""
+        world = self.world
+        world.nodes[name] = Node(name, world.nodes[name].boot + 1)
+        world.adopt(world.nodes[name], world.last, confirmed=True)
+
+    def pull(self, name, *sources):
+        """Let a node pull the copies of these owners."""
+        world, node = self.world, self.world.nodes[name]
+        for source in sources:
+            world.on_pull(name, node.boot, node.ring, source)
+        world.arrive()
+
+    def outcome(self):
+        try:
+            self.world.end()
+            self.operate(0, self.world.last)
+        except ViolationError as violation:
+            return str(violation)
+        return ""
+
+
+@pytest.mark.parametrize(("without", "broken"), [("", False), ("gate", True)])
+def test_a_new_owner_takes_no_write_before_it_has_heard_an_older_one(without, broken):
+    """Otherwise it stores a write that is older than a delete, which the other owners purge
+    meanwhile.
+    """
+    written = Written(without)
+    world = written.world
+    world.now = 100
+    world.apart = {"d", world.coordinators[0]}
+    changing = Ring(2, 1, FOUNDED.current, ("a", "b", "d"))
+    written.decide(changing, "d")
+    written.operate(0, changing, stamp=200)
+    world.now = 101
+    written.operate(1, world.rings[0], stamp=203)
+    world.deletes.add(203)
+    assert world.done == 203
+    for world.now in (101 + TTL + 1, 101 + TTL + 2 * LIFE):
+        for one, two in ("ab", "bc", "ca"):
+            world.compare_with(world.nodes[one], world.nodes[two], world.rings[0])
+    assert [world.nodes[each].held for each in "abc"] == [0, 0, 0], "it is forgotten"
+    assert bool(written.outcome()) is broken
+
+
+@pytest.mark.parametrize(("without", "broken"), [("", False), ("pulls of this epoch", True)])
+def test_what_was_pulled_for_a_cancelled_change_does_not_count_for_the_next(without, broken):
+    written = Written(without)
+    world = written.world
+    world.now = 100
+    written.decide(Ring(2, 1, FOUNDED.current, ("d",)), *"abcd")
+    written.pull("d", "a", "b", "c")
+    cancelled = Ring(3, 1, FOUNDED.current)
+    written.decide(cancelled, *"abcd")
+    world.apart = {"a"}
+    written.operate(0, cancelled, stamp=200)
+    assert world.done == 200
+    assert world.nodes["a"].held == 0
+    world.apart = set()
+    written.decide(Ring(4, 1, FOUNDED.current, ("d",)), *"abcd")
+    written.pull("d", "a")
+    assert bool(world.nodes["d"].voting.unsynced) is not broken
+    world.decide()
+    assert bool(written.outcome()) is broken
+
+
+@pytest.mark.parametrize(("without", "broken"), [("", False), ("pulls carry boots", True)])
+def test_who_pulls_hears_of_restarts_before_its_own(without, broken):
+    """With five owners it need not ask the restarted one, whose old ack would otherwise count."""
+    written = Written(without, "abcde")
+    world, ring = written.world, written.world.last
+    world.now = 100
+    writer, reader = world.coordinators
+    world.apart = {writer, "a"}
+    written.operate(0, ring, stamp=200)
+    world.apart = set()
+    for name, sources in (("a", "bcd"), ("b", "cde")):
+        written.restart(name)
+        written.pull(name, *sources)
+        assert not world.nodes[name].voting.recovering_bits, "its copy counts"
+    world.apart = {writer, "b", "e"}
+    written.ask_again(0)
+    assert [name for name in "abcde" if world.nodes[name].held] == ["b", "e"]
+    assert bool(world.done) is broken
+    world.apart = {reader, "a", "c", "d"}
+    if broken:
+        with pytest.raises(ViolationError, match="read 0, though 200 was done"):
+            written.operate(1, ring)
+    else:
+        written.operate(1, ring)

@@ -1,0 +1,158 @@
+"""Routes of requests: the owners by the ring, reduced to the reachable ones, by boot."""
+
+import pytest
+
+from cluster.core.owners.routes import Routes
+from cluster.core.ring.decisions import begin
+from cluster.core.ring.ring import RingView
+from cluster.core.ring.ring_spec import RingMember
+from cluster.core.values import Level
+from tests.core.replication.coordination import view_of
+
+
+def routes(nodes=3, own="n1", replication_factor=3):
+    made = Routes(own)
+    made.set_view(view_of(nodes, replication_factor))
+    return made
+
+
+def test_there_is_no_route_without_a_ring():
+    with pytest.raises(AssertionError, match="no request is routed"):
+        Routes("n1").route(0)
+
+
+def test_an_owner_alone_reaches_itself():
+    route = routes().route(0)
+    assert (route.local, route.others, route.reachable) == (True, (), 1)
+    assert len(route.owners) == 3
+
+
+def test_the_quorum_is_counted_over_the_owners_in_the_table_alive_or_not():
+    made = routes()
+    assert made.route(0).quorum == 2
+    made.peer_up("n2", 1)
+    made.peer_down("n2")
+    assert made.route(0).quorum == 2
+    assert routes(5, replication_factor=5).route(0).quorum == 3
+    assert routes(2).route(0).quorum == 2
+    assert routes(1).route(0).quorum == 1
+
+
+def test_peers_come_and_go_and_routes_follow_at_once():
+    made = routes()
+    made.peer_up("n2", 1)
+    assert made.route(0).others == ("n2",)
+    made.peer_up("n3", 1)
+    assert {*made.route(0).others} == {"n2", "n3"}
+    assert made.route(0).reachable == 3
+    made.peer_down("n2")
+    assert made.route(0).others == ("n3",)
+    made.peer_down("n2")
+    assert made.is_reachable("n3")
+    assert not made.is_reachable("n2")
+
+
+def test_who_owns_nothing_of_a_group_is_no_part_of_its_route():
+    made = routes(5)
+    for node in ("n2", "n3", "n4", "n5", "stranger"):
+        made.peer_up(node, 1)
+    view = view_of(5)
+    for group in range(len(view.table.group_sets)):
+        route = made.route(group)
+        assert route.local == ("n1" in route.owners)
+        assert {*route.others} == {*route.owners} - {"n1"}
+        assert route.reachable == 3
+
+
+def test_a_new_ring_replaces_all_routes():
+    made = routes(3)
+    before = made.route(0)
+    made.set_view(view_of(5))
+    assert made.route(0) is not before
+    assert made.route(0).owners == view_of(5).table.group_owners(0)
+
+
+def test_routes_are_kept_until_something_changes():
+    made = routes()
+    assert made.route(0) is made.route(0)
+
+
+def test_the_first_boot_of_a_node_voids_nothing():
+    made = routes()
+    assert not made.learn_boot("n2", 5)
+    assert made.is_current("n2", 5)
+    assert made.is_current("n2", 6), "a boot that is newer still is no older one"
+
+
+def test_a_newer_boot_voids_the_older_answers():
+    made = routes()
+    made.learn_boot("n2", 5)
+    assert made.learn_boot("n2", 6)
+    assert not made.is_current("n2", 5)
+    assert made.is_current("n2", 6)
+    assert not made.learn_boot("n2", 6)
+    assert not made.learn_boot("n2", 5), "old news"
+    assert not made.is_current("n2", 5)
+
+
+def test_boots_are_remembered_while_a_peer_is_away():
+    made = routes()
+    made.peer_up("n2", 5)
+    made.learn_boot("n2", 5)
+    made.peer_down("n2")
+    assert made.learn_boot("n2", 7)
+
+
+def changing(made, *target):
+    """Begin to change the ring of n1 to n3; return the route to a partition that moves."""
+    members = [RingMember(name, f"10.0.0.{name[1]}:7000") for name in target]
+    made.set_view(RingView.of(begin(view_of(3), members)))
+    return made.route(made.groups[next(filter(made.view.moves, range(256)))])
+
+
+def test_while_owners_change_a_route_leads_to_those_in_both_tables():
+    made = routes(3)
+    for node in ("n2", "n3", "n4"):
+        made.peer_up(node, 1)
+    route = changing(made, "n1", "n2", "n3", "n4")
+    assert {*route.owners} == {"n1", "n2", "n3", "n4"}
+    assert {*route.others} == {"n2", "n3", "n4"}
+    assert {*route.current_only.owners} == {"n1", "n2", "n3"}
+    assert route.joints[Level.QUORUM].need == route.joints[Level.QUORUM].need_target == 2
+    assert all(route.serves)
+
+
+def test_both_tables_have_to_be_reached():
+    made = routes(1)
+    made.set_view(view_of(3))
+    route = changing(made, "n4", "n5")
+    assert route.serves == (True, False, False, False, False)
+    made.peer_up("n4", 1)
+    made.peer_up("n2", 1)
+    route = changing(made, "n4", "n5")
+    assert [level for level in Level if route.serves[level]] == [Level.ONE]
+    made.peer_up("n5", 1)
+    route = changing(made, "n4", "n5")
+    assert [level for level in Level if not route.serves[level]] == [Level.ALL]
+    assert route.current_only.serves[Level.ONE]
+
+
+def test_copies_of_a_node_that_has_not_made_sure_of_the_ring_do_not_count():
+    made = routes(3)
+    assert made.route(0).reachable == 1
+    made.confirmed = False
+    assert made.route(0).reachable == 0
+    assert not made.route(0).votes
+    made.confirmed = True
+    assert made.route(0).votes
+
+
+def test_a_target_owner_that_recovers_its_copy_counts_where_it_is_going_to_be():
+    made = routes(3, own="n2")
+    made.peer_up("n1", 1)
+    made.set_warming("n2", (1 << 256) - 1)
+    route = changing(made, "n1", "n2")
+    assert (route.warming, route.votes) == (("n2",), True)
+    assert not route.serves[Level.QUORUM], "only n1 votes in the table in force"
+    made.peer_up("n3", 1)
+    assert changing(made, "n1", "n2").serves[Level.QUORUM]

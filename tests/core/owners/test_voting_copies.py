@@ -1,0 +1,134 @@
+"""When a recovering copy may vote: after enough pulls, after a bootstrap, or after a loss."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from cluster.core.owners.voting_copies import (
+    PulledFrom,
+    VotingCopies,
+    VotingRule,
+    bits_of,
+    is_enough,
+    sources_needed,
+)
+from cluster.core.values import quorum
+from tests.core.replication.coordination import view_of
+
+WARM = PulledFrom(1, warming=False)
+COLD = PulledFrom(1, warming=True)
+
+
+def current(_node, _boot):
+    return True
+
+
+def voting(nodes=3, founding=(), boot=1, copies=3):
+    made = VotingCopies("n1", 256)
+    made.enter_ring(view_of(nodes, copies), boot, dict(founding))
+    return made
+
+
+@given(owners=st.integers(1, 16))
+def test_the_sources_and_a_write_quorum_without_this_node_always_overlap(owners):
+    needed = sources_needed(owners)
+    assert needed + (quorum(owners) - 1) > owners - 1
+    assert 2 * needed > owners - 1, "and so do the sources of two nodes that restart in turn"
+
+
+@pytest.mark.parametrize(
+    ("others", "heard", "enough"),
+    [
+        (2, [WARM, WARM], True),
+        (2, [WARM], False),
+        (2, [WARM, COLD], True),
+        (2, [COLD], False),
+        (1, [WARM], True),
+        (1, [COLD], True),
+        (4, [WARM, WARM, WARM], True),
+        (4, [WARM, WARM, COLD], False),
+        (4, [WARM, WARM, COLD, COLD], True),
+        (0, [], True),
+    ],
+)
+def test_what_was_heard_is_enough_or_not(others, heard, enough):
+    assert is_enough(others, heard) is enough
+
+
+@given(st.lists(st.sampled_from([WARM, COLD]), max_size=3))
+def test_more_sources_never_make_it_wait_longer(heard):
+    if is_enough(4, heard):
+        assert all(is_enough(4, [*heard, more]) for more in (WARM, COLD))
+
+
+@given(st.sets(st.integers(0, 300)))
+def test_bits_are_told_in_ascending_order(numbers):
+    assert list(bits_of(sum(1 << each for each in numbers))) == sorted(numbers)
+
+
+def test_before_a_ring_is_known_nothing_votes():
+    made = VotingCopies("n1", 256)
+    assert made.recovering_count == 256
+    assert made.any_of(made.recovering_bits, [b"key"])
+
+
+def test_every_own_partition_begins_warming_and_others_are_none_of_its_business():
+    made = voting(5)
+    rows = view_of(5).table.rows
+    own = [p for p in range(256) if "n1" in rows[p]]
+    assert list(bits_of(made.recovering_bits)) == own
+    assert made.recovering_count == made.owned == len(own) < 256
+    assert [p for p in range(256) if made.is_own(p)] == own
+
+
+def test_the_same_ring_again_makes_nothing_warming_again():
+    made = voting()
+    assert made.try_complete(7, {"n2": WARM, "n3": WARM}, current) is VotingRule.QUORUM
+    assert made.enter_ring(view_of(3), 1, {}) == []
+    assert not made.is_non_voting(7)
+    assert made.recovering_count == 255
+
+
+def test_a_source_that_has_restarted_counts_no_more():
+    made = voting()
+    heard = {"n2": WARM, "n3": WARM}
+    assert made.try_complete(7, heard, lambda node, _: node != "n3") is None
+    assert made.is_non_voting(7)
+    assert made.try_complete(7, heard, current) is VotingRule.QUORUM
+    assert made.try_complete(7, heard, current) is None, "it is warm already"
+
+
+def test_who_owns_nothing_of_a_partition_is_no_source_of_it():
+    made = voting(5)
+    partition = next(bits_of(made.recovering_bits))
+    others = set(view_of(5).table.rows[partition])
+    strangers = {f"n{each}": WARM for each in range(2, 6) if f"n{each}" not in others}
+    assert len(strangers) == 2
+    assert made.try_complete(partition, strangers, current) is None
+
+
+@pytest.mark.parametrize(
+    ("founding", "heard", "how"),
+    [
+        ({}, {"n2": WARM, "n3": COLD}, VotingRule.LOSS),
+        ({}, {"n2": COLD, "n3": COLD}, VotingRule.LOSS),
+        ({"n1": 1, "n2": 1, "n3": 1}, {"n2": COLD, "n3": COLD}, VotingRule.EVERYONE),
+        ({"n1": 1, "n2": 1, "n3": 1}, {"n2": WARM, "n3": COLD}, VotingRule.EVERYONE),
+        ({"n1": 1, "n2": 1, "n3": 9}, {"n2": WARM, "n3": COLD}, VotingRule.EVERYONE),
+        ({"n1": 9, "n2": 1, "n3": 1}, {"n2": WARM, "n3": COLD}, VotingRule.EVERYONE),
+        ({"n1": 9, "n2": 1, "n3": 9}, {"n2": WARM, "n3": COLD}, VotingRule.LOSS),
+        ({"n1": 1, "n2": 9, "n3": 9}, {"n2": COLD, "n3": COLD}, VotingRule.LOSS),
+        ({"n1": 9, "n2": 9, "n3": 9}, {"n2": WARM, "n3": WARM}, VotingRule.QUORUM),
+    ],
+)
+def test_a_loss_is_possible_if_a_majority_is_warming_in_boots_after_the_founding(
+    founding, heard, how
+):
+    made = voting(founding=founding)
+    assert made.try_complete(1, heard, current) is how
+    assert made.lost == (how is VotingRule.LOSS)
+
+
+def test_a_founder_alone_has_nothing_to_lose_and_one_that_comes_back_has():
+    assert voting(1, {"n1": 1}).try_complete(1, {}, current) is VotingRule.EVERYONE
+    assert voting(1, {"n1": 1}, boot=2).try_complete(1, {}, current) is VotingRule.LOSS

@@ -1,0 +1,296 @@
+"""Watermarks: what a node knows of evicted keys without a marker."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from cluster.core.messages.operations import Origin, ReplicaRead, ReplicaWrite
+from cluster.core.replication.evicted_reads import fill_in_markers
+from cluster.core.replication.quorum import ReadRound
+from cluster.core.storage import record as rec
+from cluster.core.storage.clock import ballot, stamp
+from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.storage.memory.popularity import Popularity
+from cluster.core.storage.memory.watermarks import (
+    RECENT_MAX,
+    SLOTS_MAX,
+    EvictionLog,
+    InvalidWatermarksError,
+    Watermarks,
+    highest_of,
+    is_watermark,
+)
+from tests.core.eviction.test_evictor import LIMIT, limited, make_room
+from tests.core.replication.coordination import Cluster
+
+KEYS = [b"key %d" % number for number in range(40)]
+NOW_MS = 1_700_000_000_000
+
+
+def record(hlc, value=b"v", expiry_ms=0):
+    return rec.make(stamp(hlc, 1), b"\x01" + value, expiry_ms)
+
+
+def ended(hlc):
+    return rec.expiry_marker(record(hlc, expiry_ms=5))
+
+
+def forget(table, key):
+    """Drop the marker of a key as a node does, leaving only the watermark."""
+    table.watermarks.raise_for(key, table.get(key))
+    table.remove(key)
+
+
+def table_of_one_slot():
+    return EvictingTable(Popularity(1 << 10), 1)
+
+
+def table_of_many_slots(each=SLOTS_MAX):
+    """Return a table with so many hash slots that each key has one for itself."""
+    return EvictingTable(Popularity(1 << 10), 4, slots=each)
+
+
+readings = st.integers(1 << 16, 1 << 40)
+
+
+@given(st.lists(st.tuples(st.sampled_from(KEYS), readings), min_size=1), st.integers(0, 6))
+def test_a_watermark_is_above_whatever_was_let_go_of_in_its_slot(some, bits):
+    marks = Watermarks(4, 1 << bits)
+    for key, hlc in some:
+        marks.raise_for(key, ended(hlc))
+    for key, hlc in some:
+        over = marks.marker_for(key)
+        assert rec.check(over, 0) == over
+        assert rec.merge(record(hlc), over) == over
+        assert is_watermark(over)
+        assert over[:16] <= marks.highest
+        assert not is_watermark(record(hlc))
+
+
+def test_without_evictions_there_is_none():
+    marks = Watermarks(4, 1)
+    assert marks.highest == marks.marker_for(b"any") == marks.of_partition(0) == b""
+
+
+@given(
+    st.lists(
+        st.tuples(st.sampled_from(KEYS[:6]), st.integers(1, 9), st.sampled_from(["set", "end"])),
+        max_size=30,
+    )
+)
+def test_a_table_takes_what_it_would_had_it_kept_everything(some):
+    """With a slot for each key, only evicted values are lost."""
+    kept, table = table_of_many_slots(), table_of_many_slots()
+    for key, at, what in some:
+        written = record(at << 16) if what == "set" else ended(at << 16)
+        assert (kept.apply(key, written) is None) or table.apply(key, written) is not None
+        table.apply(key, written)
+        held = table.get(key)
+        if held is not None and held[rec.FLAGS_AT] == rec.EXPIRES:
+            forget(table, key)
+        left = kept.get(key)
+        assert rec.is_visible(left, NOW_MS) == (table.get(key) is not None)
+
+
+# --------------------------------------------------------------------------- of another owner
+
+
+def pull(table, source):
+    """Copy all records and watermarks of another owner."""
+    for partition in range(table.partitions):
+        records = source.partition(partition)
+        table.apply_many(list(records), list(records.values()))
+        readings = source.watermarks.of_partition(partition)
+        if readings:
+            assert highest_of(readings) <= source.watermarks.highest
+            table.take_watermarks(partition, readings, list(records))
+
+
+histories = st.lists(
+    st.tuples(
+        st.integers(0, 1),
+        st.sampled_from(KEYS[:6]),
+        st.integers(1, 9),
+        st.sampled_from(["set", "end", "forget"]),
+    ),
+    max_size=30,
+)
+
+
+@given(histories, st.permutations([0, 1]), st.sampled_from([SLOTS_MAX, SLOTS_MAX // 8]))
+def test_who_pulls_from_two_owners_holds_what_it_would_had_both_kept_everything(some, order, slots):
+    """The owners have missed different writes, come in either order, and keep few or many
+    watermarks.
+    """
+    kept = [table_of_many_slots() for _ in range(2)]
+    owners = [table_of_many_slots(), table_of_many_slots(slots)]
+    for owner, key, at, what in some:
+        held = owners[owner].get(key)
+        if what != "forget":
+            written = record(at << 16) if what == "set" else ended(at << 16)
+            kept[owner].apply(key, written)
+            owners[owner].apply(key, written)
+        elif held is not None and held[rec.FLAGS_AT] == rec.EXPIRES:
+            forget(owners[owner], key)
+    table = table_of_many_slots()
+    table.watermarks.lacking = 0b1111
+    for owner in order:
+        pull(table, owners[owner])
+    for key in KEYS[:6]:
+        newest = max(each.get(key) or b"" for each in kept)
+        found = table.get(key)
+        assert (found is not None and rec.is_visible(found, NOW_MS)) == (
+            newest != b"" and rec.is_visible(newest, NOW_MS)
+        )
+
+
+def test_what_is_evicted_before_a_partition_was_pulled_says_nothing_of_what_it_lacks():
+    table, source = table_of_one_slot(), table_of_one_slot()
+    table.watermarks.lacking = 1
+    source.apply(b"popular", record(2 << 16))
+    table.apply(b"new", ended(9 << 16))
+    forget(table, b"new")
+    assert table.watermarks.of_partition(0) == b"", "nor to others"
+    pull(table, source)
+    assert table.get(b"popular") == record(2 << 16)
+
+
+@pytest.mark.parametrize(
+    "readings",
+    [b"", bytes(7), bytes(24), bytes(8 * 2 * SLOTS_MAX), b"\x80" + bytes(7)],
+)
+def test_watermarks_that_make_no_sense_are_refused(readings):
+    with pytest.raises(InvalidWatermarksError):
+        highest_of(readings)
+
+
+def test_in_a_batch_only_what_is_older_has_lost():
+    table = table_of_one_slot()
+    table.apply(b"held", record(1 << 16))
+    table.apply(b"old", ended(5 << 16))
+    forget(table, b"old")
+    keys = [b"held", b"old", b"new", b"lock"]
+    records = [
+        record(2 << 16),
+        record(4 << 16),
+        record(6 << 16),
+        rec.make(ballot(1 << 16, 1), b"\x01v"),
+    ]
+    ((at, higher),) = table.apply_many(keys, records)
+    assert (at, is_watermark(higher)) == (1, True)
+    assert [table.get(key) for key in keys] == [records[0], None, records[2], records[3]]
+    assert table.apply(b"old", table.watermarks.marker_for(b"old")) is None, "it says the same"
+
+
+def test_the_log_knows_the_last_evictions_by_number():
+    log = EvictionLog()
+    for number in range(RECENT_MAX + 5):
+        log.note(b"%d" % number, b"over", float(number))
+    assert log.count == RECENT_MAX + 5
+    assert len(log.recent) == RECENT_MAX
+    assert log.recent[log.count] == (b"%d" % (log.count - 1), b"over", log.count - 1.0)
+
+
+# --------------------------------------------------------------------------- whole nodes
+
+
+def evicted_but_for(cluster, missing):
+    """Let one node miss the second value of a key and its eviction, which the others have
+    forgotten.
+
+    Returns that node and the names of the others.
+    """
+    limited(cluster, LIMIT)
+    cluster.write("n1", {b"k": b"old"})
+    cluster.run(0.1)
+    others = [name for name in cluster.nodes if name != missing]
+    cluster.cut = {(missing, other) for other in others} | {(other, missing) for other in others}
+    cluster.write(others[0], {b"k": b"new"})
+    cluster.run(0.1)
+    for name in others:
+        table = cluster.nodes[name].table
+        held = table.get(b"k")
+        assert rec.value_of(held) == b"new"
+        above = (int.from_bytes(held[:16], "big") + 1).to_bytes(16, "big")
+        table.apply(b"k", above + rec.expiry_marker(record(1, expiry_ms=5))[16:])
+        forget(table, b"k")
+    cluster.run(5)
+    cluster.cut = set()
+    return cluster.nodes[missing], others
+
+
+@pytest.mark.parametrize("coordinator", ["n1", "n2", "n3"])
+def test_no_older_value_is_read_of_an_owner_that_missed_the_eviction(coordinator):
+    cluster = Cluster(3)
+    away, _ = evicted_but_for(cluster, "n3")
+    assert rec.value_of(away.table.get(b"k")) == b"old"
+    for _ in range(4):  # whichever owners are asked
+        request = cluster.read(coordinator, [b"k"])
+        cluster.run(1)
+        (found,) = cluster.reply(request).records
+        assert found is None or not rec.is_visible(found, 0)
+    logs = [node.table.evictions.recent for node in cluster.nodes.values()]
+    assert b"k" in {key for log in logs for key, _, _ in log.values()} or coordinator != "n3"
+
+
+def test_who_brings_what_is_evicted_is_told_and_evicts_it_too():
+    cluster = Cluster(3)
+    away, others = evicted_but_for(cluster, "n3")
+    evictors = {
+        name: node.coordinator.evictor(
+            node.coordinator.context.memory_limit, node.table.popularity, cluster.rng
+        )
+        for name, node in cluster.nodes.items()
+    }
+    node = cluster.nodes[others[0]]
+    held = away.table.get(b"k")
+    message = ReplicaWrite(7, cluster.now + 1, [b"k"], [held], [], Origin.REPAIR)
+    node.replica.write(message, same_ring=True, sender="n3")
+    make_room(cluster, evictors)
+    cluster.run(1)
+    assert not rec.is_visible(away.table.get(b"k"), 0)
+    assert node.table.get(b"k") is None
+    assert [key for key, _, _ in node.table.evictions.recent.values()] == [b"k"]
+
+
+def test_a_new_write_goes_above_a_watermark():
+    """Even if the coordinator's clock is behind, or another key of the slot was evicted later."""
+    cluster = Cluster(3)
+    limited(cluster, LIMIT)
+    for node in cluster.nodes.values():
+        later = (cluster.wall_ms(node) + 100) << 16
+        node.table.apply(b"k", ended(later))
+        forget(node.table, b"k")
+    request = cluster.write("n1", {b"k": b"new"})
+    cluster.run(1)
+    assert not hasattr(cluster.reply(request), "code")
+    assert {rec.value_of(held) for held in cluster.held(b"k").values()} == {b"new"}
+
+
+def test_an_asker_that_is_no_owner_is_told_of_evictions():
+    cluster = Cluster(3)
+    _, others = evicted_but_for(cluster, "n3")
+    replica = cluster.nodes[others[0]].replica
+    question = ReplicaRead(1, cluster.now + 1, [b"k"], [], [])
+    (said,) = replica.read(question, same_ring=True).records
+    assert is_watermark(said)
+
+
+@pytest.mark.parametrize("order", [("n2", "n3"), ("n3", "n2")])
+def test_what_is_over_at_one_owner_does_not_hide_what_another_one_has_missed(order):
+    """One owner has the marker of a value, another the next value, and this node has evicted
+    both.
+    """
+    cluster = Cluster(3)
+    limited(cluster, LIMIT)
+    exchange = cluster.nodes["n1"].coordinator._x
+    exchange.wall_ms = NOW_MS
+    exchange.table.apply(b"k", ended(9 << 16))
+    forget(exchange.table, b"k")
+    held = {"n2": ended(3 << 16), "n3": record(5 << 16)}
+    round_ = ReadRound(1, ("n1", "n2", "n3"), 3, 2, "n1", keys=[b"k"], copies=[None])
+    for name in order:
+        round_.answer(name, 1, 1, [0], [held[name]])
+    fill_in_markers(exchange, round_)
+    (found,) = round_.resolve().records
+    assert not rec.is_visible(found, 0)

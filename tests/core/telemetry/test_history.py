@@ -1,0 +1,147 @@
+"""The samples of a node: what they count, how many are kept, and sums over several nodes."""
+
+import attrs
+from hypothesis import given
+from hypothesis import strategies as st
+
+from cluster.core.telemetry.history import (
+    SAMPLES_MAX,
+    STEP_S,
+    Sample,
+    SampleHistory,
+    added_up,
+    percentile,
+)
+from cluster.core.telemetry.metrics import SECONDS_BOUNDS, Registry
+
+
+class Node:
+    """The metrics that a history reads, as a replicator registers them."""
+
+    def __init__(self):
+        self.registry = Registry()
+        self.operations = self.registry.counter(
+            "hypercache_dist_operations_total", "x", ("op", "level", "outcome")
+        )
+        self.seconds = self.registry.histogram("hypercache_dist_operation_seconds", "x", ("op",))
+        self.direct = self.registry.counter(
+            "hypercache_dist_direct_requests_total", "x", ("access",)
+        )
+        self.direct_seconds = self.registry.histogram("hypercache_dist_direct_request_seconds", "x")
+        self.read = self.registry.counter("hypercache_dist_keys_read_total", "x", ("outcome",))
+        self.evicted = self.registry.counter("hypercache_dist_evicted_total", "x")
+        self.repairs = self.registry.counter(
+            "hypercache_dist_repair_keys_total", "x", ("direction",)
+        )
+        self.hints = self.registry.gauge("hypercache_dist_hints", "x", ("node",))
+        self.memory = self.registry.gauge("hypercache_dist_memory_bytes", "x")
+
+
+def sample(number, **fields):
+    empty = dict.fromkeys((each.name for each in attrs.fields(Sample)), 0)
+    return Sample(**{**empty, "number": number, "seconds": 5.0, "latency": (), **fields})
+
+
+def test_a_sample_counts_what_has_happened_since_the_one_before():
+    node = Node()
+    node.operations.labels("get", "QUORUM", "ok").add(100)
+    history = SampleHistory(node.registry, 10.0)
+    node.operations.labels("get", "QUORUM", "ok").add(7)
+    node.operations.labels("set", "ALL", "timeout").add(2)
+    node.read.labels("hit").add(5)
+    node.read.labels("miss").add(3)
+    node.evicted.labels().add(4)
+    node.repairs.labels("in").add(6)
+    node.repairs.labels("out").add(60)
+    node.hints.labels("n2").set(8)
+    node.memory.labels().set(1000)
+    for _ in range(9):
+        node.seconds.labels("get").observe(0.0012)
+    history.take(1, 15.0)
+    assert history.after(0) == (
+        sample(
+            1,
+            requests=9,
+            failures=2,
+            hits=5,
+            misses=3,
+            evicted=4,
+            repaired=6,
+            hints=8,
+            memory_bytes=1000,
+            latency=((SECONDS_BOUNDS.index(1.5e-3), 9),),
+        ),
+    )
+    history.take(2, 20.5)
+    assert history.after(1) == (sample(2, seconds=5.5, hints=8, memory_bytes=1000),)
+
+
+def test_the_timed_requests_of_the_direct_path_stand_for_all_of_them():
+    node = Node()
+    history = SampleHistory(node.registry, 0.0)
+    node.direct.labels("read").add(300)
+    node.direct.labels("write").add(20)
+    for _ in range(10):
+        node.direct_seconds.labels().observe(60e-6)
+    node.seconds.labels("get").observe(0.1)
+    history.take(1, 5.0)
+    [found] = history.after(0)
+    assert (found.requests, found.direct_reads, found.direct_writes) == (0, 300, 20)
+    assert found.latency == ((1, 320), (SECONDS_BOUNDS.index(0.1), 1))
+
+
+def test_each_owner_counts_its_share_of_a_request_on_the_direct_path():
+    reads = [sample(1, direct_reads=n) for n in (10, 6, 4)]
+    writes = [sample(1, direct_writes=10) for _ in range(3)]
+    [total] = added_up([*reads, *writes, sample(1, requests=5)])
+    assert total.asked(3) == 10 + 10 + 5
+    assert sample(1, direct_reads=4).asked(0) == 4, "without a ring"
+
+
+def test_a_node_that_has_no_metrics_yet_has_empty_samples():
+    history = SampleHistory(Registry(), 0.0)
+    history.take(1, 5.0)
+    assert history.after(0) == (sample(1),)
+
+
+def test_ten_minutes_are_kept():
+    history = SampleHistory(Registry(), 0.0)
+    for number in range(1, 200):
+        history.take(number, number * 5.0)
+    assert [each.number for each in history.after(0)] == list(range(200 - SAMPLES_MAX, 200))
+    assert SAMPLES_MAX * STEP_S == 600
+    assert [each.number for each in history.after(197)] == [198, 199]
+
+
+def test_a_clock_that_is_set_back_leaves_no_samples_from_the_future():
+    history = SampleHistory(Registry(), 0.0)
+    for number in (5, 6, 7, 6):
+        history.take(number, 0.0)
+    assert [each.number for each in history.after(0)] == [5, 6]
+
+
+BUCKETS = st.dictionaries(st.integers(0, len(SECONDS_BOUNDS)), st.integers(1, 9)).map(
+    lambda counts: tuple(sorted(counts.items()))
+)
+SAMPLES = st.lists(
+    st.builds(sample, st.integers(1, 4), requests=st.integers(0, 99), latency=BUCKETS)
+)
+
+
+@given(SAMPLES)
+def test_sums_over_nodes_lose_nothing(samples):
+    sums = added_up(samples)
+    assert [each.number for each in sums] == sorted({each.number for each in samples})
+    for found in sums:
+        parts = [each for each in samples if each.number == found.number]
+        assert found.requests == sum(each.requests for each in parts)
+        counted = sum(count for _, count in found.latency)
+        assert counted == sum(count for each in parts for _, count in each.latency)
+
+
+def test_percentiles():
+    assert percentile((), 0.5) is None
+    fast, slow = SECONDS_BOUNDS.index(1e-3), SECONDS_BOUNDS.index(0.1)
+    latency = ((fast, 98), (slow, 2))
+    assert percentile(latency, 0.5) <= 1e-3
+    assert 0.07 < percentile(latency, 0.99) <= 0.1

@@ -1,0 +1,65 @@
+"""The sample of used keys: its rates are about right, and it stays small."""
+
+from cluster.core.telemetry.hot_keys import EVERY, SECONDS_MIN, USES_MAX, HotKeys
+
+
+def play(frames, seconds, owners=1):
+    """Let a client send these frames, each a list of keys, evenly over the seconds."""
+    keys, wait = HotKeys(), 1
+    for at, frame in enumerate(frames):
+        wait -= 1
+        if not wait:
+            wait = keys.next_wait()
+            keys.note(frame, seconds * at / len(frames), owners, is_write=False)
+    return keys
+
+
+def test_a_hot_key_among_many_is_found_with_its_rate():
+    frames = [[b"hot"] if at % 4 == 0 else [b"cold:%d" % at] for at in range(40_000)]
+    keys = play(frames, 100.0)
+    [first] = keys.top(100.0, 20)
+    assert first.key == b"hot"
+    assert 80 < first.reads_per_s < 120, "a quarter of 400 a second"
+    assert first.writes_per_s == 0
+
+
+def test_keys_that_are_loaded_once_in_large_batches_are_not_hot():
+    batches = [[b"%d" % key for key in range(at, at + 500)] for at in range(0, 1_000_000, 500)]
+    frames = [frame for batch in batches for frame in (batch, [b"warm"])]
+    assert [each.key for each in play(frames, 60.0).top(60.0, 20)] == [b"warm"]
+
+
+def test_a_client_that_uses_keys_in_turn_has_all_of_them_noted():
+    keys = play([[b"%d" % (at % EVERY)] for at in range(64_000)], 100.0)
+    rates = {each.key: each.reads_per_s for each in keys.top(100.0, 100)}
+    assert len(rates) == EVERY
+    assert max(rates.values()) < 2 * min(rates.values())
+
+
+def test_requests_to_several_owners_count_once_in_the_sum_over_nodes():
+    once, thrice = (play([[b"k"]] * 9000, 90.0, owners) for owners in (1, 3))
+    assert round(once.top(90.0, 1)[0].per_s / thrice.top(90.0, 1)[0].per_s, 6) == 3
+
+
+def test_a_large_batch_stands_for_all_its_keys():
+    frames = [[b"%d" % key for key in range(160)]] * 3200
+    rates = play(frames, 100.0).top(100.0, 1000)
+    total = sum(each.per_s for each in rates)
+    assert 0.6 < total / (160 * 32) < 1.4
+
+
+def test_old_uses_are_forgotten_and_two_are_no_storm():
+    keys = HotKeys()
+    assert keys.top(5.0, 9) == []
+    keys.note([b"k"], 100.0, 1, is_write=True)
+    assert keys.top(100.0, 9) == []
+    keys.note([b"k"], 101.0, 1, is_write=True)
+    assert keys.top(101.0, 9)[0].writes_per_s == 2 * EVERY / SECONDS_MIN
+    assert keys.top(800.0, 9) == []
+
+
+def test_memory_is_bounded():
+    keys = HotKeys()
+    for at in range(10_000):
+        keys.note([b"%d" % (at // 2)], float(at) / 1000, 1, is_write=False)
+    assert len(keys.top(10.0, 100_000)) == USES_MAX // 2

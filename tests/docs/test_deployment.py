@@ -1,0 +1,217 @@
+"""The files under docs/deploy, and the service of the manual: nodes accept what these give them."""
+
+import base64
+import json
+import re
+import runpy
+import sys
+import time
+import tomllib
+import urllib.error
+from pathlib import Path
+
+import pytest
+import yaml
+
+from cluster.cli.main import parse_line
+from cluster.config import load
+from cluster.gateway.http.actor import HEALTH_CHECKS
+from cluster.parsing.values import duration_s, port_of
+
+ROOT = Path(__file__).parents[2]
+DEPLOY = ROOT / "docs/deploy"
+DOCKERFILE = (DEPLOY / "Dockerfile").read_text()
+IMAGE = dict(re.findall(r"(HYPERCACHE_\w+)=(\S+)", DOCKERFILE))
+ASKED = re.compile(r"://127\.0\.0\.1:(\d+)(/\w+)")
+
+
+def test_the_image_has_all_packages_and_asks_for_the_health_of_its_node():
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    packages = project["tool"]["hatch"]["build"]["targets"]["wheel"]["packages"]
+    assert re.findall(r"^COPY (\w+) \1$", DOCKERFILE, re.MULTILINE) == packages
+    [extras] = re.findall(r"ARG EXTRAS=(\S+)", DOCKERFILE)
+    assert set(extras.split(",")) <= set(project["project"]["optional-dependencies"])
+
+    config = load([], IMAGE | {"HYPERCACHE_ADVERTISE": "127.0.0.1:7946"})
+    ports = [port_of(config.bind), port_of(config.http)]
+    assert re.findall(r"^EXPOSE (\d+) (\d+)$", DOCKERFILE, re.MULTILINE) == [tuple(map(str, ports))]
+    assert ASKED.findall(DOCKERFILE) == [(str(ports[1]), "/healthz")]
+
+
+def test_the_services_of_compose_are_one_cluster_with_a_volume_each():
+    compose = yaml.safe_load((DEPLOY / "compose.yaml").read_text())
+    configs = {}
+    for name, service in compose["services"].items():
+        given = {option: str(value) for option, value in service["environment"].items()}
+        config = configs[name] = load([], IMAGE | given)
+        assert config.node_id == name
+        assert config.advertise in config.seeds
+        assert service["volumes"] == [f"{name}:{config.data_dir}"]
+        [(port, path)] = ASKED.findall(service["healthcheck"]["test"][-1])
+        assert port == str(port_of(config.http))
+        assert path in HEALTH_CHECKS
+    assert set(compose["volumes"]) == set(configs)
+    assert {config.founders for config in configs.values()} == {len(configs)}
+    assert {len(config.seeds) for config in configs.values()} == {len(configs)}
+
+
+def pod_of(folder, **fields):
+    """The variables of a container as Kubernetes sets them: each may use those above it."""
+    given = {}
+    [patch] = [
+        each
+        for each in yaml.safe_load_all((DEPLOY / folder).read_text())
+        if each["kind"] == "StatefulSet"
+    ]
+    [container] = patch["spec"]["template"]["spec"]["containers"]
+    for each in container["env"]:
+        if "value" in each:
+            given[each["name"]] = re.sub(
+                r"\$\((\w+)\)", lambda match: given[match[1]], each["value"]
+            )
+        elif "fieldRef" in each["valueFrom"]:
+            given[each["name"]] = fields.get(each["valueFrom"]["fieldRef"]["fieldPath"], "")
+    return patch["spec"], container, given
+
+
+FIELDS = {
+    "status.podIP": "10.244.1.7",
+    "metadata.name": "hypercache-1",
+    "metadata.namespace": "shop",
+}
+
+
+def test_a_pod_of_kubernetes_is_a_node_that_finds_the_others():
+    spec, container, given = pod_of("kubernetes/hypercache.yaml", **FIELDS)
+    config = load([], given)
+    assert (config.cluster_name, config.node_id) == ("shop", "hypercache-1")
+    assert config.advertise == "10.244.1.7:7946"
+    assert (config.seeds, config.founders, config.join) == (
+        (f"{spec['serviceName']}:7946",),
+        spec["replicas"],
+        True,
+    )
+    ports = {each["name"]: each["containerPort"] for each in container["ports"]}
+    assert ports == {"cache": port_of(config.bind), "http": port_of(config.http)}
+    assert container["readinessProbe"]["httpGet"] == {"path": "/readyz", "port": "http"}
+    assert "livenessProbe" not in container
+    [claim] = spec["volumeClaimTemplates"]
+    mounts = {each["name"]: each["mountPath"] for each in container["volumeMounts"]}
+    assert config.data_dir == mounts[claim["metadata"]["name"]]
+
+
+def test_secure_pods_know_each_other_by_names_of_their_certificate():
+    """The service name stands for several addresses, and is not in the certificate."""
+    _, _, plain = pod_of("kubernetes/hypercache.yaml", **FIELDS)
+    _, container, given = pod_of("kubernetes-secure/patch.yaml", **FIELDS)
+    config = load([], plain | given)
+    names = [f"hypercache-{number}.hypercache.shop.svc:7946" for number in range(3)]
+    assert config.advertise == given["HYPERCACHE_TARGET"] == names[1]
+    assert list(config.seeds) == names
+    mounts = [each["mountPath"] for each in container["volumeMounts"]]
+    files = (config.tls_cert, config.tls_key, config.tls_ca, config.auth_file)
+    assert sorted({str(Path(each).parent) for each in files}) == sorted(mounts)
+
+
+@pytest.fixture
+def pod_script(monkeypatch):
+    """Sets names in the script of the pod, and returns them all."""
+    names = runpy.run_path(str(DEPLOY / "kubernetes/pod.py"))["main"].__globals__
+
+    def change(**changes):
+        for name, value in changes.items():
+            monkeypatch.setitem(names, name, value)
+        return names
+
+    return change
+
+
+@pytest.mark.parametrize(
+    ("pod", "replicas", "commands"),
+    [
+        ("hypercache-2", 3, ["drain hypercache-2 --timeout 10m"]),
+        ("hypercache-2", None, ["drain hypercache-2 --timeout 10m"]),
+        (
+            "hypercache-3",
+            3,
+            ["plan leave hypercache-3 --commit --wait", "drain hypercache-3 --timeout 10m"],
+        ),
+        ("hypercache-0", 0, ["drain hypercache-0 --force"]),
+    ],
+)
+def test_a_pod_leaves_the_ring_only_if_it_does_not_come_back(
+    pod, replicas, commands, pod_script, monkeypatch
+):
+    ran = []
+    script = pod_script(
+        find_replicas={"hypercache": replicas}.get,
+        run=lambda command, *_: ran.append(" ".join(command)) or True,
+    )
+    monkeypatch.setattr(sys, "argv", ["pod.py", "stop"])
+    monkeypatch.setenv("HYPERCACHE_NODE_ID", pod)
+    script["main"]()
+    assert ran == commands
+    for each in commands:
+        parse_line(each.split())
+
+
+def test_a_pod_that_waits_for_the_others_stops_once_they_go_too(
+    pod_script, monkeypatch, tmp_path, capfd
+):
+    command, waits = tmp_path / "hypercache", tmp_path / "waits"
+    command.write_text(
+        f'#!/bin/sh\necho "$@"\n[ "$3" = --force ] || {{ >{waits}; exec sleep 60; }}\n'
+    )
+    command.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    monkeypatch.setattr(sys, "argv", ["pod.py", "stop"])
+    monkeypatch.setenv("HYPERCACHE_NODE_ID", "hypercache-4")
+    script = pod_script(
+        find_replicas=lambda _: 0 if waits.exists() else 3,
+        LOOK_AGAIN_S=0.01,
+    )
+    script["main"]()
+    assert capfd.readouterr().out.splitlines() == [
+        "plan leave hypercache-4 --commit --wait",
+        "drain hypercache-4 --force",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("code", "left_s", "replicas"),
+    [(404, 3600, 0), (401, 3600, 0), (401, -1, None), (403, 3600, None), (500, 3600, None)],
+)
+def test_a_set_is_gone_if_it_or_its_account_was_deleted(
+    code, left_s, replicas, pod_script, monkeypatch, tmp_path
+):
+    """An expired token says nothing: the pod may take an hour to move its copies."""
+
+    def refuse(request, **_):
+        raise urllib.error.HTTPError(request.full_url, code, "", {}, None)
+
+    claims = json.dumps({"exp": time.time() + left_s}).encode()
+    token = base64.urlsafe_b64encode(claims).decode().rstrip("=")
+    (tmp_path / "namespace").write_text("shop")
+    (tmp_path / "token").write_text(f"head.{token}.signature")
+    monkeypatch.setattr("urllib.request.urlopen", refuse)
+    monkeypatch.setattr("ssl.create_default_context", lambda **_: None)
+    assert pod_script(ACCOUNT=tmp_path)["find_replicas"]("hypercache") == replicas
+
+
+def test_systemd_gives_a_node_its_directory_and_the_time_that_its_commands_take():
+    manual = (ROOT / "docs/operations.md").read_text()
+    [unit] = re.findall(r"^```ini\n(.*?)^```$", manual, re.MULTILINE | re.DOTALL)
+    service = dict(re.findall(r"^(\w+)=(.*)$", unit, re.MULTILINE))
+    [toml] = re.findall(r"^```toml\n(.*?)^```$", manual, re.MULTILINE | re.DOTALL)
+    assert tomllib.loads(toml)["data_dir"] == f"/var/lib/{service['StateDirectory']}"
+    assert (service["Type"], service["TimeoutStartSec"]) == ("notify", "infinity")
+    assert service["After"] == service["Wants"] == "network-online.target"
+    _, _, stop = service["ExecStop"].partition("hypercache ")
+    [drain_time] = parse_line(stop.split()).timeout_s
+    assert duration_s(service["TimeoutStopSec"]) > duration_s(drain_time)
+
+
+def test_kubernetes_gives_a_node_the_time_that_its_commands_take():
+    spec, _, _ = pod_of("kubernetes/hypercache.yaml", **FIELDS)
+    [drain_time] = re.findall(r'"--timeout", "(\w+)"', (DEPLOY / "kubernetes/pod.py").read_text())
+    assert spec["template"]["spec"]["terminationGracePeriodSeconds"] > duration_s(drain_time)

@@ -1,0 +1,54 @@
+"""The pages about running nodes: configurations that nodes accept, and metrics that exist."""
+
+import re
+from pathlib import Path
+
+from cluster.config import load
+from cluster.gateway.access.identity_file import identities_of
+from cluster.net.tls.certificates import Certificates
+from cluster.net.tls.files import TlsFiles
+from tests.kit.certificates import Office
+
+DOCS = Path(__file__).parents[2] / "docs"
+SECTION = re.compile(r"^## Signals\n(.*)", re.MULTILINE | re.DOTALL)
+METRIC = re.compile(r"^\| `hypercache_dist_(\w+)` \|", re.MULTILINE)
+COUNTER = re.compile(r"^\| (`\w+`.*?) \|", re.MULTILINE)
+UNITS = ("_total", "_seconds", "_bytes", "_warming")
+NAME = re.compile(r"`([a-z_]+)(?:\{[^`]*\})?`")
+
+
+def block(page, language):
+    """Return the only code block of a page in this language."""
+    text = (DOCS / page).read_text()
+    (found,) = re.findall(rf"^```{language}\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
+    return found
+
+
+def test_a_node_accepts_the_complete_configuration_with_its_certificates_and_identities(tmp_path):
+    Office(tmp_path).files("n1", names=("n1.example",))
+    (tmp_path / "peer.secret").write_text("5" * 64)
+    (tmp_path / "auth.toml").write_text('[peer]\nsecret_file = "peer.secret"\n')
+    file = tmp_path / "node.toml"
+    file.write_text(block("operations.md", "toml"))
+
+    config = load(["--config", str(file)], {})
+
+    assert (config.node_id, config.founders, len(config.seeds)) == ("n1", 3, 2)
+    assert config.openness() == config.doubt() == ""
+    files = TlsFiles(config.tls_cert, config.tls_key, config.tls_ca)
+    name, _, _ = config.advertise.partition(":")
+    assert name in Certificates(files, config.tls_client_auth).current.names
+    assert not identities_of(config).authority.is_open
+
+
+def test_every_signal_is_a_metric_that_the_nodes_have():
+    page = (DOCS / "metrics.md").read_text()
+    metrics = set(METRIC.findall(page))
+    counters = {name for row in COUNTER.findall(page) for name in NAME.findall(row)}
+    (section,) = SECTION.findall((DOCS / "operating" / "monitoring.md").read_text())
+    rows = [line.split("|") for line in section.splitlines() if line.startswith("| `")]
+    signals = {name for row in rows for name in NAME.findall(row[1])}
+    advice = {name for row in rows for name in NAME.findall("".join(row[2:]))}
+    assert len(signals) > 10
+    assert signals <= metrics
+    assert {name for name in advice if name.endswith(UNITS)} <= metrics | counters

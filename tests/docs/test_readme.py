@@ -1,0 +1,188 @@
+"""The README and the docs hold: commands, links, and the option defaults they name."""
+
+import re
+import shlex
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from chaos.__main__ import main as chaos
+from cluster import errors
+from cluster.cli.main import parse_line
+from cluster.config import load
+from cluster.gateway.http.endpoints import ENDPOINTS
+from cluster.wire.messages import MESSAGE_TYPES
+
+ROOT = Path(__file__).parents[2]
+PAGES = sorted([*ROOT.glob("[CR]*.md"), *(ROOT / "docs").rglob("*.md")])
+README = (ROOT / "README.md").read_text()
+LINK = re.compile(r"\]\(([^)\s]+)\)")
+FENCE = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+TEST_COMMANDS = re.compile(r"^(?:python3\.11 .* && )?\.venv/bin/pytest .*$", re.MULTILINE)
+
+
+def shell_lines(text):
+    """The commands of all shell examples; those on several lines as one."""
+    blocks = [
+        body.replace("\\\n", " ") for language, body in FENCE.findall(text) if language == "sh"
+    ]
+    return [line for block in blocks for line in block.splitlines() if line.strip()]
+
+
+def anchors_of(page):
+    """Headings as GitHub links to them."""
+    found = set()
+    for title in re.findall(r"^#+ (.+)$", FENCE.sub("", page.read_text()), re.MULTILINE):
+        kept = re.sub(r"[^\w\- ]", "", title.lower())
+        found.add(kept.replace(" ", "-"))
+    return found
+
+
+def ci_commands():
+    done = subprocess.run(
+        ["bash", str(ROOT / ".ci" / "run"), "--commands"],
+        check=True,
+        capture_output=True,
+        text=True,
+    )
+    return done.stdout.splitlines()
+
+
+def test_ci_runs_the_test_commands_of_the_readme_before_it_installs_anything_else():
+    first, long_tests = TEST_COMMANDS.findall(README)
+    set_up, _, tests = first.rpartition(" && ")
+    ci_set_up, ci_tests, ci_long_tests = ci_commands()
+    interpreter = ci_set_up.split(" ", 1)[0]
+    assert ci_set_up == set_up.replace("python3.11", interpreter).replace(".venv", ".ci-venv")
+    assert ci_tests == tests.replace(".venv", ".ci-venv")
+    assert ci_long_tests == long_tests.replace(".venv", ".ci-venv")
+    script = (ROOT / ".ci" / "run").read_text()
+    places = [
+        script.index(f'bash -euo pipefail -c "${name}"')
+        for name in ("set_up", "tests", "long_tests")
+    ]
+    assert places == sorted(places)
+    assert "install" not in script[places[0] : places[-1]]
+
+
+def test_the_readme_sets_everything_up_in_two_commands():
+    lines = shell_lines(README)
+    assert sum("pip install" in line for line in lines) == 2
+    (cluster,) = [line for line in lines if line.endswith("dev --nodes 3")]
+    assert cluster.startswith("python3.11 -m venv .venv && ")
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
+def test_every_relative_link_leads_somewhere(page):
+    for link in LINK.findall(FENCE.sub("", page.read_text())):
+        if link.startswith(("https://", "http://")):
+            continue
+        path, _, anchor = link.partition("#")
+        target = (page.parent / path).resolve() if path else page
+        assert target.is_relative_to(ROOT), f"{link} leaves the repository"
+        assert target.exists(), f"{link} leads nowhere"
+        if anchor:
+            assert anchor in anchors_of(target), f"{link}: no such heading"
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
+def test_every_hypercache_command_is_one_that_the_program_takes(page):
+    for line in shell_lines(page.read_text()):
+        command = line.rpartition(" && ")[2].partition(" > ")[0].partition(" | ")[0]
+        words = shlex.split(command, comments=True)
+        if not words or Path(words[0]).name != "hypercache":
+            continue
+        if words[1] == "node":
+            assert load(words[2:], {}).node_id
+        else:
+            assert parse_line(words[1:]).command == words[1]
+
+
+def test_contributors_are_shown_tests_that_their_options_select():
+    lines = shell_lines((ROOT / "CONTRIBUTING.md").read_text())
+    commands = [shlex.split(line, comments=True) for line in lines if "/pytest " in line]
+    assert commands
+    for _, *options, path in commands:
+        assert (ROOT / path).exists()
+        if options:
+            assert f"pytest.mark.{options[-1]}" in (ROOT / path).read_text()
+
+
+RUNS = re.findall(
+    r"^\S+ -m chaos (run [^\n]*)$.*?exits with (\d+)", README, re.MULTILINE | re.DOTALL
+)
+SAID = {"0": "HELD", "1": "VIOLATED"}
+
+
+def test_every_run_of_the_readme_says_how_it_exits():
+    shown = [line for line in shell_lines(README) if " -m chaos run " in line]
+    assert [command for command, _ in RUNS] == [line.partition(" chaos ")[2] for line in shown]
+    assert {code for _, code in RUNS} <= set(SAID)
+
+
+@pytest.mark.parametrize(("command", "code"), RUNS)
+def test_a_run_of_the_readme_exits_as_it_says(command, code, tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    monkeypatch.setattr("tempfile.tempdir", None)
+    assert chaos(shlex.split(command)) == int(code)
+    first, second, *rest = capsys.readouterr().out.splitlines()
+    assert first.endswith(SAID[code])
+    assert " 3 nodes" in second
+    assert (tmp_path / "report.html").stat().st_size > 0
+    assert any("VIOLATED" in line for line in rest) == (SAID[code] == "VIOLATED")
+
+
+def test_every_figure_of_the_readme_is_one_that_was_measured():
+    (section,) = re.findall(r"^## Figures\n(.*?)^## ", README, re.MULTILINE | re.DOTALL)
+    figures = re.findall(r"\d+\.\d\d+|\d+,\d+", section.partition("* ")[2])
+    assert len(figures) == 4
+    measured = (ROOT / "docs" / "distributed.md").read_text()
+    assert [each for each in figures if f" {each} " not in measured] == []
+
+
+def test_every_page_of_the_docs_is_in_their_index():
+    docs = ROOT / "docs"
+    indexes = [ROOT / "README.md", *docs.rglob("README.md")]
+    named = {
+        (index.parent / link.partition("#")[0]).resolve()
+        for index in indexes
+        for link in LINK.findall(index.read_text())
+    }
+    moved = docs / "protocol.md"
+    assert set(docs.rglob("*.md")) - {moved} <= named
+
+
+def test_every_file_that_the_architecture_names_exists():
+    text = (ROOT / "docs" / "architecture.md").read_text()
+    tops = [ROOT / top for top in ("actors", "cluster", "chaos", "tests")]
+    files = "".join(f"{path}\n" for top in tops for path in top.rglob("*.py"))
+    for name in re.findall(r"`((?:[a-z_]+/)*[a-z_]+\.py)`", text):
+        assert f"/{name}\n" in files, f"{name} does not exist"
+
+
+def test_the_table_of_messages_is_that_of_the_code():
+    text = (ROOT / "docs" / "protocol" / "messages.md").read_text()
+    rows = re.findall(r"^\| (\d+) \| `(\w+)` \|", text, re.MULTILINE)
+    named = {int(tag): name for tag, name in rows}
+    assert named == {tag: kind.__name__ for tag, kind in MESSAGE_TYPES.items()}
+
+
+def test_the_table_of_pages_is_that_of_the_code():
+    text = (ROOT / "docs" / "http.md").read_text()
+    rows = re.findall(r"^\| `(/[^?`]+)[^|]*\| (?:`(\w+)`|[A-Z, ]*) *\|", text, re.MULTILINE)
+    named = dict(rows)
+    assert set(named) | {"/openapi.json"} == {each.path for each in ENDPOINTS}
+    for each in ENDPOINTS:
+        if each.topic:
+            assert named[each.path] == each.topic
+
+
+def test_every_error_of_the_client_page_exists():
+    text = (ROOT / "docs" / "client.md").read_text()
+    rows = text[text.index("| error |") :].splitlines()[2:]
+    cells = [row.split("|")[1] for row in rows if row.startswith("| `")]
+    named = {name for cell in cells for name in re.findall(r"`(\w+)`", cell)}
+    assert len(named) > len(cells)
+    assert all(issubclass(getattr(errors, name), errors.ClusterError) for name in named)

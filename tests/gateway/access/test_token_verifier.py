@@ -1,0 +1,72 @@
+"""Token verifiers written by operators: whatever they do, the node keeps running."""
+
+import sys
+from asyncio import CancelledError
+
+import pytest
+import trio
+
+from cluster.core.identity.rules import VerifierRule
+from cluster.errors import ConfigError, Unavailable
+from cluster.gateway.access.token_verifier import make_verifier, whose_token
+
+
+class Fails:
+    """A verifier that raises this error."""
+
+    def __init__(self, error):
+        self.error = error
+
+    def verify(self, token):
+        raise self.error(f"no key for {token}")
+
+
+@pytest.mark.parametrize("error", [OSError, SystemExit, KeyboardInterrupt, CancelledError])
+async def test_a_verifier_cannot_end_the_node(error):
+    for limiter in (None, trio.CapacityLimiter(1)):
+        with pytest.raises(Unavailable, match=f"it raised {error.__name__}"):
+            await whose_token(Fails(error), "secret", limiter)
+
+
+class Odd:
+    """A verifier whose answer cannot be read."""
+
+    def verify(self, _token):
+        return self
+
+    def items(self):
+        sys.exit("no items")
+
+
+async def test_what_a_verifier_answers_cannot_end_the_node():
+    for limiter in (None, trio.CapacityLimiter(1)):
+        with pytest.raises(Unavailable, match="does not answer"):
+            await whose_token(Odd(), "secret", limiter)
+
+
+class Asynchronous:
+    async def verify(self, _token):
+        return None
+
+
+def test_a_verifier_that_would_have_to_be_awaited_is_refused():
+    with pytest.raises(ConfigError, match="verify is async; write it without"):
+        make_verifier(VerifierRule(f"{__name__}:Asynchronous"))
+
+
+def test_a_module_that_ends_the_program_makes_no_verifier(tmp_path, monkeypatch):
+    (tmp_path / "leaving_module.py").write_text("raise SystemExit('no settings')")
+    monkeypatch.syspath_prepend(tmp_path)
+    with pytest.raises(ConfigError, match="cannot be made: SystemExit: no settings"):
+        make_verifier(VerifierRule("leaving_module:Verifier"))
+
+
+class NeedsSettings:
+    def __init__(self, client_secret, issuer):
+        raise ValueError(f"{issuer} does not take {client_secret}")
+
+
+def test_secrets_of_a_verifier_are_not_repeated():
+    options = {"client_secret": "hunter2", "issuer": "https://login.example"}
+    with pytest.raises(ConfigError, match=r"https://login\.example does not take \*\*\*"):
+        make_verifier(VerifierRule(f"{__name__}:NeedsSettings", options))

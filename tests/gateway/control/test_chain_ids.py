@@ -1,0 +1,20 @@
+"""A node shows the trace records of a request, whatever the format of its id."""
+
+import pytest
+import trio
+
+from actors.testing import virtual
+from tests.gateway.kit.fake_node import fake_node
+
+CHAIN = 0xF571BF33_00000001
+
+
+@pytest.mark.parametrize("form", [f"{CHAIN:x}", f"{CHAIN:#X}", str(CHAIN), f"chain={CHAIN:x}"])
+@virtual()
+async def test_a_chain_is_found_in_every_form_that_is_shown(form):
+    async with fake_node() as node:
+        node.system.ref("peers").tell("wrong", chain=CHAIN)
+        await trio.sleep(0.1)
+        body = await node.control.answer("trace", {"chain": form}, 1)
+    assert body["chain"] == f"{CHAIN:x}"
+    assert body["records"]

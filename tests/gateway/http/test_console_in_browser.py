@@ -1,0 +1,234 @@
+"""The console in a real Chromium, in front of real nodes.
+
+It runs by a command of its own, since it needs a browser:
+
+    pip install --group browser
+    pytest -m browser tests/gateway/http
+"""
+
+import os
+import shutil
+import sys
+
+import pytest
+import trio
+
+from cluster.client import connect
+from cluster.launch import launch_cluster
+
+pytestmark = pytest.mark.browser
+
+EVIL = "<img src=x onerror=alert(1)>"
+PATIENCE_MS = 60_000
+PHONE = {"width": 390, "height": 844}
+CUT_OFF = """() => [...document.querySelectorAll("main :not(.for-readers)")]
+    .filter((each) => each.getBoundingClientRect().right > innerWidth)
+    .map((each) => each.textContent)"""
+"""Texts that do not fit into the width of the window."""
+
+
+class Browser:
+    """Chromium, for use in a thread, since Playwright knows no trio. `faults` collects errors."""
+
+    def __init__(self, playwright, address):
+        path = os.environ.get("CHROMIUM") or shutil.which("chromium") or shutil.which("chrome")
+        self.chromium = playwright.chromium.launch(executable_path=path, args=["--no-sandbox"])
+        self.address = address
+        self.faults = []
+
+    def page(self, **options):
+        page = self.chromium.new_context(**options).new_page()
+        page.set_default_timeout(PATIENCE_MS)
+        page.on("pageerror", lambda error: self.faults.append(str(error)))
+        page.on("console", self.hear)
+        page.on("dialog", lambda dialog: self.faults.append(dialog.message))
+        page.goto(f"http://{self.address}/")
+        return page
+
+    def hear(self, said):
+        """Record an error of the console, unless it is a refused request, which the page shows."""
+        if said.type == "error" and "Failed to load resource" not in said.text:
+            self.faults.append(said.text)
+
+
+async def in_browser(address, look, *args):
+    """Call `look` with a browser, in a thread."""
+
+    def run():
+        from playwright.sync_api import sync_playwright  # noqa: PLC0415 - few machines have it
+
+        with sync_playwright() as playwright:
+            browser = Browser(playwright, address)
+            look(browser, *args)
+            browser.chromium.close()
+            return browser.faults
+
+    return await trio.to_thread.run_sync(run)
+
+
+def look_around(browser):
+    page = browser.page()
+    page.get_by_text("checks are well").wait_for()
+    members = page.get_by_role("table", name="Members")
+    assert members.locator("tbody tr").count() == 3
+    page.wait_for_function("() => document.querySelector('.curve').getAttribute('d').length > 20")
+
+    page.get_by_role("link", name="Keys").click()
+    page.get_by_role("searchbox").fill("<img")
+    page.keyboard.press("Enter")
+    page.get_by_role("button", name=EVIL).click()
+    page.get_by_label("Value").get_by_text("<b>bold</b>\\u202e").wait_for()
+    assert page.locator("main img, main b").count() == 0, "keys and values stay text"
+
+    page.get_by_role("link", name="Requests").click()
+    page.get_by_role("table", name="Hot keys").get_by_role("link", name="hot", exact=True).click()
+    page.get_by_text("This key does not exist.").wait_for()
+    page.go_back()
+    page.get_by_role("table", name="Slow requests").get_by_role("link").first.click()
+    page.locator(".sequence svg").get_by_text("replicator").first.wait_for()
+
+    page.get_by_role("link", name="Ring").click()
+    page.get_by_label("Change", exact=True).select_option("leave")
+    page.get_by_label("n2", exact=True).check()
+    page.get_by_role("button", name="Show the plan").click()
+    page.get_by_text("if that is fine: “accept fewer copies or too little memory”").wait_for()
+    page.get_by_label("accept fewer copies").check()
+    page.get_by_role("button", name="Show the plan").click()
+    page.get_by_text("Nothing has changed yet").wait_for()
+
+    page.get_by_role("link", name="Overview", exact=True).click()
+    page.get_by_role("link", name="n2").click()
+    page.get_by_role("table", name="Actors").get_by_text("replicator").wait_for()
+
+    phone = browser.page(viewport=PHONE, is_mobile=True, color_scheme="dark")
+    phone.get_by_text("checks are well").wait_for()
+    assert phone.evaluate(CUT_OFF) == []
+    phone.get_by_role("link", name="Keys").click()
+    phone.get_by_role("searchbox").fill("long")
+    phone.keyboard.press("Enter")
+    phone.get_by_role("button", name="long").click()
+    phone.get_by_label("Value").wait_for()
+    assert phone.evaluate(CUT_OFF) == []
+
+
+def focused(page):
+    return page.evaluate("document.activeElement.textContent")
+
+
+def use_the_keyboard(browser):
+    page = browser.page()
+    page.get_by_role("link", name="n2").press("Enter")
+    page.get_by_role("heading", name="n2").wait_for()
+    assert page.evaluate("document.activeElement.id") == "main", "the link that led here is gone"
+
+    page.keyboard.press("Tab")
+    facts = "document.querySelector('main dl').textContent"
+    page.wait_for_function(f"before => {facts} !== before", arg=page.evaluate(facts))
+    assert focused(page) == "← Overview", "new figures leave the focus where it is"
+
+    page.keyboard.press("Tab")
+    page.keyboard.press("Enter")
+    page.get_by_role("dialog").get_by_text("Stop n2?").wait_for()
+    assert focused(page) == "No"
+    page.keyboard.press("Escape")
+    page.get_by_role("dialog").wait_for(state="detached")
+    assert focused(page) == "Stop n2 …"
+
+    page.get_by_role("link", name="Skip to content").press("Enter")
+    assert page.url.endswith("#/node/n2")
+    assert page.evaluate("document.activeElement.id") == "main"
+
+
+def stop_a_node(browser):
+    page = browser.page()
+    page.get_by_role("link", name="n3").click()
+    page.get_by_role("button", name="Stop n3").click()
+    page.get_by_role("button", name="Stop it").click()
+    page.get_by_text("n3 is stopping.").wait_for()
+    page.get_by_role("link", name="Overview", exact=True).click()
+    page.locator(".findings").get_by_text("n3").first.wait_for()
+
+
+async def test_a_cluster_at_work():
+    options = ("--memory-max", "256MiB")
+    async with (
+        launch_cluster(3, options=options) as nodes,
+        connect(*nodes.addresses, direct=False) as cache,
+    ):
+        await cache.set(EVIL, "<b>bold</b>\u202e")
+        await cache.set("long" * 250, "x" * 10_000)
+        await cache.set_many({f"key-{number}": "x" * 20_000 for number in range(500)})
+        for _ in range(500):
+            await cache.get("hot")
+        address = nodes.nodes[0].http
+        assert await in_browser(address, look_around) == []
+        assert await in_browser(address, use_the_keyboard) == []
+        assert await in_browser(address, stop_a_node) == []
+        assert await nodes.nodes[2].wait() == 0
+
+
+def change_the_ring(browser):
+    page = browser.page()
+    page.get_by_role("link", name="Ring").click()
+    page.get_by_role("button", name="Show the plan").click()
+    page.get_by_text("Choose the nodes first.").wait_for()
+    page.get_by_label("n4", exact=True).check()
+    page.get_by_label("n5", exact=True).check()
+    page.get_by_role("button", name="Show the plan").click()
+    page.get_by_text("Nothing has changed yet").wait_for()
+    page.get_by_role("button", name="Begin this change").click()
+    question = page.get_by_role("dialog")
+    question.get_by_text("Change the ring: n4 joins, n5 joins?").wait_for()
+    page.keyboard.press("Enter")  # "No" has the focus
+    question.wait_for(state="detached")
+    page.get_by_text("3 nodes own the keys. Epoch 1.").wait_for()
+
+    page.get_by_role("button", name="Begin this change").click()
+    question.get_by_role("button", name="Begin").click()
+    page.get_by_text("The change has begun.").wait_for()
+    page.get_by_text("The ring changes: n4 joins, n5 joins").wait_for()
+    page.get_by_role("button", name="Cancel this change").click()
+    question.get_by_role("button", name="Cancel the change").click()
+    page.get_by_text("Cancelled: the ring is as it was").wait_for()
+    page.get_by_text("3 nodes own the keys.").wait_for()
+
+    page.get_by_label("Change", exact=True).select_option("weights")
+    page.get_by_label("Node", exact=True).select_option("n2")
+    page.get_by_label("to", exact=True).fill("0.5")
+    page.get_by_role("button", name="Show the plan").click()
+    page.get_by_role("button", name="Begin this change").click()
+    question.get_by_role("button", name="Begin").click()
+    page.get_by_text("The change has begun.").wait_for()
+    page.get_by_role("link", name="Overview", exact=True).click()
+    page.get_by_role("link", name="n2").click()
+    page.locator("dt:text-is('Weight') + dd").get_by_text("0.5", exact=True).wait_for()
+
+
+async def test_ring_changes_by_clicking():
+    # Without --no-rebalance the change would be over before anybody could cancel it.
+    async with launch_cluster(3, options=("--no-rebalance",)) as nodes:
+        await nodes.add("n4")
+        await nodes.add("n5")
+        assert await in_browser(nodes.nodes[0].http, change_the_ring) == []
+
+
+def sign_in(browser, token):
+    page = browser.page()
+    page.get_by_label("Token", exact=True).fill("wrong")
+    page.keyboard.press("Enter")
+    page.get_by_text("The node refuses this token").wait_for()
+    page.get_by_label("Token", exact=True).fill(token)
+    page.keyboard.press("Enter")
+    page.get_by_text("checks are well").wait_for()
+    kept = page.evaluate("[localStorage.length, document.cookie, sessionStorage.length]")
+    assert kept == [0, "", 1], "the token stays in this tab"
+    page.get_by_role("link", name="Keys").click()
+    page.get_by_text("You may not see the keys").wait_for()
+
+
+async def test_a_cluster_with_identities(tmp_path):
+    file = tmp_path / "auth.toml"
+    make = [sys.executable, "-m", "cluster", "token", "watch", "--scopes", "admin", "--file", file]
+    token = (await trio.run_process(make, capture_stdout=True)).stdout.decode().strip()
+    async with launch_cluster(1, options=("--auth-file", str(file))) as nodes:
+        assert await in_browser(nodes.nodes[0].http, sign_in, token) == []

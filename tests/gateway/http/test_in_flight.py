@@ -1,0 +1,77 @@
+"""HTTP requests count towards the limits of their identity, and delay no other."""
+
+from contextlib import asynccontextmanager
+
+import pytest
+
+from cluster.gateway.http import app as http_app
+from tests.client.kit.fake_cluster import town_of, until
+from tests.gateway.http.test_actor import VALUE_MAX, served
+from tests.gateway.kit.h2_client import h2_client
+from tests.gateway.kit.identities import known
+
+OTHER = "Authorization: Bearer all\r\n"
+
+
+@asynccontextmanager
+async def limited(limit):
+    """Yield the usage at a node whose anonymous clients have this limit, and two ways to ask it."""
+    more = f'[anonymous]\nscopes = ["read", "write"]\n{limit}'
+    async with (
+        town_of("websocket", 1) as town,
+        served(cluster=town.addresses[0], identities=known(more=more)) as (node, get),
+        h2_client(get.address) as client,
+    ):
+        usages = node.control.access_control.usages
+        yield usages, get, client
+        assert len(usages) == 0
+
+
+async def in_flight(usages, requests):
+    """Wait until there are this many requests."""
+    await until(lambda: sum(each.requests for each in usages._by_name.values()) == requests)
+
+
+@pytest.mark.parametrize(
+    "limit", ["requests_max = 2", f"request_bytes_max = {2 * VALUE_MAX}"], ids=["requests", "bytes"]
+)
+async def test_who_has_as_much_in_flight_as_it_may_waits_and_others_do_not(monkeypatch, limit):
+    monkeypatch.setattr(http_app, "WAIT_S", 60)
+    async with limited(limit) as (usages, get, client):
+        uploads = [await client.begin("PUT", "/v1/cache/k", last=False) for _ in range(2)]
+        await in_flight(usages, 2)
+        late = await client.begin("GET", "/v1/cache/k")
+        assert (await get("/v1/cache/k", headers=OTHER)).status == 404
+        assert client.answers == {}
+        client.h2.send_data(uploads[0], b"v", end_stream=True)
+        assert await client.answer(late) == (200, b"v")
+        client.h2.send_data(uploads[1], b"v", end_stream=True)
+        await client.flush()
+        assert (await client.answer(uploads[1]))[0] == 204
+
+
+async def test_who_has_waited_for_long_enough_is_told_why(monkeypatch):
+    monkeypatch.setattr(http_app, "WAIT_S", 0.1)
+    async with limited("requests_max = 1") as (usages, get, client):
+        upload = await client.begin("PUT", "/v1/cache/k", last=False)
+        await in_flight(usages, 1)
+        late = await get("/v1/cache/k")
+        assert (late.status, late.headers["retry-after"]) == (429, "1")
+        assert "127.0.0.1 has reached its limit of requests" in late.json["message"]
+        client.h2.send_data(upload, b"v", end_stream=True)
+        await client.flush()
+        await client.answer(upload)
+        assert (await get("/v1/cache/k")).body == b"v"
+
+
+async def test_uploads_that_never_end_leave_places_for_others(monkeypatch):
+    monkeypatch.setattr(http_app, "DATA_REQUESTS_MAX", 4)
+    monkeypatch.setattr(http_app, "WAIT_S", 60)
+    async with limited("requests_max = 100") as (usages, get, client):
+        uploads = [await client.begin("PUT", "/v1/cache/k", last=False) for _ in range(10)]
+        await in_flight(usages, 10)
+        assert (await get("/v1/cache/k", headers=OTHER)).status == 404
+        for upload in uploads:
+            client.h2.send_data(upload, b"v", end_stream=True)
+            await client.flush()
+        assert {(await client.answer(each))[0] for each in uploads} == {204}

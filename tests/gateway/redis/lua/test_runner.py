@@ -1,0 +1,123 @@
+"""Scripts: they return what Redis 7.2 returns, and cannot reach anything outside."""
+
+import pytest
+
+from cluster.core.redis.answers import Problem
+from cluster.gateway.redis.lua.runner import ScriptError, run_script
+
+ANSWERS = {b"get": b"v", b"set": "OK", b"absent": None, b"many": [b"a", 1], b"five": 5}
+VALUE_MAX = 1 << 20
+ANSWERS[b"large"] = bytes(VALUE_MAX)
+
+
+def run(source):
+    def call(words):
+        return ANSWERS.get(words[0], Problem("ERR value is not an integer or out of range"))
+
+    return run_script(source.encode(), [b"k"], [b"1", b"2"], call, VALUE_MAX)
+
+
+@pytest.mark.parametrize(
+    ("source", "answer"),
+    [
+        ("return {1,2.7,'a',true,false,nil,3}", [1, 2, b"a", 1, None]),
+        ("return redis.call('get', KEYS[1]) .. #ARGV", b"v2"),
+        ("return redis.call('set')", "OK"),
+        ("return redis.call('absent') == false", 1),
+        ("return redis.call('many')", [b"a", 1]),
+        ("return ARGV[1] + redis.call('five')", 6),
+        ("return redis.pcall('bad')", Problem("ERR value is not an integer or out of range")),
+        ("return redis.error_reply('MY error')", Problem("MY error")),
+        ("return {ok='FINE'}", "FINE"),
+        ("local done, e = pcall(redis.call, 'bad') return type(e)", b"string"),
+        ("return ('a:b'):match('(.-):')", b"a"),
+        ("return ('x'):rep(999):find('a-b-c-d', 1, true)", None),
+        ("return select(2, ('abc,'):rep(9999):gsub('([^,]+)', ''))", 9999),
+        ("local t = {'a'} table.insert(t, 1, 'b') table.sort(t) return t", [b"a", b"b"]),
+        (
+            "return {xpcall(function() error('a', 0) end, function(e) return e .. 1 end)}",
+            [None, b"a1"],
+        ),
+    ],
+)
+def test_what_scripts_return(source, answer):
+    result = run(source)
+    assert (type(result), result) == (type(answer), answer)
+
+
+@pytest.mark.parametrize(
+    ("source", "error"),
+    [
+        ("return (", "ERR Error compiling script (new function): user_script:1: unexpected"),
+        ("\n error('boom')", "ERR user_script:2: boom script: "),
+        ("\n local at = ('a'):find('[')", "ERR user_script:2: malformed pattern"),
+        ("return x", "nonexistent global variable 'x'"),
+        ("x = 1", "Attempt to modify a readonly table"),
+        ("redis.call('bad')", "ERR value is not an integer or out of range script: "),
+        ("redis.call({})", "command arguments must be strings or integers"),
+        ("while true do end", "the script takes too long"),
+        ("while true do pcall(function() while true do end end) end", "takes too long"),
+        ("local t = {} t[1] = t return t", "reached lua stack limit"),
+        ("local t = {} for _ = 1, 60 do t = {t, t} end return t", "takes too long"),
+        ("local t = {} for _ = 1, 60 do t = {t, t} end cjson.encode(t)", "takes too long"),
+        ("local a, t = ('a'):rep(4e6), {} return {a, a, a, a, a}", "more than 16777216 bytes"),
+        (
+            "local a = ('a'):rep(4e6) redis.call(a, a, a, a, a)",
+            "the arguments of one call have too many bytes",
+        ),
+        ("local t = {} for i = 1, 999 do t[i] = redis.call('large') .. i end", "needs more than"),
+        ("cjson.decode(('['):rep(999))", "too many nested data structures (101)"),
+        ("cmsgpack.unpack(('\\145'):rep(9999))", "Bad data format"),
+        ("cmsgpack.unpack(('\\1'):rep(9999))", "too many results"),
+        ("cmsgpack.unpack('\\129\\192\\1')", "table index is nil"),
+        ("cmsgpack.unpack('\\214\\255aaaa')", "Bad data format"),
+        ("return (''):find(('a*'):rep(10^5))", "too many quantifiers"),
+        ("error({})", "ERR unknown error"),
+        ("local t = {} while true do t[#t + 1] = ('x'):rep(4e6) .. #t end", "needs more than"),
+        ("return ('x'):rep(10^9)", "the text of string.rep is too long"),
+        ("return ('a'):rep(10^6):find(('a'):rep(10^5) .. 'b', 1, true)", "too much work"),
+        (
+            "local a = ('a'):rep(10^6) local t = {} for i = 1, 999 do t[i] = a end table.sort(t)",
+            "sort",
+        ),
+        ("return table.insert({}, -10^9, 1)", "no place below 1"),
+        (
+            "local function f() while true do end end while true do xpcall(f, f) end",
+            "takes too long",
+        ),
+        ("for i = 1, 1001 do redis.call('get') end", "at most 1000 commands"),
+    ],
+)
+def test_errors_and_limits(source, error):
+    with pytest.raises(ScriptError) as caught:
+        run(source)
+    assert error in str(caught.value)
+    assert "\n" not in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "return ('a'):rep(9999):find(('.-'):rep(9) .. 'b')",
+        "return ('('):rep(10^6):find('%b()')",
+        "return ('a'):rep(9999):find('(.*)%1b')",
+        "return ('a'):rep(10^5):gsub('a*b', '')",
+        "for _ in ('^'):rep(10^5):gmatch('^.-b') do end",
+    ],
+)
+def test_patterns_that_would_take_long_are_refused(source):
+    with pytest.raises(ScriptError, match=r"too much work|takes too long"):
+        run(source)
+
+
+def test_a_script_cannot_hide_a_fault_of_the_node():
+    with pytest.raises(ZeroDivisionError):
+        run_script(b"pcall(redis.call, 'get')", [], [], lambda _: 1 // 0, VALUE_MAX)
+
+
+def test_nothing_of_python_or_the_machine_is_within_reach():
+    for name in ("python", "os", "io", "debug", "package", "require", "load", "_G", "getfenv"):
+        with pytest.raises(ScriptError, match="nonexistent global variable"):
+            run(f"return {name}")
+    for source in ("return getmetatable(redis.call)", "return ('').dump"):
+        assert run(source) is None

@@ -1,0 +1,157 @@
+"""Scripts against a whole cluster, in virtual time."""
+
+import re
+from pathlib import Path
+
+import attrs
+import pytest
+import trio
+
+from actors.testing import virtual
+from cluster.core.redis.answers import Problem, encoded
+from cluster.core.redis.cell import KeyCell
+from cluster.gateway.redis.keyspace import script_key
+from cluster.gateway.redis.scripts import Script, ScriptChannels, ScriptRun
+from tests.cluster.kit.memory_cluster import memory_cluster
+from tests.gateway.kit.identities import known
+from tests.gateway.redis.talk import VALUE_MAX, services_on, talker
+
+RECORDED = (Path(__file__).parent / "lua" / "answers_of_redis.txt").read_text()
+
+
+@pytest.mark.parametrize("case", RECORDED.split("\n\n")[1:], ids=lambda case: case[:40])
+def test_answers_are_those_of_redis(case):
+    source, *lines = case.splitlines()
+    due = [line[2:].encode().decode("unicode_escape").encode("latin-1") for line in lines]
+    script = Script(source.encode(), [b"k"], [], ScriptChannels(lambda _: None, None))
+    answer = ScriptRun(script, KeyCell(None, 0, 1, VALUE_MAX), 0, 0).answer
+    got = [re.sub(rb" script: \w{40}", b"", encoded(answer, protocol)) for protocol in (2, 3)]
+    assert got == [due[0], due[-1]]
+
+
+class Heard(list):
+    """A publisher with two listeners; notes each message, and what the key `k` holds then."""
+
+    def __init__(self, services):
+        self.services = attrs.evolve(services, publisher=self)
+        self.channels = services.publisher.channels
+
+    async def publish(self, channel, message):
+        self.append((channel, message, await (await talker(self.services, 9))("GET k")))
+        return 2
+
+
+@virtual()
+async def test_messages_are_published_once_and_after_the_write():
+    source = b"local n = redis.call('INCR', KEYS[1]) return {n, redis.call('PUBLISH', 'c', n)}"
+    async with memory_cluster(3) as cluster, cluster.client() as own:
+        nodes, answers = [Heard(services_on(cluster, own)) for _ in range(3)], []
+
+        async def count(heard):
+            say = await talker(heard.services)
+            answers.extend([await say("EVAL", source, b"1", b"k") for _ in range(4)])
+
+        async with trio.open_nursery() as nursery:
+            for heard in nodes:
+                nursery.start_soon(count, heard)
+        assert sorted(answers) == [[n, 2] for n in range(1, 13)]
+        messages = sorted((int(text), int(held)) for heard in nodes for _, text, held in heard)
+        assert [n for n, _ in messages] == [*range(1, 13)]
+        assert all(held >= n for n, held in messages)
+
+
+@virtual()
+async def test_what_a_script_may_not_do_with_messages():
+    async with memory_cluster(1) as cluster, cluster.client() as own:
+        heard = Heard(services_on(cluster, own, known()))
+        say = await talker(heard.services)
+        await say("AUTH some")
+        publishes = b"return redis.call('PUBLISH', ARGV[1], 'm')"
+        assert (await say("EVAL", publishes, b"0", b"other")).startswith("-NOPERM")
+        assert "read-only" in await say("EVAL_RO", publishes, b"0", b"own:c")
+        large = b"redis.call('PUBLISH', 'own:c', ('m'):rep(2e6))"
+        assert "bytes of messages" in await say("EVAL", large, b"0")
+        assert not heard
+        depends = b"redis.call('SET', KEYS[1], redis.call('PUBLISH', 'own:c', 'm'))"
+        assert "as if PUBLISH had answered 0" in await say("EVAL", depends, b"1", b"own:k")
+        assert len(heard) == 1
+
+
+@virtual()
+async def test_each_run_has_its_own_time_and_chance():
+    async with memory_cluster(1) as cluster, cluster.client() as own:
+        services = services_on(cluster, own)
+        say = await talker(services)
+        source = b"local t = redis.call('TIME') return {t[1] * 1e6 + t[2], math.random(1e9)}"
+        times, numbers = zip(*[await say("EVAL", source, b"0") for _ in range(20)], strict=True)
+        assert [*times] == sorted(set(times))
+        assert times[-1] // 1000 == services.wall_ms()
+        assert len(set(numbers)) == 20
+
+
+@virtual()
+async def test_a_loaded_script_is_known_to_all_nodes_and_is_no_key_of_a_database():
+    async with memory_cluster(3) as cluster, cluster.client() as own:
+
+        async def fresh(name):
+            return await talker(services_on(cluster, own, name=name))
+
+        say = await fresh("n1")
+        name = await say("SCRIPT LOAD", b"return 7")
+        assert [await say("DBSIZE"), await say("FLUSHDB"), await say("FLUSHALL")] == [0, "OK", "OK"]
+        assert await (await fresh("n2"))("EVALSHA", name.upper(), b"0") == 7
+        assert await (await fresh("n3"))("SCRIPT EXISTS", name, b"0" * 40, b"") == [1, 0, 0]
+        assert await say("SCRIPT FLUSH") == "OK"
+        assert await (await fresh("n2"))("SCRIPT EXISTS", name) == [0]
+        await own.set(script_key(name.decode()), b"return 8")
+        assert (await say("EVALSHA", name, b"0")).startswith("-NOSCRIPT"), "it has another SHA-1"
+
+
+@virtual()
+async def test_clients_that_only_read_do_not_change_the_scripts_of_the_cluster():
+    async with memory_cluster(1) as cluster, cluster.client() as own:
+        name = await (await talker(services_on(cluster, own)))("SCRIPT LOAD", b"return 7")
+        reader = await talker(services_on(cluster, own, known()))
+        await reader("AUTH reader")
+        assert await reader("SCRIPT FLUSH") == "OK"
+        other = await reader("SCRIPT LOAD", b"return 8")
+        assert await reader("EVALSHA_RO", other, b"0") == 8
+        say = await talker(services_on(cluster, own))
+        assert await say("SCRIPT EXISTS", name, other) == [1, 0]
+
+
+def test_a_script_without_a_key_writes_none():
+    script = Script(b"return redis.pcall('SET', '', 1)", [], [], None)
+    answer = ScriptRun(script, KeyCell(None, 0, 1, VALUE_MAX), 0, 0).answer
+    assert answer == Problem("ERR a script uses one key here, which it gets in KEYS[1]")
+
+
+@virtual()
+async def test_scripts_in_a_transaction_are_found_and_publish_after_its_writes():
+    source = b"return {redis.call('INCR', KEYS[1]), redis.call('PUBLISH', 'c', 'm')}"
+    async with memory_cluster(3) as cluster, cluster.client() as own:
+        other = await talker(services_on(cluster, own, name="n2"))
+        name, heard = await other("SCRIPT LOAD", source), Heard(services_on(cluster, own))
+        say = await talker(heard.services)
+        commands = [b"MULTI"], [b"EVALSHA", name, b"1", b"k"], [b"INCR", b"k"], [b"EXEC"]
+        assert (await say.many(*commands))[-1] == [[1, 2], 2]
+        assert heard == [(b"c", b"m", b"2")]
+        await say("WATCH k")
+        await other("DEL k")
+        assert (await say.many(*commands))[-1] is None
+        assert len(heard) == 1
+
+
+@virtual()
+async def test_writes_that_answer_much_are_all_stored_or_refused():
+    swap = b"redis.call('GETSET', KEYS[1], ARGV[1]) redis.call('GETSET', KEYS[1], 'b') "
+    source, large = swap + b"return redis.call('APPEND', KEYS[1], 'c')", b"x" * 600_000
+    async with memory_cluster(1) as cluster, cluster.client() as own:
+        say = await talker(services_on(cluster, own))
+        await say("SET k", large)
+        assert [await say("EVAL", source, b"1", b"k", large), await say("GET k")] == [2, b"bc"]
+    async with memory_cluster(1, value_max_bytes=100) as cluster, cluster.client() as own:
+        say = await talker(services_on(cluster, own))
+        source = b"redis.call('SET', KEYS[1], 'a') return redis.call('SETRANGE', KEYS[1], 200, 'b')"
+        assert (await say("EVAL", source, b"1", b"k")).startswith("-ERR the script has written no")
+        assert await say("GET k") is None

@@ -1,0 +1,43 @@
+"""Certificates for tests: an authority, and files that it has signed."""
+
+import atexit
+import datetime as dt
+from functools import lru_cache
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import trustme
+
+from cluster.net.tls.files import TlsFiles
+
+LONG_AGO = dt.datetime(2020, 1, 1, tzinfo=dt.UTC)
+LOCAL = ("127.0.0.1", "localhost")
+
+
+class Office:
+    """An authority, with its certificates in a directory."""
+
+    def __init__(self, directory: Path) -> None:
+        directory.mkdir(parents=True, exist_ok=True)
+        self.directory = directory
+        self.authority = trustme.CA()
+        self.ca = directory / "ca.pem"
+        self.ca.write_bytes(self.authority.cert_pem.bytes())
+
+    def files(self, name: str = "node", names=LOCAL, ca: Path | None = None, **details) -> TlsFiles:
+        """Create a certificate and key, with this authority, or `ca`, as the trusted one."""
+        issued = self.authority.issue_cert(*names, **details)
+        cert, key = self.directory / f"{name}.pem", self.directory / f"{name}.key"
+        cert.write_bytes(b"".join(each.bytes() for each in issued.cert_chain_pems))
+        key.write_bytes(issued.private_key_pem.bytes())
+        return TlsFiles(str(cert), str(key), str(ca or self.ca))
+
+
+@lru_cache
+def local_files() -> TlsFiles:
+    """Return the certificate files of a node on this machine, the same for all tests of a
+    process.
+    """
+    directory = TemporaryDirectory(prefix="hypercache-test-tls-")
+    atexit.register(directory.cleanup)
+    return Office(Path(directory.name)).files()

@@ -1,0 +1,36 @@
+"""Look-ups of host names, in threads."""
+
+import queue
+import socket
+import threading
+
+import pytest
+
+from cluster.net.tcp import dns_threads as host_lookup
+
+
+def test_a_name_is_looked_up_again_after_there_was_no_thread_for_it(monkeypatch):
+    def look_up(_host, _port, flags=0):
+        if flags:
+            raise socket.gaierror(socket.EAI_NONAME, "no number")
+        return []
+
+    def start(_thread):
+        raise RuntimeError("can't start new thread")
+
+    monkeypatch.setattr(host_lookup, "_places", look_up)
+    found = queue.SimpleQueue()
+    with monkeypatch.context() as patched:
+        patched.setattr(threading.Thread, "start", start)
+        host_lookup.find("nodes.example", 1, found.put)
+    with pytest.raises(OSError, match="can't start new thread"):
+        raise found.get(timeout=10)
+    host_lookup.find("nodes.example", 1, found.put)
+    assert found.get(timeout=10) == []
+
+
+def test_a_name_that_no_resolver_takes_has_no_address():
+    found = queue.SimpleQueue()
+    host_lookup.find("n" * 64 + ".example", 1, found.put)
+    with pytest.raises(OSError, match="no name of a host"):
+        raise found.get(timeout=10)

@@ -1,0 +1,81 @@
+"""Host names without an answer must not block the rest of a program."""
+
+import socket
+import threading
+
+import pytest
+import trio
+
+from cluster.errors import ConnectionLost
+from cluster.net.tcp import dns_threads as host_lookup
+from cluster.net.tcp.dns_waiting import wait_resolvable
+from cluster.net.websocket.transport import WebSocketTransport
+
+GUARD_S = 60
+
+
+@pytest.fixture
+def silent_names(monkeypatch):
+    """Let no name server answer until the test ends; yield the requested names."""
+    over, asked = threading.Event(), []
+
+    def getaddrinfo(host, port, family=0, type=0, proto=0, flags=0):  # noqa: A002 - as the real one
+        if not flags & socket.AI_NUMERICHOST:
+            asked.append(host)
+            over.wait(GUARD_S)
+        raise socket.gaierror(socket.EAI_NONAME, "no such name")
+
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+    yield asked
+    over.set()
+
+
+async def test_dialling_names_for_ever_takes_no_threads_from_others(silent_names):
+    transport = WebSocketTransport()
+    for _ in range(10):
+        for name in ("seed-1", "seed-2"):
+            with pytest.raises(ConnectionLost, match="no answer within"):
+                async with transport.dial(f"{name}:7946", timeout_s=0.01):
+                    pytest.fail("connected to nothing")
+    with trio.fail_after(GUARD_S):
+        while len(silent_names) < 2:  # noqa: ASYNC110 - lookups begin in threads of their own
+            await trio.sleep(0.01)
+    assert sorted(silent_names) == ["seed-1", "seed-2"], "one lookup of each"
+    assert trio.to_thread.current_default_thread_limiter().borrowed_tokens == 0
+
+
+async def test_a_name_is_known_or_not(monkeypatch):
+    with trio.fail_after(GUARD_S):
+        for host in ("127.0.0.1", "::1", "localhost"):
+            await wait_resolvable(host)
+
+        def getaddrinfo(*_, **__):
+            raise socket.gaierror(socket.EAI_NONAME, "no such name")
+
+        monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+        with pytest.raises(OSError, match="no such name"):
+            await wait_resolvable("seed-1")
+        with pytest.raises(ConnectionLost, match="cannot connect to seed-1:1: no such name"):
+            async with WebSocketTransport().dial("seed-1:1", timeout_s=GUARD_S):
+                pytest.fail("connected to nothing")
+
+
+async def test_a_name_that_no_resolver_takes_has_no_address():
+    with pytest.raises(OSError, match="no name of a host"):
+        await wait_resolvable("n" * 64 + ".example")
+
+
+async def test_a_lookup_that_has_no_thread_costs_one_dial(monkeypatch):
+    def start(_thread):
+        raise RuntimeError("can't start new thread")
+
+    monkeypatch.setattr(threading.Thread, "start", start)
+    with pytest.raises(OSError, match="can't start new thread"):
+        await wait_resolvable("seed-1.example")
+
+
+@pytest.mark.usefixtures("silent_names")
+async def test_one_lookup_too_many_fails_at_once(monkeypatch):
+    monkeypatch.setattr(host_lookup, "LOOKUPS_MAX", 0)
+    with trio.fail_after(GUARD_S), pytest.raises(OSError, match="too many host names"):
+        await wait_resolvable("one-too-many")

@@ -1,0 +1,76 @@
+"""Node processes with `--data-dir` that are all killed at the same moment and start again."""
+
+import shutil
+
+import pytest
+import trio
+
+from cluster.client import Consistency, connect
+from cluster.launch import launch_cluster
+from cluster.services.journal.files import Directory
+from tests.process.kit.raw import PATIENCE_S, UNHURRIED
+from tests.process.node.test_lifecycle import run_node
+
+pytestmark = pytest.mark.process
+
+INTERVAL_S = 1.0
+LEVELS = (Consistency.ONE, Consistency.QUORUM, Consistency.ALL, Consistency.LINEARIZABLE)
+
+
+async def test_what_was_acknowledged_before_the_last_interval_outlives_a_crash_of_all(tmp_path):
+    options = (*UNHURRIED, "--data-dir", str(tmp_path / "{node}"), "--memory-max", "64MiB")
+    acknowledged: dict[str, tuple[int, float]] = {}
+    counts: list[float] = []
+
+    async def write(cache, level):
+        for turn in range(1_000_000):
+            key = f"{level.name}-{turn % 500}"
+            await cache.set(key, turn, consistency=level)
+            acknowledged[key] = turn, trio.current_time()
+
+    async def count(cache):
+        while True:
+            await cache.incr("counter")
+            counts.append(trio.current_time())
+
+    async with launch_cluster(3, options=options, log_dir=tmp_path / "logs") as cluster:
+        async with connect(*cluster.addresses, timeout=PATIENCE_S) as cache:
+            with trio.move_on_after(3):
+                async with trio.open_nursery() as writers:
+                    writers.start_soon(count, cache)
+                    for level in LEVELS:
+                        writers.start_soon(write, cache, level)
+        killed_at = trio.current_time()
+        async with trio.open_nursery() as nursery:
+            for node in cluster.nodes:
+                nursery.start_soon(node.kill)
+        shutil.copytree(tmp_path / "n1", tmp_path / "copy")
+        async with trio.open_nursery() as nursery:
+            for node in cluster.nodes:
+                nursery.start_soon(node.restart, PATIENCE_S)
+        async with connect(*cluster.addresses, timeout=PATIENCE_S) as cache:
+            found = await cache.get_many(list(acknowledged))
+            counted = await cache.get("counter")
+        await _restart_with_an_old_copy(cluster.nodes[0], tmp_path)
+    before = killed_at - INTERVAL_S
+    old = {key: turn for key, (turn, at) in acknowledged.items() if at < before}
+    assert len(old) > 100
+    assert {key: found.get(key) for key, turn in old.items() if found.get(key, -1) < turn} == {}
+    assert sum(at < before for at in counts) <= counted <= len(counts) + 1
+
+
+async def _restart_with_an_old_copy(node, folder):
+    await node.kill()
+    shutil.rmtree(folder / "n1")
+    (folder / "copy").rename(folder / "n1")
+    await node.restart(PATIENCE_S)
+    names = {each.name.rpartition(".")[2] for each in (folder / "n1").iterdir()}
+    assert names == {"lock", "old", "journal-0000000001"}
+
+
+async def test_a_directory_that_cannot_be_used_ends_the_start_with_one_line(tmp_path):
+    own = Directory(str(tmp_path))
+    code, out, log = await run_node("--http", "off", "--data-dir", str(tmp_path))
+    own.close()
+    assert (code, out, log.count("\n")) == (2, "", 1)
+    assert "is used by another process" in log

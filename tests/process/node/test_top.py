@@ -1,0 +1,56 @@
+"""`hypercache top` on a real terminal: it reacts to keys, and leaves the terminal as it was."""
+
+import os
+import pty
+import select
+import subprocess
+import sys
+import termios
+
+import pytest
+import trio
+
+from cluster.client import connect
+from tests.process.kit.raw import PATIENCE_S
+
+pytestmark = pytest.mark.process
+
+
+def read_until(terminal, wanted):
+    """Return all output up to this text."""
+    seen = b""
+    while wanted not in seen:
+        ready, _, _ = select.select([terminal], [], [], PATIENCE_S)
+        assert ready, f"{wanted} does not come after {seen}"
+        seen += os.read(terminal, 65_536)
+    return seen
+
+
+def press_keys(address):
+    """Sort by keys, then quit; return the output, and whether the terminal is as before."""
+    terminal, own = pty.openpty()
+    termios.tcsetwinsize(terminal, (12, 80))  # the keys are shown nevertheless
+    before = termios.tcgetattr(own)
+    command = [sys.executable, "-m", "cluster", "top", "--target", address]
+    shown = {"stdin": own, "stdout": own, "stderr": own}
+    environment = os.environ | {"TERM": "xterm"}
+    with subprocess.Popen(command, **shown, env=environment) as process:
+        first = read_until(terminal, b"q quit")
+        os.write(terminal, b"k")
+        read_until(terminal, b"q quit")
+        os.write(terminal, b"q")
+        read_until(terminal, b"\x1b[?1049l")  # leaves the alternate screen
+        assert process.wait(PATIENCE_S) == 0
+    same = termios.tcgetattr(own) == before
+    os.close(terminal)
+    os.close(own)
+    return first, same
+
+
+async def test_keys_sort_and_quit(shared_cluster):
+    async with connect(*shared_cluster.addresses, timeout=PATIENCE_S) as cache:
+        await cache.set("key of top", 1)
+    page, is_as_before = await trio.to_thread.run_sync(press_keys, shared_cluster.addresses[0])
+    assert b"HyperCache default" in page  # on a busy machine, findings take the lines below
+    assert b"requests" in page
+    assert is_as_before

@@ -1,0 +1,165 @@
+"""Programs for Redis, with their own libraries, use real nodes, of which one is killed."""
+
+import asyncio
+import re
+import socket
+from functools import partial
+from pathlib import Path
+from threading import Event
+
+import pytest
+import redis
+import trio
+from django.core.cache.backends.redis import RedisCache
+
+from cluster.launch import launch_cluster
+from tests.process.kit.raw import UNHURRIED
+
+pytestmark = pytest.mark.process
+
+PAGE = (Path(__file__).parents[3] / "docs" / "redis.md").read_text()
+(MOVE,) = re.findall(r"^```python\n([^`]*?def copy.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
+"""The program that copies the data of a running Redis."""
+
+NAME = "cache.test"
+HOSTS = ("127.0.0.1", "127.0.0.2", "127.0.0.3")
+
+
+@pytest.fixture
+def name_of_three(monkeypatch):
+    """Let a host name resolve to the addresses of all nodes."""
+    look_up = socket.getaddrinfo
+
+    def looked_up(host, *arguments, **options):
+        names = HOSTS if host == NAME else (host,)
+        return [found for name in names for found in look_up(name, *arguments, **options)]
+
+    monkeypatch.setattr(socket, "getaddrinfo", looked_up)
+
+
+def free_port():
+    with socket.create_server(("0.0.0.0", 0)) as listener:
+        return listener.getsockname()[1]
+
+
+async def test_programs_go_on_when_their_node_is_killed(name_of_three, tmp_path):
+    port = free_port()
+    own = [("--resp", f"{host}:{port}") for host in HOSTS]
+    launched = launch_cluster(3, options=UNHURRIED, own_options=own, log_dir=tmp_path)
+    async with launched as cluster:
+        url = f"redis://{NAME}:{port}"
+        with redis.Redis.from_url(url) as client:
+            await trio.to_thread.run_sync(use, client)
+            await trio.to_thread.run_sync(use_django, url)
+            await trio.to_thread.run_sync(move_data, port)
+            async with trio.open_nursery() as nursery:
+                busy = [Busy(port, "threads"), Busy(port, "asyncio")]
+                nursery.start_soon(trio.to_thread.run_sync, busy[0].talk)
+                nursery.start_soon(trio.to_thread.run_sync, asyncio.run, busy[1].talk_asyncio())
+                for each in busy:
+                    await trio.to_thread.run_sync(each.is_begun.wait)
+                await cluster.nodes[0].kill()
+                for each in busy:
+                    each.is_killed.set()
+            await trio.to_thread.run_sync(go_on, client)
+            await trio.to_thread.run_sync(partial(asyncio.run, use_asyncio(url)))
+            await trio.to_thread.run_sync(use_django, url)
+
+
+class Busy:
+    """A program that sends pipelines and listens to a channel while its node is killed."""
+
+    def __init__(self, port, name):
+        self.at, self.name = {"host": NAME, "port": port}, name
+        self.is_begun, self.is_killed = Event(), Event()
+
+    def filled(self, pipeline):
+        """A pipeline of many commands that also publishes whether the node has been killed."""
+        for _ in range(100):
+            pipeline.incr(self.name)
+        return pipeline.publish(self.name, str(self.is_killed.is_set()))
+
+    def is_over(self, message):
+        self.is_begun.set()
+        return message is not None and message["data"] == b"True"
+
+    def talk(self):
+        with redis.Redis(**self.at) as client, client.pubsub() as channel:
+            channel.subscribe(self.name)
+            while not self.is_over(channel.get_message()):
+                self.filled(client.pipeline(transaction=False)).execute()
+
+    async def talk_asyncio(self):
+        async with redis.asyncio.Redis(**self.at) as client, client.pubsub() as channel:
+            await channel.subscribe(self.name)
+            while not self.is_over(await channel.get_message()):
+                await self.filled(client.pipeline(transaction=False)).execute()
+
+
+def use(client):
+    assert client.set("user:1", "Ada", ex=100)
+    with client.pipeline() as pipeline:
+        assert pipeline.incr("views").incr("views").get("user:1").execute() == [1, 2, b"Ada"]
+
+
+def go_on(client):
+    """Use a client again whose pooled connections are broken."""
+    assert client.get("user:1") == b"Ada"
+    assert client.incr("views") == 3
+    with client.lock("report", timeout=60):  # taken and released by scripts
+        assert client.exists("report")
+    assert not client.exists("report")
+    with client.pubsub(ignore_subscribe_messages=True) as channel:
+        channel.subscribe("news")
+        channel.get_message(timeout=60)
+        client.publish("news", "hello")
+        assert channel.get_message(timeout=60)["data"] == b"hello"
+
+
+async def use_asyncio(url):
+    async with redis.asyncio.Redis.from_url(url, decode_responses=True, protocol=2) as client:
+        assert await client.get("user:1") == "Ada"
+        assert sorted(await client.keys("*er:*")) == ["user:1"]
+        sums = await asyncio.gather(*(client.incr("views") for _ in range(20)))
+        assert sorted(sums) == list(range(4, 24))
+
+
+def move_data(port):
+    """Copy a database as the manual does it."""
+    old, new = (redis.Redis(port=port, db=database) for database in (2, 3))
+    with old, new:
+        old.set("text", b"\xff", ex=1000)
+        old.set("taken", "old")
+        old.set("large", "x" * 2**20)
+        old.rpush("list", 2, 1, 2)
+        old.hset("hash", mapping={"a": 1, "b": 2})
+        old.sadd("set", 1, 2)
+        old.zadd("ranking", {"a": 0.5, "b": float("inf")})
+        old.expire("ranking", 1000)
+        new.set("taken", "new")
+        servers = {"old.example": old, "cache.example": new}
+        exec(
+            MOVE.replace("redis.Redis(", "connected("),
+            {"connected": lambda host, **_: servers[host]},
+        )
+        assert [new.get("text"), new.get("taken"), new.strlen("large")] == [b"\xff", b"new", 2**20]
+        assert new.lrange("list", 0, -1) == [b"2", b"1", b"2"]
+        assert new.hgetall("hash") == {b"a": b"1", b"b": b"2"}
+        assert new.smembers("set") == {b"1", b"2"}
+        assert dict(new.zrange("ranking", 0, -1, withscores=True)) == {
+            b"a": 0.5,
+            b"b": float("inf"),
+        }
+        assert [900 < new.ttl(key) <= 1000 for key in ("text", "ranking")] == [True, True]
+        assert new.dbsize() == 7
+
+
+def use_django(url):
+    """Use Django's own Redis backend, with all commands that it sends."""
+    cache = RedisCache(url, {"KEY_PREFIX": "shop"})
+    assert cache.add("cart", [1, 2], timeout=50) or cache.get("cart") == [1, 2]
+    assert cache.set_many({"a": 1, "b": "two"}, timeout=60) == []
+    assert cache.get_many(["a", "b", "c"]) == {"a": 1, "b": "two"}
+    assert [cache.incr("a"), cache.touch("a", 5), cache.delete("b"), cache.has_key("b")] == [
+        2, True, True, False,
+    ]  # fmt: skip

@@ -1,0 +1,63 @@
+"""The code of docs/your-project.md works as it is pasted."""
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import trio
+
+from cluster.launch import launch_cluster
+from tests.process.kit.raw import PATIENCE_S, PATIENT
+
+pytestmark = pytest.mark.process
+
+ROOT = Path(__file__).parents[3]
+PAGE = (ROOT / "docs" / "your-project.md").read_text()
+SERVICE, ON_ASYNCIO, TESTS = re.findall(r"^```python\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
+
+
+def environment(**variables):
+    """Return the environment for a program from the page."""
+    return {**os.environ, "PYTHONPATH": os.pathsep.join([PATIENT, str(ROOT)]), **variables}
+
+
+async def run(*command, **options):
+    with trio.fail_after(PATIENCE_S):
+        return await trio.run_process(
+            [sys.executable, *command],
+            capture_stdout=True,
+            capture_stderr=True,
+            check=False,
+            **options,
+        )
+
+
+@pytest.mark.parametrize("service", [SERVICE, ON_ASYNCIO], ids=["threads", "asyncio"])
+async def test_a_service_uses_a_node(service, tmp_path):
+    (tmp_path / "service.py").write_text(service)
+    async with launch_cluster(1, log_dir=tmp_path / "nodes") as cluster:
+        nodes = environment(CACHE_NODES=cluster.nodes[0].ws)
+        done = await run("service.py", cwd=tmp_path, env=nodes)
+        assert (done.stdout, done.stderr) == (b"{'name': 'Ada'} 2\n", b"")
+
+
+async def test_a_service_starts_and_serves_without_the_cache(tmp_path):
+    (tmp_path / "service.py").write_text(SERVICE.replace('cache.get("visits:ada")', '"-"'))
+    done = await run("service.py", cwd=tmp_path, env=environment(CACHE_NODES="127.0.0.1:1"))
+    assert done.stdout.count(b"not counted: ") == 3
+    assert done.stdout.endswith(b"{'name': 'Ada'} -\n")
+    assert done.stderr == b""
+
+
+def test_the_fixture_gives_tests_a_node(tmp_path):
+    (tmp_path / "test_visits.py").write_text(TESTS)
+    (tmp_path / "pytest.ini").write_text("[pytest]\n")
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "no:trio"],
+        cwd=tmp_path, env=environment(), capture_output=True, text=True, timeout=PATIENCE_S,
+        check=False,
+    )  # fmt: skip
+    assert "1 passed" in done.stdout, done.stdout
