@@ -267,8 +267,3 @@ def bytes_argument(name: str, value: bytes) -> dict[str, str]:
         return {name: value.decode()}
     except UnicodeDecodeError:
         return {f"{name}_b64": base64.b64encode(value).decode()}
-
-
-def shown_bytes(shown: Any) -> bytes:
-    """Return a key as bytes that a node has sent as text or as `{"b64": ...}`."""
-    return shown.encode() if isinstance(shown, str) else base64.b64decode(shown["b64"])

@@ -7,7 +7,7 @@ hold. Then both are estimated from what they do report.
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from cluster.client.control.ring_answer import copies_per_key
+from cluster.client.control.answers import copies_per_key
 from cluster.core.values import quorum
 from cluster.diagnosis.answers import Answer, memory_of, span_text
 from cluster.diagnosis.findings import Finding, Survey, judged, named

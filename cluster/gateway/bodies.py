@@ -74,19 +74,6 @@ def text_or_b64(data: bytes) -> str | dict[str, str]:
         return {"b64": base64.b64encode(data).decode()}
 
 
-def bytes_of(shown: Any) -> bytes:
-    """Return what `text_or_b64` has written.
-
-    Raises:
-        ValueError: it has not written this.
-    """
-    if isinstance(shown, str):
-        return shown.encode()
-    if isinstance(shown, dict) and list(shown) == ["b64"] and isinstance(shown["b64"], str):
-        return base64.b64decode(shown["b64"], validate=True)
-    raise ValueError("neither a text nor an object with b64")
-
-
 def error_body(error: ClusterError) -> dict[str, str]:
     """The body of an error."""
     return {"error": type(error).__name__, "message": str(error)}

@@ -14,8 +14,8 @@ from django.core.cache import cache, caches
 from django.core.exceptions import ImproperlyConfigured
 from django.test import SimpleTestCase, TestCase, override_settings
 
-from cluster.client.adapters.clearing import KEYS_PAGE
 from cluster.client.django import Cache
+from cluster.core.values import LISTED_KEYS_MAX
 from cluster.errors import Unavailable, WrongValue
 
 SHARED = settings.CACHES["default"]
@@ -40,7 +40,7 @@ class SharedNodesTests(SimpleTestCase):
         others = caches["own"]
         others.set("n", "stays")
         cache.set("old", 1, version=7)
-        keys = [f"k{number}" for number in range(KEYS_PAGE + 1)]
+        keys = [f"k{number}" for number in range(LISTED_KEYS_MAX + 1)]
         assert cache.set_many(dict.fromkeys(keys, 1)) == []
         cache.clear()
         assert cache.get_many(keys) == {}

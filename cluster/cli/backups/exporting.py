@@ -11,13 +11,15 @@ import attrs
 import trio
 
 from cluster.cli.backups.retrying import Retry
-from cluster.cli.key_pages import KEYS_PAGE, KeyPages, ListedPage
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.progress import Show
+from cluster.client.control.key_listing import Control, ListedPage, list_page
+from cluster.client.control.owner_poll import OwnerPoll
 from cluster.client.methods.loads import LOADING_SUFFIX
 from cluster.client.methods.lock import LOCK_SUFFIX
 from cluster.core.journal.frames import Damage, Stored
 from cluster.core.storage.record import is_lease, is_visible
+from cluster.core.values import LISTED_KEYS_MAX
 from cluster.errors import ClusterError, ConfigError
 from cluster.gateway.redis.store import RecordStore
 from cluster.services.journal.exports import START, check_start, frame_of, parts_of
@@ -83,7 +85,7 @@ class Exporter:
 
     Args:
         shell: the surroundings of the command.
-        pages: the keys.
+        control: asks nodes for their keys.
         store: reads records.
         write: appends to the file.
         place: how far an earlier run has come.
@@ -93,14 +95,15 @@ class Exporter:
     def __init__(
         self,
         shell: Shell,
-        pages: KeyPages,
+        control: Control,
         store: RecordStore,
         write: Callable[[bytes], None],
         place: Place,
         prefix: bytes = b"",
     ) -> None:
         self._shell: Final = shell
-        self._pages: Final = pages
+        self._control: Final = control
+        self._poll: Final = OwnerPoll()
         self._store: Final = store
         self._write: Final = write
         self._prefix: Final = prefix
@@ -108,6 +111,8 @@ class Exporter:
         self.place: Final = place
         self.leases = 0
         """Locks that were left out."""
+        self.silent: Final = dict[str, str]()
+        """Nodes that have not listed some page, with the reason."""
 
     async def run(self, show: Show, retry: Retry) -> None:
         """Write all keys that are still missing, and the end of the file.
@@ -122,12 +127,19 @@ class Exporter:
             self._put(frame_of(place.end, wall_ms=wall_ms, prefix=self._prefix))
         page = None
         if place.cursor is not None:
-            page = await retry(partial(self._pages.at, place.cursor))
+            page = await retry(partial(self._list, place.cursor))
         while page is not None:
             next_page = await self._copy_and_list(page, retry)
-            show(page.partitions, page.left, "")
+            show(page.partitions, page.partitions - page.partition, "")
             page = next_page
         self._put(frame_of(place.end, total=place.keys))
+
+    async def _list(self, cursor: str) -> ListedPage:
+        page = await list_page(
+            self._control, self._poll, cursor, self._prefix, limit=LISTED_KEYS_MAX
+        )
+        self.silent.update(page.silent)
+        return page
 
     async def _copy_and_list(self, page: ListedPage, retry: Retry) -> ListedPage | None:
         """Write the keys of a page, and list the next page meanwhile; None: there is none."""
@@ -136,7 +148,7 @@ class Exporter:
 
         async def list_next(cursor: str) -> None:
             try:
-                following.append(await retry(partial(self._pages.at, cursor)))
+                following.append(await retry(partial(self._list, cursor)))
             except ClusterError as error:
                 failures.append(error)
 
@@ -174,7 +186,7 @@ class Exporter:
             self._keys_read = max(1, count // FEWER)
             raise
         size = sum(map(len, records.values()))
-        self._keys_read = max(1, min(KEYS_PAGE, READ_BYTES * count // max(1, size)))
+        self._keys_read = max(1, min(LISTED_KEYS_MAX, READ_BYTES * count // max(1, size)))
         if records:
             fields = {"keys": list(records), "records": list(records.values())}
             self._put(frame_of(self.place.end, **fields))

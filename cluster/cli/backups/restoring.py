@@ -6,9 +6,9 @@ from pathlib import Path
 import attrs
 
 from cluster.cli.backups.exporting import READ_BYTES, is_lock
-from cluster.cli.key_pages import KEYS_PAGE
 from cluster.cli.terminal.quoting import harmless
 from cluster.core.storage.record import is_tombstone, is_visible
+from cluster.core.values import LISTED_KEYS_MAX
 from cluster.diagnosis.answers import time_text
 from cluster.errors import ConfigError
 from cluster.services.journal.exports import START, ExportPart, frame_of
@@ -98,7 +98,7 @@ def parts_with(records: Iterable[tuple[bytes, bytes]]) -> Iterator[ExportPart]:
         part.keys.append(key)
         part.records.append(record)
         size += len(record)
-        if len(part.keys) >= KEYS_PAGE or size >= READ_BYTES:
+        if len(part.keys) >= LISTED_KEYS_MAX or size >= READ_BYTES:
             yield part
             part, size = ExportPart(), 0
     if part.keys:

@@ -5,10 +5,11 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, TypeAlias
 
-from cluster.cli.asking import EACH_BY_ITSELF, ask_all, find_members, shown_bytes
+from cluster.cli.asking import EACH_BY_ITSELF, ask_all, find_members
 from cluster.cli.exits import DONE, UNAVAILABLE
 from cluster.cli.parsing import Commands, checked
 from cluster.cli.shell import Shell
+from cluster.client.control.answers import bytes_of
 from cluster.parsing.values import between, whole
 
 CLIENT_COLUMNS: Final = ("node", "address", "identity", "connected_s", "in_flight", "protocol")
@@ -95,8 +96,8 @@ def _show(shell: Shell, bodies: Sequence[Any], columns: Sequence[str], rows: Seq
 
 def _cell(column: str, value: Any) -> Any:
     if column == "key":
-        return shown_bytes(value)
-    return b" ".join(map(shown_bytes, value)) if column == "keys" else value
+        return bytes_of(value)
+    return b" ".join(map(bytes_of, value)) if column == "keys" else value
 
 
 def busiest_keys(bodies: Iterable[Any]) -> list[Row]:
@@ -117,5 +118,5 @@ def _greatest(bodies: Iterable[Any], size: Callable[[Row], float]) -> list[Row]:
     """Return the row with the greatest size for each key, the greatest first."""
     found: dict[bytes, Row] = {}
     for row in sorted((row for body in bodies for row in body["keys"]), key=size, reverse=True):
-        found.setdefault(shown_bytes(row["key"]), row)
+        found.setdefault(bytes_of(row["key"]), row)
     return list(found.values())

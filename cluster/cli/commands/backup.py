@@ -23,7 +23,6 @@ from cluster.cli.backups.importing import Importer
 from cluster.cli.backups.restoring import SetAsideRecords, parts_with, read_set_aside
 from cluster.cli.backups.retrying import retrying
 from cluster.cli.exits import DONE, INTERRUPTED, NOT_FOUND
-from cluster.cli.key_pages import KeyPages
 from cluster.cli.parsing import Commands, checked
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.output import write
@@ -220,12 +219,12 @@ async def _write_keys(
     shell: Shell, arguments: argparse.Namespace, file: IO[bytes], place: Place
 ) -> Exporter:
     async with _connected(shell) as cache:
-        pages, store = KeyPages(cache.control, arguments.prefix), _store(shell, cache)
-        exporter = Exporter(shell, pages, store, partial(write, file), place, arguments.prefix)
+        store, append = _store(shell, cache), partial(write, file)
+        exporter = Exporter(shell, cache.control, store, append, place, arguments.prefix)
         with _progress(shell, "export") as show:
             await exporter.run(show, retrying(shell.output.remark))
-    for name, why in pages.silent.items():
-        shell.output.remark(f"node {name} is {why}; the others have listed all its keys")
+    for name, why in exporter.silent.items():
+        shell.output.remark(f"node {name} is silent: {why}; the others have listed all its keys")
     return exporter
 
 

@@ -12,14 +12,14 @@ from cluster.cli.asking import (
     bytes_argument,
     find_members,
     find_ring,
-    shown_bytes,
 )
 from cluster.cli.exits import DONE, NOT_FOUND, UNAVAILABLE
 from cluster.cli.parsing import Commands, checked
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.quoting import quoted_key, unquoted
-from cluster.client.control.ring_answer import copies_per_key
+from cluster.client.control.answers import bytes_of, copies_per_key
 from cluster.core.ring.waiting import waiting_advice, waiting_text
+from cluster.core.values import LISTED_KEYS_MAX
 from cluster.diagnosis.answers import Answer, SurveyedMember, memory_of, ring_text
 from cluster.errors import ClusterError, Forbidden, Unauthorized
 from cluster.parsing.values import between, size_text, whole
@@ -37,7 +37,6 @@ PIPED_COLUMNS: Final[Sequence[str]] = (
 last."""
 BEHIND_S: Final = 5.0
 """Age of unsaved changes from which on people are shown it."""
-KEYS_PAGE: Final = 1000
 KEYS_LIMIT_MAX: Final = 1_000_000_000
 
 
@@ -233,9 +232,11 @@ async def _keys_of(
     """Print the keys of one member that were not printed yet, page by page."""
     cursor: str | None = ""
     while cursor is not None:
-        page = await ask_member(shell, member, "keys", cursor=cursor, limit=KEYS_PAGE, **wanted)
+        page = await ask_member(
+            shell, member, "keys", cursor=cursor, limit=LISTED_KEYS_MAX, **wanted
+        )
         for shown in page["keys"]:
-            key = shown_bytes(shown)
+            key = bytes_of(shown)
             if key in seen:
                 continue
             if len(seen) >= limit:

@@ -9,10 +9,10 @@ from typing import Any, Final
 
 import attrs
 
-from cluster.cli.asking import shown_bytes
 from cluster.cli.commands.survey import waiting_line
 from cluster.cli.terminal.output import readable
 from cluster.cli.terminal.tables import drawn
+from cluster.client.control.answers import bytes_of
 from cluster.parsing.values import size_text
 
 SORTS: Final[Mapping[str, str]] = {
@@ -86,7 +86,7 @@ def page(view: View, sort: str, width: int | None = None) -> str:
     if view.hot_keys:
         cells = [
             [
-                readable(shown_bytes(row["key"])),
+                readable(bytes_of(row["key"])),
                 _rate(row["reads_per_s"]),
                 _rate(row["writes_per_s"]),
             ]
@@ -201,7 +201,7 @@ def _request_cells(row: Mapping[str, Any]) -> list[str]:
 
 
 def _keys(shown: Sequence[Any]) -> str:
-    return " ".join(readable(shown_bytes(key)) for key in shown)
+    return " ".join(readable(bytes_of(key)) for key in shown)
 
 
 def _rate(per_s: float | None) -> str:

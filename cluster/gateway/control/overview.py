@@ -13,7 +13,7 @@ from typing import Any, Final
 import attrs
 import trio
 
-from cluster.client.control.ring_answer import copies_per_key
+from cluster.client.control.answers import copies_per_key
 from cluster.core.telemetry.history import (
     SAMPLES_MAX,
     STEP_S,

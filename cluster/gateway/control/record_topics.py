@@ -11,7 +11,7 @@ import trio
 
 from actors import Request
 from cluster.core.storage import record as records
-from cluster.core.values import Stamp, partition_of, partition_shift
+from cluster.core.values import LISTED_KEYS_MAX, Stamp, partition_of, partition_shift
 from cluster.errors import InvalidValue
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import (
@@ -37,8 +37,6 @@ Topic: TypeAlias = tuple[Callable[[Arguments, float], Awaitable[Any]], *tuple[st
 names."""
 
 KEYS_LIMIT_DEFAULT: Final = 100
-KEYS_LIMIT_MAX: Final = 1000
-"""Most keys in one page. With keys of 1,024 bytes, a page is 1 MiB."""
 EVICTIONS_MAX: Final = 1 << 53
 """Largest eviction number in a request: beyond it, JSON numbers are not exact."""
 KEYS_AT_ONCE: Final = 20
@@ -122,22 +120,22 @@ class RecordTopics:
 
     async def _keys(self, given: Arguments, timeout_s: float) -> Any:
         """A page of this node's own keys: `cursor`, `limit`, `prefix`, `match` (a glob)."""
-        limit = given.whole("limit", KEYS_LIMIT_DEFAULT, 1, KEYS_LIMIT_MAX)
+        limit = given.whole("limit", KEYS_LIMIT_DEFAULT, 1, LISTED_KEYS_MAX)
         prefix, match = given.raw("prefix"), given.raw("match")
         like, part = _glob(match), literal_of(match)
         # An identity that may see only some keys gets the keys of one permitted prefix after the
         # other. So not even a cursor reveals another key.
         prefixes = given.asker.within(prefix)
         turn, cursor = turn_of(given, len(prefixes))
-        keys: list[bytes] = []
+        keys, epoch, is_recovering = list[bytes](), 0, False
         until = trio.current_time() + SEARCH_SHARE * timeout_s
         for _ in range(KEYS_ASKS_MAX if prefixes else 0):
             room = limit - len(keys)
             # Few keys may match a glob, so its slices are as large as possible.
             request = ScanKeys(cursor, SLICE_KEYS if match else room, prefixes[turn], part)
-            found, cursor = await self._matching(
-                await self._ask(request, timeout_s), like, room, until
-            )
+            page = await self._ask(request, timeout_s)
+            epoch, is_recovering = page.epoch, is_recovering or page.is_recovering
+            found, cursor = await self._matching(page, like, room, until)
             keys += found
             if not cursor and turn + 1 < len(prefixes):
                 turn += 1
@@ -145,7 +143,12 @@ class RecordTopics:
             if not cursor or len(keys) >= limit or trio.current_time() >= until:
                 break
         cursor = f"{turn}{TURN}{cursor}" if turn and cursor else cursor
-        return {"keys": [text_or_b64(key) for key in keys], "cursor": cursor or None}
+        return {
+            "keys": [text_or_b64(key) for key in keys],
+            "cursor": cursor or None,
+            "epoch": epoch,
+            "recovering": is_recovering,
+        }
 
     async def _matching(
         self, page: RecordPage, like: Callable[[bytes], bool], room: int, until: float

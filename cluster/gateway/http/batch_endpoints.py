@@ -15,9 +15,13 @@ import trio
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
+from cluster.client import Consistency
+from cluster.client.control.answers import bytes_of
+from cluster.client.control.key_listing import list_page
+from cluster.client.control.owner_poll import OwnerPoll
 from cluster.client.values import Packed
 from cluster.core.identity.identity import Scope
-from cluster.core.values import CoreError, check_key
+from cluster.core.values import LISTED_KEYS_MAX, CoreError, check_key
 from cluster.errors import (
     BatchError,
     ClusterError,
@@ -28,16 +32,14 @@ from cluster.errors import (
 )
 from cluster.gateway.access.access_control import Principal
 from cluster.gateway.arguments import Arguments
-from cluster.gateway.bodies import bytes_of, error_body, text_or_b64
+from cluster.gateway.bodies import error_body, text_or_b64
 from cluster.gateway.control.api import ControlApi
 from cluster.gateway.control.record_topics import (
     KEYS_LIMIT_DEFAULT,
-    KEYS_LIMIT_MAX,
     TURN,
     turn_of,
 )
 from cluster.gateway.http.data_endpoints import DataEndpoints, level_of, ttl_of
-from cluster.gateway.http.key_listing import KeyPage, list_keys
 from cluster.gateway.http.request import arguments_of, query_of
 from cluster.gateway.http.value_bodies import as_json, checked
 
@@ -52,6 +54,8 @@ BODY_BYTES_MAX: Final = 256 * 1024
 """Largest body of a batch: reading its JSON takes some milliseconds."""
 ANSWER_BYTES_MAX: Final = 1024 * 1024
 """Most bytes of values in one answer."""
+CHECKED_AT_ONCE: Final = 8
+"""Listed keys that are read together to see whether they exist."""
 READ_BYTES_MAX: Final = 8 * 1024 * 1024
 """Most bytes of values that are read together for one answer, however large they turn out."""
 SMALL_BYTES: Final = 1024
@@ -73,33 +77,53 @@ class BatchEndpoints:
     def __init__(self, control: ControlApi, data: DataEndpoints) -> None:
         self._control: Final = control
         self._data: Final = data
-        self._hung: Final[dict[str, float]] = {}
-        """Owners that lists of keys do not wait for now; see `list_keys`."""
+        self._poll: Final = OwnerPoll()
 
     async def keys(self, request: Request) -> Response:
         """Answer with a page of the keys of the cluster."""
         principal: Principal = request.state.principal
         given = Arguments("keys", query_of(request), principal.identity)
         given.allow("cursor", "limit", "prefix", "prefix_b64", "match", "match_b64")
-        limit = given.whole("limit", KEYS_LIMIT_DEFAULT, 1, KEYS_LIMIT_MAX)
+        limit = given.whole("limit", KEYS_LIMIT_DEFAULT, 1, LISTED_KEYS_MAX)
         # As in the topic `keys`: one permitted prefix after the other.
         prefixes = given.asker.within(given.raw("prefix"))
         turn, cursor = turn_of(given, len(prefixes))
-        page = KeyPage([])
+        keys, after, silent = list[bytes](), None, dict[str, str]()
         if prefixes:
-            cache, match = await self._data.cache(), given.raw("match")
-            ring = await self._control.answer("ring", {}, self._control.timeout_s)
-            page = await list_keys(cache, ring, prefixes[turn], match, cursor, limit, self._hung)
-        after = page.cursor
+            match = given.raw("match")
+            page = await list_page(self._ask, self._poll, cursor, prefixes[turn], match, limit)
+            counts, silent = page.counts(), dict(page.silent)
+            keys, after = sorted(counts, key=page.place), page.after
+            if len(keys) > limit:
+                del keys[limit:]
+                after = f"{page.place(keys[-1])[1]:x}.{keys[-1].hex()}"
+            gone = await self._absent([key for key in keys if counts[key] < page.witnesses])
+            keys = [key for key in keys if key not in gone]
         if not after and turn + 1 < len(prefixes):
             turn, after = turn + 1, "0."
         return JSONResponse(
             {
-                "keys": [text_or_b64(key) for key in page.keys],
+                "keys": [text_or_b64(key) for key in keys],
                 "cursor": (f"{turn}{TURN}{after}" if turn else after) if after else None,
-                "silent": dict(page.silent),
+                "silent": silent,
             }
         )
+
+    async def _ask(self, topic: str, node: str | None = None, **arguments: Any) -> Any:
+        if node is None:
+            return await self._control.answer(topic, arguments, self._control.timeout_s)
+        return await (await self._data.cache()).control(topic, node=node, **arguments)
+
+    async def _absent(self, keys: Sequence[bytes]) -> set[bytes]:
+        """Read keys, a few at a time since their values may be large; returns the absent ones."""
+        cache, absent = await self._data.cache(), set(keys)
+        for at in range(0, len(keys), CHECKED_AT_ONCE):
+            some = keys[at : at + CHECKED_AT_ONCE]
+            try:
+                absent.difference_update(await cache.get_many(some, consistency=Consistency.QUORUM))
+            except BatchError as error:
+                raise next(iter(error.errors.values())) from None
+        return absent
 
     async def get_many(self, request: Request) -> Response:
         """Answer with the values of several keys."""

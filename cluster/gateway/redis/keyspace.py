@@ -3,10 +3,8 @@
 A database is a prefix of keys. Database 0 has none, so that it holds the keys that all other
 clients of the cluster use; the keys of the others are hidden there, as are those of scripts.
 
-Every node lists the keys that it stores, partition by partition. The cursor of SCAN is the number
-of the next partition. An owner may lack the latest writes, so enough nodes have to answer that at
-least one of them has each write. A key that only a minority of its owners lists
-is read to see whether it exists.
+The cursor of SCAN is the number of the next partition, so its pages have whole partitions of those
+of `key_listing`.
 
 FLUSHDB deletes the keys that this node stores first, since these need no listing by others. In a
 small cluster that leaves hardly any.
@@ -15,25 +13,24 @@ small cluster that leaves hardly any.
 import base64
 import random
 import re
-from collections import Counter, deque
+from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import aclosing
-from functools import partial
 from itertools import filterfalse
-from typing import Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar
 
 import attrs
 import trio
 
-from cluster.client.control.ring_answer import copies_per_key
+from cluster.client.control.key_listing import list_page
+from cluster.client.control.owner_poll import OwnerPoll
 from cluster.core.identity.identity import Identity
 from cluster.core.redis.cell import cell_of
 from cluster.core.redis.expiry import type_
 from cluster.core.redis.patterns import glob
 from cluster.core.storage import record as rec
-from cluster.core.values import partition_of, partition_shift, quorum
-from cluster.errors import ClusterError, Timeout, Unavailable
-from cluster.gateway.bodies import bytes_of
+from cluster.core.values import LISTED_KEYS_MAX, partition_of, partition_shift
+from cluster.errors import ClusterError, Timeout
 from cluster.gateway.control.record_topics import FIRST_CURSOR
 from cluster.gateway.redis.local_requests import LocalCall
 from cluster.gateway.redis.store import RecordStore
@@ -42,7 +39,7 @@ from cluster.services.messages.replicator import RecordPage, ScanKeys
 T = TypeVar("T")
 
 DATABASES: Final = 16
-PAGE_KEYS_MAX: Final = 1000
+PAGE_KEYS_MAX: Final = LISTED_KEYS_MAX
 PAGE_KEYS_MIN: Final = 100
 MATCHED_AT_ONCE: Final = 200
 """Keys that are compared with a pattern before other tasks run."""
@@ -50,8 +47,6 @@ DELETED_AT_ONCE: Final = 250
 DELETES_MAX: Final = 4
 """Most keys in a request of FLUSHDB, about 1 ms of work for each owner, and most such requests that
 are under way."""
-PATIENCE_S: Final = 0.25
-"""How long nodes may take to list their keys before others are asked as well."""
 LISTED_AT_ONCE: Final = 500
 """Keys of a list that are handled before other tasks run."""
 
@@ -91,9 +86,6 @@ class ScanResult:
     after: int
 
 
-_Listed: TypeAlias = tuple[list[bytes], int]
-"""The keys that a node stores in some partitions, and the next partition."""
-
 ScanOwn: TypeAlias = Callable[[ScanKeys], Awaitable[RecordPage]]
 """Scans the records that this node stores. Raises `ClusterError`."""
 
@@ -123,8 +115,7 @@ class Keyspace:
         self._store: Final = store
         self._partitions: Final = partitions
         self._shift: Final = partition_shift(partitions)
-        self._late: Final = {node_id: -1.0}
-        """When other nodes have last failed to list their keys in time; this one is asked first."""
+        self._poll: Final = OwnerPoll(first=node_id)
 
     async def page(self, database: int, identity: Identity, start: int, count: int) -> ScanResult:
         """Return the keys of some partitions, from the one numbered `start` on.
@@ -152,106 +143,42 @@ class Keyspace:
         """The same for the keys with a prefix that a function chooses; they keep the prefix."""
         if not 0 <= start < self._partitions:
             return ScanResult([], 0)
-        limit = min(PAGE_KEYS_MAX, max(count, PAGE_KEYS_MIN))
-        ring = await self._store.ask("ring")
-        nodes, copies = [each["id"] for each in ring["nodes"]], copies_per_key(ring)
-        if not nodes:
-            raise Unavailable("the cluster has no ring yet")
-        pages = await self._lists(
-            nodes, (copies - 1) // 2, partial(self._listed, prefix, start, limit)
-        )
-        after = min(end for _, end in pages)
-        found = Counter[bytes]()
-        for keys, _ in pages:
-            for some in slices(keys):
-                found.update(some)
+        wanted = limit = min(PAGE_KEYS_MAX, max(count, PAGE_KEYS_MIN))
+        cursor: str | None = f"{start:x}."
+        keys, doubtful, listed, after = list[bytes](), set[bytes](), 0, start
+        while cursor is not None and (after == start or listed < wanted):
+            page = await list_page(self._ask, self._poll, cursor, prefix, limit=limit)
+            counts = page.counts()
+            for some in slices(list(counts)):
                 await trio.lowlevel.checkpoint()
-        needed, sure, doubtful = quorum(copies), list[bytes](), list[bytes]()
-        is_cut = any(end > after for _, end in pages)
-        for some in slices(list(found)):
-            seen = chosen(some)
-            if is_cut:
-                seen = [key for key in seen if partition_of(key, self._shift) < after]
-            sure += [key for key in seen if found[key] >= needed]
-            doubtful += [key for key in seen if found[key] < needed]
+                seen = chosen(some)
+                keys += seen
+                doubtful.update(key for key in seen if counts[key] < page.witnesses)
+            cursor, after, limit = page.after, page.partition, PAGE_KEYS_MAX
+            listed += len(counts)
+        sure, unsure = list[bytes](), list[bytes]()
+        for some in slices(keys):
+            for key in some:
+                if partition_of(key, self._shift) < after:  # else the next page has it
+                    (unsure if key in doubtful else sure).append(key)
             await trio.lowlevel.checkpoint()
-        sure += await self._existing(doubtful)
-        return ScanResult(sure, after % self._partitions)
+        return ScanResult(sure + await self._existing(unsure), after % self._partitions)
 
-    async def _lists(
-        self, nodes: Sequence[str], spared: int, ask: Callable[[str], Awaitable[_Listed]]
-    ) -> list[_Listed]:
-        """Ask nodes until at most `spared` answers are missing.
-
-        Then a majority of the owners of each key has answered. So as many nodes are asked only if
-        others fail or take long, and those are the last to be asked from then on.
-
-        Raises:
-            Unavailable: more than `spared` nodes do not answer.
-        """
-        found: list[_Listed] = []
-        silent: list[str] = []
-        late, waiting = self._late, set[str]()
-        left = deque(sorted(nodes, key=lambda node: late.get(node, 0.0)))
-        async with trio.open_nursery() as nursery:
-
-            def ask_next() -> None:
-                waiting.add(left[0])
-                nursery.start_soon(ask_one, left.popleft())
-
-            async def ask_one(node: str) -> None:
-                try:
-                    found.append(await ask(node))
-                except ClusterError as error:
-                    silent.append(f"{node}: {error}")
-                    late[node] = trio.current_time()
-                    if left:
-                        ask_next()
-                waiting.remove(node)
-                if len(found) >= len(nodes) - spared or len(silent) > spared:
-                    nursery.cancel_scope.cancel("enough is known")
-
-            while len(left) > spared:
-                ask_next()
-            await trio.sleep(PATIENCE_S)
-            late.update(dict.fromkeys(waiting, trio.current_time()))
-            while left:
-                ask_next()
-        if len(silent) > spared:
-            raise Unavailable(f"too few nodes list their keys: {'; '.join(silent)}")
-        return found
-
-    async def _listed(self, prefix: bytes, start: int, wanted: int, node: str) -> _Listed:
-        """List what a node stores of whole partitions; returns the next partition, too."""
-        limit = wanted
-        keys: list[bytes] = []
-        cursor = f"{start:x}."
-        while True:
-            more, cursor = await self._some_keys(prefix, cursor, limit, node)
-            keys += more
-            limit = PAGE_KEYS_MAX
-            at = int(cursor.partition(".")[0], 16) if cursor else self._partitions
-            if not cursor or (at > start and len(keys) >= wanted):
-                while keys and partition_of(keys[-1], self._shift) >= at:
-                    keys.pop()  # the node has not listed all of that partition
-                return keys, at
-
-    async def _some_keys(
-        self, prefix: bytes, cursor: str, limit: int, node: str
-    ) -> tuple[Sequence[bytes], str]:
-        """Keys that a node stores, and the next cursor; it is empty after the last ones."""
-        if node == self._node_id:
-            own = await self._scan_own(ScanKeys(cursor, limit, prefix))
-            return own.keys, own.cursor
-        encoded = base64.b64encode(prefix).decode()
-        page = await self._store.ask("keys", node, cursor=cursor, limit=limit, prefix_b64=encoded)
-        return list(map(bytes_of, page["keys"])), page["cursor"] or ""
+    async def _ask(self, topic: str, node: str | None = None, **arguments: Any) -> Any:
+        """Ask a node a control topic; the keys of this one need no frame."""
+        if topic != "keys" or node != self._node_id:
+            return await self._store.ask(topic, node, **arguments)
+        prefix = base64.b64decode(arguments.get("prefix_b64", ""))
+        own = await self._scan_own(ScanKeys(arguments["cursor"], arguments["limit"], prefix))
+        return {
+            "keys": own.keys,
+            "cursor": own.cursor or None,
+            "epoch": own.epoch,
+            "recovering": own.is_recovering,
+        }
 
     async def _existing(self, keys: Sequence[bytes]) -> list[bytes]:
-        """Read keys that only a minority of their owners lists; returns those that exist.
-
-        A key that a majority lists has not been deleted, and need not be read.
-        """
+        """Read keys; returns those that exist."""
         existing = list[bytes]()
         async for key, record in self._store.look_at(keys):
             if record is not None and record[rec.FLAGS_AT] & rec.ENCODING_MASK:

@@ -234,6 +234,10 @@ class RecordPage:
 
     keys: list[bytes]
     cursor: str
+    epoch: int = 0
+    """Of the ring by which this node holds them; 0: none."""
+    is_recovering: bool = False
+    """Whether some of its copies may still lack keys."""
 
 
 @attrs.frozen

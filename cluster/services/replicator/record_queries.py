@@ -7,6 +7,7 @@ import attrs
 
 from actors import Context
 from cluster.core.anti_entropy.digest_queries import OtherRingError
+from cluster.core.owners.voting_copies import VotingCopies
 from cluster.core.requests.coordinator import Coordinator
 from cluster.core.requests.replica import Replica
 from cluster.core.storage.scanning import largest, scan
@@ -33,12 +34,14 @@ class RecordQueries:
         replica: Replica,
         digests: DigestAnswers,
         recovery_counters: RecoveryCounters,
+        voting: VotingCopies,
     ) -> None:
         self._coordinator: Final = coordinator
         self._x: Final = coordinator.context
         self._replica: Final = replica
         self._digests: Final = digests
         self._recovery_counters: Final = recovery_counters
+        self._voting: Final = voting
         self.handlers: Final[Mapping[type, Callable[[Context[Any], Any], None]]] = {
             GetRecord: self._on_get_record,
             ScanKeys: self._on_scan,
@@ -59,7 +62,9 @@ class RecordQueries:
         except CoreError as error:
             ctx.fail(error)  # a mistake of the sender, not of this actor
             return
-        ctx.reply(RecordPage([key for key, _ in page.records], page.cursor))
+        keys, view = [key for key, _ in page.records], x.routes.view
+        epoch = 0 if view is None else view.epoch
+        ctx.reply(RecordPage(keys, page.cursor, epoch, bool(self._voting.recovering_bits)))
 
     def _on_find_large(self, ctx: Context[Any], message: FindLargeKeys) -> None:
         limits = message.limit, self._x.wall_ms, message.over

@@ -165,7 +165,7 @@ class Replicator(Behaviour[Any]):
         self._spans: Final = None if node.spans is None else RequestSpans(node.spans)
         self._followers: Final = Followers(self._table, node.registry)
         questions = RecordQueries(
-            self._coordinator, self._replica, self._digests, self._recovery.counters
+            self._coordinator, self._replica, self._digests, self._recovery.counters, voting
         )
         self._other_rings: Final[dict[str, tuple[tuple[int, int], float]]] = {}
         """By peer: the digests of its last ring that differed from this node's, and of this node's

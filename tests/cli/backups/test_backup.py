@@ -14,7 +14,6 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.cli import key_pages
 from cluster.cli.backups import exporting, importing, retrying
 from cluster.client import Consistency
 from cluster.client.machine.operation import ReadOperation
@@ -117,7 +116,7 @@ async def test_values_expire_when_they_would_have_expired(tmp_path):
 
 @virtual()
 async def test_many_keys_are_listed_once_though_one_node_is_down(tmp_path, monkeypatch):
-    monkeypatch.setattr(key_pages, "KEYS_PAGE", 200)
+    monkeypatch.setattr(exporting, "LISTED_KEYS_MAX", 200)
     file = tmp_path / "backup"
     async with memory_cluster(5) as cluster, cluster.client() as cache:
         await cache.set_many(NUMBERED)
@@ -147,7 +146,7 @@ async def test_many_keys_are_listed_once_though_one_node_is_down(tmp_path, monke
 
 @virtual()
 async def test_an_export_that_lacks_a_majority_ends_and_goes_on_later(tmp_path, monkeypatch):
-    monkeypatch.setattr(key_pages, "KEYS_PAGE", 200)
+    monkeypatch.setattr(exporting, "LISTED_KEYS_MAX", 200)
     file, partly = tmp_path / "backup", tmp_path / "backup.partial"
     async with memory_cluster(3) as cluster, cluster.client() as cache:
         await cache.set_many(NUMBERED)
@@ -162,7 +161,7 @@ async def test_an_export_that_lacks_a_majority_ends_and_goes_on_later(tmp_path, 
         monkeypatch.setattr(exporting.Exporter, "_copy", dying)
         ran = await run(cluster, "export", file)
         assert ran.code == 3
-        assert "too few nodes can list their keys: n2 is silent" in ran.err
+        assert "too few nodes list their keys: n2: " in ran.err
         assert "continue with --resume" in ran.err
         assert list(tmp_path.iterdir()) == [partly]
         monkeypatch.setattr(exporting.Exporter, "_copy", copy)
@@ -181,7 +180,7 @@ async def test_an_export_that_lacks_a_majority_ends_and_goes_on_later(tmp_path, 
 
 @virtual()
 async def test_a_damaged_or_truncated_file_gives_what_is_whole(tmp_path, monkeypatch):
-    monkeypatch.setattr(key_pages, "KEYS_PAGE", 500)
+    monkeypatch.setattr(exporting, "LISTED_KEYS_MAX", 500)
     file = tmp_path / "backup"
     async with memory_cluster(1) as cluster, cluster.client() as cache:
         await cache.set_many(NUMBERED)
@@ -210,7 +209,7 @@ async def test_a_damaged_or_truncated_file_gives_what_is_whole(tmp_path, monkeyp
 
 @virtual()
 async def test_an_interrupted_import_names_the_place_where_it_goes_on(tmp_path, monkeypatch):
-    monkeypatch.setattr(key_pages, "KEYS_PAGE", 500)
+    monkeypatch.setattr(exporting, "LISTED_KEYS_MAX", 500)
     file = tmp_path / "backup"
     async with memory_cluster(1) as cluster, cluster.client() as cache:
         await cache.set_many(NUMBERED)
@@ -237,7 +236,7 @@ async def test_an_interrupted_import_names_the_place_where_it_goes_on(tmp_path, 
 
 @virtual()
 async def test_ctrl_c_ends_an_import_between_two_portions(tmp_path, monkeypatch):
-    monkeypatch.setattr(key_pages, "KEYS_PAGE", 500)
+    monkeypatch.setattr(exporting, "LISTED_KEYS_MAX", 500)
     file = tmp_path / "backup"
     async with memory_cluster(1) as cluster, cluster.client() as cache:
         await cache.set_many(NUMBERED)
@@ -257,7 +256,7 @@ async def test_ctrl_c_ends_an_import_between_two_portions(tmp_path, monkeypatch)
 
 @virtual()
 async def test_a_client_exports_and_imports_what_it_may_use(tmp_path, monkeypatch):
-    monkeypatch.setattr(key_pages, "KEYS_PAGE", 10)
+    monkeypatch.setattr(exporting, "LISTED_KEYS_MAX", 10)
     auth, file = tmp_path / "auth.toml", tmp_path / "backup"
     rights = {
         "web": 'scopes = ["read", "write"]',

@@ -1,5 +1,7 @@
 """Clearing a cache takes only the rights to read and write."""
 
+from base64 import b64decode
+
 import pytest
 
 from cluster.client.adapters.clearing import delete_prefixed
@@ -7,7 +9,7 @@ from cluster.core.identity.identity import Scope
 from cluster.errors import Forbidden, Unavailable
 from cluster.gateway.access.permissions import permission_of_topic
 
-RING = {"nodes": [{"id": f"n{n}", "copies": 513, "primaries": 171} for n in (1, 2, 3)]}
+RING = {"epoch": 1, "nodes": [{"id": f"n{n}", "copies": 513, "primaries": 171} for n in (1, 2, 3)]}
 
 
 class Cache:
@@ -15,7 +17,7 @@ class Cache:
 
     def __init__(self, scopes, silent=(), ring=RING):
         self.scopes, self.silent, self.ring = scopes, silent, ring
-        self.keys = {"pages:1", "pages:2", "other"}
+        self.keys = {b"pages:1", b"pages:2", b"other"}
 
     def control(self, topic, **arguments):
         if not permission_of_topic(topic).scopes <= self.scopes:
@@ -24,8 +26,9 @@ class Cache:
             return self.ring
         if arguments["node"] in self.silent:
             raise Unavailable("silent")
+        prefix = b64decode(arguments["prefix_b64"])
         return {
-            "keys": sorted(each for each in self.keys if each.startswith(arguments["prefix"])),
+            "keys": sorted(each.decode() for each in self.keys if each.startswith(prefix)),
             "cursor": None,
         }
 
@@ -36,7 +39,7 @@ class Cache:
 def test_who_may_read_and_write_clears_the_keys_of_a_prefix():
     cache = Cache({Scope.READ, Scope.WRITE}, silent=["n2"])
     delete_prefixed(cache, "pages:")
-    assert cache.keys == {"other"}
+    assert cache.keys == {b"other"}
 
 
 def test_keys_may_be_left_if_a_majority_of_their_owners_is_silent():

@@ -5,23 +5,19 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
 import trio
-from hypothesis import given
-from hypothesis import strategies as st
 
 from actors.testing import virtual
 from cluster.client import Cache
+from cluster.client.control.owner_poll import HUNG_S
 from cluster.client.values import PassOn
-from cluster.core.values import partition_of, partition_shift
 from cluster.gateway.http import batch_endpoints
 from cluster.gateway.http.app import make_app
 from cluster.gateway.http.data_endpoints import DataEndpoints
-from cluster.gateway.http.key_listing import END, HUNG_S, merged
 from cluster.gateway.http.server.http_exchange import scope_of
 from cluster.net.simulation.fault_rules import FaultRule
 from tests.cluster.kit.memory_cluster import ALL, QUIET, memory_cluster
 from tests.gateway.kit.identities import known
 
-SHIFT = partition_shift(8)
 N4, OTHERS = frozenset(("n4",)), frozenset(("n1", "n2", "n3", "client-1", "client-2"))
 
 
@@ -78,32 +74,6 @@ async def listed(ask, query="", **options):
 
 
 # ------------------------------------------------------------------------ lists of keys
-
-
-def own_page(keys, after, limit):
-    """Return the page of one node, as `scan` returns it."""
-    places = sorted((partition_of(key, SHIFT), key) for key in keys)
-    places = [place for place in places if place > after]
-    end = places[limit - 1] if len(places) >= limit else END
-    return [key for _, key in places[:limit]], end
-
-
-@given(
-    st.dictionaries(st.binary(min_size=1, max_size=2), st.sets(st.integers(0, 3), min_size=1)),
-    st.integers(1, 5),
-)
-def test_merged_pages_have_each_key_once_and_in_order(owners, limit):
-    nodes = [{key for key, numbers in owners.items() if number in numbers} for number in range(4)]
-    place, found = (0, b""), {}
-    while place != END:
-        keys, after = merged([own_page(keys, place, limit) for keys in nodes], SHIFT, limit)
-        assert len(keys) <= limit
-        assert not keys.keys() & found.keys()
-        assert after > place
-        found |= keys
-        place = after
-    assert found == {key: len(numbers) for key, numbers in owners.items()}
-    assert list(found) == sorted(found, key=lambda key: (partition_of(key, SHIFT), key))
 
 
 @virtual()

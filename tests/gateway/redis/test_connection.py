@@ -10,6 +10,7 @@ import trio
 from redis.lock import Lock
 
 from actors.testing import virtual
+from cluster.client.control.owner_poll import HEDGE_S
 from cluster.core.redis import calls
 from cluster.core.redis.answers import Problem, encoded
 from cluster.core.redis.calls import body_of_calls
@@ -475,7 +476,7 @@ async def test_all_keys_are_listed_by_as_few_nodes_as_are_needed(monkeypatch):
         cluster["n2"].node.system.suspend_all()
         begun = trio.current_time()
         assert await say("DBSIZE") == 200
-        assert trio.current_time() - begun < 2 * keyspace.PATIENCE_S
+        assert trio.current_time() - begun < 2 * HEDGE_S
         assert asked["n3"] > 5 > asked["n2"] == 1
 
 

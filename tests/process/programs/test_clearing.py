@@ -3,8 +3,9 @@
 import pytest
 import trio
 
-from cluster.client.adapters.clearing import KEYS_PAGE, delete_prefixed
+from cluster.client.adapters.clearing import delete_prefixed
 from cluster.client.blocking import connect
+from cluster.core.values import LISTED_KEYS_MAX
 from cluster.errors import Unavailable
 from cluster.launch import launch_cluster
 from tests.process.kit.raw import PATIENCE_S, UNHURRIED
@@ -28,7 +29,7 @@ class Impatient:
 
 
 async def test_none_is_left_while_a_majority_answers():
-    keys = [f"shop:{number}" for number in range(2 * KEYS_PAGE)]
+    keys = [f"shop:{number}" for number in range(2 * LISTED_KEYS_MAX)]
     async with launch_cluster(3, options=UNHURRIED) as nodes:
 
         def clear(*killed):
@@ -44,5 +45,5 @@ async def test_none_is_left_while_a_majority_answers():
         await nodes.nodes[2].kill()
         assert await trio.to_thread.run_sync(clear, "n3") == {"shops": 1}
         await nodes.nodes[1].kill()
-        with pytest.raises(Unavailable, match=r"may be left, clear again later: n\d: "):
+        with pytest.raises(Unavailable, match=r"may be left, clear again later: .*: n\d: "):
             await trio.to_thread.run_sync(clear, "n2", "n3")

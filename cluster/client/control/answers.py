@@ -1,0 +1,28 @@
+"""Reads answers to control topics, from nodes of any release."""
+
+import base64
+from collections.abc import Mapping
+from typing import Any
+
+
+def partitions_of(ring: Mapping[str, Any]) -> int:
+    """Return the number of partitions by the answer to `ring`; 0 while there is no ring."""
+    return sum(each["primaries"] for each in ring["nodes"])
+
+
+def copies_per_key(ring: Mapping[str, Any]) -> int:
+    """Return how many nodes own each key; 0 while there is no ring."""
+    return sum(each["copies"] for each in ring["nodes"]) // max(1, partitions_of(ring))
+
+
+def bytes_of(shown: Any) -> bytes:
+    """Return bytes that a node has sent as text, or as `{"b64": ...}`.
+
+    Raises:
+        ValueError: it is neither.
+    """
+    if isinstance(shown, str):
+        return shown.encode()
+    if isinstance(shown, dict) and list(shown) == ["b64"] and isinstance(shown["b64"], str):
+        return base64.b64decode(shown["b64"], validate=True)
+    raise ValueError("neither a text nor an object with b64")

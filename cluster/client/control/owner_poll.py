@@ -1,0 +1,73 @@
+"""Asks the owners for a page of their keys at the same time, on trio; see `key_listing`."""
+
+import math
+from collections import deque
+from collections.abc import Sequence
+from typing import Any, Final
+
+import trio
+
+from cluster.client.control.key_listing import AskOwner
+from cluster.errors import ClusterError, Forbidden, Unauthorized
+
+HEDGE_S: Final = 0.25
+"""How long the first owners may take before the spare ones are asked as well."""
+PATIENCE_S: Final = 1.0
+"""How long the last owners may take once enough of them have answered."""
+HUNG_S: Final = 10.0
+"""How long further pages do not wait for an owner that has let one wait in vain."""
+
+
+class OwnerPoll:
+    """A `Poll` that remembers late owners from one page to the next.
+
+    Args:
+        first: ask this owner, and as few others as are needed; None: ask all, which also finds
+            keys that only a minority has.
+    """
+
+    def __init__(self, first: str | None = None) -> None:
+        self._first: Final = first
+        self._late: Final[dict[str, float]] = {}
+        """When owners have last failed to answer in time."""
+
+    async def __call__(
+        self, owners: Sequence[str], spared: int, ask: AskOwner
+    ) -> tuple[dict[str, Any], dict[str, str]]:
+        """Return the answers, and why other owners that were asked gave none."""
+        late, asks_all = self._late, self._first is None
+        left = deque(sorted(owners, key=lambda n: (n != self._first, late.get(n, -math.inf))))
+        answers, errors, awaited = dict[str, Any](), dict[str, ClusterError](), set[str]()
+        hung = {n for n, at in late.items() if trio.current_time() < at + HUNG_S}
+
+        def ask_next(count: int) -> None:
+            for _ in range(min(count, len(left))):
+                awaited.add(left[0])
+                nursery.start_soon(ask_one, left.popleft())
+
+        async def ask_one(owner: str) -> None:
+            try:
+                answers[owner] = await ask(owner)
+            except ClusterError as error:
+                errors[owner] = error
+                ask_next(1)
+            awaited.remove(owner)
+            if len(answers) >= len(owners) - spared or len(errors) > spared:
+                wait_s = PATIENCE_S if asks_all and awaited - hung else 0.0
+                scope = nursery.cancel_scope
+                scope.deadline = min(scope.deadline, trio.current_time() + wait_s)
+
+        async with trio.open_nursery() as nursery:
+            ask_next(len(owners) if asks_all else len(owners) - spared)
+            if left:
+                await trio.sleep(HEDGE_S)
+                late.update(dict.fromkeys(awaited, trio.current_time()))
+                ask_next(len(left))
+        late.update(dict.fromkeys(awaited - hung if asks_all else errors, trio.current_time()))
+        for owner in answers:
+            late.pop(owner, None)
+        for error in errors.values():
+            if isinstance(error, Unauthorized | Forbidden):
+                raise error
+        silent = dict.fromkeys(sorted(awaited), "no answer in time")
+        return answers, silent | {owner: str(error) for owner, error in errors.items()}

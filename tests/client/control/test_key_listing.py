@@ -1,0 +1,106 @@
+"""One listing of keys, with each way to ask the owners, against a model of nodes."""
+
+from functools import partial
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from actors.testing import run_virtual, virtual
+from cluster.client.adapters.clearing import _ask_in_turn
+from cluster.client.control.key_listing import list_page, place_of
+from cluster.client.control.owner_poll import OwnerPoll
+from cluster.core.values import partition_of, partition_shift
+from cluster.errors import Forbidden, Unavailable
+
+PARTITIONS = 8
+KEYS = {b"%d" % number for number in range(30)}
+POLLS = pytest.mark.parametrize(
+    "poll",
+    [OwnerPoll, lambda: OwnerPoll(first="a"), lambda: partial(_ask_in_turn, {})],
+    ids=["all at once", "as few as needed", "in turn"],
+)
+
+
+def ring(epoch, names):
+    shares = [{"id": name, "copies": PARTITIONS, "primaries": 0} for name in names]
+    shares[0]["primaries"] = PARTITIONS
+    return {"epoch": epoch, "nodes": shares}
+
+
+class Nodes:
+    """Nodes that hold keys. The one that is asked for the ring first stays in the first ring."""
+
+    def __init__(self, held, fails=None, later=None, has_epochs=True):
+        self.held, self.fails, self.has_epochs = held, fails or {}, has_epochs
+        self.first = ring(1, "abc")
+        self.ring = later or self.first
+        self.recovering = set()
+
+    async def control(self, topic, node=None, cursor="", limit=0):
+        if node in self.fails:
+            raise self.fails[node]
+        if topic == "ring":
+            return self.ring if node else self.first
+        shift = partition_shift(PARTITIONS)
+        places = sorted((0, partition_of(key, shift), key) for key in self.held.get(node, ()))
+        page = [place for place in places if place > place_of(cursor)][:limit]
+        after = f"{page[-1][1]:x}.{page[-1][2].hex()}" if len(page) == limit else None
+        body = {"keys": [key for *_, key in page], "cursor": after}
+        if self.has_epochs:
+            body |= {"epoch": self.ring["epoch"], "recovering": node in self.recovering}
+        return body
+
+    async def listed(self, poll, limit=4):
+        """Return each key with the number of owners that list it; no key may come twice."""
+        found, cursor = {}, ""
+        while cursor is not None:
+            page = await list_page(self.control, poll, cursor, limit=limit)
+            assert not page.counts().keys() & found.keys()
+            assert place_of(page.after) > place_of(cursor)
+            found |= page.counts()
+            cursor = page.after
+        return found
+
+
+@POLLS
+@given(
+    st.dictionaries(st.binary(min_size=1, max_size=2), st.sampled_from(["ab", "ac", "bc", "abc"])),
+    st.sampled_from(["", "a", "b", "c"]),
+    st.integers(1, 5),
+)
+def test_each_key_of_a_majority_is_listed_once_whichever_owner_is_silent(
+    poll, holders, silent, limit
+):
+    held = {name: {key for key, names in holders.items() if name in names} for name in "abc"}
+    nodes = Nodes(held, {silent: Unavailable("down")})
+    found = run_virtual(nodes.listed, poll(), limit)
+    assert found.keys() == holders.keys()
+    assert all(count <= len(set(holders[key]) - {silent}) for key, count in found.items())
+
+
+@POLLS
+@pytest.mark.parametrize("has_epochs", [True, False], ids=["this release", "0.1.0"])
+@virtual()
+async def test_a_page_is_listed_again_by_the_owners_of_a_newer_ring(poll, has_epochs):
+    fails = {"c": Unavailable("down")}
+    nodes = Nodes(dict.fromkeys("cde", KEYS), fails, ring(3, "cde"), has_epochs)
+    assert await nodes.listed(poll()) == dict.fromkeys(KEYS, 2)
+
+
+@POLLS
+@virtual()
+async def test_a_recovering_owner_counts_as_silent(poll):
+    nodes = Nodes({"c": KEYS})
+    nodes.recovering = {"a"}
+    assert (await nodes.listed(poll())).keys() == KEYS
+    nodes.fails = {"c": Unavailable("down")}
+    with pytest.raises(Unavailable, match=r"a: it is recovering.*c: down"):
+        await nodes.listed(poll())
+
+
+@POLLS
+@virtual()
+async def test_a_refused_permission_is_not_taken_for_silence(poll):
+    with pytest.raises(Forbidden):
+        await Nodes({}, {"a": Forbidden("keys")}).listed(poll())

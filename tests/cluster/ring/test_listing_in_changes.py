@@ -1,0 +1,56 @@
+"""HTTP, SCAN and export list all keys though a node is silent and the ring changes in a page."""
+
+import pytest
+import trio
+
+from actors.testing import virtual
+from cluster.client.control import key_listing
+from tests.cli.backups.test_backup import run
+from tests.cluster.kit.memory_cluster import ALL
+from tests.cluster.kit.ring_changes import add_guest
+from tests.gateway.http.test_batch_endpoints import asked, listed
+from tests.gateway.redis.talk import services_on, talker
+
+NAMES = sorted(f"k{number}" for number in range(40))
+
+
+async def by_http(cluster, cache, ask, tmp_path):
+    return (await listed(ask))[0]
+
+
+async def by_scan(cluster, cache, ask, tmp_path):
+    say = await talker(services_on(cluster, cache))
+    return [key.decode() for key in await say("KEYS *")]
+
+
+async def by_export(cluster, cache, ask, tmp_path):
+    exported = await run(cluster, "export", str(tmp_path / "backup"))
+    assert exported.code == 0, exported
+    return [name for name in NAMES if name.encode() in (tmp_path / "backup").read_bytes()]
+
+
+@pytest.mark.parametrize("way", [by_http, by_scan, by_export])
+@virtual()
+async def test_all_keys_are_listed_though_their_owners_leave_meanwhile(way, tmp_path, monkeypatch):
+    async with asked(3, request_timeout_s=20) as (cluster, cache, ask):
+        await cache.set_many(dict.fromkeys(NAMES, 1), consistency=ALL)
+        for name in ("n4", "n5"):
+            await add_guest(cluster, name)
+        changes = [{"join": "n4,n5", "leave": "n1,n2"}]
+        of_owner = key_listing._keys_of
+
+        async def changed_first(*arguments):
+            with trio.CancelScope(shield=True):
+                async with once:
+                    if changes:
+                        await cluster.ask("n1", "change", **changes.pop())
+                        while (await cluster.ask("n1", "ring"))["change"]:  # noqa: ASYNC110
+                            await trio.sleep(0.1)
+                        await trio.sleep(1.0)
+                        cluster.kill("n3")
+            return await of_owner(*arguments)
+
+        once = trio.Lock()
+        monkeypatch.setattr(key_listing, "_keys_of", changed_first)
+        assert sorted(await way(cluster, cache, ask, tmp_path)) == NAMES
+        assert not changes
