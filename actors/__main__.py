@@ -18,13 +18,13 @@ from typing import Final
 from actors._errors import TraceFormatError
 from actors._trace_files.entries import Entry, Filter, entries_of, merged
 from actors._trace_files.reader import TraceReader
-from actors._views import follow as _show_follow
-from actors._views import lines as _show_lines
-from actors._views import perfetto as _show_perfetto
-from actors._views import sequence as _show_sequence
-from actors._views import slow as _show_slow
-from actors._views import stats as _show_stats
-from actors._views import tree as _show_tree
+from actors._views import follow as follow_view
+from actors._views import lines as lines_view
+from actors._views import perfetto as perfetto_view
+from actors._views import sequence as sequence_view
+from actors._views import slow as slow_view
+from actors._views import stats as stats_view
+from actors._views import tree as tree_view
 from actors._views.options import parse
 
 EXIT_NOTHING_FOUND: Final = 1
@@ -39,20 +39,20 @@ def _lines(
 ) -> Iterator[str]:
     """The lines to print."""
     if args.stats:
-        sums = _show_stats.sum_up(itertools.chain(*streams))
-        return _show_stats.as_json_lines(sums) if args.json else _show_stats.table(sums)
+        sums = stats_view.sum_up(itertools.chain(*streams))
+        return stats_view.as_json_lines(sums) if args.json else stats_view.table(sums)
     if args.slow:
-        slowest = _show_slow.gather(itertools.chain(*streams), args.slow)
-        return _show_slow.as_json_lines(slowest) if args.json else _show_slow.tables(slowest)
+        slowest = slow_view.gather(itertools.chain(*streams), args.slow)
+        return slow_view.as_json_lines(slowest) if args.json else slow_view.tables(slowest)
     entries = merged(streams)
     if args.tree:
-        tree = _show_tree.gather(entries, chain)
-        return _show_tree.as_json_lines(tree) if args.json else _show_tree.text(tree)
+        tree = tree_view.gather(entries, chain)
+        return tree_view.as_json_lines(tree) if args.json else tree_view.text(tree)
     if args.sequence:
-        return _show_sequence.diagram(entries, chain, nodes)
+        return sequence_view.diagram(entries, chain, nodes)
     if args.perfetto:
-        return _show_perfetto.write(entries, args.perfetto)
-    return map(_show_lines.as_json if args.json else _show_lines.text, entries)
+        return perfetto_view.write(entries, args.perfetto)
+    return map(lines_view.as_json if args.json else lines_view.text, entries)
 
 
 def _open(files: list[str], stack: ExitStack, errors: list[str]) -> list[TraceReader]:
@@ -88,7 +88,7 @@ def _show(args: argparse.Namespace) -> int:
                 shown = nodes if args.node is None else nodes & {args.node}
                 try:
                     _print(_lines(filled or streams, shown, chain or 0, args))
-                except _show_perfetto.OutputError as error:
+                except perfetto_view.OutputError as error:
                     errors.append(str(error))
                 break
     for message in errors:
@@ -124,14 +124,14 @@ def _filter(args: argparse.Namespace, chain: int | None) -> Filter:
 def _follow(args: argparse.Namespace) -> int:
     # Later entries are unknown, so the likeliest meaning of an id is used.
     wanted = _filter(args, next(iter(args.chains), None))
-    show = _show_lines.as_json if args.json else _show_lines.text
-    for entries in _show_follow.follow(args.files, wanted, time.sleep, _tell):
+    show = lines_view.as_json if args.json else lines_view.text
+    for entries in follow_view.follow(args.files, wanted, time.sleep, _tell):
         _print(map(show, entries))
     return 0
 
 
 def _tell(message: str) -> None:
-    sys.stderr.write(f"{_show_lines.printable(message)}\n")
+    sys.stderr.write(f"{lines_view.printable(message)}\n")
 
 
 def main(argv: list[str] | None = None) -> int:

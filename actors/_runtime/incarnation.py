@@ -147,7 +147,7 @@ class Incarnation:
         grace_ends = cell.trace.clock() + cell.spec.grace_s
         self._scope.deadline = min(grace_ends, cell.system.stop_deadline)
 
-    def hurry(self, deadline: float) -> None:
+    def shorten_grace(self, deadline: float) -> None:
         """Shorten a grace that has begun, so that it ends by this time."""
         if self.stopping:
             self._scope.deadline = min(self._scope.deadline, deadline)

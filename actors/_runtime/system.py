@@ -194,7 +194,7 @@ class ActorSystem:
         self.stop_deadline = trio.current_time() + self._stop_timeout_s
         for cell in self._cells.values():
             if cell.current is not None:
-                cell.current.hurry(self.stop_deadline)
+                cell.current.shorten_grace(self.stop_deadline)
 
     # Faults, for tests and simulations.
 

@@ -23,7 +23,7 @@ import trio
 
 from chaos.checkers.nodes.bounds import GaugeSample
 from chaos.errors import NotPossible
-from chaos.processes import watch as process_watch
+from chaos.processes import watch
 from chaos.processes.orders import PAUSE, RESUME, Arguments, OrderQueue
 from chaos.world import World
 from chaos.world.base import Stop
@@ -142,7 +142,7 @@ class ProcessWorld(World):
         """Return the counts of frames between nodes and of repairs."""
         flat: dict[str, float] = {}
         for name in self.up():
-            counted = process_watch.traffic(await self.ask(name, "stats"))
+            counted = watch.traffic(await self.ask(name, "stats"))
             flat |= {f"{name} {counter}": value for counter, value in counted.items()}
         return flat
 
@@ -151,7 +151,7 @@ class ProcessWorld(World):
         totals: Counter[str] = Counter()
         for name in self.up():
             with contextlib.suppress(ClusterError):  # then the sums are without it
-                totals.update(process_watch.counters(await self.ask(name, "stats")))
+                totals.update(watch.counters(await self.ask(name, "stats")))
         return dict(totals)
 
     async def all_reached(self) -> None:
@@ -188,7 +188,7 @@ class ProcessWorld(World):
                     seen.setdefault(name, []).append(gauges)
         if quiet:
             for name, looks in seen.items():
-                self._sampled(name, process_watch.lasting(looks), quiet=True)
+                self._sampled(name, watch.lasting(looks), quiet=True)
 
     def _sampled(self, name: str, gauges: dict[str, float], *, quiet: bool = False) -> None:
         self.samples.append(GaugeSample(at_s=self.now_s(), node=name, gauges=gauges, quiet=quiet))
@@ -203,11 +203,11 @@ class ProcessWorld(World):
         stats = None
         with contextlib.suppress(ClusterError):  # the gauges of its mailboxes are still known
             stats = await self._look_at(name, "stats")
-        for actor, (count, error) in process_watch.crashes(actors).items():
+        for actor, (count, error) in watch.crashes(actors).items():
             if count > self._crashes.get((pid, actor), 0):
                 self._crashes[pid, actor] = count
                 self.product_failed(name, f"{actor} crashed: {error}")
-        return process_watch.gauges(actors, stats)
+        return watch.gauges(actors, stats)
 
     async def recovering(self) -> list[str]:
         """Return the nodes that are not ready or do not answer."""

@@ -465,7 +465,7 @@ class SimulatedCluster:
 
     async def ask(self, name: str, topic: str, **arguments: Any) -> Any:
         """Ask a control topic inside the node."""
-        return await self.lives[name].node.face.answer(topic, arguments, ASK_TIMEOUT_S)
+        return await self.lives[name].node.control.answer(topic, arguments, ASK_TIMEOUT_S)
 
     async def held(self, key: str) -> dict[str, str | None]:
         """Return the stamp of every node's own copy of a key; None where there is none."""

@@ -17,7 +17,7 @@ from cluster.gateway.http.actor import HttpActor
 from cluster.gateway.http.app import make_app
 from cluster.gateway.http.data_endpoints import DataEndpoints
 from cluster.gateway.own_client import HttpDataClient, OwnDriver
-from cluster.gateway.redis.actor import RespFace
+from cluster.gateway.redis.actor import RedisActor
 from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.keyspace import Keyspace
 from cluster.gateway.redis.local_requests import LocalRequests
@@ -112,7 +112,7 @@ def _http(wiring: Wiring, gateway: GatewayParts) -> HttpActor:
     )
 
 
-def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort) -> RespFace:
+def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort) -> RedisActor:
     config, environment = wiring.config, wiring.environment
     own = gateway.client_environment
     client = OwnDriver(gateway.bind, config.request_timeout_s, wiring.node.token, environment=own)
@@ -159,7 +159,7 @@ def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort) -> RespFace:
         wall_ms=environment.wall_ms,
     )
     may_fill = bool(config.memory_max_bytes) and config.eviction == "none"
-    return RespFace(
+    return RedisActor(
         services,
         Transactions(services, wiring.registry, config.request_timeout_s, rng, may_fill=may_fill),
         client,

@@ -147,7 +147,7 @@ class Node:
         self._bind = config.bind
         self.system: Final = self._make_system(rng)
         self._wiring.system = self.system
-        self.face: Final = self._make_face()
+        self.control: Final = self._make_control()
 
     def _make_system(self, rng: random.Random) -> ActorSystem:
         environment = self.environment
@@ -168,7 +168,7 @@ class Node:
             on_timers=LoopLag(self.registry).observe,
         )
 
-    def _make_face(self) -> ControlApi:
+    def _make_control(self) -> ControlApi:
         return ControlApi(
             self._wiring.node,
             self.config,
@@ -275,7 +275,7 @@ class Node:
         """Return the tree. Its children start in this order, and stop in reverse."""
         wiring = self._wiring
         gateway = GatewayParts(
-            control=lambda: self.face,
+            control=lambda: self.control,
             bind=lambda: self._bind,
             on_bound=self._on_bound,
             http_listeners=self._http_listeners,

@@ -58,7 +58,7 @@ _ALONE: Final = (*("resilience", "atomic", "elastic", "isolation", "tls", "compr
 """Options that measure one thing and nothing else."""
 BATCH_MAX: Final = 10_000
 VALUE_BYTES_MAX: Final = 1024 * 1024
-KEYS_MAX: Final = 10_000_000
+BENCH_KEYS_MAX: Final = 10_000_000
 DATA_BYTES_MAX: Final = 8 * 1024**3
 """Most bytes of one copy: with more, the benchmark would measure the machine's swap."""
 
@@ -113,7 +113,7 @@ def _add_load(add: Callable[..., object]) -> None:
         metavar="BYTES",
         help="bytes per value",
     )
-    add("--keys", type=partial(whole, 1, KEYS_MAX), default=100_000, help="number of keys")
+    add("--keys", type=partial(whole, 1, BENCH_KEYS_MAX), default=100_000, help="number of keys")
     add("--seconds", type=seconds, default=4.0, help="time per figure and side")
 
 
@@ -124,7 +124,7 @@ def _add_stages(add: Callable[..., object]) -> None:
     add(
         "--memory",
         nargs="?",
-        type=partial(whole, 1, KEYS_MAX),
+        type=partial(whole, 1, BENCH_KEYS_MAX),
         const=MEMORY_RECORDS,
         default=0,
         metavar="RECORDS",
@@ -170,7 +170,7 @@ def _add_stages(add: Callable[..., object]) -> None:
     add(
         "--disk",
         nargs="?",
-        type=partial(whole, 1, KEYS_MAX),
+        type=partial(whole, 1, BENCH_KEYS_MAX),
         const=MEMORY_RECORDS,
         default=0,
         metavar="RECORDS",

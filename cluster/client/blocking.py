@@ -44,7 +44,7 @@ from cluster.client.methods.lock import Lock, LockBlock
 from cluster.client.near.options import Near
 from cluster.client.values import Key, Serializer
 from cluster.errors import InvalidValue
-from cluster.net.tcp import dns_threads as host_lookup
+from cluster.net.tcp import dns_threads
 
 if TYPE_CHECKING:
     import ssl
@@ -275,7 +275,7 @@ class _UwsgiCache(Cache):
         if os.getpid() != self.process:
             with _parting:
                 if os.getpid() != self.process:  # no other thread was faster
-                    host_lookup.forked()
+                    dns_threads.forked()
                     _part_from_parent()
         return self.__dict__.get("_session") or self._begin()
 

@@ -28,8 +28,6 @@ KEY_BYTES_MAX: Final = 1024
 VALUE_BYTES_MAX: Final = 64 << 20
 """The highest `--value-max`, and the limit for records that nodes send each other: a value stays
 valid if it was stored under another `--value-max`, before a restart or through another node."""
-LISTED_KEYS_MAX: Final = 1000
-"""Most keys that a node lists in one page. With the longest keys, a page is 1 MiB."""
 NODE_ID_CHARS_MAX: Final = 64
 VIRTUAL_NODES_MIN: Final = 256
 VIRTUAL_NODES_MAX: Final = 65_536

@@ -267,8 +267,8 @@ def judge(
         without_journal: a boot in which it ran without the journal that it has loaded; 0 for none.
         stops: whether this node is about to stop, so that another node may take its id.
     """
-    stays = not stops and (ring is not None or mine.address < hello.address)
-    refusal = _refusal(hello, mine, known_boot, without_journal, stays=stays)
+    keeps_id = not stops and (ring is not None or mine.address < hello.address)
+    refusal = _refusal(hello, mine, known_boot, without_journal, keeps_id=keeps_id)
     if refusal is not None:
         return refusal
     return Welcome(
@@ -305,7 +305,7 @@ def objection(welcome: Welcome, hello: Hello) -> str | None:
 
 
 def _refusal(
-    hello: Hello, mine: LocalNode, known_boot: int, without_journal: int, *, stays: bool
+    hello: Hello, mine: LocalNode, known_boot: int, without_journal: int, *, keeps_id: bool
 ) -> Reject | None:
     if hello.version_max < mine.version_min or hello.version_min > mine.version_max:
         return Reject(
@@ -322,7 +322,7 @@ def _refusal(
     if not peer:
         return None
     if hello.id == mine.node_id:
-        return _namesake_refusal(hello, mine, stays=stays)
+        return _namesake_refusal(hello, mine, keeps_id=keeps_id)
     return (
         _peer_refusal(hello, mine)
         or _boot_refusal(hello, mine, known_boot)
@@ -330,7 +330,7 @@ def _refusal(
     )
 
 
-def _namesake_refusal(hello: Hello, mine: LocalNode, *, stays: bool) -> Reject:
+def _namesake_refusal(hello: Hello, mine: LocalNode, *, keeps_id: bool) -> Reject:
     """Refuse a node with this node's id, and tell it whether it has to exit (`taken`).
 
     Of two nodes with the same id, the one with a ring keeps it; if neither has one, the one with
@@ -341,7 +341,7 @@ def _namesake_refusal(hello: Hello, mine: LocalNode, *, stays: bool) -> Reject:
     return Reject(
         f"node id {mine.node_id} is taken by the node at {mine.address}: "
         f"stop one of the two, or give it another --node-id",
-        taken=stays,
+        taken=keeps_id,
     )
 
 

@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from actors import TraceFormatError, TraceLog
-from actors._trace_files import writer as _trace_file
+from actors._trace_files import writer as trace_writer
 from actors._trace_files.reader import READ_BYTES
 from actors._trace_files.writer import GATHER_S
 from actors.testing import run_virtual, running, virtual
@@ -278,7 +278,7 @@ class SmallDisk(io.FileIO):
 
 @virtual()
 async def test_a_disk_that_runs_full_keeps_what_it_has_taken(tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr(_trace_file, "_open", lambda path: SmallDisk(path, "w"))
+    monkeypatch.setattr(trace_writer, "_open", lambda path: SmallDisk(path, "w"))
     trace = log()
     writer = TraceWriter(tmp_path / "a", trace, threads=False)
     async with trio.open_nursery() as nursery:
@@ -298,7 +298,7 @@ async def test_a_pipe_that_nobody_reads_holds_nobody_up(tmp_path, monkeypatch, c
     trace = log()
     with pytest.raises(OSError, match="No such device"):
         await TraceWriter(path, trace).run()
-    monkeypatch.setattr(_trace_file, "FLUSH_TIMEOUT_S", 0.01)
+    monkeypatch.setattr(trace_writer, "FLUSH_TIMEOUT_S", 0.01)
     reader = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
     try:
         writer = TraceWriter(path, trace)

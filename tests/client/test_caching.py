@@ -15,7 +15,7 @@ import uvloop
 from cluster.client import asyncio as on_asyncio
 from cluster.client import blocking
 from cluster.client.caching import cached
-from cluster.client.methods import error_log as _warnings
+from cluster.client.methods import error_log
 from cluster.core.telemetry.log_throttle import LogThrottle
 from cluster.errors import Contended, InvalidKey, InvalidValue, Unavailable, WrongContext
 from tests.client.kit.fake_cluster import NODES, PATIENCE_S, in_both, in_time, run_in, until
@@ -32,7 +32,7 @@ def logged():
     logger.addHandler(handler)
     try:
         with pytest.MonkeyPatch.context() as patched:
-            patched.setattr(_warnings, "_lines", LogThrottle())
+            patched.setattr(error_log, "_lines", LogThrottle())
             yield lines
     finally:
         logger.removeHandler(handler)

@@ -15,7 +15,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.test import SimpleTestCase, TestCase, override_settings
 
 from cluster.client.django import Cache
-from cluster.core.values import LISTED_KEYS_MAX
+from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.errors import Unavailable, WrongValue
 
 SHARED = settings.CACHES["default"]

@@ -184,7 +184,7 @@ async def asked(requests):
         async def client():
             return cache
 
-        app = make_app(cluster["n1"].node.face, DataEndpoints(client, 1 << 20))
+        app = make_app(cluster["n1"].node.control, DataEndpoints(client, 1 << 20))
         for data in requests:
             stream = Stream(data)
             try:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.gateway.http import app as http_app
+from cluster.gateway.http import app
 from cluster.gateway.http.server import http1, http2, http_connection, http_exchange, server
 
 PATIENCE_S = 60.0
@@ -12,7 +12,7 @@ LIMITS = {
     http_exchange: ("DISCARD_S", "DISCARD_SILENCE_S"),
     http1: ("HEAD_S",),
     http2: ("OPENING_S",),
-    http_app: ("WAIT_S",),
+    app: ("WAIT_S",),
     http_connection: ("LINGER_S",),
     server: ("GRACE_S", "OPENING_S", "REFUSAL_S"),
 }

@@ -2,13 +2,12 @@
 
 import pytest
 
-from cluster.net.websocket import listener as websocket_listener
-from cluster.net.websocket import tls_accepting
+from cluster.net.websocket import listener, tls_accepting
 from tests.net.worlds import DIAL_S
 
 
 @pytest.fixture(autouse=True)
 def patient_listener(monkeypatch):
     """Raise the time that a listener waits for clients to close their connections."""
-    for module in (tls_accepting, websocket_listener):
+    for module in (tls_accepting, listener):
         monkeypatch.setattr(module, "CLOSE_TIMEOUT_S", DIAL_S)

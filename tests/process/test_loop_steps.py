@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from cluster.core.telemetry.metrics import Registry
-from cluster.process import loop_steps as step_watch
+from cluster.process import loop_steps
 from cluster.process.loop_steps import STEP_CPU_MAX, STEP_MAX, steps_watched
 
 BURN_S = 0.03
@@ -39,7 +39,7 @@ class Clocks:
 @pytest.fixture
 def clocks(monkeypatch):
     clocks = Clocks()
-    monkeypatch.setattr(step_watch, "time", clocks)
+    monkeypatch.setattr(loop_steps, "time", clocks)
     return clocks
 
 

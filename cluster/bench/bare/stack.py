@@ -259,7 +259,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m cluster.bench.bare.stack")
     parser.add_argument("--node-id", required=True)
     parser.add_argument("--bind", default="127.0.0.1:0")
-    parser.add_argument("--http", default="off", help="taken and ignored: it has no HTTP face")
+    parser.add_argument("--http", default="off", help="taken and ignored: it has no HTTP port")
     parser.add_argument("--seed", action="append", default=[])
     parser.add_argument("--bootstrap-expect", type=int, default=3)
     trio.run(serve, parser.parse_args())

@@ -148,11 +148,11 @@ class Crowd:
                 async with AsyncExitStack() as stack:
                     try:
                         async with self._dialling:
-                            stay = await self._enter(stack, address)
+                            misbehave = await self._enter(stack, address)
                     finally:
                         if not turn:
                             task_status.started()
-                    await stay()
+                    await misbehave()
             except* (ClusterError, OSError, trio.BrokenResourceError):
                 pass  # the node closes such connections
             self.counts.ended += 1

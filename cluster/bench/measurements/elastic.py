@@ -214,12 +214,12 @@ async def measure_change(
     load, cache = stage.load, stage.cache
     async with load.running():
         members = await until_stable(stage, 0)
-        stay = [each for each in stage.cluster.nodes if each.id in members and each.id != node]
+        remaining = [each for each in stage.cluster.nodes if each.id in members and each.id != node]
         calm_s = trio.current_time()
         with trio.move_on_after(plan.calm_s):
             await until_stable(stage, NEVER)  # poll the nodes as often as during the change
         calm_end_s = trio.current_time()
-        before = await stage.metrics(stay)
+        before = await stage.metrics(remaining)
         began_cpu_s = cpu_seconds(stage.cluster.pids)
         asked_s = trio.current_time()
         made = await begin_change(stage, kind, node)

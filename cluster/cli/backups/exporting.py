@@ -18,8 +18,8 @@ from cluster.client.control.owner_poll import OwnerPoll
 from cluster.client.methods.loads import LOADING_SUFFIX
 from cluster.client.methods.lock import LOCK_SUFFIX
 from cluster.core.journal.frames import Damage, Stored
+from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.storage.record import is_lease, is_visible
-from cluster.core.values import LISTED_KEYS_MAX
 from cluster.errors import ClusterError, ConfigError
 from cluster.gateway.redis.store import RecordStore
 from cluster.services.journal.exports import START, check_start, frame_of, parts_of

@@ -7,8 +7,8 @@ import attrs
 
 from cluster.cli.backups.exporting import READ_BYTES, is_lock
 from cluster.cli.terminal.quoting import harmless
+from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.storage.record import is_tombstone, is_visible
-from cluster.core.values import LISTED_KEYS_MAX
 from cluster.diagnosis.answers import time_text
 from cluster.errors import ConfigError
 from cluster.services.journal.exports import START, ExportPart, frame_of

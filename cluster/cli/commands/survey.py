@@ -18,8 +18,8 @@ from cluster.cli.parsing import Commands, checked
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.quoting import quoted_key, unquoted
 from cluster.client.control.answers import bytes_of, copies_per_key
+from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.ring.waiting import waiting_advice, waiting_text
-from cluster.core.values import LISTED_KEYS_MAX
 from cluster.diagnosis.answers import Answer, SurveyedMember, memory_of, ring_text
 from cluster.errors import ClusterError, Forbidden, Unauthorized
 from cluster.parsing.values import between, size_text, whole

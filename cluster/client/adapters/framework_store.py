@@ -22,7 +22,7 @@ from cluster.client.methods.loads import cluster_time_s
 from cluster.client.methods.retry_pauses import PASSING
 from cluster.errors import BatchError, ClusterError, InvalidValue
 
-KEYS_MAX: Final = 10_000
+OLD_VALUES_MAX: Final = 10_000
 """Most old values that are remembered; beyond that the oldest is forgotten."""
 
 KEPT_S: Final = 3600.0
@@ -186,7 +186,7 @@ class FrameworkStore:
             with suppress(ClusterError):
                 self.client.delete_many(refused)
                 self._forget(refused, at)
-        while len(self._old) > KEYS_MAX:
+        while len(self._old) > OLD_VALUES_MAX:
             self._give_up(next(iter(self._old)))
         self._start_removing(driver)
 

@@ -160,7 +160,7 @@ class AsyncioDriver:
         self.core: Final[ClientCore] = self.connections.core
         self._trust: Final = access.tls
         self._loop: Final = asyncio.get_running_loop()
-        self._lines: dict[str, _AsyncioConnection] = {}
+        self._by_address: dict[str, _AsyncioConnection] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._timer: asyncio.TimerHandle | None = None
         self._wakes_at = inf
@@ -283,9 +283,9 @@ class AsyncioDriver:
             "this process was forked off from the one that connected this client: connect in each "
             "process, after the fork"
         )
-        for line in self._lines.values():
-            if line.transport is not None:
-                _detach_socket(line.transport.get_extra_info("socket"))
+        for connection in self._by_address.values():
+            if connection.transport is not None:
+                _detach_socket(connection.transport.get_extra_info("socket"))
 
     # ---------------------------------------------------------------- time and callers
 
@@ -341,27 +341,27 @@ class AsyncioDriver:
 
     def dial(self, address: str) -> None:
         """See `Sockets`."""
-        line = self._lines[address] = _AsyncioConnection(self, address)
-        line.attempt = self._start(self._connect, line)
+        connection = self._by_address[address] = _AsyncioConnection(self, address)
+        connection.attempt = self._start(self._connect, connection)
 
     def send(self, address: str, data: bytes | bytearray) -> bool:
         """See `Sockets`."""
-        line = self._lines[address]
-        assert line.transport is not None, "the client was told that it is open"
-        line.transport.write(data)
-        return not line.is_full
+        connection = self._by_address[address]
+        assert connection.transport is not None, "the client was told that it is open"
+        connection.transport.write(data)
+        return not connection.is_full
 
     def hang_up(self, address: str) -> None:
         """See `Sockets`."""
-        line = self._lines.pop(address)
-        line.is_over = True
-        if line.transport is not None:
-            if self._trust is None or line.transport.get_write_buffer_size():
-                line.transport.close()
+        connection = self._by_address.pop(address)
+        connection.is_over = True
+        if connection.transport is not None:
+            if self._trust is None or connection.transport.get_write_buffer_size():
+                connection.transport.close()
             else:  # with TLS, closing would wait for the other side
-                line.transport.abort()
-        elif line.attempt is not None:
-            line.attempt.cancel()
+                connection.transport.abort()
+        elif connection.attempt is not None:
+            connection.attempt.cancel()
 
     def complete(self, operation: BatchOperation) -> None:
         """See `Sockets`."""
@@ -371,25 +371,25 @@ class AsyncioDriver:
 
     # ---------------------------------------------------------------- connections
 
-    def lose(self, line: _AsyncioConnection, reason: str) -> None:
+    def lose(self, connection: _AsyncioConnection, reason: str) -> None:
         """Handle the end of a connection, or a failed attempt to connect."""
-        if self._lines.get(line.address) is line:
-            del self._lines[line.address]
+        if self._by_address.get(connection.address) is connection:
+            del self._by_address[connection.address]
         if not self._closed:
-            self.connections.lost(line.address, reason)
+            self.connections.lost(connection.address, reason)
             self.set_timer()
 
-    async def _connect(self, line: _AsyncioConnection) -> None:
+    async def _connect(self, connection: _AsyncioConnection) -> None:
         """Try the addresses of a host one after the other; the client limits the time."""
         reason = "it has no address"
         try:
-            places = await self._places(line.address)
+            places = await self._places(connection.address)
             while places:
                 limit_s = ATTEMPT_S if len(places) > 1 else None
                 try:
                     async with asyncio.timeout(limit_s):
                         sock = await self._dial(*places.pop(0))
-                    await self._open(line, sock)
+                    await self._open(connection, sock)
                 except TimeoutError:
                     reason = "no answer"
                 except OSError as error:
@@ -398,7 +398,7 @@ class AsyncioDriver:
                     return
         except OSError as error:
             reason = error.strerror or str(error)
-        line.lose(f"cannot connect to {line.address}: {reason}")
+        connection.lose(f"cannot connect to {connection.address}: {reason}")
 
     async def _places(self, address: str) -> list[SocketAddress]:
         answer: asyncio.Future[LookupResult] = self._loop.create_future()
@@ -427,14 +427,14 @@ class AsyncioDriver:
             raise
         return sock
 
-    async def _open(self, line: _AsyncioConnection, sock: socket.socket) -> None:
+    async def _open(self, connection: _AsyncioConnection, sock: socket.socket) -> None:
         encryption: dict[str, Any] = {}
         if self._trust is not None:
-            host, _ = parse_address(line.address)
-            context = self._trust.context_for(line.address)
+            host, _ = parse_address(connection.address)
+            context = self._trust.context_for(connection.address)
             encryption = {"ssl": context, "server_hostname": host.removesuffix(".")}
         try:
-            await self._loop.create_connection(lambda: line, sock=sock, **encryption)
+            await self._loop.create_connection(lambda: connection, sock=sock, **encryption)
         except BaseException:
             sock.close()
             raise

@@ -102,7 +102,7 @@ class TrioDriver:
         self.statistics: Final = self.core.statistics
         self._environment = environment
         self._nursery = nursery
-        self._lines: dict[str, _TrioConnection] = {}
+        self._by_address: dict[str, _TrioConnection] = {}
         self._worker: trio.lowlevel.Task | None = None
         """The task of `_work` while it has nothing to do; otherwise None."""
         self._sleep = trio.CancelScope()
@@ -244,32 +244,32 @@ class TrioDriver:
 
     def dial(self, address: str) -> WholeFrames:
         """See `Sockets`."""
-        line = self._lines[address] = _TrioConnection()
-        self._nursery.start_soon(self._serve, address, line)
-        return line
+        state = self._by_address[address] = _TrioConnection()
+        self._nursery.start_soon(self._serve, address, state)
+        return state
 
     def send(self, address: str, data: bytes | bytearray) -> bool:
         """See `Sockets`."""
-        line, frame, environment = self._lines[address], bytes(data), self._environment
+        state, frame, environment = self._by_address[address], bytes(data), self._environment
         if environment.is_buggified and environment.buggify(
             "client_closes_after_frame", BUGGIFY_CLOSE_RATE
         ):
-            line.scope.cancel()
-        if line.unsent is not None:
-            line.unsent.append(frame)
+            state.scope.cancel()
+        if state.unsent is not None:
+            state.unsent.append(frame)
             return False
-        connection = line.connection
+        connection = state.connection
         assert connection is not None, "the client was told that it is open"
         is_accepted = connection.send_now(frame)
         if is_accepted and not connection.has_unsent:
             return True
-        line.unsent = [] if is_accepted else [frame]
-        self._nursery.start_soon(self._send_rest, address, line, connection)
+        state.unsent = [] if is_accepted else [frame]
+        self._nursery.start_soon(self._send_rest, address, state, connection)
         return False
 
     def hang_up(self, address: str) -> None:
         """See `Sockets`."""
-        self._lines.pop(address).scope.cancel()
+        self._by_address.pop(address).scope.cancel()
 
     def complete(self, operation: BatchOperation) -> None:
         """See `Sockets`."""
@@ -280,47 +280,49 @@ class TrioDriver:
     # ---------------------------------------------------------------- connections
 
     @trio.lowlevel.enable_ki_protection
-    async def _serve(self, address: str, line: _TrioConnection) -> None:
+    async def _serve(self, address: str, state: _TrioConnection) -> None:
         """Run one connection, from dialling until it ends."""
         reason = "closed at a whim"
-        with line.scope:
+        with state.scope:
             try:
                 dialling = self._environment.transport.dial(address, timeout_s=DIAL_TIMEOUT_S)
-                async with dialling as line.connection:
+                async with dialling as state.connection:
                     try:
                         await trio.lowlevel.checkpoint_if_cancelled()
-                        await self._read(address, line, line.connection)
+                        await self._read(address, state, state.connection)
                     finally:
-                        await line.connection.aclose(line.reason, line.code)
+                        await state.connection.aclose(state.reason, state.code)
             except ConnectionLost as error:
                 reason = str(error)
-        if self._lines.get(address) is line:
-            del self._lines[address]
+        if self._by_address.get(address) is state:
+            del self._by_address[address]
             self._connections.lost(address, reason)
             self._wind()
 
-    async def _read(self, address: str, line: _TrioConnection, connection: Connection) -> None:
+    async def _read(self, address: str, state: _TrioConnection, connection: Connection) -> None:
         """Pass on what arrives, until the connection ends or the client has closed it."""
         connections = self._connections
         connections.opened(address)
         while True:
             self._wind()
             frame = await connection.receive()
-            if self._lines.get(address) is not line:
+            if self._by_address.get(address) is not state:
                 return  # it was closed after the frame had arrived
             if connections.received(address, frame):
                 await trio.lowlevel.checkpoint()  # let the tasks that were answered run
                 connections.send_held_back(address)
 
     @trio.lowlevel.enable_ki_protection
-    async def _send_rest(self, address: str, line: _TrioConnection, connection: Connection) -> None:
+    async def _send_rest(
+        self, address: str, state: _TrioConnection, connection: Connection
+    ) -> None:
         """Send what the connection has not accepted at once; its reader notices if it ends."""
         with suppress(ConnectionLost):
             await connection.flush()
-            while line.unsent:
-                await connection.send(line.unsent.pop(0))
-            line.unsent = None
-            if self._lines.get(address) is line:
+            while state.unsent:
+                await connection.send(state.unsent.pop(0))
+            state.unsent = None
+            if self._by_address.get(address) is state:
                 self._connections.writable(address)
                 self._wind()
 

@@ -70,7 +70,7 @@ class PlainSockets:
     def __init__(self, trust: "Trust | None" = None) -> None:
         self.has_changed = False
         self._trust: Final = trust
-        self._lines: dict[str, _SocketConnection] = {}
+        self._by_address: dict[str, _SocketConnection] = {}
         self._changes = 0
         """How often the set of events to wait for has changed."""
         self._polled: tuple[int, _Polled] | None = None
@@ -85,39 +85,39 @@ class PlainSockets:
 
     def dial(self, address: str) -> None:
         """Start to connect; see `Sockets.dial`."""
-        line = self._lines[address] = _SocketConnection(address)
+        connection = self._by_address[address] = _SocketConnection(address)
         self._change()
-        find(*parse_address(address), then=partial(self._note, line))
+        find(*parse_address(address), then=partial(self._note, connection))
 
     def send(self, address: str, data: bytes | bytearray, *, is_sealed: bool = False) -> bool:
         """Send data, and keep what the kernel does not accept yet; see `Sockets.send`."""
-        line = self._lines[address]
-        assert line.sock is not None, "it is connected"
-        if line.session is not None and not is_sealed:
-            data = line.session.seal(data)
-        if line.unsent:
-            line.unsent += data
+        connection = self._by_address[address]
+        assert connection.sock is not None, "it is connected"
+        if connection.session is not None and not is_sealed:
+            data = connection.session.seal(data)
+        if connection.unsent:
+            connection.unsent += data
             return False
         try:
-            sent = line.sock.send(data)
+            sent = connection.sock.send(data)
         except BlockingIOError:
             sent = 0
         except OSError:
             return True  # the next read gets the reason
         if sent < len(data):
-            line.unsent += memoryview(data)[sent:]
+            connection.unsent += memoryview(data)[sent:]
             self._change()
-        return not line.unsent
+        return not connection.unsent
 
     def hang_up(self, address: str) -> None:
         """Close a connection; see `Sockets.hang_up`."""
-        line = self._lines[address]
+        connection = self._by_address[address]
         self._change()
-        if line.sock is not None:
-            if line.session is not None:
-                self.send(address, line.session.end(), is_sealed=True)
-            line.sock.close()
-        del self._lines[address]  # last: if this is interrupted, `close` does the rest
+        if connection.sock is not None:
+            if connection.session is not None:
+                self.send(address, connection.session.end(), is_sealed=True)
+            connection.sock.close()
+        del self._by_address[address]  # last: if this is interrupted, `close` does the rest
         self._changes += 1
 
     def _change(self) -> None:
@@ -159,15 +159,15 @@ class PlainSockets:
         poll = select.poll()
         lines: dict[int, _SocketConnection] = {}
         until = inf
-        for line in list(self._lines.values()):
-            until = min(until, line.next_at)
-            sock = line.sock
-            if line.reason:
+        for connection in list(self._by_address.values()):
+            until = min(until, connection.next_at)
+            sock = connection.sock
+            if connection.reason:
                 until = 0.0
             elif sock is not None and (number := sock.fileno()) >= 0:
-                lines[number] = line
-                wants = _READABLE if line.is_up else _CONNECTED
-                poll.register(number, wants | _SENDABLE if line.unsent else wants)
+                lines[number] = connection
+                wants = _READABLE if connection.is_up else _CONNECTED
+                poll.register(number, wants | _SENDABLE if connection.unsent else wants)
         return poll, lines, until
 
     def wake_waiter(self) -> None:
@@ -181,18 +181,18 @@ class PlainSockets:
         """Handle the events of a wait, and pass them to `ClientConnections`."""
         if self._found:
             self._take_found()
-        for line, what in happened:
-            if self._lines.get(line.address) is not line:
+        for connection, what in happened:
+            if self._by_address.get(connection.address) is not connection:
                 continue
-            if not line.is_up:
-                self._connected(line, connections)
+            if not connection.is_up:
+                self._connected(connection, connections)
                 continue
-            if what & _SENDABLE and line.unsent:
-                self._send_rest(line, connections)
-                if self._lines.get(line.address) is not line:
+            if what & _SENDABLE and connection.unsent:
+                self._send_rest(connection, connections)
+                if self._by_address.get(connection.address) is not connection:
                     continue
             if what & ~_SENDABLE:
-                self._read(line, connections)
+                self._read(connection, connections)
         known = self._polled
         if known is None or known[0] != self._changes or known[1][2] <= host.now():
             self._continue_attempts(connections)
@@ -200,18 +200,22 @@ class PlainSockets:
     def _continue_attempts(self, connections: "ClientConnections") -> None:
         """Try the next addresses that are due, and report the attempts that have failed."""
         now = host.now()
-        for line in list(self._lines.values()):
-            if line.next_at <= now:
-                self._try_next(line)
-            if line.reason and self._lines.get(line.address) is line:
-                self._drop(line, connections, f"cannot connect to {line.address}: {line.reason}")
+        for connection in list(self._by_address.values()):
+            if connection.next_at <= now:
+                self._try_next(connection)
+            if connection.reason and self._by_address.get(connection.address) is connection:
+                self._drop(
+                    connection,
+                    connections,
+                    f"cannot connect to {connection.address}: {connection.reason}",
+                )
 
     def close(self) -> None:
         """Close all sockets."""
-        for line in self._lines.values():
-            if line.sock is not None:
-                line.sock.close()
-        self._lines = {}
+        for connection in self._by_address.values():
+            if connection.sock is not None:
+                connection.sock.close()
+        self._by_address = {}
         self._bell.close()
         self._ringer.close()
 
@@ -220,97 +224,97 @@ class PlainSockets:
     def _take_found(self) -> None:
         """Handle the results of lookups."""
         while self._found:
-            line, found = self._found.popleft()
+            connection, found = self._found.popleft()
             if isinstance(found, OSError):
-                line.reason = found.strerror or str(found)
+                connection.reason = found.strerror or str(found)
                 self._changes += 1
             else:
-                line.places = found
-                self._try_next(line)
+                connection.places = found
+                self._try_next(connection)
 
-    def _note(self, line: _SocketConnection, found: LookupResult) -> None:
+    def _note(self, connection: _SocketConnection, found: LookupResult) -> None:
         """Note the result of a lookup, perhaps from another thread."""
-        self._found.append((line, found))
+        self._found.append((connection, found))
         self.wake_waiter()
 
-    def _try_next(self, line: _SocketConnection) -> None:
+    def _try_next(self, connection: _SocketConnection) -> None:
         """Start to connect to the next address of a host."""
-        if line.sock is not None:
-            line.sock.close()
-            line.sock = None
-            line.reason = "no answer"
-        while line.places:
-            family, place = line.places.pop(0)
+        if connection.sock is not None:
+            connection.sock.close()
+            connection.sock = None
+            connection.reason = "no answer"
+        while connection.places:
+            family, place = connection.places.pop(0)
             try:
-                line.sock = socket.socket(family, socket.SOCK_STREAM)
-                line.sock.setblocking(False)
-                failure = line.sock.connect_ex(place)
+                connection.sock = socket.socket(family, socket.SOCK_STREAM)
+                connection.sock.setblocking(False)
+                failure = connection.sock.connect_ex(place)
             except OSError as error:
                 failure = error.errno or errno.EINVAL
             if failure in _UNDER_WAY:
-                line.reason = ""
-                line.next_at = host.now() + ATTEMPT_S if line.places else inf
+                connection.reason = ""
+                connection.next_at = host.now() + ATTEMPT_S if connection.places else inf
                 self._changes += 1
                 return
-            line.reason = _reason_of(failure)
-            if line.sock is not None:
-                line.sock.close()
-                line.sock = None
-        line.next_at = inf
+            connection.reason = _reason_of(failure)
+            if connection.sock is not None:
+                connection.sock.close()
+                connection.sock = None
+        connection.next_at = inf
         self._changes += 1
 
-    def _connected(self, line: _SocketConnection, connections: "ClientConnections") -> None:
+    def _connected(self, connection: _SocketConnection, connections: "ClientConnections") -> None:
         """Handle the end of an attempt to connect."""
-        assert line.sock is not None, "it was polled"
-        failure = line.sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+        assert connection.sock is not None, "it was polled"
+        failure = connection.sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
         if failure:
-            self._try_next(line)
-            line.reason = line.reason and _reason_of(failure)
+            self._try_next(connection)
+            connection.reason = connection.reason and _reason_of(failure)
             return
-        line.is_up, line.next_at = True, inf
+        connection.is_up, connection.next_at = True, inf
         self._changes += 1
         with contextlib.suppress(OSError):
-            line.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        keep_alive(line.sock)
+            connection.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        keep_alive(connection.sock)
         if self._trust is None:
-            connections.opened(line.address)
+            connections.opened(connection.address)
             return
         from cluster.net.tls.session import TlsSession  # noqa: PLC0415 - most clients do without
 
-        host, _ = parse_address(line.address)
-        line.session = TlsSession(self._trust.context_for(line.address), host)
-        self.send(line.address, line.session.take_outgoing(), is_sealed=True)
+        host, _ = parse_address(connection.address)
+        connection.session = TlsSession(self._trust.context_for(connection.address), host)
+        self.send(connection.address, connection.session.take_outgoing(), is_sealed=True)
 
-    def _send_rest(self, line: _SocketConnection, connections: "ClientConnections") -> None:
-        assert line.sock is not None, "it was polled"
+    def _send_rest(self, connection: _SocketConnection, connections: "ClientConnections") -> None:
+        assert connection.sock is not None, "it was polled"
         try:
-            sent = line.sock.send(line.unsent)
+            sent = connection.sock.send(connection.unsent)
         except OSError:
             return  # the next read gets the reason
-        del line.unsent[:sent]
-        if not line.unsent:
+        del connection.unsent[:sent]
+        if not connection.unsent:
             self._changes += 1
-            connections.writable(line.address)
+            connections.writable(connection.address)
 
-    def _read(self, line: _SocketConnection, connections: "ClientConnections") -> None:
-        assert line.sock is not None, "it was polled"
+    def _read(self, connection: _SocketConnection, connections: "ClientConnections") -> None:
+        assert connection.sock is not None, "it was polled"
         try:
-            data = line.sock.recv(RECEIVE_BYTES)
+            data = connection.sock.recv(RECEIVE_BYTES)
         except BlockingIOError:
             return
         except OSError as error:
-            self._drop(line, connections, _ended(line, _reason_of(error.errno or 0)))
+            self._drop(connection, connections, _ended(connection, _reason_of(error.errno or 0)))
             return
-        if line.session is not None:
-            self._read_sealed(line, line.session, data, connections)
+        if connection.session is not None:
+            self._read_sealed(connection, connection.session, data, connections)
         elif not data:
-            self._drop(line, connections, _ended(line, _GONE))
-        elif connections.received(line.address, data):
-            connections.send_held_back(line.address)
+            self._drop(connection, connections, _ended(connection, _GONE))
+        elif connections.received(connection.address, data):
+            connections.send_held_back(connection.address)
 
     def _read_sealed(
         self,
-        line: _SocketConnection,
+        connection: _SocketConnection,
         session: "TlsSession",
         data: bytes,
         connections: "ClientConnections",
@@ -323,25 +327,27 @@ class PlainSockets:
         except TlsFailed as error:
             failure = str(error)
         if outgoing := session.take_outgoing():
-            self.send(line.address, outgoing, is_sealed=True)
+            self.send(connection.address, outgoing, is_sealed=True)
         if failure:
-            reason = f"cannot connect to {line.address}: {failure}"
-            self._drop(line, connections, _ended(line, failure) if was_open else reason)
+            reason = f"cannot connect to {connection.address}: {failure}"
+            self._drop(connection, connections, _ended(connection, failure) if was_open else reason)
             return
         if session.is_open and not was_open:
-            connections.opened(line.address)
-        if plain and connections.received(line.address, plain):
-            connections.send_held_back(line.address)
-        if session.has_ended and self._lines.get(line.address) is line:
-            self._drop(line, connections, _ended(line, _GONE))
+            connections.opened(connection.address)
+        if plain and connections.received(connection.address, plain):
+            connections.send_held_back(connection.address)
+        if session.has_ended and self._by_address.get(connection.address) is connection:
+            self._drop(connection, connections, _ended(connection, _GONE))
 
-    def _drop(self, line: _SocketConnection, connections: "ClientConnections", reason: str) -> None:
-        self.hang_up(line.address)
-        connections.lost(line.address, reason)
+    def _drop(
+        self, connection: _SocketConnection, connections: "ClientConnections", reason: str
+    ) -> None:
+        self.hang_up(connection.address)
+        connections.lost(connection.address, reason)
 
 
-def _ended(line: _SocketConnection, reason: str) -> str:
-    return f"connection to {line.address} ended: {reason}"
+def _ended(connection: _SocketConnection, reason: str) -> str:
+    return f"connection to {connection.address} ended: {reason}"
 
 
 def _reason_of(number: int) -> str:

@@ -28,6 +28,7 @@ import attrs
 from cluster.client.machine.coordinators import Coordinators
 from cluster.client.machine.links import ClientLink
 from cluster.client.machine.operation import AtomicOperation, BatchOperation, WriteOperation
+from cluster.core.key_limits import CLIENT_REQUEST_KEYS_MAX
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.values import Level, hash_of, partition_shift
 
@@ -39,10 +40,6 @@ if TYPE_CHECKING:
 BEHIND_S: Final = 0.25
 """Seconds for which requests are routed by the previous ring. Owners that are not computed by then
 are computed at once.
-"""
-KEYS_PER_REQUEST: Final = 500
-"""Most keys in one message, so that a node does not keep other requests waiting for
-milliseconds.
 """
 JOINED_MAX: Final = 64
 """Requests in a frame up to which further ones are added. More would save little and leave other
@@ -204,7 +201,7 @@ class Router:
         else:
             bundles = self._bundles(keys, indices, healthy)
         for members, candidates in bundles:
-            chunks = split(members, KEYS_PER_REQUEST, sizes, bytes_max)
+            chunks = split(members, CLIENT_REQUEST_KEYS_MAX, sizes, bytes_max)
             for number, chunk in enumerate(chunks):
                 link = candidates[(self._turn + number) % len(candidates)]
                 batches.append(NodeKeys(link, None if whole and len(chunk) == len(keys) else chunk))

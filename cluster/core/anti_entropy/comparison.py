@@ -315,8 +315,8 @@ class Comparison:
             for part in answered:
                 keys, records = self._covered(part, part.theirs, todo)
                 if keys:
-                    errand = MergeHere(self._new_id(), keys, records)
-                    yield [DigestQuery(errand.exchange_id, errand=errand)]
+                    repair = MergeHere(self._new_id(), keys, records)
+                    yield [DigestQuery(repair.exchange_id, repair=repair)]
 
     def _push(self, key_hashes: Sequence[int], apart: dict[int, DifferingKey]) -> _Flow:
         """Push the records that are newer here."""
@@ -328,9 +328,9 @@ class Comparison:
                 return
             answered = yield [self._records(each, apart, peer=False) for each in some]
             pushes = [self._covered(part, part.own, todo)[0] for part in answered]
-            errands = [PushThere(self._new_id(), keys) for keys in pushes if keys]
-            if errands:
-                yield [DigestQuery(errand.exchange_id, errand=errand) for errand in errands]
+            repairs = [PushThere(self._new_id(), keys) for keys in pushes if keys]
+            if repairs:
+                yield [DigestQuery(repair.exchange_id, repair=repair) for repair in repairs]
 
     def _next(self, todo: deque[list[int]], chunks: Iterable[list[int]]) -> list[list[int]]:
         """Return the next portions; key hashes that an answer did not cover come first."""

@@ -78,13 +78,13 @@ Action: TypeAlias = AskOwn | AskPeer | MergeHere | PushThere
 
 @attrs.define
 class DigestQuery:
-    """A question to the peer, to this node's replicator, or to both; or a repair (`errand`)."""
+    """A question to the peer, to this node's replicator, or to both; or a `repair`."""
 
     exchange_id: int
     request: Question | None = None
     ask_own: bool = False
     ask_peer: bool = False
-    errand: MergeHere | PushThere | None = None
+    repair: MergeHere | PushThere | None = None
     own: Answer | None = None
     theirs: Answer | None = None
     sent_at: float = 0.0
@@ -97,14 +97,14 @@ class DigestQuery:
             wanted.append(AskPeer(self.request))
         if self.request is not None and self.ask_own:
             wanted.append(AskOwn(self.request))
-        if self.errand is not None:
-            wanted.append(self.errand)
+        if self.repair is not None:
+            wanted.append(self.repair)
         return wanted
 
     @property
     def done(self) -> bool:
         """Whether all answers, or the result of the task, have arrived."""
-        if self.errand is not None:
+        if self.repair is not None:
             return self.is_done
         if self.ask_own and self.own is None:
             return False

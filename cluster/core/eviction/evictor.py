@@ -118,7 +118,7 @@ class Evictor:
             popularity: of the keys.
             rng: draws the records to choose from.
         """
-        self._x: Final = context
+        self._context: Final = context
         self._writes: Final = writes
         self._memory_limit: Final = memory_limit
         table = context.table
@@ -177,12 +177,12 @@ class Evictor:
         if held <= self._start_at and not wants:
             self._waits_since_ms = self._above_since_ms = None
             return False
-        rests = self._x.wall_ms < self._rest_until_ms <= self._x.wall_ms + PAUSE_MS
-        return not rests and self._x.routes.view is not None
+        rests = self._context.wall_ms < self._rest_until_ms <= self._context.wall_ms + PAUSE_MS
+        return not rests and self._context.routes.view is not None
 
     def step(self) -> int:
         """Evict some records, in one slice of the work; returns how many."""
-        wall_ms = self._x.wall_ms
+        wall_ms = self._context.wall_ms
         self._look_at_ring()
         memory_limit, found = self._memory_limit, self._overrule()
         wanted = min(
@@ -227,7 +227,7 @@ class Evictor:
         Markers of evicted records are found in the order of the evictions. Markers of expired
         records are searched for, partition by partition, if room is needed.
         """
-        wall_ms = self._x.wall_ms
+        wall_ms = self._context.wall_ms
         table, count, most = self._table, 0, self._markers_max
         if table.ended and (
             len(table.ended) > most or table.ended[0][1] + MARKER_KEPT_MS <= wall_ms
@@ -268,7 +268,7 @@ class Evictor:
 
     def _is_its_turn(self) -> bool:
         """Whether this node has its share of the records, or others have had time to begin."""
-        wall_ms = self._x.wall_ms
+        wall_ms = self._context.wall_ms
         if not self._own:
             return False
         table = self._table
@@ -285,7 +285,7 @@ class Evictor:
 
         Then the other owners make no room, and this node evicts records in their partitions.
         """
-        wall_ms = self._x.wall_ms
+        wall_ms = self._context.wall_ms
         if held <= self._high:
             self._above_since_ms = None
             return False
@@ -297,7 +297,7 @@ class Evictor:
 
     def _look_at_ring(self) -> None:
         """Find the partitions that this node decides for, and those that it only holds."""
-        routes = self._x.routes
+        routes = self._context.routes
         view, reachable = routes.view, routes.reachable()
         assert view is not None, "nothing is evicted until a ring is in force"
         seen = (reachable, routes.warming_changes)
@@ -328,13 +328,13 @@ class Evictor:
         Returns:
             How many records and how many bytes were evicted.
         """
-        x = self._x
+        context = self._context
         most = VICTIMS_WANTED_MAX if self._memory_limit.wanted else VICTIMS_MAX
         assert self._view is not None, "there is a ring, or there were no partitions"
-        groups, shift = x.routes.groups, self._view.shift
+        groups, shift = context.routes.groups, self._view.shift
         victims: dict[int, list[tuple[bytes, bytes]]] = {}
         count = freed = 0
-        for key, record in self._draw.victims(partitions, most, x.wall_ms):
+        for key, record in self._draw.victims(partitions, most, context.wall_ms):
             if freed >= need:
                 break
             freed += RECORD_OVERHEAD_BYTES + len(key) + len(record)
@@ -342,11 +342,11 @@ class Evictor:
             if is_ballot(record):
                 self._registers.evict(key, record)
                 continue
-            over = eviction_marker(record, x.wall_ms)
-            self._table.evictions.note(key, over, x.now)
+            over = eviction_marker(record, context.wall_ms)
+            self._table.evictions.note(key, over, context.now)
             victims.setdefault(groups[partition_of(key, shift)], []).append((key, over))
         for group, some in victims.items():
-            self._write(x.routes.route(group).owners, some)
+            self._write(context.routes.route(group).owners, some)
         return count, freed
 
     def _overrule(self) -> int:
@@ -361,9 +361,9 @@ class Evictor:
         some = list(itertools.islice(overruled.items(), VICTIMS_MAX))
         for key, (over, is_evicted) in some:
             del overruled[key]
-            self._write(self._x.routes.of_key(key).owners, [(key, over)])
+            self._write(self._context.routes.of_key(key).owners, [(key, over)])
             if is_evicted:
-                self._table.evictions.note(key, over, self._x.now)
+                self._table.evictions.note(key, over, self._context.now)
         return len(some)
 
     def _write(self, owners: tuple[NodeId, ...], victims: list[tuple[bytes, bytes]]) -> None:
@@ -373,4 +373,4 @@ class Evictor:
         node, or from a watermark.
         """
         keys, records = map(list, zip(*victims, strict=True))
-        self._writes.push(owners, keys, records, self._x.now + DEADLINE_S)
+        self._writes.push(owners, keys, records, self._context.now + DEADLINE_S)

@@ -65,7 +65,7 @@ class RegisterEvictions:
             bytes_max: limit of the memory for records.
             end: evicts one register.
         """
-        self._x: Final = context
+        self._context: Final = context
         self._table: Final = table
         self._bytes_max: Final = bytes_max
         self._end: Final = end
@@ -96,7 +96,7 @@ class RegisterEvictions:
 
     def sample_registers(self) -> None:
         """Estimate the share of registers, once in `SAMPLE_MS`."""
-        wall_ms = self._x.wall_ms
+        wall_ms = self._context.wall_ms
         if wall_ms < self._sample_at_ms <= wall_ms + SAMPLE_MS:
             return
         self._sample_at_ms = wall_ms + SAMPLE_MS
@@ -113,13 +113,13 @@ class RegisterEvictions:
         """Whether registers of a partition may be evicted now."""
         if self._marker_bytes >= self._reserve_bytes or len(self.under_way) >= UNDER_WAY_MAX:
             return False
-        routes = self._x.routes
+        routes = self._context.routes
         return routes.route(routes.groups[partition]).serves[Level.LINEARIZABLE]
 
     def evict(self, key: bytes, record: bytes) -> None:
         """Begin to evict a register, provided that it still has this record."""
         looked_at = rec.stamp_of(record)
-        self.under_way[key] = self._x.now
+        self.under_way[key] = self._context.now
         if not self._end(key, looked_at, partial(self._on_evicted, key, looked_at)):
             del self.under_way[key]
 

@@ -194,8 +194,8 @@ class Swim:
     def wake(self, now: float) -> SwimOutput:
         """Do what is due at the time that the last output named."""
         t = self._time(now)
-        for errand in self._indirect_probes.due_nacks(t):
-            self._sender.send(errand.requester, Nack(errand.their_seq))
+        for indirect in self._indirect_probes.due_nacks(t):
+            self._sender.send(indirect.requester, Nack(indirect.their_seq))
         if self._farewells is not None:
             self._farewells = {seq: at for seq, at in self._farewells.items() if at > t}
         else:
@@ -244,12 +244,12 @@ class Swim:
         if self._farewells is not None:
             self._farewells.pop(ack.seq, None)
             return
-        errand = self._indirect_probes.done(ack.seq, member.node_id)
-        if errand is None:
+        indirect = self._indirect_probes.done(ack.seq, member.node_id)
+        if indirect is None:
             self._prober.on_ack(member, ack, t)
         else:
-            word = IndirectAck(errand.their_seq, member.node_id, member.boot, ack.counter)
-            self._sender.send(errand.requester, word)
+            word = IndirectAck(indirect.their_seq, member.node_id, member.boot, ack.counter)
+            self._sender.send(indirect.requester, word)
 
     def _on_request(
         self, requester: KnownMember, request: PingRequest, t: float, _wall_ms: int

@@ -147,21 +147,21 @@ class IndirectProbes:
 
     def done(self, seq: int, target: NodeId) -> IndirectProbe | None:
         """Remove and return the indirect probe that a member has just answered, if there is one."""
-        errand = self._by_seq.get(seq)
-        if errand is None or errand.target != target:
+        probe = self._by_seq.get(seq)
+        if probe is None or probe.target != target:
             return None
         return self._by_seq.pop(seq)
 
     def due_nacks(self, now: float) -> list[IndirectProbe]:
         """List the indirect probes for which a `Nack` is due; drop those that have timed out."""
-        for errand in [each for each in self._by_seq.values() if each.ends_at <= now]:
-            del self._by_seq[errand.seq]
+        for probe in [each for each in self._by_seq.values() if each.ends_at <= now]:
+            del self._by_seq[probe.seq]
         late = [each for each in self._by_seq.values() if not each.nacked and each.nack_at <= now]
-        for errand in late:
-            errand.nacked = True
+        for probe in late:
+            probe.nacked = True
         return late
 
     @property
     def wake_at(self) -> float | None:
         """When an indirect probe next needs attention; None if there is none."""
-        return min((errand.wake_at for errand in self._by_seq.values()), default=None)
+        return min((probe.wake_at for probe in self._by_seq.values()), default=None)

@@ -490,4 +490,3 @@ class ReplicaReadReply:
 
 ReplicaRequest: TypeAlias = ReplicaWrite | ReplicaRead
 ReplicaReply: TypeAlias = ReplicaWriteReply | ReplicaReadReply
-ReplicaMessage: TypeAlias = ReplicaRequest | ReplicaReply

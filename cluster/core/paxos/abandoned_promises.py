@@ -34,17 +34,17 @@ class PromiseCleaner:
     """Clears the abandoned promises of one owner. Times are seconds on the node's clock."""
 
     def __init__(self, context: CoordinatorContext) -> None:
-        self._x: Final = context
+        self._context: Final = context
         self.look_at = LOOK_S
         """When to check the open promises next."""
 
     def tick(self) -> None:
         """Clear abandoned promises, a limited number at a time."""
-        x = self._x
-        if x.now < self.look_at:
+        context = self._context
+        if context.now < self.look_at:
             return
-        promises = x.promises
-        latest = ballot(max(0, x.wall_ms - MESSAGE_LIFETIME_MS) << COUNTER_BITS, 0)
+        promises = context.promises
+        latest = ballot(max(0, context.wall_ms - MESSAGE_LIFETIME_MS) << COUNTER_BITS, 0)
         found = (key for key, promised in promises.open.items() if promised < latest)
         old = list(islice(found, AT_ONCE + 1))
         promises.drop_overtaken(old[:AT_ONCE])
@@ -52,13 +52,17 @@ class PromiseCleaner:
             if key not in promises.open:
                 continue
             if self._has_its_turn(key):
-                x.counters.register_promises_settled += x.registers.clear_promise(key)
+                context.counters.register_promises_settled += context.registers.clear_promise(key)
             promises.recover(key, promises.open[key])  # moves it to the end, behind the others
-        self.look_at = x.now + (PAUSE_S if len(old) > AT_ONCE else LOOK_S)
+        self.look_at = context.now + (PAUSE_S if len(old) > AT_ONCE else LOOK_S)
 
     def _has_its_turn(self, key: bytes) -> bool:
-        x = self._x
-        since_ms = x.wall_ms - MESSAGE_LIFETIME_MS - (hlc_of(x.promises.open[key]) >> COUNTER_BITS)
-        route = x.routes.of_key(key)
-        before = sum(node < x.settings.node_id for node in route.others)
+        context = self._context
+        since_ms = (
+            context.wall_ms
+            - MESSAGE_LIFETIME_MS
+            - (hlc_of(context.promises.open[key]) >> COUNTER_BITS)
+        )
+        route = context.routes.of_key(key)
+        before = sum(node < context.settings.node_id for node in route.others)
         return route.votes and since_ms >= before * TURN_MS

@@ -20,7 +20,7 @@ GATHER_S: Final = 0.05
 DELIVERY_S: Final = 2.0
 """How long a batch is resent before its records are reported as missed."""
 
-KEYS_MAX: Final = 2_000
+WAITING_KEYS_MAX: Final = 2_000
 BYTES_MAX: Final = 2 << 20
 """Most keys and bytes that wait for one peer, besides the batch under way."""
 
@@ -52,7 +52,7 @@ class LateAccepts:
             writes: pushes the batches.
             is_under_way: whether a round is still open.
         """
-        self._x: Final = context
+        self._context: Final = context
         self._writes: Final = writes
         self._is_under_way: Final = is_under_way
         self._waiting: Final[dict[NodeId, _Waiting]] = {}
@@ -65,7 +65,7 @@ class LateAccepts:
         """Whether the next records for this peer may wait here."""
         waiting = self._waiting.get(node)
         return waiting is None or (
-            len(waiting.keys) < KEYS_MAX // 2 and waiting.size_bytes < BYTES_MAX // 2
+            len(waiting.keys) < WAITING_KEYS_MAX // 2 and waiting.size_bytes < BYTES_MAX // 2
         )
 
     def note(self, node: NodeId, keys: Sequence[bytes], records: Sequence[bytes]) -> None:
@@ -74,20 +74,23 @@ class LateAccepts:
         if waiting is None:
             waiting = self._waiting[node] = _Waiting()
         size = size_of(keys, records)
-        if len(waiting.keys) + len(keys) > KEYS_MAX or waiting.size_bytes + size > BYTES_MAX:
-            self._x.missed(node, keys, records)
+        if (
+            len(waiting.keys) + len(keys) > WAITING_KEYS_MAX
+            or waiting.size_bytes + size > BYTES_MAX
+        ):
+            self._context.missed(node, keys, records)
             return
-        self._x.counters.register_accepts_late += len(keys)
+        self._context.counters.register_accepts_late += len(keys)
         waiting.keys += keys
         waiting.records += records
         waiting.size_bytes += size
         self.behind.add(node)
         if self.wake_at is None:
-            self.wake_at = self._x.now + GATHER_S
+            self.wake_at = self._context.now + GATHER_S
 
     def tick(self) -> None:
         """Send the records that have waited long enough."""
-        if self.wake_at is None or self._x.now < self.wake_at:
+        if self.wake_at is None or self._context.now < self.wake_at:
             return
         for node, waiting in self._waiting.items():
             if self._is_under_way(waiting.round_id):
@@ -96,18 +99,18 @@ class LateAccepts:
                 self._waiting[node] = _Waiting(round_id=self._bring(node, waiting))
             else:
                 self.behind.discard(node)
-        self.wake_at = self._x.now + GATHER_S if self.behind else None
+        self.wake_at = self._context.now + GATHER_S if self.behind else None
 
     def ring_changed(self) -> None:
         """Report all waiting records as missed, since the owners of their keys may have changed."""
         for node, waiting in self._waiting.items():
             if waiting.keys:
-                self._x.missed(node, waiting.keys, waiting.records)
+                self._context.missed(node, waiting.keys, waiting.records)
         self._waiting.clear()
         self.behind.clear()
         self.wake_at = None
 
-    def hurry(self) -> None:
+    def flush(self) -> None:
         """Send all waiting records at once, since this node is about to stop."""
         for node, waiting in self._waiting.items():
             if waiting.keys:
@@ -119,20 +122,20 @@ class LateAccepts:
         Returns:
             The id of the last round that does so; 0 if the peer is unreachable.
         """
-        x, newest, round_id = self._x, dict[bytes, bytes](), 0
+        context, newest, round_id = self._context, dict[bytes, bytes](), 0
         for key, record in zip(waiting.keys, waiting.records, strict=True):
             if record > newest.get(key, b""):
                 newest[key] = record
         keys, records = list(newest), list(newest.values())
-        if not x.routes.is_reachable(node) and node != x.settings.node_id:
-            x.missed(node, keys, records)
+        if not context.routes.is_reachable(node) and node != context.settings.node_id:
+            context.missed(node, keys, records)
             return 0
-        for some, _ in pieces(range(len(keys)), keys, records, x.settings.round_bytes_max):
+        for some, _ in pieces(range(len(keys)), keys, records, context.settings.round_bytes_max):
             round_id = self._writes.push(
                 (node,),
                 [keys[at] for at in some],
                 [records[at] for at in some],
-                x.now + DELIVERY_S,
+                context.now + DELIVERY_S,
                 tells_missed=True,
             )
         return round_id

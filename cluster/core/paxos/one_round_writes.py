@@ -14,6 +14,7 @@ from typing import Final
 
 import attrs
 
+from cluster.core.key_limits import ROUND_KEYS_MAX
 from cluster.core.messages.operations import Delete, Origin, Write
 from cluster.core.messages.paxos import RegisterAccept, RegisterAccepted
 from cluster.core.owners.routes import Route
@@ -23,7 +24,7 @@ from cluster.core.paxos.late_accepts import LateAccepts
 from cluster.core.replication.context import CoordinatorContext, NodeReply, size_of
 from cluster.core.replication.quorum import Round
 from cluster.core.replication.request import PendingRequest
-from cluster.core.replication.rounds import ROUND_KEYS_MAX, RoundHandler, Rounds
+from cluster.core.replication.rounds import RoundHandler, Rounds
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import READING_BYTES, STAMP_BYTES, ballot, hlc_of
 from cluster.core.storage.table import RecordTable
@@ -130,7 +131,7 @@ class OneRoundWrites(RoundHandler[OneRoundWrite]):
             `groups` with the remaining keys.
         """
         left: dict[int, Sequence[int]] = {}
-        bodies = _bodies_of(request, self._x.wall_ms)
+        bodies = _bodies_of(request, self._context.wall_ms)
         for group, indices in groups.items():
             rest = self._begin(pending, group, indices, bodies, lines)
             if rest:
@@ -145,9 +146,9 @@ class OneRoundWrites(RoundHandler[OneRoundWrite]):
         bodies: Sequence[bytes],
         lines: Container[bytes],
     ) -> Sequence[int]:
-        x, route = self._x, self._x.routes.route(group)
+        context, route = self._context, self._context.routes.route(group)
         if not (
-            x.settings.registers_together <= len(indices) <= ROUND_KEYS_MAX
+            context.settings.registers_together <= len(indices) <= ROUND_KEYS_MAX
             and route.serves[Level.LINEARIZABLE]
             and self._is_quiet(route)
         ):
@@ -156,16 +157,16 @@ class OneRoundWrites(RoundHandler[OneRoundWrite]):
         if len(indices) < len(keys):
             keys, bodies = [keys[at] for at in indices], [bodies[at] for at in indices]
         size = size_of(keys, bodies)
-        fits = size <= x.settings.round_bytes_max // 2
+        fits = size <= context.settings.round_bytes_max // 2
         if not (fits and self._acceptor.are_unpromised(keys) and self._has_room(keys, bodies)):
             return indices
         taken: list[int] = []
         records: list[bytes] = []
         ancestries: list[bytes] = []
         boot, find, from_bytes = self._boot, self.written.pop, int.from_bytes
-        lowest = ballot(max(0, x.wall_ms - SUCCESSOR_MAX_MS) << COUNTER_BITS, 0)
+        lowest = ballot(max(0, context.wall_ms - SUCCESSOR_MAX_MS) << COUNTER_BITS, 0)
         oldest = from_bytes(lowest[:READING_BYTES], "big")
-        rows = zip(indices, keys, RecordTable.get_many(x.table, keys), bodies, strict=True)
+        rows = zip(indices, keys, RecordTable.get_many(context.table, keys), bodies, strict=True)
         for index, key, held, body in rows:
             if key in lines:
                 continue
@@ -184,26 +185,26 @@ class OneRoundWrites(RoundHandler[OneRoundWrite]):
             left = [index for index in indices if index not in there]
             keys = [pending.keys[index] for index in taken]
         round_ = OneRoundWrite(
-            x.new_id(), route.owners, pending, taken, route.quorum, records, ancestries,
+            context.new_id(), route.owners, pending, taken, route.quorum, records, ancestries,
             keys=keys, size_bytes=size, deadline=pending.deadline,
         )  # fmt: skip
         pending.open_parts += 1
         self.busy.update(keys)
-        x.clock.advance_to(hlc_of(max(records)))
-        x.counters.register_successors += len(keys)
+        context.clock.advance_to(hlc_of(max(records)))
+        context.counters.register_successors += len(keys)
         self._acceptor.store_accepted(keys, records, ancestries)
-        round_.accepted[x.settings.node_id] = x.settings.boot
+        round_.accepted[context.settings.node_id] = context.settings.boot
         self._rounds.gather(round_.round_id, round_)
         return left
 
     def _is_quiet(self, route: Route) -> bool:
         """Whether this node is an owner, all copies vote, and no ring change is under way."""
-        is_steady = route.joints[Level.LINEARIZABLE] is None and not self._x.routes.closed
+        is_steady = route.joints[Level.LINEARIZABLE] is None and not self._context.routes.closed
         return is_steady and route.local and route.votes and not route.warming
 
     def _has_room(self, keys: Sequence[bytes], bodies: Sequence[bytes]) -> bool:
         """Whether the local copies have room for all keys; otherwise each is checked by itself."""
-        memory_limit = self._x.memory_limit
+        memory_limit = self._context.memory_limit
         if memory_limit is None:
             return True
         return memory_limit.has_room_for(
@@ -212,12 +213,12 @@ class OneRoundWrites(RoundHandler[OneRoundWrite]):
 
     def start(self, round_: OneRoundWrite) -> None:
         """Ask the other owners; this node has accepted the records already."""
-        x = self._x
-        x.counters.rounds += 1
+        context = self._context
+        context.counters.rounds += 1
         self._rounds.open(round_)
-        others = x.routes.to(round_.owners).others
+        others = context.routes.to(round_.owners).others
         if others:
-            x.send(others, round_.message())
+            context.send(others, round_.message())
         self._look(round_)
 
     # ------------------------------------------------------------------ answers
@@ -232,7 +233,7 @@ class OneRoundWrites(RoundHandler[OneRoundWrite]):
         refused = [at for at, _ in reply.higher]
         if refused and not all(0 <= at < len(round_.keys) for at in refused):
             return False
-        self._rounds.peer_latency.answered(sender, self._x.now - round_.opened_at)
+        self._rounds.peer_latency.answered(sender, self._context.now - round_.opened_at)
         if not round_.is_chosen and (refused or reply.warming):
             self._part(round_)
         elif refused:
@@ -273,7 +274,7 @@ class OneRoundWrites(RoundHandler[OneRoundWrite]):
 
     def _end_if_told(self, round_: OneRoundWrite) -> None:
         """End the round once every reachable owner has answered or refuses to."""
-        for node in self._x.routes.to(round_.owners).others:
+        for node in self._context.routes.to(round_.owners).others:
             if round_.awaits(node) and node not in round_.refused:
                 return
         self.expire(round_)

@@ -101,7 +101,7 @@ class Proposer:
             writes: brings chosen records to owners that lack them.
             settled: called with every request whose last part is closed.
         """
-        self._x: Final = context
+        self._context: Final = context
         context.registers = self
         acceptor.on_replaced = self.keep_replaced
         self._reads: Final = reads
@@ -149,19 +149,19 @@ class Proposer:
             groups = self._one_round_writes.begin(request, groups, asked, self.queues)
             if not groups:
                 return
-        steps = steps_of(request, asked, self._x.wall_ms, self._x.settings.value_max)
+        steps = steps_of(request, asked, self._context.wall_ms, self._context.settings.value_max)
         request.records = [None] * len(request.keys)
         standing: list[AtomicStep] = []
         for group, indices in groups.items():
-            route = self._x.routes.route(group)
+            route = self._context.routes.route(group)
             if not route.serves[Level.LINEARIZABLE]:
                 self._refuse(request, indices, route)
                 continue
             for index in indices:
                 step = steps[index]
-                if self._x.memory_limit is not None and route.local and step.body:
+                if self._context.memory_limit is not None and route.local and step.body:
                     key, record = request.keys[index], _ANY_STAMP + step.body
-                    if text := why_full(self._x, request, [key], [record]):
+                    if text := why_full(self._context, request, [key], [record]):
                         request.fail((index,), FailureCode.FULL, text)
                         continue
                 request.open_parts += 1
@@ -176,11 +176,11 @@ class Proposer:
         request.fail(indices, FailureCode.UNAVAILABLE, text)
 
     def _enqueue(self, key: bytes, step: AtomicStep) -> None:
-        line = self.queues.get(key)
-        if line is None:
-            line = self.queues[key] = _KeyQueue()
-        line.waiting.append(step)
-        if line.proposal is None and key not in self._one_round_writes.busy:
+        queue = self.queues.get(key)
+        if queue is None:
+            queue = self.queues[key] = _KeyQueue()
+        queue.waiting.append(step)
+        if queue.proposal is None and key not in self._one_round_writes.busy:
             self.ready[key] = None
         self._open += 1
 
@@ -204,12 +204,12 @@ class Proposer:
             record: the record to write; empty for a read.
             tried: the stamps under which some owner may have stored that record.
         """
-        route = self._x.routes.of_key(request.keys[index])
+        route = self._context.routes.of_key(request.keys[index])
         if not route.serves[Level.LINEARIZABLE] and not tried:
             self._refuse(request, (index,), route)
             return
         request.open_parts += 1
-        self._x.counters.register_upgrades += 1
+        self._context.counters.register_upgrades += 1
         step = step_of(request, index, record, tried)
         self._register_deadline((step,))
         self._enqueue(request.keys[index], step)
@@ -224,11 +224,13 @@ class Proposer:
         if op in ACT_OF_ENDING:
             end, written = rec.expiry_of(record), rec.stamp_of(record)
             act = ACT_OF_ENDING[op]
-            self._x.counters.register_adoptions += self.run_internal(key, act, b"", written, end)
+            self._context.counters.register_adoptions += self.run_internal(
+                key, act, b"", written, end
+            )
             return
         before = max(0, hlc_of(record) - self._behind_max()).to_bytes(READING_BYTES, "big")
         body = b"" if rec.is_tombstone(record) else rec.body_of(record)
-        self._x.counters.register_adoptions += self.run_internal(
+        self._context.counters.register_adoptions += self.run_internal(
             key, Act.ADOPT, body, before, rec.expiry_of(record), (rec.stamp_of(record),)
         )
 
@@ -236,7 +238,7 @@ class Proposer:
         """Check the ordinary records that registers among these are about to replace here."""
         if not records or not is_ballot(max(records)):
             return
-        copies = RecordTable.get_many(self._x.table, keys)
+        copies = RecordTable.get_many(self._context.table, keys)
         for key, record, held in zip(keys, records, copies, strict=True):
             if held is not None and is_ballot(record) and not is_ballot(held):
                 self.keep_replaced(key, held, record)
@@ -248,12 +250,12 @@ class Proposer:
         writes that were not acknowledged: their outcome is unknown.
         """
         is_late = hlc_of(held) - rec.reading_since(record) > self._behind_max()
-        if is_late and (rec.is_tombstone(held) or rec.is_visible(held, self._x.wall_ms)):
+        if is_late and (rec.is_tombstone(held) or rec.is_visible(held, self._context.wall_ms)):
             self.propose_late_write(key, held)
 
     def _behind_max(self) -> int:
         """By how many clock readings a register's stamp may be behind the time of its write."""
-        return SUCCESSOR_MAX_MS + self._x.clock.offset_max_ms << COUNTER_BITS
+        return SUCCESSOR_MAX_MS + self._context.clock.offset_max_ms << COUNTER_BITS
 
     def clear_promise(self, key: bytes) -> bool:
         """Write the record of a register again, to clear an abandoned promise."""
@@ -281,13 +283,19 @@ class Proposer:
         Returns:
             False if too many such steps are open; then nothing is done.
         """
-        x = self._x
+        context = self._context
         if self._upkeep >= UPKEEP_MAX:
-            x.counters.register_upkeep_dropped += 1
+            context.counters.register_upkeep_dropped += 1
             return False
         self._upkeep += 1
         request = PendingRequest(
-            UPKEEP, 0, x.new_id(), Level.LINEARIZABLE, x.now + UPKEEP_S, x.now, [key]
+            UPKEEP,
+            0,
+            context.new_id(),
+            Level.LINEARIZABLE,
+            context.now + UPKEEP_S,
+            context.now,
+            [key],
         )
         request.records, request.open_parts = [None], 1
         if tell is not None:
@@ -318,25 +326,25 @@ class Proposer:
             del self.ready[key]
             self._begin(key, self.queues[key])
 
-    def _begin(self, key: bytes, line: _KeyQueue) -> None:
-        waiting, line.waiting = line.waiting, []
+    def _begin(self, key: bytes, queue: _KeyQueue) -> None:
+        waiting, queue.waiting = queue.waiting, []
         if len(waiting) > 1 or not waiting[0].open:
             waiting = [step for step in waiting if step.open]
-            waiting, line.waiting = waiting[:STRIDE], waiting[STRIDE:]
+            waiting, queue.waiting = waiting[:STRIDE], waiting[STRIDE:]
             if not waiting:
                 del self.queues[key]
                 return
-        route = self._x.routes.of_key(key)
+        route = self._context.routes.of_key(key)
         votes = route.local and route.votes
         joint = route.joints[Level.LINEARIZABLE]
-        line.proposal = proposal = Proposal(key, route.owners, route.quorum, waiting, joint)
+        queue.proposal = proposal = Proposal(key, route.owners, route.quorum, waiting, joint)
         self._under_way += 1
-        line.duels = 0
-        held = self._x.table.get(key) or b""
+        queue.duels = 0
+        held = self._context.table.get(key) or b""
         if votes and self._succeed(proposal, held):
             self._rounds.ask(proposal)
         elif any(step.act in _ALWAYS_WRITE for step in waiting) or (
-            votes and proposal.would_write(held, self._x.wall_ms)
+            votes and proposal.would_write(held, self._context.wall_ms)
         ):
             self._prepare(proposal)
         else:
@@ -350,13 +358,13 @@ class Proposer:
         """
         self._written.clear()
         self.late_accepts.ring_changed()
-        for key, line in self.queues.items():
-            if line.proposal is None:
+        for key, queue in self.queues.items():
+            if queue.proposal is None:
                 continue
-            route = self._x.routes.of_key(key)
-            line.proposal.set_owners(route.owners, route.quorum, route.joints[Level.LINEARIZABLE])
-            if line.proposal.listens:  # a paused proposal makes a new attempt by itself
-                self._attempt(line.proposal)
+            route = self._context.routes.of_key(key)
+            queue.proposal.set_owners(route.owners, route.quorum, route.joints[Level.LINEARIZABLE])
+            if queue.proposal.listens:  # a paused proposal makes a new attempt by itself
+                self._attempt(queue.proposal)
 
     def _attempt(self, proposal: Proposal) -> None:
         if proposal.ballot:
@@ -367,26 +375,30 @@ class Proposer:
 
     def _succeed(self, proposal: Proposal, held: bytes) -> bool:
         """Propose without a prepare, if this node wrote the newest record of the key."""
-        x = self._x
+        context = self._context
         found = self._written.get(proposal.key)
         if found is None or not held.startswith(found[0]):
             return False
         reading = hlc_of(held) + STRIDE
-        if x.wall_ms - (reading >> COUNTER_BITS) > SUCCESSOR_MAX_MS:
+        if context.wall_ms - (reading >> COUNTER_BITS) > SUCCESSOR_MAX_MS:
             return False
-        next_ballot = ballot(reading, x.settings.boot)  # `acceptor.successor` of the held record
-        if not proposal.propose(next_ballot, held, ancestry_after(*found), x.wall_ms):
+        next_ballot = ballot(
+            reading, context.settings.boot
+        )  # `acceptor.successor` of the held record
+        if not proposal.propose(next_ballot, held, ancestry_after(*found), context.wall_ms):
             return False
         del self._written[proposal.key]
-        x.clock.advance_to(reading)
-        x.counters.register_successors += 1
+        context.clock.advance_to(reading)
+        context.counters.register_successors += 1
         return True
 
     def _prepare(self, proposal: Proposal) -> None:
-        x = self._x
-        x.counters.register_prepares += 1
+        context = self._context
+        context.counters.register_prepares += 1
         self._written.pop(proposal.key, None)  # its ballot may be the next one of the clock
-        proposal.prepare(ballot(x.clock.reserve(x.wall_ms, STRIDE), x.settings.boot))
+        proposal.prepare(
+            ballot(context.clock.reserve(context.wall_ms, STRIDE), context.settings.boot)
+        )
         self._rounds.ask(proposal)
 
     # ------------------------------------------------------------------ outcomes
@@ -412,7 +424,7 @@ class Proposer:
 
     def _finish(self, proposal: Proposal) -> None:
         if proposal.is_contended:
-            self._x.counters.register_contended += 1
+            self._context.counters.register_contended += 1
             for step in proposal.steps:
                 step.request.contended.append(step.index)
         for step, result in proposal.results:
@@ -438,7 +450,7 @@ class Proposer:
         for index, key, record, ancestry in zip(*rows, strict=True):
             step = step_of(request, index, record, ())
             proposal = Proposal(key, one_round.owners, one_round.quorum, [step])
-            proposal.propose(rec.stamp_of(record), b"", ancestry, self._x.wall_ms)
+            proposal.propose(rec.stamp_of(record), b"", ancestry, self._context.wall_ms)
             self.queues.setdefault(key, _KeyQueue()).proposal = proposal
             steps.append(step)
             if asks:
@@ -455,7 +467,7 @@ class Proposer:
 
     def _report_unknown(self, proposal: Proposal) -> None:
         """Report that the outcome of the writes is unknown, and start the reads again."""
-        self._x.counters.register_unknown += 1
+        self._context.counters.register_unknown += 1
         for step in proposal.steps:
             if step.act is Act.GET:
                 self.queues[proposal.key].waiting.append(step)
@@ -466,7 +478,7 @@ class Proposer:
         if not step.open:
             return
         if result.is_unknown:
-            self._x.counters.register_unknown += 1
+            self._context.counters.register_unknown += 1
             self._fail(proposal, step, FailureCode.TIMEOUT, _UNKNOWN)
             return
         if result.problem:
@@ -541,25 +553,25 @@ class Proposer:
         """Remove a completed proposal, and let the next steps on its key be proposed."""
         proposal.listens = False
         self._under_way -= 1
-        line = self.queues[proposal.key]
-        line.proposal = None
-        if line.waiting:
+        queue = self.queues[proposal.key]
+        queue.proposal = None
+        if queue.waiting:
             self.ready[proposal.key] = None
         else:
             del self.queues[proposal.key]
 
     def _pause(self, proposal: Proposal) -> None:
-        x, line = self._x, self.queues[proposal.key]
-        x.counters.register_duels += 1
-        if x.clock.observe(hlc_of(proposal.blocked_by), x.wall_ms) is not None:
-            x.counters.stamps_skewed += 1
+        context, queue = self._context, self.queues[proposal.key]
+        context.counters.register_duels += 1
+        if context.clock.observe(hlc_of(proposal.blocked_by), context.wall_ms) is not None:
+            context.counters.stamps_skewed += 1
         drawn = 0.5 + hash_of(proposal.ballot) / (1 << 64)
-        self._rest(proposal, drawn * DUEL.pause_s(line.duels))
-        line.duels += 1
+        self._rest(proposal, drawn * DUEL.pause_s(queue.duels))
+        queue.duels += 1
 
     def _rest(self, proposal: Proposal, pause_s: float) -> None:
         proposal.listens = False
-        heapq.heappush(self._pauses, (self._x.now + pause_s, self._number(), proposal))
+        heapq.heappush(self._pauses, (self._context.now + pause_s, self._number(), proposal))
 
     def _number(self) -> int:
         self._numbers += 1
@@ -569,15 +581,15 @@ class Proposer:
 
     def tick(self) -> None:
         """Fail steps whose deadline has passed, and make the attempts whose pause has ended."""
-        now = self._x.now
+        now = self._context.now
         while self._deadlines and self._deadlines[0][0] <= now:
             for step in heapq.heappop(self._deadlines)[2]:
                 if step.open:
                     self._expire(step)
         while self._pauses and self._pauses[0][0] <= now:
             proposal = heapq.heappop(self._pauses)[2]
-            line = self.queues.get(proposal.key)
-            if line is None or line.proposal is not proposal:
+            queue = self.queues.get(proposal.key)
+            if queue is None or queue.proposal is not proposal:
                 continue
             self._attempt(proposal)
 
@@ -600,7 +612,7 @@ class Proposer:
             self._fail(proposal, step, FailureCode.UNAVAILABLE, text + "nothing was done")
         if not any(each.open for each in proposal.steps):
             if proposal.may_have_happened(step):
-                self._x.effects.doubtful.append(key)
+                self._context.effects.doubtful.append(key)
             self._remove(proposal)
 
     @property

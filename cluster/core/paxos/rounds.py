@@ -173,7 +173,11 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         refuses all others.
         """
         owners, record = proposal.owners, proposal.record
-        ends = self._x.memory_limit is not None and record and not record[FLAGS_AT] & ENCODING_MASK
+        ends = (
+            self._context.memory_limit is not None
+            and record
+            and not record[FLAGS_AT] & ENCODING_MASK
+        )
         if record:
             is_thrifty = not (proposal.told or ends or len(record) > SPARED_BYTES_MAX)
         else:
@@ -183,21 +187,23 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         size = len(proposal.key) + len(record)
         round_ = self._rounds.gathering(PaxosRound, slot, size)
         if round_ is None:
-            round_ = PaxosRound(self._x.new_id(), owners, bool(record), is_thrifty, deadline=0.0)
+            round_ = PaxosRound(
+                self._context.new_id(), owners, bool(record), is_thrifty, deadline=0.0
+            )
             if joint is not None:
-                warming = self._x.routes.of_key(proposal.key).warming
+                warming = self._context.routes.of_key(proposal.key).warming
                 round_.joint, round_.late = joint, frozenset(warming)
             self._rounds.gather(slot, round_)
         round_.join(proposal, size)
 
     def start(self, round_: PaxosRound) -> None:
         """Ask the owners, this node among them."""
-        x = self._x
-        x.counters.rounds += 1
-        route = x.routes.to(round_.owners)
+        context = self._context
+        context.counters.rounds += 1
+        route = context.routes.to(round_.owners)
         if not round_.accepts:
-            round_.held = [held or b"" for held in x.table.get_many(round_.keys)]
-        round_.early_at = x.now + SILENCE_MAX_S
+            round_.held = [held or b"" for held in context.table.get_many(round_.keys)]
+        round_.early_at = context.now + SILENCE_MAX_S
         asked: Sequence[NodeId] = route.others
         if round_.is_thrifty and not (round_.accepts and len(round_.keys) > SPARED_KEYS_MAX):
             asked, round_.not_asked = self._chosen_of(asked, route.quorum - route.local)
@@ -205,8 +211,8 @@ class PaxosRounds(RoundHandler[PaxosRound]):
                 round_.early_at = min(round_.early_at, self._reads.hedge_at())
         self._rounds.open(round_)
         if asked:
-            round_.asked = dict.fromkeys(asked, x.now)
-            x.send(asked, round_.message())
+            round_.asked = dict.fromkeys(asked, context.now)
+            context.send(asked, round_.message())
         if route.local:
             self._ask_self(round_)
         # While only this node has accepted, no proposal can have a quorum yet.
@@ -217,48 +223,50 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         self, others: Sequence[NodeId], needed: int
     ) -> tuple[Sequence[NodeId], Sequence[NodeId]]:
         """The other owners to ask, and those to spare; see the module."""
-        x, latency, own = self._x, self._latency, self._x.settings.node_id
+        context, latency, own = self._context, self._latency, self._context.settings.node_id
         if needed >= len(others) or not all(map(self.late_accepts.has_room, others)):
             return others, ()
-        is_changing = x.routes.view is not None and x.routes.view.target_table is not None
-        if is_changing or any(map(x.routes.warming_of, others)):
+        is_changing = (
+            context.routes.view is not None and context.routes.view.target_table is not None
+        )
+        if is_changing or any(map(context.routes.warming_of, others)):
             return others, ()
         following = sorted(others, key=lambda node: (node < own, node))
         order = latency.order(following, 0)
         asked, spared = order[:needed], order[needed:]
-        if latency.any_slow and (node := latency.to_try(spared, x.now)) is not None:
+        if latency.any_slow and (node := latency.to_try(spared, context.now)) is not None:
             return [*asked, node], [each for each in spared if each != node]
         return asked, spared
 
     def _ask_self(self, round_: PaxosRound) -> None:
         """Ask the local copies. Recovering ones store the records, and have no vote."""
-        x, acceptor = self._x, self._acceptor
-        node, boot = x.settings.node_id, x.settings.boot
-        is_closed = x.routes.closed and x.routes.is_closed(round_.keys)
-        if is_closed or (round_.accepts and x.is_above_ceiling(round_.records)):
+        context, acceptor = self._context, self._acceptor
+        node, boot = context.settings.node_id, context.settings.boot
+        is_closed = context.routes.closed and context.routes.is_closed(round_.keys)
+        if is_closed or (round_.accepts and context.is_above_ceiling(round_.records)):
             return
-        if round_.accepts and x.routes.confirmed and not x.routes.warming_of(node):
+        if round_.accepts and context.routes.confirmed and not context.routes.warming_of(node):
             self._accept_own(round_)
             return
         for proposal in round_.proposals:
             key, record = proposal.key, proposal.record
-            if not x.routes.of_key(key).votes:
+            if not context.routes.of_key(key).votes:
                 if record:
-                    x.table.apply(key, record)
+                    context.table.apply(key, record)
             elif not record:
                 at = proposal.ballot
                 told = acceptor.prepare(key, at) if at else acceptor.promise_and_record(key)
                 if told is None:
-                    x.counters.register_prepares_refused += 1
+                    context.counters.register_prepares_refused += 1
                     round_.refused[node] = FailureCode.OVERLOADED
                     continue
                 promised, held = told
                 ancestry, given_up = (
                     acceptor.ancestry_of(key, held),
-                    x.table.retired_registers.of(key),
+                    context.table.retired_registers.of(key),
                 )
                 proposal.on_answer(node, OwnerAnswer(boot, promised, held, ancestry, given_up))
-            elif x.memory_limit is not None and not x.memory_limit.has_room_for(
+            elif context.memory_limit is not None and not context.memory_limit.has_room_for(
                 [key], [record], Origin.CLIENT
             ):
                 round_.refused[node] = FailureCode.FULL
@@ -269,14 +277,14 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         round_.answered.add(node)
 
     def _accept_own(self, round_: PaxosRound) -> None:
-        x, node = self._x, self._x.settings.node_id
-        if x.memory_limit is not None and not x.memory_limit.has_room_for(
+        context, node = self._context, self._context.settings.node_id
+        if context.memory_limit is not None and not context.memory_limit.has_room_for(
             round_.keys, round_.records, Origin.CLIENT
         ):
             round_.refused[node] = FailureCode.FULL
         else:
             higher = self._acceptor.accept_many(round_.keys, round_.records, round_.ancestries)
-            self._count(round_, node, x.settings.boot, dict(higher))
+            self._count(round_, node, context.settings.boot, dict(higher))
         round_.answered.add(node)
 
     def _count(
@@ -292,7 +300,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
 
     def _go_on(self, round_: PaxosRound, *, is_all: bool = False) -> None:
         """Advance each proposal of a round as far as the answers allow."""
-        others = self._x.routes.to(round_.owners).others
+        others = self._context.routes.to(round_.owners).others
         silent = [n for n in others if n not in round_.answered and n not in round_.refused]
         waits = False
         for at in () if round_.is_over else round_.current():
@@ -300,12 +308,12 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             if round_.joint is not None:
                 proposal.late = round_.late
             if proposal.listens:
-                wanted = proposal.next(self._x.wall_ms, is_all=is_all or not silent)
+                wanted = proposal.next(self._context.wall_ms, is_all=is_all or not silent)
                 if wanted is Next.WAIT:
                     waits = True
                     continue
-                if wanted is Next.ACCEPT and isinstance(self._x.table, EvictingTable):
-                    self._note_evicted(proposal, self._x.table)
+                if wanted is Next.ACCEPT and isinstance(self._context.table, EvictingTable):
+                    self._note_evicted(proposal, self._context.table)
                 self._wants(proposal, wanted)
         if waits and silent and all(node in round_.not_asked for node in silent):
             self._ask_remaining(round_)
@@ -322,14 +330,14 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             and is_watermark(newest := max(held))
             and any(record[FLAGS_AT] & ENCODING_MASK for record in held)
         ):
-            table.evictions.note(proposal.key, newest, self._x.now)
+            table.evictions.note(proposal.key, newest, self._context.now)
 
     def _ask_remaining(self, round_: PaxosRound) -> None:
         """Ask the spared owners, too: the others disagree or take long."""
-        self._x.send(round_.not_asked, round_.message())
-        round_.asked.update(dict.fromkeys(round_.not_asked, self._x.now))
+        self._context.send(round_.not_asked, round_.message())
+        round_.asked.update(dict.fromkeys(round_.not_asked, self._context.now))
         round_.not_asked = ()
-        round_.early_at = self._x.now + SILENCE_MAX_S
+        round_.early_at = self._context.now + SILENCE_MAX_S
         self._rounds.look_again(round_)
 
     # ------------------------------------------------------------------ answers
@@ -348,7 +356,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             return False
         if makes_sense:
             if sender in round_.asked:
-                self._latency.answered(sender, self._x.now - round_.asked[sender])
+                self._latency.answered(sender, self._context.now - round_.asked[sender])
             self._go_on(round_)
         return makes_sense
 
@@ -358,7 +366,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             return False
         round_.answered.add(sender)
         if (reply.warming or round_.late) and not round_.counts(sender, reply.warming):
-            self._x.counters.acks_warming += 1
+            self._context.counters.acks_warming += 1
             round_.warming.add(sender)
             return True
         round_.warming.discard(sender)
@@ -404,7 +412,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         """Register silent owners as slow, so that others are asked first from now on."""
         for node, asked_at in round_.asked.items():
             if node not in round_.answered:
-                self._latency.missed(node, self._x.now - asked_at)
+                self._latency.missed(node, self._context.now - asked_at)
 
     def repeat(self, round_: PaxosRound) -> None:
         """Resend the round if a proposal still waits for it; otherwise end it."""
@@ -414,7 +422,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             return
         round_.not_asked, round_.early_at = (), inf
         super().repeat(round_)
-        own = self._x.settings.node_id
+        own = self._context.settings.node_id
         if own in round_.owners and own not in round_.answered:
             self._ask_self(round_)
         self._go_on(round_, is_all=True)

@@ -8,6 +8,7 @@ refusal of an owner does not prove that nothing was done: another owner may have
 from collections.abc import Sequence
 from typing import Final
 
+from cluster.core.key_limits import REQUEST_KEYS_MAX
 from cluster.core.messages.operations import (
     Atomic,
     AtomicKind,
@@ -34,8 +35,6 @@ RETRY_AFTER_MS: Final = 50
 """How long a client should wait before it tries again after a temporary refusal, such as a limit
 that was reached."""
 
-REQUEST_KEYS_MAX: Final = 1024
-"""Most keys in one request, which bounds how long the node works on it without a pause."""
 
 TTL_MS_MAX: Final = 1000 * 3600 * 24 * 365 * 100
 """A hundred years: longer than any cache, short enough for every clock."""
@@ -47,26 +46,28 @@ _KINDS: Final = frozenset(AtomicKind)
 _ENCODINGS: Final = frozenset(bytes((n,)) for n in range(rec.BYTES, rec.CUSTOM + 1))
 
 
-def refusal(x: CoordinatorContext, request: ClientRequest) -> Refused | None:
+def refusal(context: CoordinatorContext, request: ClientRequest) -> Refused | None:
     """The refusal of a request that may not begin; None if it may."""
-    counters = x.counters
-    if request.deadline <= x.now:
+    counters = context.counters
+    if request.deadline <= context.now:
         counters.requests_expired += 1
         text = "the deadline had passed when the request was read: nothing was done"
         return Refused(request.request_id, FailureCode.TIMEOUT, text)
-    if x.routes.view is None:
+    if context.routes.view is None:
         counters.requests_unavailable += 1
-        text = f"{x.settings.node_id} has no ring yet; hypercache status says what it waits for"
+        text = (
+            f"{context.settings.node_id} has no ring yet; hypercache status says what it waits for"
+        )
         return Refused(request.request_id, FailureCode.UNAVAILABLE, text, RETRY_AFTER_MS)
-    if doubt := x.settings.clock_doubt():
+    if doubt := context.settings.clock_doubt():
         counters.requests_unavailable += 1
-        text = f"{x.settings.node_id} takes no requests: {doubt}; ask another node"
+        text = f"{context.settings.node_id} takes no requests: {doubt}; ask another node"
         return Refused(request.request_id, FailureCode.UNAVAILABLE, text, RETRY_AFTER_MS)
-    if x.pending >= x.settings.requests_max:
+    if context.pending >= context.settings.requests_max:
         counters.requests_overloaded += 1
-        text = f"{x.settings.node_id} has {x.pending} requests pending: try again later"
+        text = f"{context.settings.node_id} has {context.pending} requests pending: try again later"
         return Refused(request.request_id, FailureCode.OVERLOADED, text, RETRY_AFTER_MS)
-    invalid = _invalid(request, x.settings.value_max)
+    invalid = _invalid(request, context.settings.value_max)
     if invalid is not None:
         counters.requests_refused += 1
         return Refused(request.request_id, *invalid)
@@ -87,16 +88,21 @@ def why_unavailable(request: PendingRequest, need: int, route: Route) -> str:
 
 
 def why_full(
-    x: CoordinatorContext, request: PendingRequest, keys: Sequence[bytes], records: Sequence[bytes]
+    context: CoordinatorContext,
+    request: PendingRequest,
+    keys: Sequence[bytes],
+    records: Sequence[bytes],
 ) -> str:
     """The error text if the local copy has no room for these records; empty if it has."""
-    if x.memory_limit is None or x.memory_limit.has_room_for(keys, records, Origin.CLIENT):
+    if context.memory_limit is None or context.memory_limit.has_room_for(
+        keys, records, Origin.CLIENT
+    ):
         return ""
-    return _full(x, request, x.memory_limit)
+    return _full(context, request, context.memory_limit)
 
 
 def with_room(
-    x: CoordinatorContext,
+    context: CoordinatorContext,
     request: PendingRequest,
     indices: Sequence[int],
     records: Sequence[bytes | None],
@@ -106,7 +112,7 @@ def with_room(
     On a node that evicts, there is room for all or none.
     """
     keys, some = [request.keys[at] for at in indices], [records[at] or b"" for at in indices]
-    memory_limit, admitted = x.memory_limit, list[int]()
+    memory_limit, admitted = context.memory_limit, list[int]()
     if memory_limit is None or (
         memory_limit.evicts and memory_limit.has_room_for(keys, some, Origin.CLIENT)
     ):
@@ -115,13 +121,13 @@ def with_room(
         admitted = [indices[position] for position in memory_limit.admit(keys, some)]
     if len(admitted) < len(indices):
         refused = sorted({*indices}.difference(admitted))
-        request.fail(refused, FailureCode.FULL, _full(x, request, memory_limit))
+        request.fail(refused, FailureCode.FULL, _full(context, request, memory_limit))
     return admitted
 
 
-def _full(x: CoordinatorContext, request: PendingRequest, memory_limit: MemoryLimit) -> str:
+def _full(context: CoordinatorContext, request: PendingRequest, memory_limit: MemoryLimit) -> str:
     """The error text of a write for which this node has no memory."""
-    node = x.settings.node_id
+    node = context.settings.node_id
     return f"{request.verb}: nothing was done, as {node} {memory_limit.why_full()}"
 
 

@@ -12,9 +12,9 @@ from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.watermarks import is_watermark
 
 
-def fill_in_markers(x: CoordinatorContext, round_: ReadRound) -> None:
+def fill_in_markers(context: CoordinatorContext, round_: ReadRound) -> None:
     """For keys that only other owners hold, use the eviction marker implied by the watermark."""
-    table = x.table
+    table = context.table
     if round_.own is None or not isinstance(table, EvictingTable) or not table.watermarks.highest:
         return
     newest: dict[int, bytes] = {}
@@ -23,14 +23,16 @@ def fill_in_markers(x: CoordinatorContext, round_: ReadRound) -> None:
             if record is not None and round_.copies[position] is None:
                 newest[position] = max(record, newest.get(position, b""))
     for position, record in newest.items():
-        round_.copies[position] = table.implied_marker(round_.keys[position], record, x.wall_ms)
+        round_.copies[position] = table.implied_marker(
+            round_.keys[position], record, context.wall_ms
+        )
 
 
-def hide_markers(x: CoordinatorContext, round_: ReadRound, outcome: ReadOutcome) -> None:
+def hide_markers(context: CoordinatorContext, round_: ReadRound, outcome: ReadOutcome) -> None:
     """Note the keys that a read found evicted, and answer that they do not exist."""
     records = outcome.records
     for position, record in enumerate(records):
         if record is not None and is_watermark(record):
             records[position] = None
-            if isinstance(x.table, EvictingTable):
-                x.table.evictions.note(round_.keys[position], record, x.now)
+            if isinstance(context.table, EvictingTable):
+                context.table.evictions.note(round_.keys[position], record, context.now)

@@ -20,7 +20,7 @@ class Pusher:
     """Background deliveries of one node."""
 
     def __init__(self, context: CoordinatorContext, writes: WriteCoordinator) -> None:
-        self._x: Final = context
+        self._context: Final = context
         self._writes: Final = writes
 
     def deliver(
@@ -48,27 +48,27 @@ class Pusher:
             deadline: seconds on the node's clock.
             ring: digest of the ring by which the receiver owns the keys; None: any ring will do.
         """
-        x = self._x
-        if ring is not None and (x.routes.view is None or x.routes.view.digest != ring):
+        context = self._context
+        if ring is not None and (context.routes.view is None or context.routes.view.digest != ring):
             request = PendingRequest(
-                DELIVER, 0, delivery_id, Level.ONE, deadline, x.now, list(keys)
+                DELIVER, 0, delivery_id, Level.ONE, deadline, context.now, list(keys)
             )
             text = f"the ring has changed: compute again what {node} owns"
             request.fail(range(len(keys)), FailureCode.UNAVAILABLE, text)
-            x.delivered(request)
+            context.delivered(request)
             return
-        copies = x.table.get_many(keys) if records is None else records
+        copies = context.table.get_many(keys) if records is None else records
         held = [(key, copy) for key, copy in zip(keys, copies, strict=True) if copy is not None]
         request = PendingRequest(
-            DELIVER, 0, delivery_id, Level.ONE, deadline, x.now, [k for k, _ in held]
+            DELIVER, 0, delivery_id, Level.ONE, deadline, context.now, [k for k, _ in held]
         )
-        if held and not x.routes.is_reachable(node):
+        if held and not context.routes.is_reachable(node):
             text = f"{node} cannot be reached: deliver again later"
             request.fail(range(len(held)), FailureCode.UNAVAILABLE, text)
         elif held:
             self._start(request, node, [record for _, record in held], origin)
         if not request.open_parts:
-            x.delivered(request)
+            context.delivered(request)
 
     def _start(
         self, request: PendingRequest, node: NodeId, records: Sequence[bytes], origin: Origin
@@ -76,7 +76,7 @@ class Pusher:
         """Write the records of a request in pieces that fit into one round each."""
         keys = request.keys
         request.size_bytes = size_of(keys, records)
-        runs = pieces(range(len(keys)), keys, records, self._x.settings.round_bytes_max)
+        runs = pieces(range(len(keys)), keys, records, self._context.settings.round_bytes_max)
         request.open_parts = len(runs)
         for some, _ in runs:
             self._writes.push(

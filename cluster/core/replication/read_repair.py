@@ -55,7 +55,7 @@ class ReadRepair:
     def __init__(
         self, context: CoordinatorContext, bring: Bring, is_under_way: Callable[[int], bool]
     ) -> None:
-        self._x: Final = context
+        self._context: Final = context
         self._bring: Final = bring
         self._is_under_way: Final = is_under_way
         self._queues: dict[NodeId, _Queue] = {}
@@ -69,66 +69,66 @@ class ReadRepair:
 
     def note(self, nodes: Iterable[NodeId], key: bytes, record: bytes) -> None:
         """Note that these owners lack this record, which is at a write quorum."""
-        x = self._x
-        if not x.settings.read_repair:
+        context = self._context
+        if not context.settings.read_repair:
             return
         for node in nodes:
-            if node == x.settings.node_id:
+            if node == context.settings.node_id:
                 self._repair_own(key, record)
-            elif x.routes.is_reachable(node):
+            elif context.routes.is_reachable(node):
                 self._add(node, key, record)
             else:
-                x.counters.read_repairs_dropped += 1
+                context.counters.read_repairs_dropped += 1
 
     def _repair_own(self, key: bytes, record: bytes) -> None:
-        x = self._x
-        is_full = x.memory_limit is not None and not x.memory_limit.has_room_for(
+        context = self._context
+        is_full = context.memory_limit is not None and not context.memory_limit.has_room_for(
             [key], [record], Origin.REPAIR
         )
-        if is_full or (x.routes.closed and x.routes.is_closed([key])):
-            x.counters.read_repairs_dropped += 1
+        if is_full or (context.routes.closed and context.routes.is_closed([key])):
+            context.counters.read_repairs_dropped += 1
         else:
             if is_ballot(record):
-                x.registers.check_replaced([key], [record])
-            x.counters.read_repairs += not x.table.apply_many([key], [record])
+                context.registers.check_replaced([key], [record])
+            context.counters.read_repairs += not context.table.apply_many([key], [record])
 
     def _add(self, node: NodeId, key: bytes, record: bytes) -> None:
-        x = self._x
+        context = self._context
         queue = self._queues.get(node)
         if queue is None:
             queue = self._queues[node] = _Queue()
         known = queue.records.get(key)
         if known is not None:
-            x.counters.read_repairs_coalesced += 1
+            context.counters.read_repairs_coalesced += 1
             if known >= record:
                 return
         grows = len(record) - len(known) if known else len(key) + len(record) + ITEM_BYTES
-        is_full = len(queue.records) >= BATCHES_MAX * x.settings.repair_keys
+        is_full = len(queue.records) >= BATCHES_MAX * context.settings.repair_keys
         if self.size_bytes + grows > BYTES_MAX or (is_full and not known):
-            x.counters.read_repairs_dropped += 1
+            context.counters.read_repairs_dropped += 1
             return
         queue.records[key] = record
         self._grow(queue, grows)
-        if len(queue.records) >= x.settings.repair_keys and not self._is_busy(queue):
+        if len(queue.records) >= context.settings.repair_keys and not self._is_busy(queue):
             self._flush(node, queue)
         elif self.wake_at is None:
-            self.wake_at = x.now + FLUSH_S
+            self.wake_at = context.now + FLUSH_S
 
     def tick(self) -> None:
         """Send the repairs that have waited long enough."""
-        if self.wake_at is None or self._x.now < self.wake_at:
+        if self.wake_at is None or self._context.now < self.wake_at:
             return
         for node, queue in self._queues.items():
             if queue.records and not self._is_busy(queue):
                 self._flush(node, queue)
         waits = any(queue.records for queue in self._queues.values())
-        self.wake_at = self._x.now + FLUSH_S if waits else None
+        self.wake_at = self._context.now + FLUSH_S if waits else None
 
     def forget(self, node: NodeId) -> None:
         """Drop the repairs for a peer that can no longer be reached."""
         queue = self._queues.pop(node, None)
         if queue is not None:
-            self._x.counters.read_repairs_dropped += len(queue.records)
+            self._context.counters.read_repairs_dropped += len(queue.records)
             self._grow(queue, -queue.size_bytes)
 
     def ring_changed(self) -> None:
@@ -141,7 +141,7 @@ class ReadRepair:
 
     def _flush(self, node: NodeId, queue: _Queue) -> None:
         """Send one batch: at most `repair_keys` keys, and no more bytes than a round may have."""
-        settings = self._x.settings
+        settings = self._context.settings
         keys: list[bytes] = []
         size = 0
         for key, record in queue.records.items():
@@ -154,7 +154,7 @@ class ReadRepair:
                 break
         records = [queue.records.pop(key) for key in keys]
         self._grow(queue, -size)
-        self._x.counters.read_repairs += len(keys)
+        self._context.counters.read_repairs += len(keys)
         queue.round_id = self._bring(node, keys, records)
 
     def _grow(self, queue: _Queue, by_bytes: int) -> None:

@@ -51,11 +51,11 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             request: gets one part per round; keys of groups with too few reachable owners fail.
             groups: indices of the request's keys by group of partitions.
         """
-        x = self._x
+        context = self._context
         if not request.records:  # else some of its keys were read in another way
             request.records = [None] * len(request.keys)
         for group, indices in groups.items():
-            route = x.routes.route(group)
+            route = context.routes.route(group)
             if route.current_only is not None and request.level == Level.ONE:
                 route = route.current_only
             need = route.needed[request.level]
@@ -66,11 +66,11 @@ class ReadCoordinator(RequestHandler[ReadRound]):
                 continue
             joint = route.joints[request.level]
             slot = (group, need, joint)
-            for some, size in pieces(indices, request.keys, None, x.settings.round_bytes_max):
+            for some, size in pieces(indices, request.keys, None, context.settings.round_bytes_max):
                 round_ = self._rounds.gathering(ReadRound, slot, size)
                 if round_ is None:
-                    own = x.settings.node_id if route.local and route.votes else None
-                    round_ = ReadRound(x.new_id(), route.owners, need, route.quorum, own)
+                    own = context.settings.node_id if route.local and route.votes else None
+                    round_ = ReadRound(context.new_id(), route.owners, need, route.quorum, own)
                     if joint is not None:
                         round_.joint, round_.late = joint, frozenset(route.warming)
                     for node in route.warming:
@@ -81,19 +81,19 @@ class ReadCoordinator(RequestHandler[ReadRound]):
 
     def add(self, request: PendingRequest, index: int) -> None:
         """Read one key of a request that is under way already."""
-        group = next(iter(self._x.routes.groups_of([request.keys[index]])))
+        group = next(iter(self._context.routes.groups_of([request.keys[index]])))
         self.submit(request, {group: (index,)})
 
     def start(self, round_: ReadRound) -> None:
         """Read the local copies, and ask as many other owners as are needed."""
-        x = self._x
-        x.counters.rounds += 1
+        context = self._context
+        context.counters.rounds += 1
         if round_.own is not None:
-            round_.copies = x.table.get_many(round_.keys)
-            if x.promises.open:
-                round_.own_promised = x.promises.with_open_promise(round_.keys)
-            if left_out := x.left_out.told(x.now):
-                round_.note_left_out(left_out, x.wall_ms)
+            round_.copies = context.table.get_many(round_.keys)
+            if context.promises.open:
+                round_.own_promised = context.promises.with_open_promise(round_.keys)
+            if left_out := context.left_out.told(context.now):
+                round_.note_left_out(left_out, context.wall_ms)
         if round_.complete:
             self._finish(round_)
             return
@@ -118,17 +118,17 @@ class ReadCoordinator(RequestHandler[ReadRound]):
 
     def hedge_at(self) -> float:
         """When a read that is sent now should ask one more owner."""
-        return self._hedging.due_at(self._x.now)
+        return self._hedging.due_at(self._context.now)
 
     def _time_slow(self, round_: ReadRound, others: Sequence[NodeId]) -> None:
         """Also ask a slow owner that was not asked for a while: it may be quick again."""
-        node = self._quickness.to_try(others, self._x.now)
+        node = self._quickness.to_try(others, self._context.now)
         if node is not None:
-            self._x.counters.reads_timing += 1
+            self._context.counters.reads_timing += 1
             self._ask(round_, node)
 
     def _ask(self, round_: ReadRound, node: NodeId) -> None:
-        self._x.send((node,), round_.question(node, self._x.now))
+        self._context.send((node,), round_.question(node, self._context.now))
 
     def _ask_another(self, round_: ReadRound) -> None:
         """Ask one more reachable owner that was not asked yet, if there is one."""
@@ -142,7 +142,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
 
     def _others(self, round_: ReadRound) -> tuple[NodeId, ...]:
         """The other owners that are reachable and not known to be recovering their copies."""
-        others = self._x.routes.to(round_.owners).others
+        others = self._context.routes.to(round_.owners).others
         return others if not round_.refused else tuple(filter(round_.may_answer, others))
 
     # ------------------------------------------------------------------ answers
@@ -157,7 +157,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         if not isinstance(reply, ReplicaReadReply) or sender not in round_.asked:
             return False
         if not round_.awaits(sender) or reply.after != round_.covered(sender):
-            self._x.counters.answers_late += 1
+            self._context.counters.answers_late += 1
             return True
         if not _fits(reply, round_, sender):
             return False
@@ -170,7 +170,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             self._ask_another(round_)
             return True
         if not reply.after:
-            took_s = self._x.now - round_.asked[sender]
+            took_s = self._context.now - round_.asked[sender]
             self._quickness.answered(sender, took_s)
             self._hedging.answered(took_s)
         if not self._answer(round_, sender, reply):
@@ -186,7 +186,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
     def _answer(self, round_: ReadRound, sender: NodeId, reply: ReplicaReadReply) -> bool:
         """Add an answer to a round; False if this owner has to be asked for more keys."""
         if reply.left_out:
-            round_.note_left_out(reply.left_out, self._x.wall_ms)
+            round_.note_left_out(reply.left_out, self._context.wall_ms)
         return round_.answer(
             sender, reply.boot, reply.covered, reply.indices, reply.records, reply.promised
         )
@@ -199,16 +199,16 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         for position in outcome.unsettled:
             part, index = locate(round_, position)
             if part.open:
-                self._x.registers.continue_as_register(part.request, index)
+                self._context.registers.continue_as_register(part.request, index)
         self._settle(round_, self._tell)
 
     def _tell(self, round_: ReadRound, part: RequestPart) -> None:
         """Give a request the records of its keys."""
         request, found = part.request, round_.found
         if round_.asks_everyone and None in found:
-            x = self._x
-            youngest_ms = round_.youngest(x.settings.boot) >> COUNTER_BITS
-            since_ms = max(youngest_ms, x.routes.lost_ms) + x.clock.offset_max_ms
+            context = self._context
+            youngest_ms = round_.youngest(context.settings.boot) >> COUNTER_BITS
+            since_ms = max(youngest_ms, context.routes.lost_ms) + context.clock.offset_max_ms
             request.whole_since_ms = max(request.whole_since_ms, since_ms)
         if len(part.indices) == len(found) == len(request.keys):
             request.records = found
@@ -220,29 +220,29 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         """Compare the answers, and send the newest records to owners that lack them."""
         differs = any(answer.differing for answer in round_.answers.values())
         if differs:
-            fill_in_markers(self._x, round_)
+            fill_in_markers(self._context, round_)
         outcome = round_.resolve()
         if outcome.write_back or outcome.repair:
             self._write_back.write_to_quorum(round_, outcome)
         if differs:
-            hide_markers(self._x, round_, outcome)
+            hide_markers(self._context, round_, outcome)
         return outcome
 
     def _note_missing(self, round_: ReadRound) -> None:
         """Record how long the missing owners have taken, and count a hedge that answered."""
-        now = self._x.now
+        now = self._context.now
         for node, asked_at in round_.asked.items():
             if node not in round_.answers:
                 self._quickness.note_unanswered(node, round_.round_id, asked_at, now)
         if not all(map(round_.awaits, round_.hedges)):
-            self._x.counters.read_hedges_won += 1
+            self._context.counters.read_hedges_won += 1
 
     # ------------------------------------------------------------------ time and peers
 
     def early(self, round_: ReadRound) -> None:
         """Ask one more owner, if the hedge budget allows it."""
-        x, next_at = self._x, self._hedging.due_at(self._x.now)
-        if x.now > round_.early_at + self._hedging.delay_s:
+        context, next_at = self._context, self._hedging.due_at(self._context.now)
+        if context.now > round_.early_at + self._hedging.delay_s:
             round_.early_at = next_at  # this node itself was busy: take its mail first
             return
         round_.early_at = inf
@@ -251,9 +251,9 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         if node is None:
             return
         if not self._hedging.take():
-            x.counters.read_hedges_refused += 1
+            context.counters.read_hedges_refused += 1
             return
-        x.counters.read_hedges += 1
+        context.counters.read_hedges += 1
         round_.hedges.append(node)
         round_.early_at = next_at
         self._ask(round_, node)
@@ -261,7 +261,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
     def _note_missed(self, round_: ReadRound) -> None:
         for node, asked_at in round_.asked.items():
             if node not in round_.answers:
-                self._quickness.missed(node, self._x.now - asked_at)
+                self._quickness.missed(node, self._context.now - asked_at)
 
     def restart(self, round_: ReadRound) -> None:
         """Ask the owners of the current ring instead."""
@@ -269,14 +269,14 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         for part in round_.parts:
             if part.open:
                 keys = part.request.keys
-                self.submit(part.request, self._x.routes.groups_among(keys, part.indices))
+                self.submit(part.request, self._context.routes.groups_among(keys, part.indices))
         self._settle(round_)
 
     def repeat(self, round_: ReadRound) -> None:
         """Resend to owners that are slow, and ask another owner."""
-        if self._x.now <= round_.repeat_at + self._hedging.delay_s:
+        if self._context.now <= round_.repeat_at + self._hedging.delay_s:
             self._note_missed(round_)
-        asked = list(filter(self._x.routes.is_reachable, round_.asked))
+        asked = list(filter(self._context.routes.is_reachable, round_.asked))
         if self._rounds.repeat(round_, asked) or not any(map(round_.awaits, asked)):
             self._ask_another(round_)
 
@@ -302,7 +302,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         if round_.can_be_done(others):
             return
         route = attrs.evolve(
-            self._x.routes.to(round_.owners),
+            self._context.routes.to(round_.owners),
             reachable=len(round_.answering(others)),
             warming=tuple(node for node in round_.refused if not round_.may_answer(node)),
             joints=(round_.joint,) * (1 + len(Level)),

@@ -16,6 +16,7 @@ from math import inf
 from typing import Any, Final, Generic, TypeVar, cast
 
 from cluster.core.backoff import ExponentialBackoff
+from cluster.core.key_limits import ROUND_KEYS_MAX
 from cluster.core.messages.operations import FailureCode
 from cluster.core.replication.context import CoordinatorContext, NodeReply
 from cluster.core.replication.peer_latency import PeerLatency
@@ -40,9 +41,6 @@ RESTART_SLICE: Final = 100
 """Rounds that begin again between two messages after a ring change: 1 to 2 ms of work. There may be
 one round for each of tens of thousands of requests."""
 
-ROUND_KEYS_MAX: Final = 500
-"""A round with this many keys takes no further request, so that it does not keep the event loop of
-a replica busy for long."""
 
 RoundT = TypeVar("RoundT", bound=Round)
 RequestRoundT = TypeVar("RequestRoundT", bound=RequestRound)
@@ -52,7 +50,7 @@ class Rounds:
     """Every round of one node that gathers or is open."""
 
     def __init__(self, context: CoordinatorContext) -> None:
-        self._x: Final = context
+        self._context: Final = context
         self._backoff: Final = ExponentialBackoff(context.settings.resend_first_s, RESEND_MAX_S)
         self._handlers: dict[type[Round], RoundHandler[Any]] = {}
         self._open: dict[int, Round] = {}
@@ -82,7 +80,7 @@ class Rounds:
         round_ = cast("RoundT | None", self._gathering.get((kind, slot)))
         if round_ is None or len(round_.keys) >= ROUND_KEYS_MAX:
             return None
-        fits = round_.size_bytes + more_bytes <= self._x.settings.round_bytes_max
+        fits = round_.size_bytes + more_bytes <= self._context.settings.round_bytes_max
         return round_ if fits else None
 
     def gather(self, slot: Hashable, round_: RoundT) -> RoundT:
@@ -110,8 +108,8 @@ class Rounds:
     def open(self, round_: Round) -> None:
         """Begin to take answers to a round, and to resend it when they are late."""
         self._open[round_.round_id] = round_
-        round_.opened_at = self._x.now
-        round_.repeat_at = self._x.now + self._backoff.first_s
+        round_.opened_at = self._context.now
+        round_.repeat_at = self._context.now + self._backoff.first_s
         self.look_again(round_)
 
     def close(self, round_: Round) -> None:
@@ -121,12 +119,12 @@ class Rounds:
 
     def ask_again(self, round_: Round, nodes: Iterable[NodeId]) -> None:
         """Resend to those of these nodes that are owners and have not answered."""
-        x = self._x
+        context = self._context
         for node in nodes:
             if node in round_.owners and round_.awaits(node):
-                x.counters.resends += 1
-                x.unresponsive[node] = None
-                x.send((node,), round_.question(node, x.now))
+                context.counters.resends += 1
+                context.unresponsive[node] = None
+                context.send((node,), round_.question(node, context.now))
 
     def repeat(self, round_: Round, nodes: Iterable[NodeId]) -> bool:
         """Resend to those of these nodes that have exceeded their usual answer time.
@@ -134,7 +132,7 @@ class Rounds:
         Returns:
             Whether there were any.
         """
-        now, known = self._x.now, self._resend_timeouts
+        now, known = self._context.now, self._resend_timeouts
         lacking = filter(round_.awaits, nodes)
         late = [node for node in lacking if now >= round_.opened_at + known.wait_s(node)]
         for node in late:
@@ -145,15 +143,15 @@ class Rounds:
 
     def on_reply(self, sender: NodeId, reply: NodeReply) -> None:
         """Take the answer of an owner, if it still matters and is valid."""
-        x, counters = self._x, self._x.counters
+        context, counters = self._context, self._context.counters
         round_ = self._open.get(reply.round_id)
         if round_ is not None and not round_.is_repeated:
-            took_s = self._x.now - round_.opened_at
+            took_s = self._context.now - round_.opened_at
             if took_s > self._slow_s or self._resend_timeouts.any:
                 self._resend_timeouts.answered(sender, took_s)
         if round_ is None:
             counters.answers_late += 1
-            self.peer_latency.answered_late(sender, reply.round_id, x.now)
+            self.peer_latency.answered_late(sender, reply.round_id, context.now)
         elif sender not in round_.owners:
             counters.answers_invalid += 1
         elif reply.refused:
@@ -161,14 +159,14 @@ class Rounds:
             round_.refused[sender] = reply.refused
             self._handlers[type(round_)].refused(round_)
             if reply.refused == FailureCode.NOT_OWNER:
-                self._hurry(round_)
-        elif not x.routes.is_current(sender, reply.boot):
+                self._resend_soon(round_)
+        elif not context.routes.is_current(sender, reply.boot):
             counters.answers_void += 1
         elif not self._handlers[type(round_)].on_answer(round_, sender, reply):
             counters.answers_invalid += 1
 
-    def _hurry(self, round_: Round) -> None:
-        at = self._x.now + SPREADING.pause_s(round_.attempt)
+    def _resend_soon(self, round_: Round) -> None:
+        at = self._context.now + SPREADING.pause_s(round_.attempt)
         if at < round_.repeat_at:
             round_.repeat_at = at
             self.look_again(round_)
@@ -208,7 +206,7 @@ class Rounds:
         """Resend unanswered messages, and end rounds that are past their deadline."""
         if self._outdated:
             self._restart_some()
-        now, due = self._x.now, dict[int, None]()
+        now, due = self._context.now, dict[int, None]()
         while self._heap and self._heap[0][0] <= now:
             due[heapq.heappop(self._heap)[1]] = None
         for round_id in due:
@@ -233,7 +231,7 @@ class Rounds:
     def wake_at(self) -> float | None:
         """When `tick` is needed next; None if nothing waits."""
         if self._outdated:
-            return self._x.now
+            return self._context.now
         heap = self._heap
         while heap and heap[0][1] not in self._open:
             heapq.heappop(heap)
@@ -248,8 +246,8 @@ class Rounds:
         """Drop the answers of a node's older boots, since a newer one is known."""
         for round_ in list(self._open.values()):
             if round_.void(node, boot):
-                self._x.counters.answers_void += 1
-                if self._x.routes.is_reachable(node):
+                self._context.counters.answers_void += 1
+                if self._context.routes.is_reachable(node):
                     self.ask_again(round_, (node,))
 
 
@@ -257,7 +255,7 @@ class RoundHandler(ABC, Generic[RoundT]):
     """Decides for one kind of round what to ask, and when the answers are enough."""
 
     def __init__(self, context: CoordinatorContext, rounds: Rounds) -> None:
-        self._x: Final = context
+        self._context: Final = context
         self._rounds: Final = rounds
 
     @abstractmethod
@@ -274,14 +272,14 @@ class RoundHandler(ABC, Generic[RoundT]):
 
     def _believes(self, records: Sequence[bytes]) -> bool:
         """Whether records of an owner may be answered and written; if not, that is counted."""
-        x = self._x
+        context = self._context
         try:
             check_many(records)
         except CoreError:
-            x.counters.answers_invalid += 1
+            context.counters.answers_invalid += 1
             return False
-        if records and x.clock.observe(highest_reading(records), x.wall_ms) is not None:
-            x.counters.stamps_skewed += 1
+        if records and context.clock.observe(highest_reading(records), context.wall_ms) is not None:
+            context.counters.stamps_skewed += 1
             return False
         return True
 
@@ -291,7 +289,7 @@ class RoundHandler(ABC, Generic[RoundT]):
 
     def repeat(self, round_: RoundT) -> None:
         """Resend to owners that have not answered for long."""
-        self._rounds.repeat(round_, self._x.routes.to(round_.owners).others)
+        self._rounds.repeat(round_, self._context.routes.to(round_.owners).others)
 
     def early(self, round_: RoundT) -> None:
         """Do what is due at `early_at`, and set the next such time."""
@@ -314,7 +312,7 @@ class RequestHandler(RoundHandler[RequestRoundT]):
 
     def expire(self, round_: RequestRoundT) -> None:
         """Fail the requests that are past their deadline; end the round if no others are left."""
-        self._settle(round_, self._time_out, until=self._x.now)
+        self._settle(round_, self._time_out, until=self._context.now)
         left = [part.request.deadline for part in round_.parts if part.open]
         if left:
             round_.deadline = min(left)

@@ -33,7 +33,7 @@ class WriteBack:
     def __init__(
         self, context: CoordinatorContext, rounds: Rounds, writes: WriteCoordinator
     ) -> None:
-        self._x: Final = context
+        self._context: Final = context
         self._writes: Final = writes
         self.repairs: Final = ReadRepair(context, self._repair, rounds.__contains__)
 
@@ -42,21 +42,21 @@ class WriteBack:
 
         Other owners that lack a record are noted for repair.
         """
-        x = self._x
+        context = self._context
         boots = {node: answer.boot for node, answer in read.answers.items()}
-        boots[x.settings.node_id] = x.settings.boot
+        boots[context.settings.node_id] = context.settings.boot
         records = [record or b"" for record in outcome.records]  # only found ones are written
         left_out = list(read.left_out.items())
-        is_stale = x.now > read.opened_at + STALE_S
+        is_stale = context.now > read.opened_at + STALE_S
         for holders, positions in outcome.write_back.items():
             acked = {node: boots[node] for node in holders}
-            for some, _ in pieces(positions, read.keys, records, x.settings.round_bytes_max):
+            for some, _ in pieces(positions, read.keys, records, context.settings.round_bytes_max):
                 parts = []
                 for at, position in enumerate(some):
                     part, index = locate(read, position)
                     part.request.open_parts += part.open  # else it has timed out and was answered
                     parts.append(RequestPart(part.request, at, (index,), part.open))
-                x.counters.write_backs += len(some)
+                context.counters.write_backs += len(some)
                 self._writes.push(
                     read.owners,
                     [read.keys[position] for position in some],
@@ -79,5 +79,5 @@ class WriteBack:
 
     def _repair(self, node: NodeId, keys: list[bytes], records: list[bytes]) -> int:
         """Send a peer the records that reads found missing there; no request waits for it."""
-        deadline = self._x.now + REPAIR_DEADLINE_S
+        deadline = self._context.now + REPAIR_DEADLINE_S
         return self._writes.push((node,), keys, records, deadline, need=1)

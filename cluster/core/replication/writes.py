@@ -89,28 +89,30 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         A set fails if the local copy has no room for it. A delete may be accepted where a set is
         refused, so the two never share a round.
         """
-        x = self._x
-        ends = x.memory_limit is not None and request.op == DELETE
+        context = self._context
+        ends = context.memory_limit is not None and request.op == DELETE
         if origin is None:
             origin = Origin.WRITE_BACK if fixed else Origin.CLIENT
         for group, wanted in groups.items():
-            route, indices = x.routes.route(group), wanted
+            route, indices = context.routes.route(group), wanted
             need = route.needed[request.level]
             if not route.serves[request.level] and not begun:
                 request.asked, request.answered = len(route.owners), 0
                 text = why_unavailable(request, need, route)
                 request.fail(wanted, FailureCode.UNAVAILABLE, text)
                 continue
-            if x.memory_limit is not None and route.local and request.op == SET and not begun:
-                indices = with_room(x, request, wanted, records)
+            if context.memory_limit is not None and route.local and request.op == SET and not begun:
+                indices = with_room(context, request, wanted, records)
                 if not indices:
                     continue
             joint = route.joints[request.level]
             slot = (group, need, joint, fixed, ends, origin)
-            for some, size in pieces(indices, request.keys, records, x.settings.round_bytes_max):
+            for some, size in pieces(
+                indices, request.keys, records, context.settings.round_bytes_max
+            ):
                 round_ = self._rounds.gathering(WriteRound, slot, size)
                 if round_ is None:
-                    round_ = WriteRound(x.new_id(), route.owners, need, fixed, origin, True)
+                    round_ = WriteRound(context.new_id(), route.owners, need, fixed, origin, True)
                     if joint is not None:
                         round_.joint, round_.late = joint, frozenset(route.warming)
                     self._rounds.gather(slot, round_)
@@ -162,21 +164,21 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             The id of the round.
         """
         round_ = WriteRound(
-            self._x.new_id(), owners, need, True, origin, tells_missed, records, dict(acked),
+            self._context.new_id(), owners, need, True, origin, tells_missed, records, dict(acked),
             keys=keys, parts=list(parts), size_bytes=size_of(keys, records), deadline=deadline,
             own_votes=own_votes, counts_warming=len(owners) == 1, done=not need,
             joint=joint, late=late, left_out=left_out,
             uncounted=frozenset(node for node, _ in left_out), may_reread=may_reread,
         )  # fmt: skip
         if left_out:
-            round_.early_at = self._x.now + max(left_ms for _, left_ms in left_out) / 1000
+            round_.early_at = self._context.now + max(left_ms for _, left_ms in left_out) / 1000
         self.start(round_)
         return round_.round_id
 
     def start(self, round_: WriteRound) -> None:
         """Send a round to the other owners, apply it to the local copy, and count the result."""
-        x = self._x
-        x.counters.rounds += 1
+        context = self._context
+        context.counters.rounds += 1
         if not round_.delivered:
             self._rounds.open(round_)
         if len(round_.keys) >= LARGE_KEYS:
@@ -191,17 +193,17 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._count_own(round_, higher)
 
     def _send(self, round_: WriteRound) -> None:
-        x = self._x
-        route = x.routes.to(round_.owners)
+        context = self._context
+        route = context.routes.to(round_.owners)
         others = route.others
         if route.left_out and round_.origin == Origin.CLIENT:
             round_.left_out = route.left_out
-            x.left_out.note(route.left_out, x.now)
+            context.left_out.note(route.left_out, context.now)
         if round_.acked:
             others = tuple(node for node in others if node not in round_.acked)
         if others:
             round_.sent = (*round_.sent, *others) if round_.sent else others
-            x.send(others, round_.message())
+            context.send(others, round_.message())
 
     def apply_large(self) -> None:
         """Apply to the local copy the large rounds that were sent."""
@@ -221,26 +223,26 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             The positions that a higher stamp or ballot blocks, with that stamp. None if the local
             copy does not take the round.
         """
-        x = self._x
-        own = x.settings.node_id
+        context = self._context
+        own = context.settings.node_id
         if own not in round_.owners or own in round_.acked:
             return None
-        if x.routes.closed and x.routes.is_closed(round_.keys):
+        if context.routes.closed and context.routes.is_closed(round_.keys):
             return None
-        if x.memory_limit is not None and not x.memory_limit.has_room_for(
+        if context.memory_limit is not None and not context.memory_limit.has_room_for(
             round_.keys, round_.records, round_.origin
         ):
             round_.refused[own] = FailureCode.FULL  # the other owners may be enough
             return None
         if round_.fixed:
-            x.registers.check_replaced(round_.keys, round_.records)
+            context.registers.check_replaced(round_.keys, round_.records)
         keys, records, origin = round_.keys, round_.records, round_.origin
-        higher = x.promises.apply(keys, records, origin)
-        overwritten, may_reread = x.table.overwritten, round_.may_reread
+        higher = context.promises.apply(keys, records, origin)
+        overwritten, may_reread = context.table.overwritten, round_.may_reread
         return overwritten.refused_among(keys, records, higher, origin, may_reread=may_reread)
 
     def _count_own(self, round_: WriteRound, higher: Sequence[tuple[int, Stamp]]) -> None:
-        settings = self._x.settings
+        settings = self._context.settings
         self._count(round_, settings.node_id, settings.boot, higher, votes=round_.own_votes)
 
     def _hand_over_registers(self, round_: WriteRound, higher: Sequence[tuple[int, Stamp]]) -> bool:
@@ -278,7 +280,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
 
     def refused(self, round_: WriteRound) -> None:
         """End a round that cannot succeed after this refusal; otherwise it is resent."""
-        memory_limit, is_delivery = self._x.memory_limit, _is_delivery(round_)
+        memory_limit, is_delivery = self._context.memory_limit, _is_delivery(round_)
         if is_delivery and (code := round_.refused[round_.owners[0]]) in _FOR_GOOD:
             self._fail_delivery(round_, FailureCode(code), "refuses it for good")
         elif round_.is_full and is_delivery:
@@ -302,7 +304,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             return
         was_done = round_.done
         if not votes or node in round_.uncounted:
-            self._x.counters.acks_warming += not votes
+            self._context.counters.acks_warming += not votes
             if not (votes and higher):  # a refusal is heard when it counts
                 round_.ack_without_vote(node, boot)
         elif higher:
@@ -332,10 +334,10 @@ class WriteCoordinator(RequestHandler[WriteRound]):
 
     def _is_hopeless(self, round_: WriteRound) -> bool:
         """Whether every reachable owner has the records already."""
-        return round_.is_held_by_all(self._x.routes.to(round_.owners).others)
+        return round_.is_held_by_all(self._context.routes.to(round_.owners).others)
 
     def _drop_round(self, round_: WriteRound) -> None:
-        self._x.counters.rounds_let_go += 1
+        self._context.counters.rounds_let_go += 1
         self._end(round_)
 
     def _is_skewed(self, higher: Sequence[tuple[int, bytes]]) -> bool:
@@ -343,17 +345,20 @@ class WriteCoordinator(RequestHandler[WriteRound]):
 
         Its answer then does not count.
         """
-        x = self._x
-        if x.clock.observe(highest_reading([held for _, held in higher]), x.wall_ms) is None:
+        context = self._context
+        if (
+            context.clock.observe(highest_reading([held for _, held in higher]), context.wall_ms)
+            is None
+        ):
             return False
-        x.counters.stamps_skewed += 1
+        context.counters.stamps_skewed += 1
         return True
 
     def _count_behind(
         self, round_: WriteRound, node: NodeId, boot: BootId, higher: Sequence[tuple[int, Stamp]]
     ) -> None:
         """Count the answer of an owner that refuses some records for higher stamps or promises."""
-        x = self._x
+        context = self._context
         ballots = {position for position, held in higher if is_ballot(held)}
         refused: Iterable[int] = [at for at, _ in higher if at not in ballots]
         if round_.origin == Origin.WRITE_BACK:
@@ -364,7 +369,9 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             for position in sorted(ballots - round_.moved):
                 round_.moved.add(position)
                 op = locate(round_, position)[0].request.op
-                x.registers.propose_late_write(round_.keys[position], round_.records[position], op)
+                context.registers.propose_late_write(
+                    round_.keys[position], round_.records[position], op
+                )
         self._leave_to_registers(round_, round_.remove_keys(ballots))
         sure: list[int] = []
         unsure: list[int] = []
@@ -384,7 +391,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._write_lost(round_, undecided)
         else:
             records = [round_.records[position] for position in undecided]
-            is_soon = self._x.now <= round_.opened_at + DECIDES_S
+            is_soon = self._context.now <= round_.opened_at + DECIDES_S
             sent = round_.sent if is_soon else round_.owners
             self._open_round(round_, undecided, records, sent=sent)
 
@@ -393,9 +400,9 @@ class WriteCoordinator(RequestHandler[WriteRound]):
 
         After `DECIDES_S` others may have sent it to them, too.
         """
-        x = self._x
-        others, own = x.routes.to(round_.owners).others, x.settings.node_id
-        if x.now > round_.opened_at + DECIDES_S:
+        context = self._context
+        others, own = context.routes.to(round_.owners).others, context.settings.node_id
+        if context.now > round_.opened_at + DECIDES_S:
             others = round_.owners
         refused = (FailureCode.NOT_OWNER, None)  # until both have the same ring
         return [
@@ -415,7 +422,9 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             boot: the boot in which it answered.
         """
         written_ms = hlc_of(record) >> COUNTER_BITS
-        return self._x.wall_ms - written_ms < KEPT_S * 1000 and boot >> COUNTER_BITS < written_ms
+        return (
+            self._context.wall_ms - written_ms < KEPT_S * 1000 and boot >> COUNTER_BITS < written_ms
+        )
 
     def _write_lost(self, round_: WriteRound, positions: Iterable[int]) -> None:
         """Continue with records that a majority will never hold: read or write the keys again."""
@@ -437,11 +446,11 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             if part.open:
                 record, earlier = round_.records[position], part.request.earlier or {}
                 tried = [*earlier.get(index, ()), *([stamp_of(record)] if was_sent else ())]
-                self._x.registers.continue_as_register(part.request, index, record, tried)
+                self._context.registers.continue_as_register(part.request, index, record, tried)
 
     def _restamp(self, round_: WriteRound, positions: Iterable[int]) -> None:
         """Write keys again above the stamps that an owner holds, in a round of their own."""
-        x = self._x
+        context = self._context
         moved: list[int] = []
         records: list[bytes] = []
         for position in positions:
@@ -449,14 +458,14 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             if not part.open:
                 continue
             request, record = part.request, round_.records[position]
-            above = stamp(x.clock.tick(x.wall_ms), x.settings.boot)
+            above = stamp(context.clock.tick(context.wall_ms), context.settings.boot)
             if request.restamped is None:
                 request.restamped = {}
             request.restamped[index] = above
             request.tried(index, stamp_of(record))
             moved.append(position)
             records.append(above + record[STAMP_BYTES:])
-        x.counters.restamps += len(moved)
+        context.counters.restamps += len(moved)
         self._open_round(round_, moved, records)
 
     def _open_round(
@@ -476,7 +485,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             sent: the owners that these very records were sent to.
         """
         again = WriteRound(
-            self._x.new_id(),
+            self._context.new_id(),
             round_.owners,
             round_.need,
             fixed=False,
@@ -489,7 +498,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         for position, record in zip(positions, records, strict=True):
             part, index = locate(round_, position)
             if not part.open:
-                self._x.effects.doubtful.append(round_.keys[position])
+                self._context.effects.doubtful.append(round_.keys[position])
                 continue
             again.join(part.request, (index,), len(round_.keys[position]) + len(record))
             again.records.append(record)
@@ -521,11 +530,11 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             return
         keys, records = round_.remaining()
         if not round_.done:
-            self._x.effects.doubtful.extend(keys)
+            self._context.effects.doubtful.extend(keys)
         elif keys:
             for node in round_.owners:
                 if not round_.is_held_by_all((node,)):
-                    self._x.missed(node, keys, records)
+                    self._context.missed(node, keys, records)
 
     def _fail_delivery(self, round_: WriteRound, code: FailureCode, text: str) -> None:
         text = f"{round_.owners[0]} {text}"
@@ -547,7 +556,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         The local copy may have been closed for writes (see `Routes.closed`).
         """
         super().repeat(round_)
-        own, routes = self._x.settings.node_id, self._x.routes
+        own, routes = self._context.settings.node_id, self._context.routes
         if own in round_.owners and round_.awaits(own):
             # This node may have finished recovering its copies by now.
             round_.own_votes = all(routes.of_key(key).votes for key in round_.keys)
@@ -583,12 +592,12 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         """Put a part of a request into new rounds; report its keys as doubtful if it is closed."""
         request, records = part.request, round_.records_of(part)
         if not part.open:
-            self._x.effects.doubtful.extend(request.keys[index] for index in records)
+            self._context.effects.doubtful.extend(request.keys[index] for index in records)
         elif records:
             if not round_.fixed:
                 for index, record in records.items():
                     request.tried(index, stamp_of(record))
-            groups = self._x.routes.groups_among(request.keys, list(records))
+            groups = self._context.routes.groups_among(request.keys, list(records))
             column = [records.get(index) for index in range(len(request.keys))]
             # A record that a register has chosen is only distributed: it must keep its stamp.
             fixed, origin = round_.fixed, round_.origin

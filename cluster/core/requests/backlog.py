@@ -90,12 +90,12 @@ class Backlog:
             begin: begins a write, given the time at which it came.
             refuse: tells a client why its write was not begun.
         """
-        self._x: Final = context
+        self._context: Final = context
         self._begin: Final = begin
         self._refuse: Final = refuse
         self._numbers: Final = count()
         self._waiting: dict[int, _Waiting] = {}
-        self._lines: dict[tuple[int, bool], deque[int]] = {}
+        self._queues: dict[tuple[int, bool], deque[int]] = {}
         """Queues of waiting writes, by session and whether they are at level LINEARIZABLE. Each has
         the numbers of its writes. The first queue has the next turn."""
         self._ends: list[tuple[float, int]] = []
@@ -112,7 +112,7 @@ class Backlog:
 
     def queue_if_full(self, session: SessionReplies, request: ClientRequest) -> bool:
         """Whether a request has to wait; if so, it is in the backlog now."""
-        x, memory_limit = self._x, self._x.memory_limit
+        context, memory_limit = self._context, self._context.memory_limit
         if (
             memory_limit is None
             or not memory_limit.evicts
@@ -134,41 +134,41 @@ class Backlog:
             return False
         if len(self._waiting) >= COUNT_MAX or self._bytes + size > BYTES_MAX:
             return False
-        lead_s = min(LEAD_S, (request.deadline - x.now) / LEAD_SHARE)
+        lead_s = min(LEAD_S, (request.deadline - context.now) / LEAD_SHARE)
         number = next(self._numbers)
-        self._waiting[number] = _Waiting(session, request, x.now, grows, size)
-        self._lines.setdefault((session.session_id, is_strict), deque()).append(number)
+        self._waiting[number] = _Waiting(session, request, context.now, grows, size)
+        self._queues.setdefault((session.session_id, is_strict), deque()).append(number)
         heapq.heappush(self._ends, (request.deadline - lead_s, number))
         self._bytes += size
-        x.pending += 1
+        context.pending += 1
         memory_limit.wanted += grows
         self.delayed += 1
         return True
 
     def flush(self) -> None:
         """Begin the writes for which there is enough memory by now."""
-        memory_limit = self._x.memory_limit
+        memory_limit = self._context.memory_limit
         passed: dict[tuple[int, bool], deque[int]] = {}
-        while self._lines and memory_limit is not None:
-            whose, line = next(iter(self._lines.items()))
-            first = self._waiting.get(line[0])
+        while self._queues and memory_limit is not None:
+            whose, queue = next(iter(self._queues.items()))
+            first = self._waiting.get(queue[0])
             if first is not None:
                 _, is_strict = whose
                 begins_max = _begins_max(memory_limit, is_strict=is_strict)
                 if memory_limit.taken_bytes + self._begun + first.grows > begins_max:
                     if not is_strict:
                         break
-                    passed[whose] = self._lines.pop(whose)
+                    passed[whose] = self._queues.pop(whose)
                     continue
                 self._begun += first.grows
-                self._take(line[0], memory_limit)
+                self._take(queue[0], memory_limit)
                 self._begin(first.session, first.request, first.since)
-            line.popleft()
-            del self._lines[whose]
-            if line:
-                self._lines[whose] = line
+            queue.popleft()
+            del self._queues[whose]
+            if queue:
+                self._queues[whose] = queue
         if passed:
-            self._lines = passed | self._lines
+            self._queues = passed | self._queues
 
     def started(self) -> None:
         """Note that the writes that were begun are in the table."""
@@ -183,32 +183,35 @@ class Backlog:
 
     def tick(self) -> None:
         """Refuse the writes that have waited for as long as they may."""
-        x, memory_limit = self._x, self._x.memory_limit
+        context, memory_limit = self._context, self._context.memory_limit
         while (
-            memory_limit is not None and (wake_at := self.wake_at) is not None and wake_at <= x.now
+            memory_limit is not None
+            and (wake_at := self.wake_at) is not None
+            and wake_at <= context.now
         ):
             each = self._take(self._ends[0][1], memory_limit)
             memory_limit.refusals.value += 1
-            text = f"nothing was done, as {x.settings.node_id} {memory_limit.why_full(each.grows)}"
+            why = memory_limit.why_full(each.grows)
+            text = f"nothing was done, as {context.settings.node_id} {why}"
             self._refuse(each.session, Refused(each.request.request_id, FailureCode.FULL, text))
 
     def _take(self, number: int, memory_limit: MemoryLimit) -> _Waiting:
         """Remove a write from the backlog."""
         each = self._waiting.pop(number)
         self._bytes -= each.size
-        self._x.pending -= 1
+        self._context.pending -= 1
         memory_limit.wanted -= each.grows
         return each
 
     def _growth(self, request: Write | Atomic) -> int:
         """By how many bytes a write makes the local copies larger."""
-        x, grows = self._x, 0
+        context, grows = self._context, 0
         head = _HEAD_BYTES if request.ttl_ms else _HEAD_BYTES - EXPIRY_BYTES
         counts = isinstance(request, Atomic) and request.kind == AtomicKind.INCREMENT
-        held = RecordTable.get_many(x.table, request.keys)
+        held = RecordTable.get_many(context.table, request.keys)
         for key, body, before in zip(request.keys, request.bodies, held, strict=False):
             if before is None:
-                if x.routes.of_key(key).local:
+                if context.routes.of_key(key).local:
                     grows += RECORD_OVERHEAD_BYTES + len(key) + head + len(body)
             elif not counts:  # an existing counter grows by a few bytes at most
                 grows += head + len(body) - len(before)

@@ -36,7 +36,7 @@ class BootGossip:
         self, context: CoordinatorContext, learn: Callable[[NodeId, BootId], None]
     ) -> None:
         """Use `learn` to take over a boot that is believed."""
-        self._x: Final = context
+        self._context: Final = context
         self._learn: Final = learn
         self.on_fenced: Callable[[NodeId, BootId], None] = lambda *_: None
         """Called with a peer that names a fence or later boot of this node, and with that."""
@@ -49,22 +49,22 @@ class BootGossip:
         """
         is_all = True
         for node, boot in boots:
-            is_later = node == self._x.settings.node_id and boot > self._x.settings.boot
-            if is_later and (is_fence(boot) or self._x.routes.view is not None):
+            is_later = node == self._context.settings.node_id and boot > self._context.settings.boot
+            if is_later and (is_fence(boot) or self._context.routes.view is not None):
                 self.on_fenced(sender, boot)
             if self._is_believed(sender, node, boot):
                 self._learn(node, boot)
             else:
-                self._x.counters.boots_refused += 1
+                self._context.counters.boots_refused += 1
                 is_all = False
         return is_all
 
     def _is_believed(self, sender: NodeId, node: NodeId, boot: BootId) -> bool:
-        x, routes = self._x, self._x.routes
+        context, routes = self._context, self._context.routes
         if node in {sender, routes.node_id} or boot <= routes.known_boot(node):
             return True
-        reached = max(x.clock.read(x.wall_ms), routes.known_boots.latest(node))
-        if (boot - reached) >> COUNTER_BITS > x.clock.offset_max_ms + BOOT_SLACK_MS:
+        reached = max(context.clock.read(context.wall_ms), routes.known_boots.latest(node))
+        if (boot - reached) >> COUNTER_BITS > context.clock.offset_max_ms + BOOT_SLACK_MS:
             return False
         view = routes.view
         is_member = view is not None and view.member(node) is not None

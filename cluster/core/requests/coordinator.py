@@ -93,28 +93,30 @@ class Coordinator:
         memory_limit: MemoryLimit | None = None,
     ) -> None:
         self.context: Final = CoordinatorContext(settings, clock, table, new_id, memory_limit)
-        self._x: Final = self.context
-        self._rounds: Final = Rounds(self._x)
+        self._context: Final = self.context
+        self._rounds: Final = Rounds(self._context)
         settled = self._on_settled
-        self._writes: Final = WriteCoordinator(self._x, self._rounds, settled)
-        self._write_back: Final = WriteBack(self._x, self._rounds, self._writes)
-        self._reads: Final = ReadCoordinator(self._x, self._rounds, self._write_back, settled)
+        self._writes: Final = WriteCoordinator(self._context, self._rounds, settled)
+        self._write_back: Final = WriteBack(self._context, self._rounds, self._writes)
+        self._reads: Final = ReadCoordinator(self._context, self._rounds, self._write_back, settled)
         self._writes.read_again = self._reads.add
-        self.acceptor: Final = Acceptor(table, self._x.promises)
+        self.acceptor: Final = Acceptor(table, self._context.promises)
         self._registers: Final = Proposer(
-            self._x, self._rounds, self.acceptor, self._reads, self._writes, settled
+            self._context, self._rounds, self.acceptor, self._reads, self._writes, settled
         )
-        self._promise_cleaner: Final = PromiseCleaner(self._x)
+        self._promise_cleaner: Final = PromiseCleaner(self._context)
         self._reply_cache: Final = ReplyCache()
-        self._backlog: Final = Backlog(self._x, self._start_request, self._refuse)
-        self.boot_gossip: Final = BootGossip(self._x, self.learn_boot)
-        self.pusher: Final = Pusher(self._x, self._writes)
+        self._backlog: Final = Backlog(self._context, self._start_request, self._refuse)
+        self.boot_gossip: Final = BootGossip(self._context, self.learn_boot)
+        self.pusher: Final = Pusher(self._context, self._writes)
 
     def evictor(
         self, memory_limit: MemoryLimit, popularity: Popularity, rng: random.Random
     ) -> Evictor:
         """Create the evictor of this node's table."""
-        return Evictor(self._x, self._writes, self._registers.evict, memory_limit, popularity, rng)
+        return Evictor(
+            self._context, self._writes, self._registers.evict, memory_limit, popularity, rng
+        )
 
     # ------------------------------------------------------------------ requests
 
@@ -124,8 +126,8 @@ class Coordinator:
         Returns:
             How many get no answer of their own: retries of writes that are under way or settled.
         """
-        x, unanswered = self._x, 0
-        x.asked_at = x.now
+        context, unanswered = self._context, 0
+        context.asked_at = context.now
         session = self._reply_cache.get(session_id)
         for request in requests:
             if isinstance(request, Settled):
@@ -136,7 +138,7 @@ class Coordinator:
                 unanswered += not self._repeat(session, request)
             elif request.request_id < session.settled_below:
                 unanswered += 1
-                x.counters.requests_repeated += 1  # a late copy of a settled write
+                context.counters.requests_repeated += 1  # a late copy of a settled write
             elif self._reply_cache.begin(session, request.request_id):
                 self._begin(session, request)
             else:
@@ -150,9 +152,9 @@ class Coordinator:
             Whether large writes are still to be applied to the local copies. The next call does
             that, while the other owners work on them, too.
         """
-        x = self._x
-        x.table.overwritten.forget(x.now, x.wall_ms)
-        has_limit = x.memory_limit is not None
+        context = self._context
+        context.table.overwritten.forget(context.now, context.wall_ms)
+        has_limit = context.memory_limit is not None
         if has_limit:
             self._backlog.flush()
         if self._writes.unapplied:
@@ -163,56 +165,58 @@ class Coordinator:
             if registers.ready:
                 registers.propose()
             rounds.flush()
-        if x.memory_limit is not None:
+        if context.memory_limit is not None:
             self._backlog.started()
-            waiting = () if x.memory_limit.evicts else self._writes.unapplied
-            x.memory_limit.begun = sum(x.table.growth(each.keys, each.records) for each in waiting)
+            waiting = () if context.memory_limit.evicts else self._writes.unapplied
+            context.memory_limit.begun = sum(
+                context.table.growth(each.keys, each.records) for each in waiting
+            )
         return bool(self._writes.unapplied)
 
     def take_unresponsive(self) -> tuple[NodeId, ...]:
         """Take the nodes that needed a resend since the last call."""
-        doubted = tuple(self._x.unresponsive)
-        self._x.unresponsive.clear()
+        doubted = tuple(self._context.unresponsive)
+        self._context.unresponsive.clear()
         return doubted
 
-    def hurry(self) -> None:
+    def send_background_work(self) -> None:
         """Send at once what gathers in the background, since this node is about to stop."""
-        self._registers.late_accepts.hurry()
+        self._registers.late_accepts.flush()
 
     def client_gone(self, session_id: int) -> None:
         """Note that a client's connection has ended; its outcomes are kept for a while."""
-        self._reply_cache.session_ended(session_id, self._x.now)
+        self._reply_cache.session_ended(session_id, self._context.now)
 
     def _begin(self, session: SessionReplies, request: ClientRequest) -> None:
-        x = self._x
-        x.counters.requests += 1
-        refused = refusal(x, request)
+        context = self._context
+        context.counters.requests += 1
+        refused = refusal(context, request)
         if refused is not None:
             self._refuse(session, refused, is_read=isinstance(request, Read))
-        elif x.memory_limit is None or not self._backlog.queue_if_full(session, request):
-            self._start_request(session, request, x.now)
+        elif context.memory_limit is None or not self._backlog.queue_if_full(session, request):
+            self._start_request(session, request, context.now)
 
     def _refuse(self, session: SessionReplies, refused: Refused, *, is_read: bool = False) -> None:
         """Answer a request with a refusal; for a write, keep it in the reply cache."""
-        self._x.answer(session.session_id, refused)
+        self._context.answer(session.session_id, refused)
         if not is_read:
             self._reply_cache.end(session.session_id, refused.request_id, refused)
 
     def _start_request(self, session: SessionReplies, request: ClientRequest, since: float) -> None:
         """Begin a request that came at the time `since`."""
-        x = self._x
+        context = self._context
         kind, keys = type(request), request.keys
         pending = PendingRequest(
             _OPS[kind],
             session.session_id,
             request.request_id,
             request.level,
-            min(request.deadline, x.now + x.settings.timeout_max_s),
+            min(request.deadline, context.now + context.settings.timeout_max_s),
             since,
             keys,
         )
-        x.pending += 1
-        groups = x.routes.groups_of(keys)
+        context.pending += 1
+        groups = context.routes.groups_of(keys)
         if request.level == Level.LINEARIZABLE:
             if isinstance(request, Atomic):
                 pending.kind = AtomicKind(request.kind)
@@ -222,8 +226,8 @@ class Coordinator:
             self._writes.submit(pending, groups, records, begun=bool(request.tried))
         else:
             if not isinstance(request, Read) and request.ttl_ms:
-                pending.expiry_ms = x.wall_ms + request.ttl_ms
-            if isinstance(request, Read) or not touch_registers(x, pending):
+                pending.expiry_ms = context.wall_ms + request.ttl_ms
+            if isinstance(request, Read) or not touch_registers(context, pending):
                 self._reads.submit(pending, groups)
         if pending.open_parts == 0:
             self._on_settled(pending)
@@ -235,26 +239,26 @@ class Coordinator:
             Whether there is an outcome yet. If not, the answer to the first attempt is that to the
             retry.
         """
-        self._x.counters.requests_repeated += 1
+        self._context.counters.requests_repeated += 1
         outcome = session.outcomes[request.request_id]
         if outcome is not None:
-            self._x.answer(session.session_id, outcome)
+            self._context.answer(session.session_id, outcome)
         return outcome is not None
 
     def _too_many(self, session: SessionReplies, request: ClientRequest) -> None:
         """Refuse a write without noting it: a write that is not noted must not be begun."""
-        x = self._x
-        x.counters.requests += 1
-        x.counters.requests_overloaded += 1
+        context = self._context
+        context.counters.requests += 1
+        context.counters.requests_overloaded += 1
         text = f"{session.under_way} writes of this client are under way: wait for their outcomes"
         refused = Refused(request.request_id, FailureCode.OVERLOADED, text, RETRY_AFTER_MS)
-        x.answer(session.session_id, refused)
+        context.answer(session.session_id, refused)
 
     def _records(self, pending: PendingRequest, request: Write | Delete) -> list[bytes]:
-        x, wall_ms = self._x, self._x.wall_ms
+        context, wall_ms = self._context, self._context.wall_ms
         at = self._begun(pending, request.tried) if request.tried else None
         if at is None:
-            at = stamp(x.clock.tick(wall_ms), x.settings.boot)
+            at = stamp(context.clock.tick(wall_ms), context.settings.boot)
         else:
             wall_ms = hlc_of(at) >> COUNTER_BITS  # the time at which the client stamped it
         pending.stamp = at
@@ -273,12 +277,12 @@ class Coordinator:
         Returns:
             The stamp to continue it with; None: it needs a new one.
         """
-        self._x.counters.direct_taken_over += 1
+        self._context.counters.direct_taken_over += 1
         stamps = stamps_in(tried)
         for index in range(len(pending.keys)):
             for each in stamps:
                 pending.tried(index, each)
-        return stamp_to_continue(self._x, pending.session_id, stamps)
+        return stamp_to_continue(self._context, pending.session_id, stamps)
 
     # ------------------------------------------------------------------ answers
 
@@ -293,19 +297,19 @@ class Coordinator:
 
         A touch or an expire may continue with its second stage first.
         """
-        x = self._x
+        context = self._context
         if request.op == DELIVER:
-            x.delivered(request)
+            context.delivered(request)
             return
         if request.op == UPKEEP:
             return
         is_read = request.op in (TOUCH, EXPIRE) and request.level != Level.LINEARIZABLE
-        if is_read and not request.writing and write_expiries(x, self._writes, request):
+        if is_read and not request.writing and write_expiries(context, self._writes, request):
             return
         if request.failures:
-            x.counters.requests_timed_out += request.outcome == "timeout"
-            x.counters.requests_unavailable += request.outcome == "unavailable"
-        reply = x.finish(request)
+            context.counters.requests_timed_out += request.outcome == "timeout"
+            context.counters.requests_unavailable += request.outcome == "unavailable"
+        reply = context.finish(request)
         if request.op != GET:
             self._reply_cache.end(request.session_id, request.request_id, reply)
 
@@ -313,9 +317,9 @@ class Coordinator:
 
     def tick(self) -> None:
         """Run deadlines, resends and other work that is due."""
-        if self._x.memory_limit is not None:
+        if self._context.memory_limit is not None:
             self._backlog.tick()
-        if self._x.promises.open:
+        if self._context.promises.open:
             self._promise_cleaner.tick()
         if self._registers.queues:
             self._registers.tick()
@@ -331,10 +335,10 @@ class Coordinator:
         times = (
             self._rounds.wake_at,
             self._registers.wake_at if self._registers.queues else None,
-            self._promise_cleaner.look_at if self._x.promises.open else None,
+            self._promise_cleaner.look_at if self._context.promises.open else None,
             self._registers.late_accepts.wake_at,
             self._write_back.repairs.wake_at,
-            self._backlog.wake_at if self._x.memory_limit is not None else None,
+            self._backlog.wake_at if self._context.memory_limit is not None else None,
         )
         return min(filter(None, times), default=None)
 
@@ -343,14 +347,14 @@ class Coordinator:
 
         If the ring has changed, open rounds begin again: owners answer at one epoch only.
         """
-        x, known = self._x, self._x.routes.view
+        context, known = self._context, self._context.routes.view
         while self.flush():
             pass
-        x.routes.set_view(view)
+        context.routes.set_view(view)
         if known is not None and known.digest != view.digest:
             if known.removed and view.table_number == known.epoch:
-                x.routes.lost_ms = x.wall_ms
-            x.effects.sends.clear()  # they would be sent as if made for the new ring
+                context.routes.lost_ms = context.wall_ms
+            context.effects.sends.clear()  # they would be sent as if made for the new ring
             self._rounds.restart()
             self._registers.restart()
             self._write_back.repairs.ring_changed()
@@ -358,14 +362,14 @@ class Coordinator:
     def peer_up(self, node: NodeId, boot: BootId) -> None:
         """Add a peer that can be reached, in this boot."""
         self.flush()
-        self._x.routes.peer_up(node, boot)
+        self._context.routes.peer_up(node, boot)
         self.learn_boot(node, boot)
         self._rounds.peer_up(node)
 
     def peer_down(self, node: NodeId) -> None:
         """Remove a peer that can no longer be reached."""
         self.flush()
-        self._x.routes.peer_down(node)
+        self._context.routes.peer_down(node)
         self._reads.peer_down(node)
         self._writes.peer_down(node)
         self._write_back.repairs.forget(node)
@@ -376,14 +380,14 @@ class Coordinator:
 
     def learn_boot(self, node: NodeId, boot: BootId) -> None:
         """Learn a boot of a node: answers of its older boots no longer count."""
-        if self._x.routes.learn_boot(node, boot):
+        if self._context.routes.learn_boot(node, boot):
             self._rounds.void(node, boot)
 
     def set_warming(self, node: NodeId, bits: int) -> None:
         """Note which partitions a node, this one or a peer, is recovering, as a bitmap."""
         self.flush()
-        self._x.routes.set_warming(node, bits)
-        if node != self._x.settings.node_id:
+        self._context.routes.set_warming(node, bits)
+        if node != self._context.settings.node_id:
             self._writes.recovered(node)
 
     # ------------------------------------------------------------------ looking in
@@ -391,22 +395,22 @@ class Coordinator:
     @property
     def routes(self) -> Routes:
         """The reachable peers, their boots, and the partitions that they are recovering."""
-        return self._x.routes
+        return self._context.routes
 
     @property
     def view(self) -> RingView | None:
         """The current ring; None before there is one."""
-        return self._x.routes.view
+        return self._context.routes.view
 
     @property
     def pending(self) -> int:
         """Client requests that are not answered yet."""
-        return self._x.pending
+        return self._context.pending
 
     @property
     def serving(self) -> bool:
         """Whether a quorum of owners can be reached for every key."""
-        routes, view = self._x.routes, self._x.routes.view
+        routes, view = self._context.routes, self._context.routes.view
         if view is None:
             return False
         found = map(routes.route, sorted(set(routes.groups)))  # lazy: stops at the first failure
@@ -415,8 +419,8 @@ class Coordinator:
     @property
     def counters(self) -> Counters:
         """Events since the start."""
-        self._x.counters.outcomes_forgotten = self._reply_cache.forgotten
-        return self._x.counters
+        self._context.counters.outcomes_forgotten = self._reply_cache.forgotten
+        return self._context.counters
 
     @property
     def delayed(self) -> int:
@@ -427,7 +431,7 @@ class Coordinator:
         """Current quantities, by name."""
         return {
             "writes_waiting": len(self._backlog),
-            "requests_pending": self._x.pending,
+            "requests_pending": self._context.pending,
             "rounds_write": len(self._rounds.of(WriteRound)),
             "rounds_read": len(self._rounds.of(ReadRound)),
             "rounds_register": len(self._rounds.of(PaxosRound))

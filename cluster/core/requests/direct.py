@@ -20,6 +20,7 @@ and the same write for every node that has seen it.
 from collections.abc import Sequence
 from typing import Final
 
+from cluster.core.key_limits import REQUEST_KEYS_MAX
 from cluster.core.messages.operations import (
     DirectMissed,
     DirectRequest,
@@ -28,7 +29,7 @@ from cluster.core.messages.operations import (
     ReplicaReply,
     ReplicaWriteReply,
 )
-from cluster.core.replication.admission import REQUEST_KEYS_MAX, TTL_MS_MAX
+from cluster.core.replication.admission import TTL_MS_MAX
 from cluster.core.replication.context import CoordinatorContext
 from cluster.core.requests.replica import Replica
 from cluster.core.storage import record as rec
@@ -57,7 +58,7 @@ class DirectOwner:
     """Serves the clients of one node that use the direct path."""
 
     def __init__(self, context: CoordinatorContext, replica: Replica) -> None:
-        self._x: Final = context
+        self._context: Final = context
         self._replica: Final = replica
         self._age_max_ms: Final = min(AGE_MAX_MS, replica.age_max_ms)
 
@@ -77,7 +78,7 @@ class DirectOwner:
         if isinstance(message, DirectMissed):
             self.report_missed(message, same_ring=same_ring)
             return None
-        x, counters, replica = self._x, self._x.counters, self._replica
+        context, counters, replica = self._context, self._context.counters, self._replica
         refused = replica.refusal(same_ring=same_ring) or self._bad_keys(message.keys)
         reply: ReplicaReply | None
         if isinstance(message, DirectWrite):
@@ -89,22 +90,27 @@ class DirectOwner:
         if reply is not None:
             if reply.refused:
                 counters.direct_refused += 1
-            reply.boots = x.routes.boots_unlike(message.heard, x.settings.boot)
+            reply.boots = context.routes.boots_unlike(message.heard, context.settings.boot)
         return reply
 
     def _write(
         self, session_id: int, message: DirectWrite, refused: int
     ) -> ReplicaWriteReply | None:
-        x, replica, keys, records = self._x, self._replica, message.keys, message.records
+        context, replica, keys, records = (
+            self._context,
+            self._replica,
+            message.keys,
+            message.records,
+        )
         replica.counters.replica_writes += 1
-        if message.deadline <= x.now:
+        if message.deadline <= context.now:
             replica.counters.replica_expired += 1
             return None
         refused = refused or self._bad_records(session_id, keys, records)
         if not refused and replica.is_write_refused(keys):
             refused = FailureCode.WARMING
         if refused:
-            return ReplicaWriteReply(message.request_id, x.settings.boot, [], refused)
+            return ReplicaWriteReply(message.request_id, context.settings.boot, [], refused)
         return replica.write_checked(message.request_id, keys, records)
 
     def report_missed(self, message: DirectMissed, *, same_ring: bool) -> None:
@@ -112,20 +118,20 @@ class DirectOwner:
 
         Coordinators that own no copy ask for this, too.
         """
-        x = self._x
+        context = self._context
         if not same_ring or self._bad_keys(message.keys):
             return
-        for key, record in zip(message.keys, x.table.get_many(message.keys), strict=True):
+        for key, record in zip(message.keys, context.table.get_many(message.keys), strict=True):
             if record is not None:
-                owners = x.routes.of_key(key).owners
-                for node in set(message.nodes).intersection(owners) - {x.settings.node_id}:
-                    x.missed(node, [key], [record])
+                owners = context.routes.of_key(key).owners
+                for node in set(message.nodes).intersection(owners) - {context.settings.node_id}:
+                    context.missed(node, [key], [record])
 
     # ------------------------------------------------------------------ what is refused
 
     def _bad_keys(self, keys: Sequence[bytes]) -> int:
         """The `FailureCode` for invalid keys of a client, or 0."""
-        count, routes = len(keys), self._x.routes
+        count, routes = len(keys), self._context.routes
         if not 0 < count <= REQUEST_KEYS_MAX or (count > 1 and len(set(keys)) < count):
             return FailureCode.INVALID
         if not min(keys) or max(map(len, keys)) > KEY_BYTES_MAX:  # an empty key sorts first
@@ -137,15 +143,15 @@ class DirectOwner:
 
     def _bad_records(self, session_id: int, keys: Sequence[bytes], records: Sequence[bytes]) -> int:
         """The `FailureCode` for records of a client that may not be merged, or 0."""
-        x = self._x
+        context = self._context
         if len(records) != len(keys):
             return FailureCode.INVALID
         try:
-            lowest, highest = rec.check_many(records, x.settings.value_max)
+            lowest, highest = rec.check_many(records, context.settings.value_max)
         except CoreError:
             return FailureCode.INVALID
-        boot, wall_ms = client_boot_bytes(session_id), x.wall_ms
-        latest_ms = wall_ms + x.clock.offset_max_ms // 2
+        boot, wall_ms = client_boot_bytes(session_id), context.wall_ms
+        latest_ms = wall_ms + context.clock.offset_max_ms // 2
         for each in _stamps_of(records, lowest, highest):
             if each[READING_BYTES:] != boot or is_ballot(each):
                 return FailureCode.INVALID
@@ -158,18 +164,18 @@ class DirectOwner:
             longest_ms = latest_ms + TTL_MS_MAX
             if any(rec.expiry_of(record) > longest_ms for record in records):
                 return FailureCode.INVALID
-        x.clock.observe(hlc_of(highest), wall_ms)  # not too far ahead, as checked above
+        context.clock.observe(hlc_of(highest), wall_ms)  # not too far ahead, as checked above
         return self._no_room(keys, records)
 
     def _no_room(self, keys: Sequence[bytes], records: Sequence[bytes]) -> int:
         """`FULL` if client writes would have to wait for memory here, else 0."""
-        memory_limit = self._x.memory_limit
+        memory_limit = self._context.memory_limit
         if memory_limit is None or not memory_limit.evicts:
             return 0
         most = sum(map(len, keys)) + sum(map(len, records)) + RECORD_OVERHEAD_BYTES * len(keys)
         if (
             memory_limit.taken_bytes + most <= memory_limit.begins_max
-            or self._x.table.growth(keys, records) <= 0
+            or self._context.table.growth(keys, records) <= 0
         ):
             return 0
         return FailureCode.FULL
@@ -183,7 +189,7 @@ def _stamps_of(records: Sequence[bytes], lowest: bytes, highest: bytes) -> set[S
 
 
 def stamp_to_continue(
-    x: CoordinatorContext, session_id: int, tried: Sequence[Stamp]
+    context: CoordinatorContext, session_id: int, tried: Sequence[Stamp]
 ) -> Stamp | None:
     """The stamp with which to continue a write that its client has begun.
 
@@ -192,7 +198,7 @@ def stamp_to_continue(
     new stamp only if no owner can have taken those that its client has tried.
 
     Args:
-        x: the context of the coordinator that continues the write.
+        context: the context of the coordinator that continues the write.
         session_id: the client's session.
         tried: the stamps that the client has tried, latest last.
 
@@ -202,9 +208,9 @@ def stamp_to_continue(
     if not tried or boot_of(tried[-1]) != client_boot(session_id):
         return None
     reading = hlc_of(tried[-1])
-    ahead_ms = (reading >> COUNTER_BITS) - x.wall_ms
-    offset_max_ms = x.clock.offset_max_ms
+    ahead_ms = (reading >> COUNTER_BITS) - context.wall_ms
+    offset_max_ms = context.clock.offset_max_ms
     if not -BEGUN_MAX_MS <= ahead_ms <= offset_max_ms + offset_max_ms // 2:
         return None
-    x.clock.observe_client(reading, x.wall_ms)
+    context.clock.observe_client(reading, context.wall_ms)
     return tried[-1]

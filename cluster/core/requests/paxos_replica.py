@@ -32,14 +32,14 @@ class PaxosReplica:
             acceptor: the acceptor that this node's coordinator uses, too.
             replica: checks the records that other nodes send.
         """
-        self._x: Final = context
+        self._context: Final = context
         self._boot: Final = context.settings.boot
         self._acceptor: Final = acceptor
         self._replica: Final = replica
 
     def serve(self, message: RegisterRequest, *, same_ring: bool) -> RegisterReply | None:
         """Answer a prepare or an accept; None for the same reasons as in `Replica.write`."""
-        if message.deadline <= self._x.now:
+        if message.deadline <= self._context.now:
             self._replica.counters.replica_expired += 1
             return None
         if isinstance(message, RegisterAccept):
@@ -55,11 +55,11 @@ class PaxosReplica:
         )
         if refused:
             return RegisterAccepted(message.round_id, self._boot, [], refused)
-        if replica.is_write_refused(keys) or self._x.is_above_ceiling(records):
+        if replica.is_write_refused(keys) or self._context.is_above_ceiling(records):
             return None
         uncounted = replica.non_voting_in(keys)
         if uncounted and not replica.answers(keys):
-            self._x.table.apply_many(keys, records)
+            self._context.table.apply_many(keys, records)
             return RegisterAccepted(message.round_id, self._boot, [], warming=uncounted)
         higher = self._acceptor.accept_many(keys, records, message.ancestries)
         return RegisterAccepted(message.round_id, self._boot, higher, warming=uncounted)
@@ -86,16 +86,16 @@ class PaxosReplica:
                 else acceptor.promise_and_record(key)
             )
             if told is None:
-                self._x.counters.register_prepares_refused += 1
+                self._context.counters.register_prepares_refused += 1
                 reply.refused = 0 if reply.records else FailureCode.OVERLOADED
                 break
             promised, held = told
             is_known = version == (rec.version(held) if held else b"")
             if version and not held:  # compare with the retired register, if any
-                is_known = rec.stamp_of(version) == self._x.table.retired_registers.of(key)
+                is_known = rec.stamp_of(version) == self._context.table.retired_registers.of(key)
             ancestry = acceptor.ancestry_of(key, held)
             size += ITEM_BYTES + len(ancestry) + (0 if is_known else len(held))
-            if size > self._x.settings.reply_bytes_max and reply.records:
+            if size > self._context.settings.reply_bytes_max and reply.records:
                 break
             reply.promised.append(promised)
             reply.records.append(None if is_known else held)

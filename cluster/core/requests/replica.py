@@ -70,7 +70,7 @@ class Replica:
         *,
         tombstone_ttl_ms: int = TOMBSTONE_TTL_MS_DEFAULT,
     ) -> None:
-        self._x: Final = context
+        self._context: Final = context
         self._voting: Final = voting
         self._boot: Final = context.settings.boot
         self.age_max_ms: Final = tombstone_ttl_ms // 2
@@ -95,7 +95,7 @@ class Replica:
         """
         counters = self.counters
         counters.replica_writes += 1
-        if message.deadline <= self._x.now:
+        if message.deadline <= self._context.now:
             counters.replica_expired += 1
             return None
         refused = self.refusal(same_ring=same_ring) or self.bad(
@@ -120,7 +120,7 @@ class Replica:
         if refused:
             return ReplicaWriteReply(message.round_id, self._boot, [], refused)
         if message.left_out:
-            self._x.left_out.note(message.left_out, self._x.now)
+            self._context.left_out.note(message.left_out, self._context.now)
         higher = self._merge(keys, records, message.origin, may_reread=message.may_reread)
         if len(keys) < len(message.keys):
             higher = [(fresh[at], newer) for at, newer in higher]
@@ -134,9 +134,9 @@ class Replica:
         with the other copies before any purge. Older releases also replay records that a
         coordinator without a copy once wrote, however old they are.
         """
-        view = self._x.routes.view
+        view = self._context.routes.view
         assert view is not None, "nobody has the same ring as a node without one"
-        oldest = max(0, self._x.wall_ms - self.age_max_ms) << COUNTER_BITS
+        oldest = max(0, self._context.wall_ms - self.age_max_ms) << COUNTER_BITS
         return [
             at
             for at, (key, record) in enumerate(zip(keys, records, strict=True))
@@ -166,15 +166,15 @@ class Replica:
             The positions that something higher blocks, each with its stamp; without records that
             were held before, if a client waits for the answer.
         """
-        x, counters = self._x, self.counters
+        context, counters = self._context, self.counters
         if origin != Origin.CLIENT:
-            x.registers.check_replaced(keys, records)
-        higher = x.promises.apply(keys, records, origin)
-        if higher and origin != Origin.CLIENT and isinstance(x.table, EvictingTable):
-            x.table.queue_markers(keys, records, higher)
+            context.registers.check_replaced(keys, records)
+        higher = context.promises.apply(keys, records, origin)
+        if higher and origin != Origin.CLIENT and isinstance(context.table, EvictingTable):
+            context.table.queue_markers(keys, records, higher)
         counters.replica_records_merged += len(keys) - len(higher)
         counters.replica_records_behind += len(higher)
-        return x.table.overwritten.refused_among(
+        return context.table.overwritten.refused_among(
             keys, records, higher, origin, may_reread=may_reread
         )
 
@@ -203,17 +203,21 @@ class Replica:
         check_many(records)
         for key in keys:
             check_key(key)
-        if records and self._x.clock.observe(highest_reading(records), self._x.wall_ms) is not None:
+        if (
+            records
+            and self._context.clock.observe(highest_reading(records), self._context.wall_ms)
+            is not None
+        ):
             self.counters.replica_refused_skewed += 1
             raise InvalidRecordError("a stamp too far ahead of this node's clock")
-        memory_limit, table = self._x.memory_limit, self._x.table
+        memory_limit, table = self._context.memory_limit, self._context.table
         if memory_limit is not None and not memory_limit.has_room_for(keys, records, Origin.REPAIR):
             self.counters.replica_refused_full += 1
             for key, record in zip(keys, records, strict=True):
                 if table.growth([key], [record]) <= 0:
                     table.apply(key, record)
-            raise NoRoomError(f"{self._x.settings.node_id} {memory_limit.why_full()}")
-        self._x.registers.check_replaced(keys, records)
+            raise NoRoomError(f"{self._context.settings.node_id} {memory_limit.why_full()}")
+        self._context.registers.check_replaced(keys, records)
         held = table.get_many(keys)
         lost = table.apply_many(keys, records)
         if isinstance(table, EvictingTable):
@@ -259,9 +263,9 @@ class Replica:
         Returns:
             The reply; None if the deadline has passed.
         """
-        x, counters = self._x, self.counters
+        context, counters = self._context, self.counters
         counters.replica_reads += 1
-        if deadline <= x.now:
+        if deadline <= context.now:
             counters.replica_expired += 1
             return None
         uncounted = 0 if refused else self.non_voting_in(keys)
@@ -271,8 +275,10 @@ class Replica:
         if refused:
             return ReplicaReadReply(round_id, self._boot, 0, [], [], refused, after)
         covered, indices, records = self._unlike(keys, versions)
-        promised = x.promises.with_open_promise(keys[:covered]) if x.promises.open else []
-        left_out = x.left_out.told(x.now)
+        promised = (
+            context.promises.with_open_promise(keys[:covered]) if context.promises.open else []
+        )
+        left_out = context.left_out.told(context.now)
         return ReplicaReadReply(
             round_id, self._boot, covered, indices, records, 0, after, [], promised, uncounted,
             left_out,
@@ -286,7 +292,7 @@ class Replica:
         Returns:
             The number of keys that were compared, then the positions and the records that differ.
         """
-        held, bytes_max = self._x.table.get_many(keys), self._x.settings.reply_bytes_max
+        held, bytes_max = self._context.table.get_many(keys), self._context.settings.reply_bytes_max
         if not versions:  # then all differ, and usually all are held
             there = list(filter(None, held))
             size = sum(map(len, there)) + ITEM_BYTES * len(there)
@@ -315,12 +321,12 @@ class Replica:
             seen: version that the asking node holds; empty if it holds none, None if it is no
                 owner.
         """
-        table = self._x.table
+        table = self._context.table
         if seen == b"" or not isinstance(table, EvictingTable):
             return None
         if seen is None:
             return table.watermarks.marker_for(key) or None
-        return table.implied_marker(key, seen, self._x.clock.last >> COUNTER_BITS)
+        return table.implied_marker(key, seen, self._context.clock.last >> COUNTER_BITS)
 
     def non_voting_in(self, keys: Sequence[bytes]) -> int:
         """Where answers about these keys do not count: a set of `Uncounted`, usually empty."""
@@ -346,7 +352,7 @@ class Replica:
 
         Only nodes with the same ring agree on what this node owns.
         """
-        if same_ring and self._x.routes.view is not None:
+        if same_ring and self._context.routes.view is not None:
             return 0
         self.counters.replica_refused_not_owner += 1
         return FailureCode.NOT_OWNER
@@ -370,12 +376,12 @@ class Replica:
             return 0
         is_mixed = is_ballot(highest) and not is_ballot(lowest)
         reading = highest_reading(records if is_mixed else (highest,))
-        if self._x.clock.observe(reading, self._x.wall_ms) is not None:
+        if self._context.clock.observe(reading, self._context.wall_ms) is not None:
             self.counters.replica_refused_skewed += 1
             return FailureCode.CLOCK_SKEW
         # A client's write is no older than its deadline allows. The age of a record that an owner
         # holds now does not matter: its copy was compared before any owner purged.
-        oldest = max(0, self._x.wall_ms - self.age_max_ms) << COUNTER_BITS
+        oldest = max(0, self._context.wall_ms - self.age_max_ms) << COUNTER_BITS
         if origin == Origin.CLIENT and hlc_of(lowest) < oldest:
             self.counters.replica_refused_too_old += 1
             return FailureCode.TOO_OLD
@@ -386,14 +392,20 @@ class Replica:
         if not all(len(each) == STAMP_BYTES and is_ballot(each) for each in ballots):
             self.counters.replica_refused_invalid += 1
             return FailureCode.INVALID
-        if ballots and self._x.clock.observe(highest_reading(ballots), self._x.wall_ms) is not None:
+        if (
+            ballots
+            and self._context.clock.observe(highest_reading(ballots), self._context.wall_ms)
+            is not None
+        ):
             self.counters.replica_refused_skewed += 1
             return FailureCode.CLOCK_SKEW
         return 0
 
     def no_room(self, keys: Sequence[bytes], records: Sequence[bytes], origin: int) -> int:
         """`FULL` if there is no memory for these records, else 0."""
-        if self._x.memory_limit is None or self._x.memory_limit.has_room_for(keys, records, origin):
+        if self._context.memory_limit is None or self._context.memory_limit.has_room_for(
+            keys, records, origin
+        ):
             return 0
         self.counters.replica_refused_full += 1
         return FailureCode.FULL

@@ -14,19 +14,19 @@ from cluster.core.storage.clock import is_ballot
 from cluster.core.values import Level
 
 
-def touch_registers(x: CoordinatorContext, request: PendingRequest) -> bool:
+def touch_registers(context: CoordinatorContext, request: PendingRequest) -> bool:
     """Touch the keys as registers if all local copies are registers; returns False otherwise."""
-    copies = [x.table.get(key) for key in request.keys]
+    copies = [context.table.get(key) for key in request.keys]
     if not all(copy is not None and is_ballot(copy) for copy in copies):
         return False
     request.writing, request.records = True, [None] * len(copies)
     for index in range(len(copies)):
-        x.registers.continue_as_register(request, index)
+        context.registers.continue_as_register(request, index)
     return True
 
 
 def write_expiries(
-    x: CoordinatorContext, writes: WriteCoordinator, request: PendingRequest
+    context: CoordinatorContext, writes: WriteCoordinator, request: PendingRequest
 ) -> bool:
     """Write the records that were read with their new expiry; False: there is nothing to write."""
     request.writing = True
@@ -35,10 +35,10 @@ def write_expiries(
     for index, record in enumerate(request.records):
         if record is None or (request.failures is not None and index in request.failures):
             continue
-        if not rec.is_visible(record, x.wall_ms):
+        if not rec.is_visible(record, context.wall_ms):
             continue
         if is_ballot(record):
-            x.registers.continue_as_register(request, index)
+            context.registers.continue_as_register(request, index)
             continue
         after = ending(record, request.expiry_ms)
         if after is not record or request.level == Level.ALL:  # else enough owners have it
@@ -46,7 +46,7 @@ def write_expiries(
             written[index] = rec.stamp_of(after)
     request.restamped = written
     groups: dict[int, list[int]] = {}
-    for group, members in x.routes.groups_of(request.keys).items():
+    for group, members in context.routes.groups_of(request.keys).items():
         present = [index for index in members if index in written]
         if present:
             groups[group] = present

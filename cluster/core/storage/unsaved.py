@@ -2,7 +2,7 @@
 
 Only keys are listed: when the journal gets to a key, it saves what the table holds then. So a key
 that was written a thousand times in between is saved once, and a slow disk costs memory for keys
-only. Above `KEYS_MAX` of them, whole partitions are noted instead.
+only. Above `NOTED_KEYS_MAX` of them, whole partitions are noted instead.
 
 **Each saved state is that of the key at this moment**: its record, or that it has none. So if the
 saved states are read in order, and the last one of each key wins, the result is the table as it
@@ -20,7 +20,7 @@ import attrs
 
 from cluster.core.values import Stamp, partition_of, partition_shift
 
-KEYS_MAX: Final = 1 << 17
+NOTED_KEYS_MAX: Final = 1 << 17
 """Most keys that are noted one by one; growing a larger dict would hold up the event loop."""
 
 PORTION_KEYS: Final = 500
@@ -91,9 +91,11 @@ class Unsaved:
 
     def note(self, keys: Sequence[bytes]) -> None:
         """Note that the states of these keys may have changed."""
-        if len(keys) == 1 and len(self._keys) < KEYS_MAX:  # most often, and three times as fast
+        if (
+            len(keys) == 1 and len(self._keys) < NOTED_KEYS_MAX
+        ):  # most often, and three times as fast
             self._keys[keys[0]] = None
-        elif len(self._keys) < KEYS_MAX:
+        elif len(self._keys) < NOTED_KEYS_MAX:
             self._keys.update(dict.fromkeys(keys))
         else:
             shift = self._shift
@@ -136,7 +138,7 @@ class Unsaved:
         keys, partitions = self._taken_keys, self._taken_partitions
         self.saved()
         self.note_partitions(partitions)
-        if len(keys) + len(self._keys) <= KEYS_MAX:
+        if len(keys) + len(self._keys) <= NOTED_KEYS_MAX:
             self._keys.update(keys)
         else:
             self.note_partitions(partition_of(key, self._shift) for key in keys)

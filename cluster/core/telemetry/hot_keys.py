@@ -19,7 +19,7 @@ EVERY: Final = 32
 """On average, one frame in this many is noted."""
 USES_MAX: Final = 4_096
 """Uses of keys that are kept."""
-KEYS_MAX: Final = 16
+SAMPLED_KEYS_MAX: Final = 16
 """Most keys noted of one request: of a batch, some at equal distances."""
 AGE_MAX_S: Final = 600.0
 """Older uses do not count."""
@@ -78,7 +78,7 @@ class HotKeys:
             owners: how many nodes its client has sent it to.
             is_write: whether it may change its keys.
         """
-        step = -(-len(keys) // KEYS_MAX) or 1
+        step = -(-len(keys) // SAMPLED_KEYS_MAX) or 1
         noted = keys[(self._state >> 16) % step :: step]
         uses = EVERY * len(keys) / (max(1, len(noted)) * max(1, owners))
         self._uses.extend(_Use(now, key, uses, is_write) for key in noted)

@@ -16,7 +16,7 @@ KEPT_MAX: Final = 20
 """Requests kept of each minute."""
 MINUTES: Final = 10
 MINUTE_MS: Final = 60_000
-KEYS_MAX: Final = 3
+KEPT_KEYS_MAX: Final = 3
 """Keys kept of each request."""
 
 

@@ -93,8 +93,8 @@ class Recovery:
     def __init__(
         self, voting: VotingCopies, coordinator: Coordinator, journal: JournalLedger | None = None
     ) -> None:
-        self._x: Final = coordinator.context
-        settings, table = self._x.settings, self._x.table
+        self._context: Final = coordinator.context
+        settings, table = self._context.settings, self._context.table
         self._table: Final = table
         self._voting: Final = voting
         self._coordinator: Final = coordinator
@@ -150,7 +150,7 @@ class Recovery:
         """Adopt a ring, and drop the copies that this node is not to hold in it."""
         is_new = view.epoch != self._epoch
         self._epoch, self._target = view.epoch, view.epoch if view.is_changing else 0
-        boot, node = self._x.settings.boot, self._x.settings.node_id
+        boot, node = self._context.settings.boot, self._context.settings.node_id
         was_founder, self._is_founder = self._is_founder, founding.get(node) == boot
         dropped = self._voting.enter_ring(view, boot, founding, confirmed=confirmed)
         astray: list[tuple[bytes, bytes]] = []
@@ -231,7 +231,7 @@ class Recovery:
         It had bootstrapped again by mistake. Registers are left out: there, they started from an
         empty key.
         """
-        own = self._x.settings.node_id
+        own = self._context.settings.node_id
         for key, record in astray:
             if is_ballot(record):
                 continue
@@ -239,7 +239,7 @@ class Recovery:
                 if node == own:
                     self._table.apply(key, record)
                 else:
-                    self._x.missed(node, (key,), (record,))
+                    self._context.missed(node, (key,), (record,))
 
     def wanted(self) -> tuple[list[int], list[int], list[int]]:
         """Return the partitions to pull.
@@ -292,7 +292,11 @@ class Recovery:
             self.counters.transfer_records_invalid += 1
             return str(error)
         stamps = [*page.records, *(each for _, each in ballots), *marks]
-        if stamps and self._x.clock.observe(highest_reading(stamps), self._x.wall_ms) is not None:
+        if (
+            stamps
+            and self._context.clock.observe(highest_reading(stamps), self._context.wall_ms)
+            is not None
+        ):
             self.counters.transfer_records_skewed += 1
             return "a record is stamped further ahead of the own clock than --clock-offset-max"
         lost = self._table.apply_many(page.keys, page.records)
@@ -321,7 +325,7 @@ class Recovery:
     @property
     def is_idle(self) -> bool:
         """Whether no client would have to wait for a merge."""
-        return self._x.is_idle
+        return self._context.is_idle
 
     def sums(self, roots: Sequence[tuple[int, int]]) -> list[tuple[int, bytes]]:
         """Return the digests of the sixteenths of partitions whose digests were just looked up."""
@@ -412,7 +416,7 @@ class Recovery:
             disk.copies.sync(partition)
         ceiling = max(each.disk.ceiling for each in present.values())
         if how is VotingRule.LOSS:
-            self._x.clock.advance_to(ceiling)
+            self._context.clock.advance_to(ceiling)
             self._note_loss(partition, [*present.values()])
             disk.note_loss(partition)
         if how in {VotingRule.EVERYONE, VotingRule.LOSS} and (self._is_journalled or ceiling):
@@ -422,7 +426,9 @@ class Recovery:
     def _note_loss(self, partition: int, present: Sequence[PresentOwner]) -> None:
         assert self._view is not None, "partitions are of a ring"
         from_ms = doubt_since_ms(present, len(self._view.table.rows[partition]))
-        loss = PossibleLoss(1, min(from_ms, self._x.wall_ms), max(from_ms, self._x.wall_ms))
+        loss = PossibleLoss(
+            1, min(from_ms, self._context.wall_ms), max(from_ms, self._context.wall_ms)
+        )
         self.loss = loss if self.loss is None else self.loss + loss
 
     def _refuse_earlier_ballots(self, partition: int) -> None:
@@ -431,7 +437,7 @@ class Recovery:
         A majority of its acceptors has forgotten its promises, but not its records. A proposal that
         was prepared before might otherwise be accepted after another one that it does not know.
         """
-        now = ballot(self._x.clock.read(self._x.wall_ms), 0)
+        now = ballot(self._context.clock.read(self._context.wall_ms), 0)
         self._coordinator.acceptor.recover((), ((partition, now),))
 
     def _tell_routes(self) -> None:
@@ -465,7 +471,7 @@ class Recovery:
         """Make a page. It ends before the first loaded copy that may not be given yet."""
         source, disk, asked = self._source, self.disk, message.partitions
         if disk is None or not same_ring or not asked:
-            return source.answer(message, same_ring=same_ring, is_idle=self._x.is_idle)
+            return source.answer(message, same_ring=same_ring, is_idle=self._context.is_idle)
         if not disk.may_give(asked):
             return source.refuse(message, FailureCode.WARMING)
         if disk.copies.loaded:
@@ -476,7 +482,7 @@ class Recovery:
                 return source.withhold(message, held_back)
             given = list(takewhile(lambda each: not disk.is_held_back(each), asked))
             message = attrs.evolve(message, partitions=given, roots=message.roots[: len(given)])
-        page = source.answer(message, same_ring=same_ring, is_idle=self._x.is_idle)
+        page = source.answer(message, same_ring=same_ring, is_idle=self._context.is_idle)
         copies = [disk.copies.state_of(each).as_row() for each in asked[: page.done + 1]]
         return page if page.refused else attrs.evolve(page, copies=copies, disk=[disk.report()])
 
@@ -574,7 +580,7 @@ class Recovery:
 
     def due(self) -> list[tuple[NodeId, WarmBits]]:
         """Return the announcements to send now, each with its peer."""
-        found = self._announcements.due(self._x.now)
+        found = self._announcements.due(self._context.now)
         self.counters.warm_bits_told += len(found)
         return found
 

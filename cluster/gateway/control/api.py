@@ -236,8 +236,8 @@ class ControlApi:
             **self.channels.topics,
         }
         if self._faults is not None:
-            face = FaultsTopic(self._node.node_id, self._faults, self._system, self.learn)
-            topics[FAULTS] = (face.answer,)
+            fault_topic = FaultsTopic(self._node.node_id, self._faults, self._system, self.learn)
+            topics[FAULTS] = (fault_topic.answer,)
         return topics
 
     async def readiness(self, timeout_s: float) -> str:

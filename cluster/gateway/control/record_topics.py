@@ -10,8 +10,9 @@ import attrs
 import trio
 
 from actors import Request
+from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.storage import record as records
-from cluster.core.values import LISTED_KEYS_MAX, Stamp, partition_of, partition_shift
+from cluster.core.values import Stamp, partition_of, partition_shift
 from cluster.errors import InvalidValue
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import (

@@ -21,7 +21,8 @@ from cluster.client.control.key_listing import list_page
 from cluster.client.control.owner_poll import OwnerPoll
 from cluster.client.values import Packed
 from cluster.core.identity.identity import Scope
-from cluster.core.values import LISTED_KEYS_MAX, CoreError, check_key
+from cluster.core.key_limits import LISTED_KEYS_MAX
+from cluster.core.values import CoreError, check_key
 from cluster.errors import (
     BatchError,
     ClusterError,

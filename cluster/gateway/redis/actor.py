@@ -79,7 +79,7 @@ class _Stranger:
     since: float
 
 
-class RespFace(Behaviour[Any]):
+class RedisActor(Behaviour[Any]):
     """Serves clients of Redis.
 
     It accepts the replies to `local`, `Drain` and `GetClients`.

@@ -20,6 +20,7 @@ from typing import Any, Final, TypeAlias
 import attrs
 import trio
 
+from cluster.core.key_limits import PIPELINE_KEYS_MAX
 from cluster.core.redis.answers import OK, Answer, Problem, bytes_in
 from cluster.core.redis.calls import TOO_MUCH, Call, body_of_calls, condition_of, execute
 from cluster.core.redis.cell import KeyCell, cell_of
@@ -32,8 +33,6 @@ from cluster.gateway.redis.local_requests import LEFT_OUT, LocalCall
 from cluster.gateway.redis.store import RecordStore, problem_of
 
 BATCH_COMMANDS_MAX: Final = 64
-BATCH_KEYS_MAX: Final = 128
-"""Most commands of a pipeline that are executed at the same time, and most of their keys."""
 
 KEYS_AT_ONCE: Final = 500
 """Most keys of a command that are asked for at the same time, so that others have their turn."""
@@ -168,7 +167,7 @@ class CommandBatch:
         size_bytes = self._size_bytes + sum(map(len, words))
         if self._jobs and (
             len(self._jobs) >= BATCH_COMMANDS_MAX
-            or len(self._steps) + len(words) > BATCH_KEYS_MAX
+            or len(self._steps) + len(words) > PIPELINE_KEYS_MAX
             or size_bytes > self._value_max
         ):
             return False

@@ -116,7 +116,7 @@ class RespClient:
         """Whether it has authenticated by a password, see `stay`."""
         return self._shown is not None
 
-    async def stay(self) -> None:
+    async def reauthenticate(self) -> None:
         """Check the password again if the token verifier's answer about it has expired.
 
         Clients of Redis authenticate only when they connect.

@@ -13,6 +13,7 @@ from typing import Final
 import trio
 
 from cluster.core.identity.identity import Scope
+from cluster.core.key_limits import PIPELINE_KEYS_MAX
 from cluster.core.redis.answers import (
     OK,
     RESP2,
@@ -33,7 +34,6 @@ from cluster.errors import ClusterError, Forbidden, Unauthorized
 from cluster.gateway.access.permissions import Keys, Permission
 from cluster.gateway.control.channels import ChannelListener
 from cluster.gateway.redis.batches import (
-    BATCH_KEYS_MAX,
     GET_CALLS,
     LARGE_BYTES,
     AnswerRoom,
@@ -112,7 +112,7 @@ class RespConnection:
         stream: SendingStream,
         start: Callable[[], object],
     ) -> None:
-        self._x: Final = services
+        self._services: Final = services
         self._client: Final = client
         self._stream: Final = stream
         self._start: Callable[[], object] | None = start
@@ -143,9 +143,9 @@ class RespConnection:
 
     async def answer(self, requests: Sequence[Sequence[bytes]]) -> None:
         """Execute commands that have arrived together, and send the answers."""
-        self._x.reports.commands += len(requests)
+        self._services.reports.commands += len(requests)
         if self._client.has_password:
-            await self._client.stay()
+            await self._client.reauthenticate()
         is_free, prefix = self._is_free(), prefix_of(self._client.database)
         if is_free and (
             await self._is_done_alone(requests[0])
@@ -197,16 +197,16 @@ class RespConnection:
         command = _SPELLED.get(words[0])
         if command is None or command.join is not Join.ONE or not command.takes(len(words)):
             return False
-        x, key = self._x, prefix_of(self._client.database) + words[1]
+        services, key = self._services, prefix_of(self._client.database) + words[1]
         if not command.is_write:
-            begun = x.store.begin_read((key,))
+            begun = services.store.begin_read((key,))
         elif (
             command.word == b"set"
             and len(words) == _PLAIN_SET
-            and len(words[2]) <= x.value_max
-            and not x.store.is_contended(key)
+            and len(words[2]) <= services.value_max
+            and not services.store.is_contended(key)
         ):
-            begun = x.store.begin_write({key: _BYTES + words[2]}, 0)
+            begun = services.store.begin_write({key: _BYTES + words[2]}, 0)
         else:
             return False
         (outcome,) = (ELSEWHERE,) if begun is None else begun.outcomes or await begun.wait()
@@ -216,10 +216,12 @@ class RespConnection:
         if isinstance(outcome, ClusterError):
             answer = problem_of(outcome)
         elif not command.is_write:
-            cell = cell_of(outcome, x.wall_ms(), x.value_max, next(x.store.seeds))
+            cell = cell_of(
+                outcome, services.wall_ms(), services.value_max, next(services.store.seeds)
+            )
             (answer,) = execute([[command.word, *words[2:]]], cell).answers
         if (size_bytes := bytes_in(answer)) >= LARGE_BYTES:
-            if not x.access_control.kept.has_room(self._party, size_bytes):
+            if not services.access_control.kept.has_room(self._party, size_bytes):
                 return False  # the batch reads it again once there is room
             await self._tell_kept([answer], size_bytes)
         elif isinstance(answer, list | dict | frozenset):
@@ -235,16 +237,16 @@ class RespConnection:
         Returns False for all others, if the answers are large, and if this node cannot read all
         keys now. Then no command is answered.
         """
-        if not 0 < len(requests) <= BATCH_KEYS_MAX:
+        if not 0 < len(requests) <= PIPELINE_KEYS_MAX:
             return False
         for words in requests:
             if len(words) != _PLAIN_GET or words[0] not in _GETS:
                 return False
-        x, prefix = self._x, prefix_of(self._client.database)
+        services, prefix = self._services, prefix_of(self._client.database)
         keys = [prefix + words[1] for words in requests]
         if len(set(keys)) < len(keys):  # a request has each key once
             return False
-        begun = x.store.begin_read(keys)
+        begun = services.store.begin_read(keys)
         records = () if begun is None else begun.outcomes or await begun.wait()
         if (
             not records
@@ -256,7 +258,9 @@ class RespConnection:
             if is_simple(record):
                 answers.append(record and record[HEADER_BYTES:])
             elif type(record) is bytes:
-                answers += execute(GET_CALLS, cell_of(record, x.wall_ms(), x.value_max)).answers
+                answers += execute(
+                    GET_CALLS, cell_of(record, services.wall_ms(), services.value_max)
+                ).answers
             else:
                 return False
         protocol = self._client.protocol
@@ -282,7 +286,7 @@ class RespConnection:
         await self._flush()
         own = self._own.get(command.name)
         if own is None:
-            await self._tell_made(await self._handle(command.name, words[1:], self._x))
+            await self._tell_made(await self._handle(command.name, words[1:], self._services))
             return
         answer = await own(words)
         if answer is not SAID:
@@ -320,7 +324,9 @@ class RespConnection:
     # ------------------------------------------------------------------ answers
 
     def _new_batch(self, *, room: AnswerRoom | None = None) -> CommandBatch:
-        return CommandBatch(self._x.store, self._x.value_max, self._x.wall_ms, room=room)
+        return CommandBatch(
+            self._services.store, self._services.value_max, self._services.wall_ms, room=room
+        )
 
     def _say(self, answer: Answer) -> None:
         data = encoded(answer, self._client.protocol)
@@ -340,7 +346,7 @@ class RespConnection:
                 self._out += [encoded(answer, protocol) for answer in answers]
                 self._out_bytes += size_bytes
                 return
-            if self._x.access_control.kept.has_room(self._party, size_bytes):
+            if self._services.access_control.kept.has_room(self._party, size_bytes):
                 await self._tell_kept(answers, size_bytes)
                 return
         del answers
@@ -354,7 +360,7 @@ class RespConnection:
         Raises:
             trio.BrokenResourceError: the client takes them slowly, and others need the room.
         """
-        kept = self._x.access_control.kept
+        kept = self._services.access_control.kept
         async with kept.keeping(self._party, min(size_bytes, self._queued_bytes_max)) as keeping:
             if isinstance(answers, CommandBatch):
                 answers = await answers.run() or ()
@@ -373,7 +379,7 @@ class RespConnection:
         """
         with (
             trio.CancelScope() as scope,
-            self._x.access_control.kept.making(self._party, scope) as keep,
+            self._services.access_control.kept.making(self._party, scope) as keep,
         ):
             yield keep
         if scope.cancelled_caught:
@@ -459,7 +465,7 @@ class RespConnection:
     def close(self) -> None:
         """End the client's subscriptions, its transaction and its watch."""
         self._transaction.reset()
-        self._x.publisher.channels.forget(self._listener)
+        self._services.publisher.channels.forget(self._listener)
 
     # ------------------------------------------------------------------ channels
 
@@ -468,12 +474,14 @@ class RespConnection:
         if self._start is not None:
             self._start()
             self._start = None
-        await self._x.publisher.prepare_to_listen()
+        await self._services.publisher.prepare_to_listen()
         for name in words[1:]:
             if len(self._listener) >= CHANNELS_MAX:
                 return Problem(f"ERR a client listens to at most {CHANNELS_MAX} channels here")
             try:
-                self._x.publisher.channels.listen(self._listener, name, is_pattern=is_pattern)
+                self._services.publisher.channels.listen(
+                    self._listener, name, is_pattern=is_pattern
+                )
             except CommandError as error:
                 return Problem(error)
             self._say(Push([words[0].lower(), name, len(self._listener)]))
@@ -486,7 +494,7 @@ class RespConnection:
         self._say_messages()
         for name in names:
             if name is not None:
-                self._x.publisher.channels.leave(self._listener, name, is_pattern=is_pattern)
+                self._services.publisher.channels.leave(self._listener, name, is_pattern=is_pattern)
             self._say(Push([words[0].lower(), name, len(self._listener)]))
         return SAID
 
@@ -535,13 +543,15 @@ class RespConnection:
         if command.name in _CHANNELS:
             permission = _WRITES if command.name == "publish" else _READS
             names = words[1:2] if command.name == "publish" else words[1:]
-            self._x.access_control.check(client.principal, command.name.upper(), permission, names)
+            self._services.access_control.check(
+                client.principal, command.name.upper(), permission, names
+            )
         elif command.name == "pubsub":
             counted = words[2:] if words[1].upper() == b"NUMSUB" else ()
-            self._x.access_control.check(client.principal, "PUBSUB", _READS, counted)
+            self._services.access_control.check(client.principal, "PUBSUB", _READS, counted)
         elif command.name == "watch":  # the answer to EXEC reveals whether the keys have changed
             watched = [prefix_of(client.database) + key for key in words[1:]]
-            self._x.access_control.check(client.principal, "WATCH", _READS, watched)
+            self._services.access_control.check(client.principal, "WATCH", _READS, watched)
         if not (command.is_write or "readonly" in command.flags):
             return
         keys = command.keys_of(words)
@@ -552,7 +562,9 @@ class RespConnection:
         elif command.is_write and (not keys or replaces(command.word, words[2:])):
             permission = _WRITES
         keys = [prefix_of(client.database) + key for key in keys]
-        self._x.access_control.check(client.principal, command.name.upper(), permission, keys)
+        self._services.access_control.check(
+            client.principal, command.name.upper(), permission, keys
+        )
 
 
 def unknown(words: Sequence[bytes]) -> Problem:

@@ -102,10 +102,10 @@ async def _select(_: Services, client: RespClient, arguments: Sequence[bytes]) -
     return OK
 
 
-async def _auth(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+async def _auth(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     if len(arguments) > 2:  # noqa: PLR2004 - a user and a password
         raise CommandError(SYNTAX)
-    if len(arguments) == 1 and x.access_control.authority.is_open:
+    if len(arguments) == 1 and services.access_control.authority.is_open:
         raise CommandError(
             "ERR AUTH <password> called without any password configured for the default user. Are "
             "you sure your configuration is correct?"
@@ -152,20 +152,22 @@ async def _hello(_: Services, client: RespClient, arguments: Sequence[bytes]) ->
     }
 
 
-async def _client(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+async def _client(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     word, *rest = arguments
     what = word.lower().decode("latin-1")
     if what == "list":
-        return await _client_list(x, client, rest)
+        return await _client_list(services, client, rest)
     count, function = _CLIENT.get(what, (0, None))
     if function is None or len(rest) != count:
         return wrong_subcommand("client", word, _CLIENT)
     return function(client, rest)
 
 
-async def _client_list(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+async def _client_list(
+    services: Services, client: RespClient, arguments: Sequence[bytes]
+) -> Answer:
     """The clients of this node; without the scope `admin`, those of the same identity."""
-    clients = [*dict.fromkeys([*x.reports.listed(), client])]
+    clients = [*dict.fromkeys([*services.reports.listed(), client])]
     if client.principal is None or not client.principal.may((Scope.ADMIN,)):
         clients = (
             [each for each in clients if each.user == client.user] if client.user else [client]
@@ -230,7 +232,7 @@ def _shown(word: bytes) -> str:
 # ---------------------------------------------------------------------- all keys
 
 
-async def _scan(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+async def _scan(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     cursor, *options = arguments
     if not cursor.isdigit() or len(cursor) > CURSOR_DIGITS_MAX:
         raise CommandError("ERR invalid cursor")
@@ -242,38 +244,38 @@ async def _scan(x: Services, client: RespClient, arguments: Sequence[bytes]) -> 
     count = integer(given.get(b"COUNT", b"%d" % SCAN_COUNT))
     if count < 1:
         raise CommandError(SYNTAX)
-    page = await x.keyspace.page(client.database, client.identity, int(cursor), count)
+    page = await services.keyspace.page(client.database, client.identity, int(cursor), count)
     keys = await matching(page.keys, given.get(b"MATCH", b"*"))
     if b"TYPE" in given:
-        keys = await x.keyspace.of_type(client.database, keys, given[b"TYPE"].lower())
+        keys = await services.keyspace.of_type(client.database, keys, given[b"TYPE"].lower())
     return [b"%d" % page.after, list[Answer](keys)]
 
 
-async def _keys(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+async def _keys(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     found = Written()
-    async for keys in x.keyspace.pages(client.database, client.identity):
+    async for keys in services.keyspace.pages(client.database, client.identity):
         found.add(await matching(keys, arguments[0]))
     return found
 
 
-async def _randomkey(x: Services, client: RespClient, _: Sequence[bytes]) -> Answer:
-    return await x.keyspace.any_key(client.database, client.identity)
+async def _randomkey(services: Services, client: RespClient, _: Sequence[bytes]) -> Answer:
+    return await services.keyspace.any_key(client.database, client.identity)
 
 
-async def _dbsize(x: Services, client: RespClient, _: Sequence[bytes]) -> Answer:
-    pages = x.keyspace.pages(client.database, client.identity)
+async def _dbsize(services: Services, client: RespClient, _: Sequence[bytes]) -> Answer:
+    pages = services.keyspace.pages(client.database, client.identity)
     return sum([len(keys) async for keys in pages])
 
 
-async def _flushdb(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+async def _flushdb(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     _check_flush(arguments)
-    await x.keyspace.flush(client.database, client.identity)
+    await services.keyspace.flush(client.database, client.identity)
     return OK
 
 
-async def _flushall(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+async def _flushall(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     _check_flush(arguments)
-    await x.keyspace.flush(None, client.identity)
+    await services.keyspace.flush(None, client.identity)
     return OK
 
 
@@ -286,7 +288,7 @@ def _check_flush(arguments: Sequence[bytes]) -> None:
 
 
 async def script_of(
-    x: Services, client: RespClient, name: str, arguments: Sequence[bytes]
+    services: Services, client: RespClient, name: str, arguments: Sequence[bytes]
 ) -> Script:
     """Read the arguments of EVAL or a similar command, given its name.
 
@@ -295,46 +297,50 @@ async def script_of(
     """
     source = arguments[0]
     if name.startswith("evalsha"):
-        source = await x.scripts.named(source)
+        source = await services.scripts.named(source)
     else:
-        x.scripts.load(source)
-    channels = ScriptChannels(partial(_refused_channel, x, client), x.publisher.publish)
+        services.scripts.load(source)
+    channels = ScriptChannels(
+        partial(_refused_channel, services, client), services.publisher.publish
+    )
     keys, others = keys_of_script(arguments[1:])
     return Script(source, keys, others, channels, writes=COMMANDS[name].is_write)
 
 
-def _refused_channel(x: Services, client: RespClient, channel: bytes) -> Problem | None:
+def _refused_channel(services: Services, client: RespClient, channel: bytes) -> Problem | None:
     assert client.principal is not None, "scripts need an identity"
     try:
-        x.access_control.check(client.principal, "PUBLISH", _PUBLISHES, [channel])
+        services.access_control.check(client.principal, "PUBLISH", _PUBLISHES, [channel])
     except (Unauthorized, Forbidden) as error:
         return problem_of(error)
     return None
 
 
-async def _eval(name: str, x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
-    script = await script_of(x, client, name, arguments)
-    return await x.scripts.evaluate(script, prefix_of(client.database))
+async def _eval(
+    name: str, services: Services, client: RespClient, arguments: Sequence[bytes]
+) -> Answer:
+    script = await script_of(services, client, name, arguments)
+    return await services.scripts.evaluate(script, prefix_of(client.database))
 
 
-async def _script(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+async def _script(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     """Scripts are stored as keys, so only clients that may write change those of the cluster."""
     word, *rest = arguments
     what = word.lower().decode("latin-1")
     if what == "load" and len(rest) == 1:
-        x.scripts.check(rest[0])
-        name = x.scripts.load(rest[0])
+        services.scripts.check(rest[0])
+        name = services.scripts.load(rest[0])
         if client.principal is not None and client.principal.may((Scope.WRITE,)):
-            await x.scripts.share(rest[0])
+            await services.scripts.share(rest[0])
         return name.encode()
     if what == "exists" and rest:
-        return [int(await x.scripts.find(name) is not None) for name in rest]
+        return [int(await services.scripts.find(name) is not None) for name in rest]
     if what == "flush":
         if [each.upper() for each in rest] not in ([], [b"SYNC"], [b"ASYNC"]):
             raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
         if client.principal is not None and client.principal.may((Scope.WRITE,), (b"",)):
-            await x.keyspace.flush_scripts()
-        x.scripts.forget()
+            await services.keyspace.flush_scripts()
+        services.scripts.forget()
         return OK
     if what == "kill" and not rest:
         return Problem("NOTBUSY No scripts in execution right now.")
@@ -344,13 +350,13 @@ async def _script(x: Services, client: RespClient, arguments: Sequence[bytes]) -
 # ---------------------------------------------------------------------- channels
 
 
-async def _publish(x: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
-    return await x.publisher.publish(*arguments)
+async def _publish(services: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
+    return await services.publisher.publish(*arguments)
 
 
-async def _pubsub(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+async def _pubsub(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     what, *names = arguments
-    survey = x.publisher.survey
+    survey = services.publisher.survey
     if what.upper() == b"CHANNELS" and len(names) <= 1:
         seen, found = client.identity.key_prefixes or b"", await survey((names or [b"*"])[0])
         return [each for each in found.listeners if each.startswith(seen)]
@@ -365,33 +371,33 @@ async def _pubsub(x: Services, client: RespClient, arguments: Sequence[bytes]) -
 # ---------------------------------------------------------------------- the node
 
 
-async def _command(x: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
-    return x.reports.command(arguments)
+async def _command(services: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
+    return services.reports.command(arguments)
 
 
-async def _config(x: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
-    return x.reports.config(arguments)
+async def _config(services: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
+    return services.reports.config(arguments)
 
 
-async def _info(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
-    keyspace = x.keyspace if client.may_read_all else None
-    return await x.reports.info(arguments, VERSION, keyspace, x.wall_ms())
+async def _info(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    keyspace = services.keyspace if client.may_read_all else None
+    return await services.reports.info(arguments, VERSION, keyspace, services.wall_ms())
 
 
-async def _sentinel(x: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
-    return await x.reports.sentinel(arguments)
+async def _sentinel(services: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
+    return await services.reports.sentinel(arguments)
 
 
 async def _role(_: Services, __: RespClient, ___: Sequence[bytes]) -> Answer:
     return [b"master", 0, []]
 
 
-async def _memory(x: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+async def _memory(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     key = prefix_of(client.database) + measured_key(arguments)
-    (record,) = await x.store.read([key])
+    (record,) = await services.store.read([key])
     if isinstance(record, ClusterError):
         raise record
-    return usage_of(key, cell_of(record, x.wall_ms(), x.value_max))
+    return usage_of(key, cell_of(record, services.wall_ms(), services.value_max))
 
 
 def measured_key(arguments: Sequence[bytes]) -> bytes:
@@ -413,8 +419,8 @@ def usage_of(key: bytes, cell: KeyCell) -> int | None:
     return len(key) + record_bytes + RECORD_OVERHEAD_BYTES
 
 
-async def _time(x: Services, _: RespClient, __: Sequence[bytes]) -> Answer:
-    wall_ms = x.wall_ms()
+async def _time(services: Services, _: RespClient, __: Sequence[bytes]) -> Answer:
+    wall_ms = services.wall_ms()
     return [b"%d" % (wall_ms // 1000), b"%d" % (wall_ms % 1000 * 1000)]
 
 

@@ -25,11 +25,12 @@ import trio
 from cluster.client.control.key_listing import list_page
 from cluster.client.control.owner_poll import OwnerPoll
 from cluster.core.identity.identity import Identity
+from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.redis.cell import cell_of
 from cluster.core.redis.expiry import type_
 from cluster.core.redis.patterns import glob
 from cluster.core.storage import record as rec
-from cluster.core.values import LISTED_KEYS_MAX, partition_of, partition_shift
+from cluster.core.values import partition_of, partition_shift
 from cluster.errors import ClusterError, Timeout
 from cluster.gateway.control.record_topics import FIRST_CURSOR
 from cluster.gateway.redis.local_requests import LocalCall
@@ -39,7 +40,6 @@ from cluster.services.messages.replicator import RecordPage, ScanKeys
 T = TypeVar("T")
 
 DATABASES: Final = 16
-PAGE_KEYS_MAX: Final = LISTED_KEYS_MAX
 PAGE_KEYS_MIN: Final = 100
 MATCHED_AT_ONCE: Final = 200
 """Keys that are compared with a pattern before other tasks run."""
@@ -143,7 +143,7 @@ class Keyspace:
         """The same for the keys with a prefix that a function chooses; they keep the prefix."""
         if not 0 <= start < self._partitions:
             return ScanResult([], 0)
-        wanted = limit = min(PAGE_KEYS_MAX, max(count, PAGE_KEYS_MIN))
+        wanted = limit = min(LISTED_KEYS_MAX, max(count, PAGE_KEYS_MIN))
         cursor: str | None = f"{start:x}."
         keys, doubtful, listed, after = list[bytes](), set[bytes](), 0, start
         while cursor is not None and (after == start or listed < wanted):
@@ -154,7 +154,7 @@ class Keyspace:
                 seen = chosen(some)
                 keys += seen
                 doubtful.update(key for key in seen if counts[key] < page.witnesses)
-            cursor, after, limit = page.after, page.partition, PAGE_KEYS_MAX
+            cursor, after, limit = page.after, page.partition, LISTED_KEYS_MAX
             listed += len(counts)
         sure, unsure = list[bytes](), list[bytes]()
         for some in slices(keys):
@@ -190,7 +190,7 @@ class Keyspace:
     ) -> AsyncGenerator[list[bytes], None]:
         """All keys from a partition on, page by page."""
         while True:
-            page = await self.page(database, identity, start, PAGE_KEYS_MAX)
+            page = await self.page(database, identity, start, LISTED_KEYS_MAX)
             yield page.keys
             start = page.after
             if not start:
@@ -200,7 +200,7 @@ class Keyspace:
         """All keys of the cluster with a prefix, whatever their database, page by page."""
         start = 0
         while True:
-            page = await self._page(prefix, list, start, PAGE_KEYS_MAX)
+            page = await self._page(prefix, list, start, LISTED_KEYS_MAX)
             yield page.keys
             start = page.after
             if not start:
@@ -263,7 +263,7 @@ class Keyspace:
         """All keys with a prefix that this node stores, page by page."""
         cursor = FIRST_CURSOR
         while cursor:
-            page = await self._scan_own(ScanKeys(cursor, PAGE_KEYS_MAX, prefix))
+            page = await self._scan_own(ScanKeys(cursor, LISTED_KEYS_MAX, prefix))
             cursor = page.cursor
             yield page.keys
 

@@ -20,6 +20,7 @@ import attrs
 import trio
 
 from actors import Ref
+from cluster.core.key_limits import REDIS_REQUEST_KEYS_MAX
 from cluster.core.messages.operations import (
     ClientReply,
     ClientRequest,
@@ -44,8 +45,6 @@ from cluster.wire.client_messages import FrameHeader
 GATHER_S: Final = 0.005
 """How long calls wait for the reply to an earlier request, at most, so that they leave together.
 Replies of a busy cluster take some milliseconds, and ending the wait costs more than a command."""
-KEYS_MAX: Final = 500
-"""Most keys in one request: a few milliseconds of work."""
 BYTES_MAX: Final = 256 * 1024
 """Most bytes of values in one request, unless a single call has more."""
 LATE_S: Final = 1.0
@@ -155,7 +154,10 @@ class _Request:
 
     def takes(self, call: LocalCall) -> bool:
         """Whether a call can join."""
-        return len(self.places) + len(call.keys) <= KEYS_MAX and self.size_bytes <= BYTES_MAX
+        return (
+            len(self.places) + len(call.keys) <= REDIS_REQUEST_KEYS_MAX
+            and self.size_bytes <= BYTES_MAX
+        )
 
     def add(self, call: LocalCall) -> None:
         """Add the keys of a call."""
@@ -283,7 +285,9 @@ class LocalRequests:
     def _next(self) -> list[_Request]:
         """Take gathered requests that leave together."""
         requests, keys = list[_Request](), 0
-        while self._gathered and (not keys or keys + len(self._gathered[0].places) <= KEYS_MAX):
+        while self._gathered and (
+            not keys or keys + len(self._gathered[0].places) <= REDIS_REQUEST_KEYS_MAX
+        ):
             requests.append(self._gathered.popleft())
             keys += len(requests[-1].places)
         return requests
@@ -291,14 +295,14 @@ class LocalRequests:
     # ------------------------------------------------------------------ callers
 
     def read(self, keys: Sequence[bytes], level: Level) -> LocalCall:
-        """Begin to read up to `KEYS_MAX` keys."""
+        """Begin to read the keys of one request."""
         return self._begin(Read, LocalCall(keys), level)
 
     def read_alone(self, keys: Sequence[bytes], level: Level, deadline: float = 0.0) -> LocalCall:
         """Begin to read keys with large records, in a request of their own that leaves at once.
 
         Args:
-            keys: up to `KEYS_MAX`. The record of the first one has room in the reply.
+            keys: those of one request. The record of the first one has room in the reply.
             level: consistency.
             deadline: of the request; 0: as for all requests.
         """
@@ -307,11 +311,11 @@ class LocalRequests:
     def write(
         self, keys: Sequence[bytes], bodies: Sequence[bytes], ttl_ms: int, level: Level
     ) -> LocalCall:
-        """Begin to store a value for each of up to `KEYS_MAX` keys."""
+        """Begin to store a value for each of the keys of one request."""
         return self._begin(Write, LocalCall(keys, bodies), level, ttl_ms)
 
     def delete(self, keys: Sequence[bytes], level: Level) -> LocalCall:
-        """Begin to delete up to `KEYS_MAX` keys, in a request of their own that leaves at once."""
+        """Begin to delete keys, in a request of their own that leaves at once."""
         return self._begin(Delete, LocalCall(keys), level, is_alone=True)
 
     def _begin(

@@ -19,6 +19,7 @@ from cluster.client.machine.operation import (
     ReadOperation,
     WriteOperation,
 )
+from cluster.core.key_limits import REDIS_REQUEST_KEYS_MAX
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.redis.answers import Answer, AnswerError, Problem, decoded
 from cluster.core.redis.calls import Call, body_of_calls
@@ -33,13 +34,7 @@ from cluster.errors import (
     Unavailable,
     ValueTooLarge,
 )
-from cluster.gateway.redis.local_requests import (
-    ELSEWHERE,
-    KEYS_MAX,
-    LEFT_OUT,
-    LocalCall,
-    LocalRequests,
-)
+from cluster.gateway.redis.local_requests import ELSEWHERE, LEFT_OUT, LocalCall, LocalRequests
 from cluster.gateway.redis.shared_steps import SharedSteps, StepOutcome
 from cluster.services.messages.peers import Members
 
@@ -129,7 +124,7 @@ class RecordStore:
     def begin_read(self, keys: Sequence[bytes], *, is_alone: bool = False) -> LocalCall | None:
         """Begin to read keys at this node, if it can coordinate that; see `records`.
 
-        This and `begin_write` take up to `KEYS_MAX` keys. Keys with large records are read alone,
+        This and `begin_write` take the keys of one request. Keys with large records are read alone,
         so that small ones do not wait for them.
         """
         if self._local is None:
@@ -197,7 +192,7 @@ class RecordStore:
         return _filled(outcomes, operation.outcomes)
 
     def begin_delete(self, keys: Sequence[bytes]) -> LocalCall | None:
-        """Begin to delete up to `KEYS_MAX` keys at this node, if it can coordinate that."""
+        """Begin to delete the keys of one request at this node, if it can coordinate that."""
         return None if self._local is None else self._local.delete(keys, self._write_level)
 
     async def delete(self, keys: Sequence[bytes], begun: LocalCall | None = None) -> Sequence[Any]:
@@ -216,9 +211,12 @@ class RecordStore:
 
     def _pieces(self, keys: Sequence[bytes]) -> Sequence[Sequence[bytes]]:
         """Split keys into as many as this node coordinates at a time; the driver takes all."""
-        if self._local is None or len(keys) <= KEYS_MAX:
+        if self._local is None or len(keys) <= REDIS_REQUEST_KEYS_MAX:
             return (keys,)
-        return [keys[at : at + KEYS_MAX] for at in range(0, len(keys), KEYS_MAX)]
+        return [
+            keys[at : at + REDIS_REQUEST_KEYS_MAX]
+            for at in range(0, len(keys), REDIS_REQUEST_KEYS_MAX)
+        ]
 
     async def execute(
         self, bodies: Mapping[bytes, bytes], conditions: Sequence[bytes] = ()

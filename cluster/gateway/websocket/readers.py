@@ -7,7 +7,7 @@ protocol error, which ends the connection.
 
 import math
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Any, Final, get_args
 
 import attrs
 import trio
@@ -18,9 +18,7 @@ from cluster.core.identity.usage import InFlight
 from cluster.core.messages.digests import (
     Compared,
     DigestReply,
-    DigestRequest,
     RecordsReply,
-    RecordsRequest,
 )
 from cluster.core.messages.following import Follow
 from cluster.core.messages.operations import (
@@ -61,7 +59,7 @@ from cluster.core.messages.swim import (
 from cluster.core.requests.fair_scheduling import ClientLoad
 from cluster.core.ring.messages import RingAccept, RingAccepted, RingPrepare, RingPromise
 from cluster.core.ring.ring import RingView
-from cluster.core.transfer.source import TransferRead, TransferReply, WarmBits, WarmBitsHeard
+from cluster.core.transfer.source import TransferReply
 from cluster.errors import Forbidden, ProtocolError, Unauthorized
 from cluster.gateway.access.access_control import AccessControl, Principal
 from cluster.gateway.access.low_priority import LowPriorityQueue
@@ -77,7 +75,7 @@ from cluster.services.messages.front_door import CloseSlowClient, Replies
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import MembersHeard
 from cluster.services.messages.rebalancer import TransferHeard
-from cluster.services.messages.replicator import ClientBatch, PeerBatch
+from cluster.services.messages.replicator import ClientBatch, PeerBatch, PeerMessage
 from cluster.services.messages.ring_keeper import RingAsked, RingHeard, VoteHeard
 from cluster.services.node_context import NodeContext
 from cluster.wire.client_messages import Frame, FrameHeader, RingRequest, RingState
@@ -114,24 +112,7 @@ BUGGIFY_REFUSE_RATE: Final = 0.03
 _REQUESTS: Final = frozenset(
     (Write, Read, Delete, Touch, Expire, Atomic, Settled, DirectWrite, DirectRead, DirectMissed)
 )
-_REPLICA: Final = frozenset(
-    (
-        ReplicaWrite,
-        ReplicaWriteReply,
-        ReplicaRead,
-        ReplicaReadReply,
-        RegisterPrepare,
-        RegisterPromise,
-        RegisterAccept,
-        RegisterAccepted,
-        DigestRequest,
-        RecordsRequest,
-        TransferRead,
-        WarmBits,
-        WarmBitsHeard,
-        DirectMissed,
-    )
-)
+_REPLICA: Final = frozenset(get_args(PeerMessage))
 
 
 _SWIM: Final = frozenset(

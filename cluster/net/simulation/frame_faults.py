@@ -124,13 +124,13 @@ def _by_message(
     whole = dissect(frame)
     if whole is None:
         return [Arrival(frame)], []
-    stay: list[int] = []
+    untouched: list[int] = []
     apart: list[Arrival] = []
     lost: list[tuple[bytes, str]] = []
     for number, name in enumerate(whole.names):
         own = [rule for rule in rules if rule.message == name]
         if not own:
-            stay.append(number)
+            untouched.append(number)
             continue
         alone = whole.frame_of([number])
         if any(rule.kind == "drop" and _applies(rule, rng) for rule in own):
@@ -142,12 +142,12 @@ def _by_message(
             if rule.kind != "drop":
                 parts = [done for part in parts for done in _apply(rule, part, rng, counts)]
         if parts == [Arrival(alone)]:
-            stay.append(number)
+            untouched.append(number)
         else:
             apart += [attrs.evolve(part, in_order=False) for part in parts]
-    if len(stay) == len(whole.names):
+    if len(untouched) == len(whole.names):
         return [Arrival(frame)], []
-    return ([Arrival(whole.frame_of(stay))] if stay else []) + apart, lost
+    return ([Arrival(whole.frame_of(untouched))] if untouched else []) + apart, lost
 
 
 def _damaged(frame: bytes, rng: random.Random) -> bytes:

@@ -1,7 +1,7 @@
 """Messages to the replicator, and its notices about records."""
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, TypeAlias
 
 import attrs
 
@@ -9,16 +9,32 @@ from actors import Ref, Request
 from cluster.core.messages.digests import DigestReply, DigestRequest, RecordsReply, RecordsRequest
 from cluster.core.messages.operations import (
     ClientRequest,
+    DirectMissed,
     DirectRequest,
     Origin,
-    ReplicaMessage,
+    ReplicaReply,
+    ReplicaRequest,
     Settled,
+)
+from cluster.core.messages.paxos import (
+    RegisterAccept,
+    RegisterAccepted,
+    RegisterPrepare,
+    RegisterPromise,
 )
 from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.core.transfer.majority import PossibleLoss
+from cluster.core.transfer.source import TransferRead, WarmBits, WarmBitsHeard
 from cluster.wire.client_messages import FrameHeader
 
 # --------------------------------------------------------------------------- frames
+
+RecoveryMessage: TypeAlias = TransferRead | WarmBits | WarmBitsHeard
+RegisterMessage: TypeAlias = RegisterPrepare | RegisterPromise | RegisterAccept | RegisterAccepted
+RepairMessage: TypeAlias = DigestRequest | RecordsRequest | DirectMissed
+PeerMessage: TypeAlias = (
+    ReplicaRequest | ReplicaReply | RegisterMessage | RepairMessage | RecoveryMessage
+)
 
 
 @attrs.define  # made for every frame: frozen ones cost three times as much
@@ -61,7 +77,7 @@ class PeerBatch:
     sender: str
     boot: int
     header: FrameHeader
-    messages: list[ReplicaMessage | DigestRequest | RecordsRequest]
+    messages: list[PeerMessage]
     size_bytes: int
 
 

@@ -18,7 +18,7 @@ from cluster.core.requests.coordinator import Coordinator
 from cluster.core.ring.ring import RingView
 from cluster.core.transfer.loaded_copies import MAJORITY_WAIT_S
 from cluster.core.transfer.recovery import Recovery
-from cluster.core.transfer.source import TransferRead, WarmBits, WarmBitsHeard
+from cluster.core.transfer.source import TransferRead, WarmBits
 from cluster.core.values import COUNTER_BITS
 from cluster.services.messages.journal import SaveNow
 from cluster.services.messages.link import Outgoing
@@ -41,9 +41,6 @@ from cluster.services.messages.replicator import (
 from cluster.services.messages.ring_keeper import TargetProgress
 from cluster.services.node_context import NodeContext
 from cluster.services.replicator.mail import PeerMail
-
-RECOVERY_MESSAGES: Final = frozenset((TransferRead, WarmBits, WarmBitsHeard))
-"""The types of messages from other nodes that are handled here."""
 
 BUGGIFIED_LATE_S: Final = 0.3
 """How late reports to peers are when buggify delays them."""
@@ -199,10 +196,10 @@ class CopyRecovery:
 
     def on_saved(self) -> None:
         """Pass on what the journal has saved, if that is more than records."""
-        journal, x = self._journal, self._coordinator.context
+        journal, context = self._journal, self._coordinator.context
         assert journal is not None, "else nothing is saved"
-        if x.ceiling is not None:
-            x.ceiling = journal.ceiling
+        if context.ceiling is not None:
+            context.ceiling = journal.ceiling
         if journal.saved != self._saved:
             self._saved = journal.saved
             self.recovery.on_saved()

@@ -128,7 +128,7 @@ class DigestAnswers:
         """
         table, settings, registry = context.table, context.settings, node.registry
         self._node: Final = node
-        self._x: Final = context
+        self._context: Final = context
         self._table: Final = table
         self._answer: Final = mail.answer
         self._responder: Final = DigestResponder(
@@ -180,7 +180,7 @@ class DigestAnswers:
     def set_view(self, view: RingView) -> None:
         """Use another ring from now on."""
         self._responder.view = view
-        self.purge.set_view(view, self._x.wall_ms)
+        self.purge.set_view(view, self._context.wall_ms)
 
     def ask(
         self, ctx: Context[Any], sender: str, question: DigestRequest | RecordsRequest, ring: int
@@ -219,8 +219,8 @@ class DigestAnswers:
 
     def _look(self) -> int:
         """Register new tombstones and expiring records for purging. Returns the wall clock."""
-        self.purge.note_new_markers(self._x.wall_ms)
-        return self._x.wall_ms
+        self.purge.note_new_markers(self._context.wall_ms)
+        return self._context.wall_ms
 
     def _on_calm(self, ctx: Context[Any], _: _Calm) -> None:
         self.watches = False
@@ -257,7 +257,7 @@ class DigestAnswers:
     def _on_compared(self, _: Context[Any], told: ComparedEqual) -> None:
         wall_ms = self._look()
         if told.partitions:
-            self._x.routes.known_boots.note_comparison(told.node_id, told.boot, told.told_ms)
+            self._context.routes.known_boots.note_comparison(told.node_id, told.boot, told.told_ms)
         self.purge.compared(
             told.node_id,
             told.at_ms,

@@ -20,7 +20,7 @@ class PeerMail:
     """
 
     def __init__(self, context: CoordinatorContext) -> None:
-        self._x: Final = context
+        self._context: Final = context
         self.links: Final[dict[str, Ref[Any]]] = {}
         self._epoch = 0
         self.ring_digest = 0
@@ -34,8 +34,10 @@ class PeerMail:
 
     def header(self) -> FrameHeader:
         """Return the header for messages that leave now."""
-        x = self._x
-        reading = x.clock.read(x.wall_ms) if x.is_clock_sure else x.clock.last
+        context = self._context
+        reading = (
+            context.clock.read(context.wall_ms) if context.is_clock_sure else context.clock.last
+        )
         return FrameHeader(reading, self._epoch, self.ring_digest)
 
     def answer(self, node: str, message: Any) -> None:

@@ -7,7 +7,7 @@ from cluster.core.replication.context import Counters
 from cluster.core.replication.request import GET, PendingRequest
 from cluster.core.storage.record import is_visible
 from cluster.core.telemetry.metrics import Counter, Histogram, Registry
-from cluster.core.telemetry.slow_requests import KEYS_MAX, SlowRequest, SlowRequests
+from cluster.core.telemetry.slow_requests import KEPT_KEYS_MAX, SlowRequest, SlowRequests
 
 OPERATION_SECONDS: Final = "hypercache_dist_operation_seconds"
 
@@ -103,7 +103,7 @@ class ReplicatorMetrics:
                 level=done.level_name,
                 outcome=outcome,
                 chain=done.chain,
-                keys=done.keys[:KEYS_MAX],
+                keys=done.keys[:KEPT_KEYS_MAX],
                 key_count=len(done.keys),
             )
         )

@@ -35,7 +35,7 @@ class Pushes:
             partitions: number of partitions of the ring.
             repair_actors: returns the actors that get `Missed` and `UncertainWrites`.
         """
-        self._courier: Final = pusher
+        self._pusher: Final = pusher
         self._new_id: Final = new_id
         self._shift: Final = partition_shift(partitions)
         self._repair_actors: Final = repair_actors
@@ -44,18 +44,18 @@ class Pushes:
         """By actor that repairs copies, then by node: partitions of which the node missed a write
         that the actor's full mailbox did not take."""
 
-    def deliver(self, ctx: Context[Any], errand: Deliver) -> None:
+    def deliver(self, ctx: Context[Any], delivery: Deliver) -> None:
         """Begin a delivery."""
         delivery_id = self._new_id()
-        self._under_way[delivery_id] = errand
-        self._courier.deliver(
+        self._under_way[delivery_id] = delivery
+        self._pusher.deliver(
             delivery_id,
-            errand.node_id,
-            errand.keys,
-            errand.records,
-            errand.origin,
-            ctx.now() + errand.timeout_s,
-            errand.ring,
+            delivery.node_id,
+            delivery.keys,
+            delivery.records,
+            delivery.origin,
+            ctx.now() + delivery.timeout_s,
+            delivery.ring,
         )
 
     def tell(self, output: Effects) -> None:
@@ -67,11 +67,11 @@ class Pushes:
                 self._tell_missed(actor, output)
 
     def _tell_end(self, done: PendingRequest) -> None:
-        errand = self._under_way.pop(done.request_id)
+        delivery = self._under_way.pop(done.request_id)
         first = next(iter(done.failures.values())) if done.failures else None
-        errand.reply_to.tell(
+        delivery.reply_to.tell(
             Delivered(
-                errand.token,
+                delivery.token,
                 first is None,
                 done.took_s,
                 len(done.keys),

@@ -37,7 +37,7 @@ class RecordQueries:
         voting: VotingCopies,
     ) -> None:
         self._coordinator: Final = coordinator
-        self._x: Final = coordinator.context
+        self._context: Final = coordinator.context
         self._replica: Final = replica
         self._digests: Final = digests
         self._recovery_counters: Final = recovery_counters
@@ -51,28 +51,33 @@ class RecordQueries:
         }
 
     def _on_get_record(self, ctx: Context[Any], message: GetRecord) -> None:
-        ctx.reply(self._x.table.get(message.key))
+        ctx.reply(self._context.table.get(message.key))
 
     def _on_scan(self, ctx: Context[Any], message: ScanKeys) -> None:
-        x = self._x
+        context = self._context
         try:
             page = scan(
-                x.table, message.cursor, message.limit, message.prefix, message.part, x.wall_ms
+                context.table,
+                message.cursor,
+                message.limit,
+                message.prefix,
+                message.part,
+                context.wall_ms,
             )
         except CoreError as error:
             ctx.fail(error)  # a mistake of the sender, not of this actor
             return
-        keys, view = [key for key, _ in page.records], x.routes.view
+        keys, view = [key for key, _ in page.records], context.routes.view
         epoch = 0 if view is None else view.epoch
         ctx.reply(RecordPage(keys, page.cursor, epoch, bool(self._voting.recovering_bits)))
 
     def _on_find_large(self, ctx: Context[Any], message: FindLargeKeys) -> None:
-        limits = message.limit, self._x.wall_ms, message.over
-        found = largest(self._x.table, message.partition, *limits)
+        limits = message.limit, self._context.wall_ms, message.over
+        found = largest(self._context.table, message.partition, *limits)
         ctx.reply(LargeKeys(*found))
 
     def _on_merge(self, ctx: Context[Any], message: MergeRecords) -> None:
-        view = self._x.routes.view
+        view = self._context.routes.view
         if view is None or message.ring not in {None, view.digest}:
             ctx.fail(OtherRingError("the ring has changed: who owns what is compared anew"))
             return
@@ -82,7 +87,9 @@ class RecordQueries:
             ctx.fail(error)  # a mistake of the peer, not of this actor
 
     def _on_statistics(self, ctx: Context[Any], _: GetReplicatorStatistics) -> None:
-        table = {f"records_{k}": n for k, n in attrs.asdict(self._x.table.statistics()).items()}
+        table = {
+            f"records_{k}": n for k, n in attrs.asdict(self._context.table.statistics()).items()
+        }
         ctx.reply(
             {
                 **attrs.asdict(self._coordinator.counters),
@@ -92,6 +99,6 @@ class RecordQueries:
                 **attrs.asdict(self._recovery_counters),
                 "records": table.pop("records_records"),
                 **table,
-                "clock_refused": self._x.clock.refused,
+                "clock_refused": self._context.clock.refused,
             }
         )

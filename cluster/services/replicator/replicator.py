@@ -14,7 +14,6 @@ from typing import Any, Final
 import attrs
 
 from actors import Behaviour, Context, Reply
-from cluster.core.messages.digests import DigestRequest, RecordsRequest
 from cluster.core.messages.operations import (
     UNANSWERED,
     ClientRequest,
@@ -54,13 +53,15 @@ from cluster.services.messages.replicator import (
     GetEvictions,
     GetSlowRequests,
     PeerBatch,
+    RecoveryMessage,
+    RepairMessage,
     WaitIdle,
 )
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import FrameObserved, RingChanged, RingHeard
 from cluster.services.node_context import NodeContext
 from cluster.services.replicator.buggified_settings import buggified
-from cluster.services.replicator.copy_recovery import RECOVERY_MESSAGES, CopyRecovery
+from cluster.services.replicator.copy_recovery import CopyRecovery
 from cluster.services.replicator.digest_answers import DigestAnswers
 from cluster.services.replicator.followers import Followers
 from cluster.services.replicator.held_replies import HeldReplies
@@ -128,11 +129,11 @@ class Replicator(Behaviour[Any]):
         self._coordinator: Final = Coordinator(
             settings, self._clock, self._table, node.new_id, memory_limit
         )
-        self._x: Final = self._coordinator.context
-        self._x.routes.known_boots = options.known_boots
+        self._context: Final = self._coordinator.context
+        self._context.routes.known_boots = options.known_boots
         self._is_timed = False
         """Whether the context has the time of the current batch of mail."""
-        self._mail: Final = PeerMail(self._x)
+        self._mail: Final = PeerMail(self._context)
         self._memory: Final = MemoryManager(node, self._coordinator, self._table, memory_limit)
         self._recovering: Final = CopyRecovery(
             node,
@@ -145,10 +146,14 @@ class Replicator(Behaviour[Any]):
         self._recovery: Final = self._recovering.recovery
         voting = self._recovering.voting
         self._coordinator.boot_gossip.on_fenced = options.on_fenced
-        self._digests: Final = DigestAnswers(node, self._x, self._mail, voting, options)
-        self._replica: Final = Replica(self._x, voting, tombstone_ttl_ms=options.tombstone_ttl_ms)
-        self._direct: Final = DirectOwner(self._x, self._replica)
-        self._registers: Final = PaxosReplica(self._x, self._coordinator.acceptor, self._replica)
+        self._digests: Final = DigestAnswers(node, self._context, self._mail, voting, options)
+        self._replica: Final = Replica(
+            self._context, voting, tombstone_ttl_ms=options.tombstone_ttl_ms
+        )
+        self._direct: Final = DirectOwner(self._context, self._replica)
+        self._registers: Final = PaxosReplica(
+            self._context, self._coordinator.acceptor, self._replica
+        )
         self._pushes: Final = Pushes(
             self._coordinator.pusher,
             node.new_id,
@@ -179,7 +184,9 @@ class Replicator(Behaviour[Any]):
             Evict: self._memory.evict,
             FreeMarkers: self._memory.free_markers,
             GetEvictions: self._memory.tell,
-            GetSlowRequests: lambda ctx, _: ctx.reply(self._metrics.slow.slowest(self._x.wall_ms)),
+            GetSlowRequests: lambda ctx, _: ctx.reply(
+                self._metrics.slow.slowest(self._context.wall_ms)
+            ),
             Deliver: self._pushes.deliver,
             **self._digests.handlers,
             **self._recovering.handlers,
@@ -223,14 +230,14 @@ class Replicator(Behaviour[Any]):
         """Pass a message to the core; its output leaves in `settled`."""
         if not self._is_timed:
             self._is_timed = True
-            self._x.now = now = ctx.now()
-            self._x.wall_ms = self._environment.wall_ms(now)
+            self._context.now = now = ctx.now()
+            self._context.wall_ms = self._environment.wall_ms(now)
         self._handlers[type(message)](ctx, message)
 
     def settled(self, ctx: Context[Any]) -> None:
         """Send all output of the last batch of mail, one item per receiver."""
         coordinator = self._coordinator
-        self._x.now, self._is_timed = ctx.now(), False  # includes the time that the mail took
+        self._context.now, self._is_timed = ctx.now(), False  # includes the time that the mail took
         while coordinator.flush():
             self._let_out(ctx)  # other nodes work on it while this one continues
         self._let_out(ctx)
@@ -245,16 +252,16 @@ class Replicator(Behaviour[Any]):
                 reply.send(None)
 
     def _let_out(self, ctx: Context[Any]) -> None:
-        x, mail = self._x, self._mail
-        output, answers, replies = x.take_output(), mail.answers, x.replies
+        context, mail = self._context, self._mail
+        output, answers, replies = context.take_output(), mail.answers, context.replies
         if output is None and not answers and not replies:
             return
-        mail.answers, x.replies = {}, {}
+        mail.answers, context.replies = {}, {}
         if output is None and self._pushes.untold:
             output = Effects()
         if self._held is not None:
             self._held.save()
-            if (answers or replies) and self._held.hold(answers, replies, x.now):
+            if (answers or replies) and self._held.hold(answers, replies, context.now):
                 answers, replies = {}, {}
         header = mail.header()
         if output is not None:
@@ -278,7 +285,7 @@ class Replicator(Behaviour[Any]):
 
     def _on_client(self, ctx: Context[Any], batch: ClientBatch) -> None:
         batch.take()
-        x, session_id = self._x, batch.session_id
+        context, session_id = self._context, batch.session_id
         if not self._reply_routes.heard(session_id, batch.connection, batch.reply_to):
             return  # the connection has ended: an answer would not arrive
         is_sure = self._observe_client(batch.header.clock)
@@ -298,12 +305,12 @@ class Replicator(Behaviour[Any]):
             reply = self._direct.serve(session_id, request, same_ring=same_ring)
             if reply is not None:
                 if isinstance(reply, ReplicaReadReply):
-                    self._metrics.read(reply.records, x.wall_ms)
-                x.answer(session_id, reply)
+                    self._metrics.read(reply.records, context.wall_ms)
+                context.answer(session_id, reply)
             elif not isinstance(request, UNANSWERED):
                 unanswered += 1  # it came too late
         if self._spans is not None:
-            self._spans.received(session_id, requests, x.now)
+            self._spans.received(session_id, requests, context.now)
         if requests:
             unanswered += self._coordinator.submit(session_id, requests)
         if unanswered:
@@ -311,19 +318,19 @@ class Replicator(Behaviour[Any]):
 
     def _observe_client(self, reading: int) -> bool:
         """Take the clock reading of a client. Returns False if the own clock may be wrong."""
-        if not self._x.is_clock_sure:
+        if not self._context.is_clock_sure:
             return False
-        self._clock.observe_client(reading, self._x.wall_ms)
+        self._clock.observe_client(reading, self._context.wall_ms)
         return True
 
     def _on_peer(self, ctx: Context[Any], batch: PeerBatch) -> None:
-        refused = self._clock.observe(batch.header.clock, self._x.wall_ms)
+        refused = self._clock.observe(batch.header.clock, self._context.wall_ms)
         if refused is not None or self._clock.ahead:
             self._weigh_clock(batch, is_refused=refused is not None)
         coordinator = self._coordinator
         coordinator.learn_boot(batch.sender, batch.boot)
         # A fenced node may have writes that the other owners have gone on without.
-        messages = () if batch.sender in self._x.routes.fences else batch.messages
+        messages = () if batch.sender in self._context.routes.fences else batch.messages
         same_ring = batch.header.digest == self._mail.ring_digest
         if not same_ring or batch.sender in self._other_rings:
             self._on_other_ring(ctx, batch, same_ring=same_ring)
@@ -331,10 +338,10 @@ class Replicator(Behaviour[Any]):
             if isinstance(message, _REPLIES):
                 coordinator.on_reply(batch.sender, message)
                 continue
-            if isinstance(message, (DigestRequest, RecordsRequest, DirectMissed)):
-                self._serve_mender(ctx, batch, message, same_ring=same_ring)
+            if isinstance(message, RepairMessage):
+                self._serve_repair(ctx, batch, message, same_ring=same_ring)
                 continue
-            if type(message) in RECOVERY_MESSAGES:
+            if isinstance(message, RecoveryMessage):
                 told = self._recovering.on_peer(ctx, batch, message, same_ring=same_ring)
                 for each in told:
                     self._mail.answer(batch.sender, each)
@@ -348,13 +355,8 @@ class Replicator(Behaviour[Any]):
                 self._mail.answer(batch.sender, answer)
             self._note_served(ctx, batch.sender, message, outcome)
 
-    def _serve_mender(
-        self,
-        ctx: Context[Any],
-        batch: PeerBatch,
-        message: DigestRequest | RecordsRequest | DirectMissed,
-        *,
-        same_ring: bool,
+    def _serve_repair(
+        self, ctx: Context[Any], batch: PeerBatch, message: RepairMessage, *, same_ring: bool
     ) -> None:
         """Serve an actor of a peer that repairs copies."""
         if isinstance(message, DirectMissed):
@@ -366,7 +368,7 @@ class Replicator(Behaviour[Any]):
         name, keys = type(message).__name__, len(message.keys)
         ctx.notes(name, message.chains, cause=message.round_id, outcome=outcome, bytes=keys)
         if self._spans is not None and message.traces:
-            self._spans.served(message, sender, self._x.now, ctx.now(), outcome)
+            self._spans.served(message, sender, self._context.now, ctx.now(), outcome)
 
     def _on_other_ring(self, ctx: Context[Any], batch: PeerBatch, *, same_ring: bool) -> None:
         """Report a peer's other ring to the ring keeper, or resend if the rings agree again.
@@ -378,7 +380,7 @@ class Replicator(Behaviour[Any]):
             del self._other_rings[batch.sender]
             self._coordinator.ring_matches(batch.sender)
             return
-        header, now = batch.header, self._x.now
+        header, now = batch.header, self._context.now
         seen = header.digest, self._mail.ring_digest
         before, again_at = self._other_rings.get(batch.sender, (None, 0.0))
         if seen != before or now >= again_at:
@@ -403,7 +405,7 @@ class Replicator(Behaviour[Any]):
         *,
         same_ring: bool,
     ) -> NodeReply | None:
-        self._x.asked_at = self._x.now
+        self._context.asked_at = self._context.now
         if isinstance(message, ReplicaWrite):
             return self._replica.write(message, same_ring=same_ring, sender=sender)
         if isinstance(message, ReplicaRead):
@@ -418,7 +420,7 @@ class Replicator(Behaviour[Any]):
         header: FrameHeader,
     ) -> None:
         if self._spans is not None:
-            self._spans.sent(output.sends, self._x.now)
+            self._spans.sent(output.sends, self._context.now)
         for node, requests in output.sends.items():
             for sent in requests:
                 name, keys, round_id = type(sent).__name__, len(sent.keys), sent.round_id
@@ -431,7 +433,7 @@ class Replicator(Behaviour[Any]):
             self._pushes.tell(output)
         for done in output.finished:
             chain, outcome, keys = done.chain, done.outcome, len(done.keys)
-            self._metrics.finished(done, outcome, self._x.wall_ms)
+            self._metrics.finished(done, outcome, self._context.wall_ms)
             ctx.note(
                 done.op, chain=chain, cause=chain, outcome=outcome, took=done.took_s, bytes=keys
             )
@@ -444,7 +446,7 @@ class Replicator(Behaviour[Any]):
                 if not session.hand_over(Replies(header, refusals)):
                     session.tell_control(CloseSlowClient())
             if self._spans is not None:
-                self._spans.answered(session_id, replies, self._x.now)
+                self._spans.answered(session_id, replies, self._context.now)
 
     # ------------------------------------------------------------------ time
 
@@ -453,7 +455,7 @@ class Replicator(Behaviour[Any]):
         if wanted is not None and (self._wake_at is None or wanted < self._wake_at):
             self._wake_at = wanted
             late_s = BUGGIFIED_LATE_S if self._environment.buggify("replicator_ticks_late") else 0.0
-            ctx.set_timer("tick", wanted - self._x.now + late_s, _TICK)
+            ctx.set_timer("tick", wanted - self._context.now + late_s, _TICK)
         if self._memory.evictor is not None:
             self._memory.arm(ctx)
         if self._table.expiring and not self._expire_is_set:
@@ -472,7 +474,7 @@ class Replicator(Behaviour[Any]):
         if not self._recovering.is_clock_trusted:
             ctx.set_timer("expire", EXPIRE_INTERVAL_S, _EXPIRE)
             return
-        wall_ms = self._x.wall_ms
+        wall_ms = self._context.wall_ms
         self._memory.expired(self._table.expire(wall_ms, EXPIRE_SLICE))
         due_ms = self._table.next_sweep_ms()
         self._expire_is_set = due_ms is not None
@@ -541,8 +543,8 @@ class Replicator(Behaviour[Any]):
         if self._reply_routes.gone(message.session_id, message.connection):
             self._coordinator.client_gone(message.session_id)
             if self._spans is not None:
-                self._spans.client_gone(message.session_id, self._x.now)
+                self._spans.client_gone(message.session_id, self._context.now)
 
     def _on_wait_idle(self, ctx: Context[Any], _: WaitIdle) -> None:
         self._wait_idle.append(ctx.take_reply())
-        self._coordinator.hurry()
+        self._coordinator.send_background_work()

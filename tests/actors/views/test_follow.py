@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from actors._trace_files.entries import Filter
-from actors._views import follow as _show_follow
+from actors._views import follow as follow_view
 from actors._views.follow import LAST, follow
 from actors.tracing import write_ring
 from tests.actors.kit.trace_files import CHAIN, add, log, run
@@ -80,7 +80,7 @@ def test_records_are_shown_as_they_are_written_whole(tmp_path, following):
         file.write(both[-4:])
     assert follower.step() == [("n1", 3)]
     assert follower.complaints == []
-    assert set(follower.waits) == {_show_follow.ROUND_S}
+    assert set(follower.waits) == {follow_view.ROUND_S}
 
 
 def test_several_files_are_merged_and_filtered(tmp_path, following):
@@ -174,7 +174,7 @@ def test_a_damaged_file_is_told_of_once_and_followed_again_when_begun_anew(tmp_p
 
 
 def test_a_large_file_does_not_keep_the_others_waiting(tmp_path, following, monkeypatch):
-    monkeypatch.setattr(_show_follow, "CHUNKS_MAX", 1)
+    monkeypatch.setattr(follow_view, "CHUNKS_MAX", 1)
     large, small = log("n1"), log("n2", prefix=2)
     path, other = tmp_path / "1", tmp_path / "2"
     follower = following(path, other)

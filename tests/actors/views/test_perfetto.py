@@ -8,7 +8,7 @@ from collections import Counter, defaultdict
 
 import pytest
 
-from actors._views import perfetto as _show_perfetto
+from actors._views import perfetto
 from actors.testing import run_virtual
 from actors.tracing import write_ring
 from tests.actors.kit.trace_files import add, batched, handled, log, run, save
@@ -106,7 +106,7 @@ def test_what_else_happens_is_an_instant_and_failures_end_their_slice(capsys, tm
 
 @pytest.mark.parametrize("kept", [50_000, 3])
 def test_the_trace_of_a_rough_world(capsys, tmp_path, monkeypatch, kept):
-    monkeypatch.setattr(_show_perfetto, "MESSAGES_MAX", kept)
+    monkeypatch.setattr(perfetto, "MESSAGES_MAX", kept)
     system = run_virtual(live, 3, seed=3)
     write_ring(system.trace, tmp_path / "f")
     events = convert(capsys, tmp_path, tmp_path / "f")

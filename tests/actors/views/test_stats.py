@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from actors._views import stats as _show_stats
+from actors._views import stats
 from tests.actors.kit.trace_files import add, handled, log, run, save
 
 
@@ -57,7 +57,7 @@ def test_json_has_the_same_in_seconds(capsys, tmp_path):
 
 
 def test_actors_without_end_share_a_line(capsys, tmp_path, monkeypatch):
-    monkeypatch.setattr(_show_stats, "ACTORS_MAX", 3)
+    monkeypatch.setattr(stats, "ACTORS_MAX", 3)
     trace = log()
     for number in range(10):
         handled(trace, number, f"/n1/session-{number}", number + 1)

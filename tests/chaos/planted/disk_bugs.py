@@ -62,7 +62,7 @@ def one_clock_expires_values() -> Iterator[None]:
 
     def expiring(recovery):
         load(recovery)
-        recovery._x.table.expire(recovery._x.settings.boot >> COUNTER_BITS, 1 << 30)
+        recovery._context.table.expire(recovery._context.settings.boot >> COUNTER_BITS, 1 << 30)
 
     with patch.object(DiskRecovery, "load", expiring):
         yield

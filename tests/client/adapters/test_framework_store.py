@@ -17,7 +17,7 @@ from cluster.client.adapters import framework_store
 from cluster.client.adapters.framework_store import FrameworkStore
 from cluster.client.adapters.objects import Objects
 from cluster.client.blocking import connect
-from cluster.client.methods import error_log as _warnings
+from cluster.client.methods import error_log
 from cluster.core.messages.operations import FailureCode, Read, Refused
 from cluster.core.storage import record as rec
 from cluster.core.telemetry.log_throttle import LogThrottle
@@ -181,7 +181,7 @@ def test_what_another_program_has_stored_in_its_own_way_counts_as_missing(town, 
 def test_while_the_cache_is_away_the_log_shows_no_key_and_counts_what_is_repeated(
     town, caplog, monkeypatch
 ):
-    monkeypatch.setattr(_warnings, "_lines", LogThrottle())  # forget earlier log lines
+    monkeypatch.setattr(error_log, "_lines", LogThrottle())  # forget earlier log lines
     cache = django_cache(town, ignore_errors=True)
     cache.set(KEY, {"user": "ada"})
     refuse(town)

@@ -103,7 +103,7 @@ def test_a_client_of_another_loop_says_so(town):
         assert mine.run(cache.set("k", 1))
         mine.run(cache.close())
         left = other.run(main())
-        for line in left._driver._lines.values():
+        for line in left._driver._by_address.values():
             line.transport.close()
     asyncio.run(use(left, "has ended"))
     asyncio.run(left.close())

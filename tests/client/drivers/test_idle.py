@@ -10,7 +10,7 @@ from cluster.client.blocking import connect
 from cluster.client.drivers.background import IdleWatch
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
-from cluster.net.tcp import dns_threads as host_lookup
+from cluster.net.tcp import dns_threads
 from tests.client.kit.fake_cluster import PATIENCE_S
 from tests.client.kit.fakes import address_of
 from tests.client.kit.threaded_nodes import nodes_beside, wait_for
@@ -95,7 +95,7 @@ def test_no_thread_looks_after_connections_at_the_moment_of_a_fork(town):
 def test_a_name_is_looked_up_anew_when_all_nodes_are_lost(town, monkeypatch):
     """An example is the name of a Kubernetes service whose nodes have all been replaced."""
     behind = [town.addresses[0]]
-    places = host_lookup._places
+    places = dns_threads._places
 
     def look_up(host, port, flags=0):
         if host != "nodes.example":
@@ -104,7 +104,7 @@ def test_a_name_is_looked_up_anew_when_all_nodes_are_lost(town, monkeypatch):
             raise socket.gaierror(socket.EAI_NONAME, "no number")
         return places(*behind[0].split(":"))
 
-    monkeypatch.setattr(host_lookup, "_places", look_up)
+    monkeypatch.setattr(dns_threads, "_places", look_up)
     node = town.nodes[0]
     for each in town.nodes:
         each.ring = None  # nodes report no addresses, so that only the host name leads to them

@@ -155,7 +155,7 @@ def test_after_a_pause_the_first_write_finds_what_was_closed_meanwhile(town, cac
     cache.set("k", 0)
     for node in town.nodes[1:]:
         town.stop(node)
-    lines = [cache._driver._sockets._lines[address].sock for address in town.addresses[1:]]
+    lines = [cache._driver._sockets._by_address[address].sock for address in town.addresses[1:]]
     wait_for(lambda: len(select.select(lines, (), (), 0)[0]) == len(lines))
     time.sleep(2 * CHECK_AFTER_S)  # longer than a look around is good for
     for number in range(20):

@@ -8,14 +8,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from cluster.client.machine.links import ClientLink, LinkState
-from cluster.client.machine.routing import (
-    BEHIND_S,
-    JOINED_MAX,
-    KEYS_PER_REQUEST,
-    Router,
-    split,
-)
+from cluster.client.machine.routing import BEHIND_S, JOINED_MAX, Router, split
 from cluster.core.backoff import RetryDelays
+from cluster.core.key_limits import CLIENT_REQUEST_KEYS_MAX
 from cluster.core.messages.operations import Read, Write
 from cluster.core.ring.decisions import begin, finish
 from cluster.core.ring.ring import RingView
@@ -82,7 +77,7 @@ def test_every_key_goes_to_one_node_that_may_be_asked(batch, bytes_max, whole):
 @settings(deadline=None)
 @given(st.lists(st.integers(1, 50), max_size=40), st.integers(1, 100))
 def test_pieces_keep_order_and_limits(sizes, bytes_max):
-    pieces = split(range(len(sizes)), KEYS_PER_REQUEST, sizes, bytes_max)
+    pieces = split(range(len(sizes)), CLIENT_REQUEST_KEYS_MAX, sizes, bytes_max)
     assert [index for piece in pieces for index in piece] == list(range(len(sizes)))
     for piece in pieces if sizes else ():
         assert piece
@@ -90,10 +85,12 @@ def test_pieces_keep_order_and_limits(sizes, bytes_max):
 
 
 def test_no_message_has_more_keys_than_allowed():
-    count = 3 * KEYS_PER_REQUEST + 1
+    count = 3 * CLIENT_REQUEST_KEYS_MAX + 1
     for sizes in ([], [1] * count):
-        lengths = [len(piece) for piece in split(range(count), KEYS_PER_REQUEST, sizes, 10**9)]
-        assert lengths == [KEYS_PER_REQUEST] * 3 + [1]
+        lengths = [
+            len(piece) for piece in split(range(count), CLIENT_REQUEST_KEYS_MAX, sizes, 10**9)
+        ]
+        assert lengths == [CLIENT_REQUEST_KEYS_MAX] * 3 + [1]
 
 
 def test_a_batch_goes_to_one_coordinator_where_all_own_everything_and_rotates():
@@ -111,7 +108,7 @@ def test_a_batch_goes_to_one_coordinator_where_all_own_everything_and_rotates():
 
 def test_a_large_batch_is_cut_and_shared_out():
     world = World(cluster("n1", "n2", "n3"), [address_of("n1")])
-    keys = [b"key%d" % number for number in range(3 * KEYS_PER_REQUEST)]
+    keys = [b"key%d" % number for number in range(3 * CLIENT_REQUEST_KEYS_MAX)]
     assert all(type(outcome) is bytes for outcome in world.set(*keys).outcomes)
     assert {name: len(messages) for name, messages in world.asked(Write).items()} == {
         "n1": 1, "n2": 1, "n3": 1,

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.client.machine import near_feed as feed
+from cluster.client.machine import near_feed
 from cluster.client.machine.links import ClientLink
 from cluster.client.machine.near_feed import Feed
 from cluster.client.machine.operation import WriteOperation
@@ -180,7 +180,7 @@ def test_once_a_node_was_heard_nothing_is_held_that_is_older():
 
 
 def test_the_same_where_partitions_are_given_up(monkeypatch):
-    monkeypatch.setattr(feed, "IN_VAIN_MAX", 1)
+    monkeypatch.setattr(near_feed, "IN_VAIN_MAX", 1)
     tell()
 
 

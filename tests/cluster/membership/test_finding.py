@@ -121,7 +121,7 @@ async def test_a_node_that_only_joins_learns_the_ring_and_coordinates():
         assert await cache.get("key") == "by a stranger"
         status = await cluster.ask("n4", "status")
         assert (status["records"], status["role"], status["ready"]) == (0, "coordinator", True)
-        assert await cluster["n4"].node.face.readiness(1.0) == "", "clients may use it"
+        assert await cluster["n4"].node.control.readiness(1.0) == "", "clients may use it"
         assert cluster.logged("n4 info", "this node coordinates and owns nothing")
         roles = {
             each["id"]: each["role"] for each in (await cluster.ask("n1", "members"))["members"]
@@ -179,7 +179,7 @@ async def test_seeds_that_lead_nowhere_are_named_once_and_the_node_says_for_whom
         cluster.network.kill("gone")
         await cluster.start("n1", seeds=("gone", "n1"), bootstrap_expect=3)
         await trio.sleep(300)
-        reason = await cluster["n1"].node.face.readiness(1.0)
+        reason = await cluster["n1"].node.control.readiness(1.0)
         assert "1 members known, 3 expected" in reason
         assert f"no connection to gone:{PORT}: " in reason
         assert f"no connection to n1:{PORT}: it is this node itself" in reason
@@ -198,14 +198,14 @@ async def test_a_node_that_nobody_can_dial_back_is_told_so():
         await cluster.start("n4", seeds=("n1",), advertise=f"nowhere:{PORT}")
         await trio.sleep(20)
         told = f"no connection to nowhere:{PORT}: it is the address of this node, and n1 cannot"
-        assert told in await cluster["n4"].node.face.readiness(1.0)
+        assert told in await cluster["n4"].node.control.readiness(1.0)
         assert sum(told in line for line in cluster.log) == 1
         assert cluster.logged("n1 warning", f"no node answers at nowhere:{PORT}")
 
 
 async def conflict_of(cluster, name):
     """Return why a node is not ready, and which other ring contradicts its own."""
-    reason = await cluster[name].node.face.readiness(1.0)
+    reason = await cluster[name].node.control.readiness(1.0)
     return reason, (await cluster.ask(name, "ring")).get("conflict", "")
 
 
@@ -260,7 +260,7 @@ async def test_nobody_is_told_to_start_nodes_anew_while_the_first_one_listens():
         await cluster.start("n2", seeds=("n1",))
         await trio.sleep(1)
         for name, told in (("n1", "waits 1.5 s for others"), ("n2", "looking for a cluster")):
-            reason = await cluster[name].node.face.readiness(1.0)
+            reason = await cluster[name].node.control.readiness(1.0)
             assert "2 members known" in reason
             assert told in reason
             assert "start each of them" not in reason

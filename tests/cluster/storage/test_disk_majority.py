@@ -236,7 +236,7 @@ async def test_no_change_begins_while_most_disks_are_full():
         with pytest.raises(Unavailable, match="the disk of n1 cannot take the change"):
             await cluster.ask("n1", "change", join=["n4"])
         with pytest.raises(Unavailable, match="n1, n2 could not save a vote"):
-            await cluster["n3"].node.face.answer("change", {"join": ["n4"]}, 20)
+            await cluster["n3"].node.control.answer("change", {"join": ["n4"]}, 20)
         assert (await ring_of(cluster, "n3")).epoch == 1
 
 

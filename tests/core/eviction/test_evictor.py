@@ -110,9 +110,9 @@ def limited(cluster, limit, *, evicts=True, only=()):
         node = cluster.nodes[name]
         table = make_table(cluster.view.virtual_nodes, limit, evicts=evicts)
         memory_limit = make_memory_limit(table, limit, evicts=evicts)
-        node.table = node.coordinator._x.table = table
-        node.coordinator._x.promises._table = node.coordinator.acceptor._table = table
-        node.coordinator._x.memory_limit = memory_limit
+        node.table = node.coordinator._context.table = table
+        node.coordinator._context.promises._table = node.coordinator.acceptor._table = table
+        node.coordinator._context.memory_limit = memory_limit
         if evicts:
             popularity = table.popularity
             evictors[name] = node.coordinator.evictor(memory_limit, popularity, random.Random(5))
@@ -142,7 +142,7 @@ def fill(cluster, node, numbers, size=100):
 
 def overfill(cluster, node, numbers, size=100):
     """Like `fill`, through a coordinator whose writes do not wait for free memory."""
-    exchange = cluster.nodes[node].coordinator._x
+    exchange = cluster.nodes[node].coordinator._context
     memory_limit, exchange.memory_limit = exchange.memory_limit, None
     fill(cluster, node, numbers, size)
     exchange.memory_limit = memory_limit
@@ -313,7 +313,7 @@ def full_cluster(full=("n1", "n2", "n3")):
     for name in full:
         node = cluster.nodes[name]
         memory_limit = MemoryLimit(node.table, node.table.held_bytes, evicts=False)
-        node.coordinator._x.memory_limit = memory_limit
+        node.coordinator._context.memory_limit = memory_limit
     return cluster
 
 
@@ -382,7 +382,7 @@ def test_a_delete_never_shares_the_fate_of_a_set(first):
     delete = Delete(902, Level.QUORUM, deadline, [b"key 1"])
     requests = (write, delete) if first == "set" else (delete, write)
     node = cluster.nodes["n1"]
-    node.coordinator._x.memory_limit = MemoryLimit(node.table, 1 << 30, evicts=False)
+    node.coordinator._context.memory_limit = MemoryLimit(node.table, 1 << 30, evicts=False)
     node.coordinator.submit(CLIENT, requests)
     node.coordinator.flush()
     cluster.pump(node)

@@ -58,7 +58,7 @@ def go_on(self):
     """Let promises and accepts by owners of the previous ring count in the next ring, too."""
     for key, line in self.queues.items():
         if line.proposal is not None:
-            route = self._x.routes.of_key(key)
+            route = self._context.routes.of_key(key)
             line.proposal.set_owners(route.owners, route.quorum, route.joints[Level.LINEARIZABLE])
             if line.proposal.listens:
                 self._rounds.ask(line.proposal)

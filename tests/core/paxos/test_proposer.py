@@ -295,7 +295,7 @@ def test_owners_without_memory_are_named():
 def test_a_coordinator_without_room_says_so_at_once():
     cluster = RegisterCluster()
     node = cluster.nodes["n1"]
-    node.coordinator._x.memory_limit = make_memory_limit(node.table, 1000, evicts=False)
+    node.coordinator._context.memory_limit = make_memory_limit(node.table, 1000, evicts=False)
     written = cluster.write("n1", {b"k": b"v" * 900}, LINEARIZABLE)
     reply = cluster.reply(written)
     assert isinstance(reply, Refused)

@@ -150,7 +150,7 @@ def test_what_does_not_arrive_is_told():
 
 
 def test_who_lacks_much_is_asked_at_once_and_the_rest_is_told(monkeypatch):
-    monkeypatch.setattr(late_accepts, "KEYS_MAX", 6)
+    monkeypatch.setattr(late_accepts, "WAITING_KEYS_MAX", 6)
     cluster = written()
     cluster.cut = {("n1", "n3")}
     write(cluster, b"1")
@@ -177,7 +177,7 @@ def test_a_node_that_stops_keeps_nothing_back():
     write(cluster, b"1")
     cluster.run(0.0025)
     node = cluster.nodes["n1"]
-    node.coordinator.hurry()
+    node.coordinator.send_background_work()
     cluster.pump(node)
     cluster.run(0.0015)
     assert values(cluster) == dict.fromkeys(cluster.nodes, b"1")

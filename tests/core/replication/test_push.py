@@ -120,7 +120,7 @@ def test_it_ends_at_once_for_a_peer_that_cannot_be_reached():
 
 def test_a_large_delivery_travels_in_pieces_and_ends_once():
     cluster = Cluster(3)
-    x = cluster.nodes["n1"].coordinator._x
+    x = cluster.nodes["n1"].coordinator._context
     x.settings = type(x.settings)("n1", 1, value_max=1000, round_bytes_max=500)
     keys = [b"key-%d" % n for n in range(20)]
     deliver(cluster, "n1", "n2", keys, [record(n, b"x" * 100) for n in range(20)])

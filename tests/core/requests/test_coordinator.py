@@ -459,7 +459,7 @@ def test_different_failures_are_told_key_by_key():
     keys = [b"k%d" % i for i in range(200)]
     for other in ("n4", "n5"):
         down(cluster, "n1", other)
-    route = n1.coordinator._x.routes.route
+    route = n1.coordinator._context.routes.route
     group = {key: cluster.view.group_of(cluster.view.partition_of(key)) for key in keys}
     few = next(key for key in keys if route(group[key]).reachable < 2)
     enough = next(key for key in keys if route(group[key]).reachable >= 2)

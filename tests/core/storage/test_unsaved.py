@@ -77,7 +77,7 @@ def test_a_turn_that_has_failed_is_saved_by_the_next_one():
 
 
 def test_too_many_keys_become_partitions(monkeypatch):
-    monkeypatch.setattr(module, "KEYS_MAX", 2)
+    monkeypatch.setattr(module, "NOTED_KEYS_MAX", 2)
     table, unsaved = watched(1)
     for key in (b"a", b"b", b"c"):
         table.apply(key, record(1))

@@ -107,7 +107,7 @@ async def test_a_client_whose_token_is_removed_hears_nothing_more():
         await say("SUBSCRIBE news")
         async with trio.open_nursery() as nursery:
             nursery.start_soon(say.connection.pass_on)  # it returns: then the connection is closed
-            channel = say.connection._x.publisher.channels
+            channel = say.connection._context.publisher.channels
             channel.deliver(b"news", b"heard")
             await trio.sleep(1)
             identities.authority.put_in_force(rules("writer"))
@@ -238,9 +238,9 @@ async def test_without_a_majority_listeners_are_cut_off_and_publishers_are_told(
 @virtual()
 async def test_a_node_of_the_last_release_gets_single_messages():
     async with listening_at_n3() as (cluster, services, listener):
-        topics = cluster["n3"].node.face._topics
+        topics = cluster["n3"].node.control._topics
         topics["publish"] = (topics["publish"][0], "channel", "message")
-        listener.connection._x.publisher.channels.lacks = lambda _: False
+        listener.connection._context.publisher.channels.lacks = lambda _: False
         await listener("SUBSCRIBE news")
         say = await talker(services)
         assert [await say("PUBLISH news a"), await say("PUBLISH news b")] == [1, 1]
@@ -252,7 +252,7 @@ async def test_nodes_of_releases_without_channels_count_for_the_majority():
     async with listening_at_n3() as (cluster, _, listener):
         for name in ("n1", "n2"):
             for topic in ("publish", "channels"):
-                del cluster[name].node.face._topics[topic]
+                del cluster[name].node.control._topics[topic]
         await listener("SUBSCRIBE news")
         assert await listener("PUBLISH news a") == 1
 
@@ -262,7 +262,7 @@ async def test_messages_come_before_the_end_of_their_subscription():
     async with memory_cluster(1) as cluster, cluster.client() as own:
         say = await talker(services_on(cluster, own))
         await say("SUBSCRIBE news")
-        say.connection._x.publisher.channels.deliver(b"news", b"a")
+        say.connection._context.publisher.channels.deliver(b"news", b"a")
         await say.connection.answer([[b"UNSUBSCRIBE"]])
         kinds = [each[0] for each in decoded(b"*2\r\n" + b"".join(say.sent))]
         assert kinds == [b"message", b"unsubscribe"]

@@ -40,13 +40,13 @@ class Broken:
     def children(self, _):
         async def learn():
             self.learned += 1
-            await self.face.learn(1.0)
+            await self.control.learn(1.0)
 
         return (ChildSpec(LAG_INJECTOR, lambda: LagInjector(learn)),)
 
     def take(self, node):
         self.node, self.system = node, node.system
-        self.face = ControlApi(
+        self.control = ControlApi(
             node.context,
             node.config,
             node.system,
@@ -57,7 +57,7 @@ class Broken:
         )
 
     async def do(self, action, **arguments):
-        return await self.face.answer("faults", {"action": action, **arguments}, 1.0)
+        return await self.control.answer("faults", {"action": action, **arguments}, 1.0)
 
     async def add(self, kind="cut", **arguments):
         return await self.do("add", **({"id": "a", "kind": kind} | ENDS | arguments))
@@ -184,7 +184,7 @@ def test_bad_faults_are_refused_and_change_nothing(changes, reason):
     async def check(world):
         given = {name: value for name, value in (CUT | changes).items() if value is not None}
         with pytest.raises(InvalidValue, match=f"^faults: .*{reason}"):
-            await world.face.answer("faults", given, 1.0)
+            await world.control.answer("faults", given, 1.0)
         assert world.faults.table.rules() == []
         assert (await world.do("list"))["faults"] == []
 
@@ -216,7 +216,7 @@ def test_bad_actions_are_refused(given, reason):
     @broken
     async def check(world):
         with pytest.raises(InvalidValue, match=f"^faults: .*{reason}"):
-            await world.face.answer("faults", given, 1.0)
+            await world.control.answer("faults", given, 1.0)
         state = await world.do("list")
         assert (state["skew_ms"], state["lag_ms"], state["frozen"]) == (0, 0, [])
 
@@ -251,7 +251,7 @@ async def test_actors_are_frozen_and_thawed(world):
     states = {each.path: each.state for each in world.system.introspect().children}
     assert states["/n1/replicator"] == "suspended"
     await world.do("thaw", actor="replicator")
-    await world.face.answer("status", {}, 1.0)
+    await world.control.answer("status", {}, 1.0)
     assert (await world.do("list"))["frozen"] == []
 
 
@@ -261,7 +261,7 @@ async def test_mailboxes_are_squeezed_and_released(world):
     assert (await world.do("list"))["squeezed"] == ["/n1/replicator"]
     assert not world.system.ref("replicator").tell("refused")
     await world.do("release", actor="replicator")
-    await world.face.answer("status", {}, 1.0)
+    await world.control.answer("status", {}, 1.0)
     assert (await world.do("list"))["squeezed"] == []
 
 
@@ -324,15 +324,15 @@ async def test_of_two_faults_of_one_id_that_are_added_at_once_one_is_refused(wor
         await trio.sleep(0.1)
         return False  # no ring yet: it takes a while to find a node that knows the caller
 
-    async def add(face):
+    async def add(control):
         try:
-            await face.answer(Arguments("faults", CUT | {"targets": "n9"}), 1.0)
+            await control.answer(Arguments("faults", CUT | {"targets": "n9"}), 1.0)
         except InvalidValue as error:
             refusals.append(str(error))
 
-    face = FaultsTopic("n1", world.faults, world.system, learn)
+    control = FaultsTopic("n1", world.faults, world.system, learn)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(add, face)
-        nursery.start_soon(add, face)
+        nursery.start_soon(add, control)
+        nursery.start_soon(add, control)
     assert len(world.faults.table.rules()) == len(refusals) == 1
     assert "is that of a fault in force" in refusals[0]

@@ -12,8 +12,7 @@ import trio
 from actors import ChildSpec
 from cluster.core.storage import record as records
 from cluster.core.storage.clock import stamp
-from cluster.gateway.http import app as http_app
-from cluster.gateway.http import event_stream
+from cluster.gateway.http import app, event_stream
 from cluster.gateway.http.actor import HttpActor, open_http
 from cluster.gateway.http.app import make_app, time_limit
 from cluster.gateway.http.data_endpoints import DataEndpoints
@@ -78,7 +77,7 @@ async def served(
         address = bound_address(listener)
 
         def children(made):
-            def face():
+            def control():
                 node = made[0]
                 node.control.timeout_s = timeout_s
                 client = HttpDataClient(lambda: cluster, 0.5 if cluster is NOWHERE else timeout_s)
@@ -87,7 +86,7 @@ async def served(
                     make_app(node.control, data), client, listener, registry=node.registry
                 )
 
-            return (ChildSpec("http", face),)
+            return (ChildSpec("http", control),)
 
         async def get(path, method="GET", headers="", body=b""):
             if body and "Content-Length" not in headers:
@@ -348,7 +347,7 @@ async def test_a_question_without_answer_is_a_504():
 
 
 async def test_a_body_that_never_comes_is_a_504_and_keeps_nobody_out(monkeypatch):
-    monkeypatch.setattr(http_app, "REQUESTS_MAX", 1)
+    monkeypatch.setattr(app, "REQUESTS_MAX", 1)
     monkeypatch.setattr(http_exchange, "DISCARD_SILENCE_S", 0.1)
     async with served(timeout_s=0.5) as (_, get):
         reply = await get("/dist/faults", "POST", headers="Content-Length: 100\r\n")
@@ -365,8 +364,8 @@ async def test_a_page_that_fails_costs_one_response():
 
 
 async def test_too_many_requests_are_refused_and_monitoring_goes_on(monkeypatch):
-    monkeypatch.setattr(http_app, "REQUESTS_MAX", 1)
-    monkeypatch.setattr(http_app, "WAIT_S", 0.1)
+    monkeypatch.setattr(app, "REQUESTS_MAX", 1)
+    monkeypatch.setattr(app, "WAIT_S", 0.1)
     monkeypatch.setattr(server, "GRACE_S", 0.1)
     async with served() as (node, get):
         node.world.mute = True

@@ -25,9 +25,9 @@ N4, OTHERS = frozenset(("n4",)), frozenset(("n1", "n2", "n3", "client-1", "clien
 async def asked(nodes=3, identities=None, **options):
     """Run a cluster; yields it, a client, and a function that sends a request to the first node."""
     async with memory_cluster(nodes, **options) as cluster, AsyncExitStack() as clients:
-        face = cluster["n1"].node.face
+        control = cluster["n1"].node.control
         if identities is not None:
-            face.access_control.authority.put_in_force(identities.authority.rules)
+            control.access_control.authority.put_in_force(identities.authority.rules)
         own = await clients.enter_async_context(
             cluster.client(serializer=PassOn(), token="all", timeout=2)
         )
@@ -36,7 +36,7 @@ async def asked(nodes=3, identities=None, **options):
         async def client():
             return own
 
-        app = make_app(face, DataEndpoints(client, 1 << 20))
+        app = make_app(control, DataEndpoints(client, 1 << 20))
 
         async def ask(path, body=None, token="", method="", headers=()):
             sent = []

@@ -10,7 +10,7 @@ from starlette.requests import Request
 
 from cluster.client import Consistency
 from cluster.core.messages.operations import Delete, Expire, Read, Write
-from cluster.gateway.http import app as http_app
+from cluster.gateway.http import app
 from cluster.gateway.http.request import body_of
 from tests.client.kit.fake_cluster import town_of
 from tests.client.kit.fakes import WALL_MS
@@ -230,7 +230,7 @@ async def test_a_body_in_tiny_pieces_takes_little_more_than_its_size():
 
 
 async def test_many_requests_at_once_have_their_turn(monkeypatch):
-    monkeypatch.setattr(http_app, "DATA_REQUESTS_MAX", 2)
+    monkeypatch.setattr(app, "DATA_REQUESTS_MAX", 2)
     async with pages() as (_, cache, get):
         await cache.set("k", b"v")
         async with h2_client(get.address) as client:
@@ -239,8 +239,8 @@ async def test_many_requests_at_once_have_their_turn(monkeypatch):
 
 
 async def test_who_waits_for_a_turn_is_refused_if_too_many_do(monkeypatch):
-    monkeypatch.setattr(http_app, "DATA_REQUESTS_MAX", 0)
-    monkeypatch.setattr(http_app, "WAITING_MAX", 2)
+    monkeypatch.setattr(app, "DATA_REQUESTS_MAX", 0)
+    monkeypatch.setattr(app, "WAITING_MAX", 2)
     async with pages() as (_, _, get), h2_client(get.address) as client:
         for _ in range(3):
             await client.begin("GET", "/v1/cache/k")
@@ -441,8 +441,8 @@ async def test_without_a_cluster_it_is_unavailable_and_management_works():
 
 
 async def test_data_does_not_keep_management_out(monkeypatch):
-    monkeypatch.setattr(http_app, "DATA_REQUESTS_MAX", 0)
-    monkeypatch.setattr(http_app, "WAIT_S", 0.1)
+    monkeypatch.setattr(app, "DATA_REQUESTS_MAX", 0)
+    monkeypatch.setattr(app, "WAIT_S", 0.1)
     async with served() as (_, get):
         reply = await get("/v1/cache/k")
         assert (reply.status, reply.json["error"]) == (429, "Overloaded")

@@ -4,7 +4,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from cluster.gateway.http import app as http_app
+from cluster.gateway.http import app
 from tests.client.kit.fake_cluster import town_of, until
 from tests.gateway.http.test_actor import VALUE_MAX, served
 from tests.gateway.kit.h2_client import h2_client
@@ -36,7 +36,7 @@ async def in_flight(usages, requests):
     "limit", ["requests_max = 2", f"request_bytes_max = {2 * VALUE_MAX}"], ids=["requests", "bytes"]
 )
 async def test_who_has_as_much_in_flight_as_it_may_waits_and_others_do_not(monkeypatch, limit):
-    monkeypatch.setattr(http_app, "WAIT_S", 60)
+    monkeypatch.setattr(app, "WAIT_S", 60)
     async with limited(limit) as (usages, get, client):
         uploads = [await client.begin("PUT", "/v1/cache/k", last=False) for _ in range(2)]
         await in_flight(usages, 2)
@@ -51,7 +51,7 @@ async def test_who_has_as_much_in_flight_as_it_may_waits_and_others_do_not(monke
 
 
 async def test_who_has_waited_for_long_enough_is_told_why(monkeypatch):
-    monkeypatch.setattr(http_app, "WAIT_S", 0.1)
+    monkeypatch.setattr(app, "WAIT_S", 0.1)
     async with limited("requests_max = 1") as (usages, get, client):
         upload = await client.begin("PUT", "/v1/cache/k", last=False)
         await in_flight(usages, 1)
@@ -65,8 +65,8 @@ async def test_who_has_waited_for_long_enough_is_told_why(monkeypatch):
 
 
 async def test_uploads_that_never_end_leave_places_for_others(monkeypatch):
-    monkeypatch.setattr(http_app, "DATA_REQUESTS_MAX", 4)
-    monkeypatch.setattr(http_app, "WAIT_S", 60)
+    monkeypatch.setattr(app, "DATA_REQUESTS_MAX", 4)
+    monkeypatch.setattr(app, "WAIT_S", 60)
     async with limited("requests_max = 100") as (usages, get, client):
         uploads = [await client.begin("PUT", "/v1/cache/k", last=False) for _ in range(10)]
         await in_flight(usages, 10)

@@ -71,7 +71,7 @@ def services_on(cluster, cache, identities=None, name="n1", local=None):
         keyspace=Keyspace(store, name, scan_at(node._wiring.node), node.config.virtual_nodes, rng),
         access_control=AccessControl("n1", identities, environment, node.registry, threads=False),
         reports=Reports(store, "n1", environment.now),
-        publisher=Publisher(node._wiring.node, node.face.channels, store),
+        publisher=Publisher(node._wiring.node, node.control.channels, store),
         scripts=Scripts(store, VALUE_MAX, environment.wall_ms, 5.0, generator(2)),
         value_max=VALUE_MAX,
         wall_ms=environment.wall_ms,

@@ -13,9 +13,8 @@ from actors import ChildSpec
 from cluster.core.identity.proofs import digest_of
 from cluster.gateway.access.client_slots import ClientSlots
 from cluster.gateway.own_client import OwnDriver
-from cluster.gateway.redis import actor as face
-from cluster.gateway.redis import pipelines
-from cluster.gateway.redis.actor import RespFace
+from cluster.gateway.redis import actor, pipelines
+from cluster.gateway.redis.actor import RedisActor
 from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.keyspace import Keyspace
 from cluster.gateway.redis.local_requests import LocalRequests
@@ -62,7 +61,7 @@ async def port(connections_max=10, certificates=None, identities=None):
                 )
                 local = LocalRequests(node.context.actor("replicator"), trio.current_time, 1, 30.0)
                 local.is_closed = True  # the keys are in the town
-                return RespFace(
+                return RedisActor(
                     services,
                     Transactions(services, node.registry, 30.0, rng),
                     client,
@@ -148,7 +147,7 @@ async def test_connections_beyond_the_limit_are_told_so():
         await first.send_all(b"PING\r\n")
         await first.receive_some()
         async with await connect() as second:
-            assert await rest_of(second) == face.MAX_CLIENTS
+            assert await rest_of(second) == actor.MAX_CLIENTS
         await first.send_all(b"PING\r\n")
         assert await first.receive_some() == b"+PONG\r\n"
 
@@ -208,9 +207,9 @@ async def test_a_value_may_begin_like_tls():
 
 
 async def test_a_pipeline_without_room_ends_with_the_reason(monkeypatch):
-    monkeypatch.setattr(face, "bytes_max", lambda _: 100_000)
-    monkeypatch.setattr(face, "OVERRUN_S", 60.0)
-    monkeypatch.setattr(face, "LINGER_S", 60.0)
+    monkeypatch.setattr(actor, "bytes_max", lambda _: 100_000)
+    monkeypatch.setattr(actor, "OVERRUN_S", 60.0)
+    monkeypatch.setattr(actor, "LINGER_S", 60.0)
     monkeypatch.setattr(pipelines, "STUCK_S", 0.0)
     commands, answers = echoes(30_000)
     async with port() as connect:
@@ -221,13 +220,13 @@ async def test_a_pipeline_without_room_ends_with_the_reason(monkeypatch):
         assert first.endswith(b"\r\n")
         assert answers.startswith(first)
         assert reason.startswith(b"more than 400000 bytes of commands wait")
-        ended = connect.node.registry.find(face.ENDED_TOTAL).labels("overrun")
+        ended = connect.node.registry.find(actor.ENDED_TOTAL).labels("overrun")
         while not ended.value:
             await trio.lowlevel.checkpoint()
 
 
 async def test_a_large_command_takes_room_until_it_is_whole(monkeypatch):
-    monkeypatch.setattr(face, "KEPT_BYTES_MIN", 10)
+    monkeypatch.setattr(actor, "KEPT_BYTES_MIN", 10)
     async with port() as connect, await connect() as stream, await connect() as other:
         await stream.send_all(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$900\r\n" + b"x" * 400)
         await other.send_all(b"PING\r\n")
@@ -243,7 +242,7 @@ async def test_who_has_to_authenticate_does_so_soon(monkeypatch):
     async with port(identities=known()) as connect, await connect() as good:
         await good.send_all(b"AUTH all\r\nPING\r\n")
         assert await good.receive_some() == b"+OK\r\n+PONG\r\n"
-        monkeypatch.setattr(face, "UNKNOWN_S", 0.0)
+        monkeypatch.setattr(actor, "UNKNOWN_S", 0.0)
         async with await connect() as stranger:
             assert await rest_of(stranger) == b""
         await good.send_all(b"PING\r\n")
@@ -277,7 +276,7 @@ async def test_clients_speak_tls_where_the_node_does():
     async with port(certificates=Certificates(files, "required")) as connect:
         async with await connect() as plain:
             await plain.send_all(b"PING\r\n")
-            assert await rest_of(plain) == face.SPEAKS_TLS
+            assert await rest_of(plain) == actor.SPEAKS_TLS
             host, number = plain.socket.getpeername()
         tls = {"host": host, "port": number, "ssl": True, "ssl_ca_certs": files.ca}
         tls["retry"] = Retry(NoBackoff(), 0)
@@ -297,7 +296,7 @@ async def test_clients_speak_tls_where_the_node_does():
 
 
 async def test_strangers_cannot_keep_clients_out(monkeypatch):
-    monkeypatch.setattr(face, "USUAL_S", 0.0)
+    monkeypatch.setattr(actor, "USUAL_S", 0.0)
     async with (
         port(connections_max=2, identities=known()) as connect,
         await connect() as good,

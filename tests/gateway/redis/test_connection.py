@@ -466,7 +466,7 @@ async def test_all_keys_are_listed_by_as_few_nodes_as_are_needed(monkeypatch):
         return ask(store, topic, node, **arguments)
 
     monkeypatch.setattr(RecordStore, "ask", noted)
-    monkeypatch.setattr(keyspace, "PAGE_KEYS_MAX", 10)
+    monkeypatch.setattr(keyspace, "LISTED_KEYS_MAX", 10)
     async with memory_cluster(3) as cluster, cluster.client("n1") as own:
         say = await talker(services_on(cluster, own))
         await own.set_many({f"k:{number}": "v" for number in range(200)})

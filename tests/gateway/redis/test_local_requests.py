@@ -157,7 +157,7 @@ async def test_keys_that_redis_clients_use_most_are_known():
         say = await talker(services_on(cluster, own, local=local))
         for _ in range(200):
             await say("GET hot")
-        (most, *_) = (await cluster["n1"].node.face.answer("hot_keys", {}, 5.0))["keys"]
+        (most, *_) = (await cluster["n1"].node.control.answer("hot_keys", {}, 5.0))["keys"]
         assert most["key"] == "hot"
         assert most["reads_per_s"] > 5
 

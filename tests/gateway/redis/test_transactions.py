@@ -39,7 +39,7 @@ async def run(say, *lines):
 
 def before_step(say, number, action):
     """Await an action before the client's coordinated step of this number; 1 is the first."""
-    store = say.connection._x.store
+    store = say.connection._services.store
     execute, steps = store.execute, []
 
     async def later(bodies, conditions=()):
@@ -96,7 +96,7 @@ async def test_messages_follow_the_writes_and_only_those():
             seen.append(await other("GET k"))
             return 0
 
-        say.connection._x.publisher.publish = publish
+        say.connection._services.publisher.publish = publish
         assert await run(say, "PUBLISH c m", "SET k 1") == [0, "OK"]
         await say("WATCH k")
         before_step(say, 1, lambda: other("SET k 2"))
@@ -345,7 +345,7 @@ async def test_answers_are_not_collected_beyond_their_room():
             TOO_LONG,
             "OK",
         ]
-        scripts, runs = say.connection._x.scripts, []
+        scripts, runs = say.connection._services.scripts, []
         run_on = scripts.run_on
         scripts.run_on = lambda *given: runs.append(given) or run_on(*given)
         answer = await run(say, *["EVAL \"return ('x'):rep(1000)\" 1 a"] * 10)

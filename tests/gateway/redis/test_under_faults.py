@@ -8,7 +8,7 @@ import trio
 from actors.testing import virtual
 from chaos.clients.redis.link import RedisLink, _encoded
 from cluster.errors import ConnectionLost
-from cluster.gateway.redis import actor as face
+from cluster.gateway.redis import actor
 from cluster.gateway.redis.client import RespClient
 from tests.cluster.kit.memory_cluster import generator, memory_cluster
 from tests.gateway.kit.identities import known
@@ -115,9 +115,9 @@ async def test_a_large_command_that_loses_its_room_while_it_is_executed_is_not_r
 async def test_reset_gives_a_stranger_no_more_time():
     async with memory_cluster(1) as cluster:
         client = RespClient(services_on(cluster, None, known()).access_control, 1, "c1:1")
-        await trio.sleep(face.UNKNOWN_S)
+        await trio.sleep(actor.UNKNOWN_S)
         await client.enter()
-        assert client.entered_at + face.UNKNOWN_S <= trio.current_time()
+        assert client.entered_at + actor.UNKNOWN_S <= trio.current_time()
 
 
 @virtual()

@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from cluster.net.tcp import dns_threads as host_lookup
+from cluster.net.tcp import dns_threads
 
 
 def test_a_name_is_looked_up_again_after_there_was_no_thread_for_it(monkeypatch):
@@ -18,19 +18,19 @@ def test_a_name_is_looked_up_again_after_there_was_no_thread_for_it(monkeypatch)
     def start(_thread):
         raise RuntimeError("can't start new thread")
 
-    monkeypatch.setattr(host_lookup, "_places", look_up)
+    monkeypatch.setattr(dns_threads, "_places", look_up)
     found = queue.SimpleQueue()
     with monkeypatch.context() as patched:
         patched.setattr(threading.Thread, "start", start)
-        host_lookup.find("nodes.example", 1, found.put)
+        dns_threads.find("nodes.example", 1, found.put)
     with pytest.raises(OSError, match="can't start new thread"):
         raise found.get(timeout=10)
-    host_lookup.find("nodes.example", 1, found.put)
+    dns_threads.find("nodes.example", 1, found.put)
     assert found.get(timeout=10) == []
 
 
 def test_a_name_that_no_resolver_takes_has_no_address():
     found = queue.SimpleQueue()
-    host_lookup.find("n" * 64 + ".example", 1, found.put)
+    dns_threads.find("n" * 64 + ".example", 1, found.put)
     with pytest.raises(OSError, match="no name of a host"):
         raise found.get(timeout=10)

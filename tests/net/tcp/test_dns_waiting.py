@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from cluster.errors import ConnectionLost
-from cluster.net.tcp import dns_threads as host_lookup
+from cluster.net.tcp import dns_threads
 from cluster.net.tcp.dns_waiting import wait_resolvable
 from cluster.net.websocket.transport import WebSocketTransport
 
@@ -76,6 +76,6 @@ async def test_a_lookup_that_has_no_thread_costs_one_dial(monkeypatch):
 
 @pytest.mark.usefixtures("silent_names")
 async def test_one_lookup_too_many_fails_at_once(monkeypatch):
-    monkeypatch.setattr(host_lookup, "LOOKUPS_MAX", 0)
+    monkeypatch.setattr(dns_threads, "LOOKUPS_MAX", 0)
     with trio.fail_after(GUARD_S), pytest.raises(OSError, match="too many host names"):
         await wait_resolvable("one-too-many")

@@ -8,7 +8,7 @@ import trio
 import trio.testing
 
 from cluster.errors import ConnectionLost
-from cluster.net.tcp import stream as tcp
+from cluster.net.tcp import stream
 from cluster.net.websocket.frames import PING, PONG, frame_of
 from cluster.net.websocket.transport import WebSocketTransport
 
@@ -77,7 +77,7 @@ async def test_to_flush_after_the_end_says_that_it_has_ended():
 
 async def test_a_flush_that_takes_too_long_ends_the_connection(monkeypatch):
     async with behind() as (connection, _):
-        monkeypatch.setattr(tcp, "SEND_TIMEOUT_S", 0.2)
+        monkeypatch.setattr(stream, "SEND_TIMEOUT_S", 0.2)
         flushed = await outcome(connection.flush)
         received = await outcome(connection.receive)
     assert (flushed, received) == (ConnectionLost, ConnectionLost)

@@ -5,7 +5,7 @@ import trio
 
 from cluster.client.adapters.clearing import delete_prefixed
 from cluster.client.blocking import connect
-from cluster.core.values import LISTED_KEYS_MAX
+from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.errors import Unavailable
 from cluster.launch import launch_cluster
 from tests.process.kit.raw import PATIENCE_S, UNHURRIED

@@ -13,7 +13,7 @@ from cluster.services.replicator.pushes import Pushes
 PARTITIONS = 256
 
 
-class Courier:
+class FakePusher:
     def __init__(self):
         self.asked = []
 
@@ -22,7 +22,7 @@ class Courier:
 
 
 @attrs.define
-class Mender:
+class RepairActor:
     path: str
     takes: bool = True
     told: list = attrs.field(factory=list)
@@ -38,9 +38,9 @@ class Mender:
 
 class World:
     def __init__(self):
-        self.pusher, self.repair_actors = Courier(), [Mender("/a"), Mender("/b")]
+        self.pusher, self.repair_actors = FakePusher(), [RepairActor("/a"), RepairActor("/b")]
         numbers = iter(range(100, 200))
-        self.errands = Pushes(
+        self.pushes = Pushes(
             self.pusher,
             lambda: next(numbers),
             partitions=PARTITIONS,
@@ -67,13 +67,13 @@ def done(delivery_id, keys=(b"k",), failed=""):
 
 
 def test_the_end_of_a_delivery_is_told_to_who_asked_for_it():
-    world, asker = World(), Mender("/asker")
+    world, asker = World(), RepairActor("/asker")
     for token in (7, 8):
-        errand = Deliver(asker, token, "n2", [b"k"], None, Origin.HINT, 2.0)
-        world.errands.deliver(At(), errand)
+        delivery = Deliver(asker, token, "n2", [b"k"], None, Origin.HINT, 2.0)
+        world.pushes.deliver(At(), delivery)
     assert [each[0] for each in world.pusher.asked] == [100, 101]
     assert world.pusher.asked[0][5:] == (12.0, None)
-    world.errands.tell(output(delivered=[done(101, failed="n2 is slow"), done(100)]))
+    world.pushes.tell(output(delivered=[done(101, failed="n2 is slow"), done(100)]))
     assert asker.told == [
         Delivered(8, False, 0.5, 1, 64, "n2 is slow", FailureCode.TIMEOUT),
         Delivered(7, True, 0.5, 1, 64, ""),
@@ -83,7 +83,7 @@ def test_the_end_of_a_delivery_is_told_to_who_asked_for_it():
 def test_menders_are_told_what_was_missed_and_what_is_in_doubt():
     world = World()
     missed = {"n3": CoreMissed([b"k"], [b"record"])}
-    world.errands.tell(output(missed=missed, doubtful=[b"k", b"k", b"l"]))
+    world.pushes.tell(output(missed=missed, doubtful=[b"k", b"k", b"l"]))
     partitions = [partition_of(key, partition_shift(PARTITIONS)) for key in (b"k", b"l")]
     for mender in world.repair_actors:
         assert mender.told == [
@@ -96,10 +96,10 @@ def test_what_a_mender_could_not_take_is_told_later_by_partition():
     world = World()
     full, other = world.repair_actors
     full.takes = False
-    world.errands.tell(output(missed={"n3": CoreMissed([b"k"], [b"r"])}))
-    world.errands.tell(output(missed={"n3": CoreMissed([b"l", b"k"], [b"r", b"s"])}))
+    world.pushes.tell(output(missed={"n3": CoreMissed([b"k"], [b"r"])}))
+    world.pushes.tell(output(missed={"n3": CoreMissed([b"l", b"k"], [b"r", b"s"])}))
     full.takes = True
-    world.errands.tell(output(missed={"n3": CoreMissed([b"m"], [b"t"])}))
+    world.pushes.tell(output(missed={"n3": CoreMissed([b"m"], [b"t"])}))
     shift = partition_shift(PARTITIONS)
     behind = (partition_of(b"k", shift), partition_of(b"l", shift))
     assert full.told == [Missed("n3", [b"m"], [b"t"], behind)]
@@ -110,11 +110,11 @@ def test_what_a_mender_could_not_take_is_told_with_whatever_comes_next():
     world = World()
     full, other = world.repair_actors
     full.takes = False
-    world.errands.tell(output(missed={"n3": CoreMissed([b"k"], [b"r"])}))
-    world.errands.tell(output())
+    world.pushes.tell(output(missed={"n3": CoreMissed([b"k"], [b"r"])}))
+    world.pushes.tell(output())
     full.takes = True
-    world.errands.tell(output())
-    world.errands.tell(output())
+    world.pushes.tell(output())
+    world.pushes.tell(output())
     behind = (partition_of(b"k", partition_shift(PARTITIONS)),)
     assert full.told == [Missed("n3", [], [], behind)]
     assert other.told == [Missed("n3", [b"k"], [b"r"])]

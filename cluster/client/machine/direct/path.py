@@ -34,6 +34,7 @@ from cluster.client.machine.operation import (
 )
 from cluster.client.machine.routing import Router, grouped, sizes_of, split
 from cluster.client.machine.seen_stamps import SeenStamps
+from cluster.core.key_limits import DIRECT_BATCH_KEYS_MAX
 from cluster.core.messages.operations import (
     DirectMissed,
     FailureCode,
@@ -66,10 +67,6 @@ GROUP_KEYS_MIN: Final = 16
 many messages.
 """
 
-BATCH_KEYS_MAX: Final = 1000
-"""Most keys of a batch in one round. They cost an owner no more work than half as many cost a
-coordinator, and fewer messages and answers save much of the time.
-"""
 
 STAMPS_MAX: Final = 3
 """Stamps with which a write is tried before a coordinator continues with it."""
@@ -200,7 +197,7 @@ class DirectQuorums:
             way = self._way(view, group)
             if not way:
                 return ()
-            ways += [(way, some) for some in split(indices, BATCH_KEYS_MAX)]
+            ways += [(way, some) for some in split(indices, DIRECT_BATCH_KEYS_MAX)]
         return ways
 
     def _way(self, view: "RingView", group: int) -> _Way:

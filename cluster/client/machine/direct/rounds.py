@@ -17,6 +17,7 @@ import attrs
 from cluster.client.machine.direct.cluster_clock import ClusterClock
 from cluster.client.machine.links import ClientLink
 from cluster.client.machine.operation import BatchOperation, DeleteOperation, WriteOperation, rows
+from cluster.core.key_limits import DIRECT_SHARED_KEYS_MAX
 from cluster.core.messages.operations import (
     DirectRead,
     DirectWrite,
@@ -32,8 +33,6 @@ from cluster.core.values import COUNTER_BITS, BootId, NodeId, Stamp, quorum
 
 _UNFIT: Final = "the answer does not fit the request"
 
-KEYS_MAX: Final = 64
-"""Most keys of a round that several operations share."""
 
 _NEVER_HAS_IT: Final = frozenset((FailureCode.WARMING, FailureCode.INVALID, FailureCode.CLOCK_SKEW))
 """Refusals after which an owner does not accept the record from a reader either, or has no vote."""
@@ -115,7 +114,7 @@ class DirectRound(ABC):
         """Whether an operation on this key can join."""
         return (
             key not in self.keys
-            and len(self.keys) < KEYS_MAX
+            and len(self.keys) < DIRECT_SHARED_KEYS_MAX
             and self.size_bytes + size_bytes <= bytes_max
         )
 

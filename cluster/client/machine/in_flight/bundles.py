@@ -24,6 +24,7 @@ from typing import Any, Final, TypeAlias
 import attrs
 
 from cluster.client.machine.operation import NodePart, Request
+from cluster.core.key_limits import BUNDLE_KEYS_MAX
 from cluster.core.messages.operations import (
     Delete,
     Expire,
@@ -37,9 +38,6 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.values import Stamp
 from cluster.errors import ProtocolError
-
-KEYS_MAX: Final = 256
-"""Most keys in a bundle; a request with more than a quarter of this is not bundled."""
 
 BYTES_MAX: Final = 128 * 1024
 """Most bytes of keys and values in a bundle, so that large values do not wait for each other."""
@@ -75,7 +73,7 @@ class Bundle:
 
     def fits(self, message: Any, room_bytes: int, now: float) -> bool:
         """Whether a request can join, provided the bundle has at most `room_bytes` so far."""
-        if len(self.keys) + len(message.keys) > KEYS_MAX or self.size_bytes > room_bytes:
+        if len(self.keys) + len(message.keys) > BUNDLE_KEYS_MAX or self.size_bytes > room_bytes:
             return False
         apart_s = abs(message.deadline - self.first.deadline)
         if apart_s > DEADLINE_SHARE * (self.first.deadline - now):
@@ -189,7 +187,7 @@ def _size_of(part: NodePart) -> int:
     """Return the bytes of a request that may be bundled; 0 if it must be sent alone."""
     message: Any = part.message
     kind = type(message)
-    if kind not in _TYPES or part.operation.alone or len(message.keys) > KEYS_MAX // 4:
+    if kind not in _TYPES or part.operation.alone or len(message.keys) > BUNDLE_KEYS_MAX // 4:
         return 0
     bodies = message.bodies if kind is Write else ()
     return sum(map(len, message.keys)) + sum(map(len, bodies))

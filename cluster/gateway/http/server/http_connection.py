@@ -137,7 +137,7 @@ class HttpConnection:
         with trio.move_on_after(limit_s) as scope:
             self._quiet = scope
             if self.stopping:
-                self._hurry()
+                self._shorten_idle_time()
             yield scope
 
     def hear(self) -> None:
@@ -155,7 +155,7 @@ class HttpConnection:
         self.idle_since = trio.current_time()
         self._quiet.deadline = self.idle_since + self.keep_alive_s
         if self.stopping:
-            self._hurry()
+            self._shorten_idle_time()
 
     def let_finish(self) -> None:
         """End the connection once no request is under way: the client is to begin no more."""
@@ -174,7 +174,7 @@ class HttpConnection:
         for scope in self._working:
             scope.deadline = work_until
         if not self.busy:
-            self._hurry()
+            self._shorten_idle_time()
 
     def give_way(self) -> None:
         """End the connection, even if a request is on its way: its place is needed."""
@@ -187,7 +187,7 @@ class HttpConnection:
         """End the connection at once."""
         self.task_scope.cancel("other clients needed its place")
 
-    def _hurry(self) -> None:
+    def _shorten_idle_time(self) -> None:
         self._quiet.deadline = min(self._quiet.deadline, self.idle_since + AT_WORK_S)
 
     @contextlib.contextmanager

@@ -85,7 +85,7 @@ class HttpServer:
         self._app: Final = app
         self._certificates: Final = certificates
         self._connections_max: Final = connections_max
-        self._lines: Final[dict[HttpConnection, None]] = {}  # the oldest first
+        self._connections: Final[dict[HttpConnection, None]] = {}  # the oldest first
         self._capacity: Final[SharedCapacity[HttpConnection]] = SharedCapacity(
             connections_max, due=_due, end=self._give_way
         )
@@ -101,7 +101,7 @@ class HttpServer:
         """The latest time at which a connection that has ended was busy."""
         registry.gauge(
             "hypercache_dist_connections", "Accepted connections that are open.", ("kind",)
-        ).labels("http").follow(lambda: len(self._lines))
+        ).labels("http").follow(lambda: len(self._connections))
         self._ended: Final = registry.counter(
             CONNECTIONS_TOTAL, "HTTP connections that have ended, by how.", ("outcome",)
         )
@@ -109,7 +109,7 @@ class HttpServer:
     @property
     def busy(self) -> int:
         """Number of connections with requests that are being handled."""
-        return sum(http_connection.busy for http_connection in self._lines)
+        return sum(http_connection.busy for http_connection in self._connections)
 
     def stop(self, *, keeps_ports: bool = False) -> None:
         """Begin a clean shutdown; `serve` returns when it is complete.
@@ -134,7 +134,7 @@ class HttpServer:
                     accepting.start_soon(acceptor.run, each, connections, self._accept)
                 await self._stop.wait()
                 self._work_until = trio.current_time() + GRACE_S
-                for http_connection in self._lines:
+                for http_connection in self._connections:
                     http_connection.stop(self._work_until)
                 await trio.sleep_until(self._at_work_until())
                 accepting.cancel_scope.cancel("the server stops")
@@ -150,7 +150,7 @@ class HttpServer:
         """
         served_at = [
             trio.current_time() if http_connection.busy else http_connection.idle_since
-            for http_connection in self._lines
+            for http_connection in self._connections
         ]
         return max([self._served_at, *served_at]) + AT_WORK_S
 
@@ -174,7 +174,7 @@ class HttpServer:
             http_connection.stop(self._work_until)
         outcome = "done"
         # A stop may cancel some tasks of a connection while others fail, so errors come in groups.
-        self._lines[http_connection] = None
+        self._connections[http_connection] = None
         try:
             with http_connection.task_scope:
                 if self._capacity.enter(
@@ -205,7 +205,7 @@ class HttpServer:
         finally:
             self._ended.labels(outcome).add()
             self._served_at = max(self._served_at, http_connection.idle_since)
-            del self._lines[http_connection]
+            del self._connections[http_connection]
             self._capacity.leave(http_connection)
             self._leaving.leave(http_connection)
             http_connection.close()

@@ -89,7 +89,7 @@ class TransactionCommands:
         refusal: Callable[[RedisCommand, Sequence[bytes]], Problem | None],
         handle: Callable[[str, Sequence[bytes], Services], Awaitable[Answer]],
     ) -> None:
-        self._x: Final = services
+        self._services: Final = services
         self._shared: Final = shared
         self._client: Final = client
         self._refusal: Final = refusal
@@ -213,7 +213,7 @@ class TransactionCommands:
         self, plan: TransactionPlan, command: RedisCommand, words: Sequence[bytes]
     ) -> None:
         try:
-            script = await script_of(self._x, self._client, command.name, words[1:])
+            script = await script_of(self._services, self._client, command.name, words[1:])
         except CommandError as error:
             if limit := limit_in([Problem(error)], SCRIPT_LIMITS):
                 raise StoppedError(discarded(limit), "refused") from None
@@ -228,9 +228,9 @@ class TransactionCommands:
             try:
                 plan.add_usage(measured_key(arguments), self._client.database)
             except CommandError:  # the answer is that error, or the help
-                plan.add_answer(await self._handle(name, arguments, self._x))
+                plan.add_answer(await self._handle(name, arguments, self._services))
         elif name in _AT_ONCE:
-            plan.add_answer(await self._handle(name, arguments, self._x))
+            plan.add_answer(await self._handle(name, arguments, self._services))
         elif name == "unwatch":
             plan.add_answer(OK)
         else:
@@ -248,7 +248,7 @@ class TransactionCommands:
         answers = list[Answer]()
         for number, entry in enumerate(entries, 1):
             if isinstance(entry, Keyless):
-                answers.append(await self._answer(entry, self._x, room))
+                answers.append(await self._answer(entry, self._services, room))
             elif isinstance(entry, Scripted):
                 answers.append(await entry.finish())
             else:
@@ -263,10 +263,12 @@ class TransactionCommands:
         for at, entry in enumerate(entries):
             if isinstance(entry, Keyless) and entry.name in LISTINGS:
                 types = part.types_at(next(listings), entry.database)
-                x = attrs.evolve(self._x, keyspace=EarlierKeyspace(self._x.keyspace, types))
-                entries[at] = Answered(await self._answer(entry, x, room))
+                services = attrs.evolve(
+                    self._services, keyspace=EarlierKeyspace(self._services.keyspace, types)
+                )
+                entries[at] = Answered(await self._answer(entry, services, room))
             elif isinstance(entry, Keyless) and entry.name in FLUSHES:
-                answer = await self._answer(entry, self._x, room)
+                answer = await self._answer(entry, self._services, room)
                 if isinstance(answer, Problem) and answer.startswith(_FLUSHED_IN_PART):
                     raise StoppedError(Problem(IN_PART + answer.removeprefix("ERR ")), "partial")
                 entries[at] = Answered(answer)

@@ -160,7 +160,7 @@ class Execution:
 
     def __init__(self, shared: Transactions, room: AnswerRoom) -> None:
         self._shared: Final = shared
-        self._x: Final = shared.services
+        self._services: Final = shared.services
         self._room: Final = room
         self._watched: Mapping[bytes, bytes] = {}
         self._has_written = False
@@ -208,11 +208,11 @@ class Execution:
 
     async def _prepare(self, part: Part) -> None:
         """Answer the steps that only read, and find out what the others have to write."""
-        x, watched, steps = self._x, self._watched, part.steps
+        services, watched, steps = self._services, self._watched, part.steps
         is_alone = len(steps) == 1 and not part.scripts
         unread = dict.fromkeys(watched)
         for number, step in enumerate(steps.values(), 1):
-            self._check(why_invalid(step, x.value_max))
+            self._check(why_invalid(step, services.value_max))
             step.version = watched.get(step.key, b"")
             if not step.is_write or step.is_local or not self._is_prepared(step, is_alone):
                 unread[step.key] = None
@@ -225,11 +225,11 @@ class Execution:
 
     def _is_prepared(self, step: TransactionStep, is_alone: bool) -> bool:
         """Prepare a step that writes, if that needs no look at the key."""
-        x = self._x
+        services = self._services
         if step.version:
             return False
-        if not x.store.is_contended(step.key):
-            step.value = replaced(step, x.wall_ms, x.value_max)
+        if not services.store.is_contended(step.key):
+            step.value = replaced(step, services.wall_ms, services.value_max)
         if step.answers:
             if step.answers != (OK,):  # else a plain SET, as most are
                 self._check(limit_in(step.answers))
@@ -240,7 +240,7 @@ class Execution:
             return True
         if is_alone or all(call[0] in _DELETES for call in step.calls):
             step.sent = step.calls  # the coordinator sees to the limits
-            return not why_invalid(step, x.value_max)
+            return not why_invalid(step, services.value_max)
         return False
 
     async def _read(self, keys: Sequence[bytes], steps: Mapping[bytes, TransactionStep]) -> None:
@@ -266,13 +266,13 @@ class Execution:
 
     def _check_watched(self, key: bytes, record: bytes | None) -> None:
         version = self._watched.get(key)
-        if version and not has_version(record, version, self._x.wall_ms()):
+        if version and not has_version(record, version, self._services.wall_ms()):
             raise self._stop(None)
 
     async def _records(self, keys: Sequence[bytes]) -> Sequence[bytes | None]:
         records: Sequence[Any]
         try:
-            records = await self._x.store.read(keys)
+            records = await self._services.store.read(keys)
         except ClusterError as error:  # this node does not take part now
             records = [error]
         for record in records:
@@ -284,8 +284,8 @@ class Execution:
 
     async def _rehearse(self, step: TransactionStep, record: bytes | None) -> None:
         """Execute the calls of a step here, on a record."""
-        x, wall_ms = self._x, self._x.wall_ms()
-        cell = cell_of(record, wall_ms, x.value_max, next(x.store.seeds))
+        services, wall_ms = self._services, self._services.wall_ms()
+        cell = cell_of(record, wall_ms, services.value_max, next(services.store.seeds))
         before_bytes = len(cell.body or b"")
         if step.is_local:
             await self._execute_locally(step, cell)
@@ -294,7 +294,7 @@ class Execution:
             step.answers, step.sent = execute(step.calls, cell, is_sent=True).answers, step.calls
         else:
             step.answers = await read_with(step.calls, cell, self._room)
-        invalid = why_invalid(step, x.value_max) if step.sent else ""
+        invalid = why_invalid(step, services.value_max) if step.sent else ""
         is_too_much = invalid or (not step.is_local and step.answers[-1] == TOO_MUCH)
         if is_too_much and _becomes_heavy(step):
             await self._rehearse(step, record)
@@ -332,7 +332,7 @@ class Execution:
             return usage_of(step.key, cell), []
         if at not in step.scripts:
             return call_on(cell, step.calls[at])
-        run = step.runs[at] = self._x.scripts.run_on(cell, step.scripts[at])
+        run = step.runs[at] = self._services.scripts.run_on(cell, step.scripts[at])
         if run.messages:  # they are held until the end, and so is a copy of the value
             self._room.add([cell.body, *(text for each in run.messages for text in each)])
             self._check(self._room.problem)
@@ -355,14 +355,14 @@ class Execution:
         growing = [step for wave in order for step in wave if step.growth_bytes > 0]
         if not growing or growing == order[0][:1] == order[0]:
             return
-        most, value_max = max(growing, key=lambda step: step.growth_bytes), self._x.value_max
+        most, value_max = max(growing, key=lambda step: step.growth_bytes), self._services.value_max
         size_bytes = most.size_bytes + sum(
             step.growth_bytes + len(step.key) + HEADER_BYTES + RECORD_OVERHEAD_BYTES
             for step in growing
             if step is not most
         )
         question = [[b"hexists", bytes(min(size_bytes, value_max))]]
-        (outcome,) = await execute_each(self._x.store, {most.key: question}, value_max)
+        (outcome,) = await execute_each(self._services.store, {most.key: question}, value_max)
         if isinstance(outcome, StoreFull):  # the writes report other errors themselves
             raise self._stop(outcome)
 
@@ -411,7 +411,7 @@ class Execution:
 
     async def _outcomes(self, steps: Sequence[TransactionStep]) -> dict[bytes, Any]:
         """By key: the stamp of a plain write, or as `RecordStore.execute` says."""
-        store, outcomes = self._x.store, dict[bytes, Any]()
+        store, outcomes = self._services.store, dict[bytes, Any]()
         values: dict[int, dict[bytes, bytes]] = {}
         for step in steps:
             if step.value is not None:
@@ -419,7 +419,7 @@ class Execution:
         begun = {ttl_ms: store.begin_write(new, ttl_ms) for ttl_ms, new in values.items()}
         if calls := {step.key: step.sent for step in steps if step.value is None}:
             versions = {step.key: step.version for step in steps}
-            found = await execute_each(store, calls, self._x.value_max, versions)
+            found = await execute_each(store, calls, self._services.value_max, versions)
             outcomes.update(zip(calls, found, strict=True))
         for ttl_ms, new in values.items():
             try:

@@ -39,7 +39,7 @@ class Watches:
     """Reads the watched keys of all clients of a node."""
 
     def __init__(self, services: Services) -> None:
-        self._x: Final = services
+        self._services: Final = services
         self._with_absent: Final[dict[Watch, None]] = {}
 
     async def add(self, watch: Watch, keys: Sequence[bytes]) -> None:
@@ -49,8 +49,8 @@ class Watches:
             ClusterError: one of them cannot be read.
         """
         until = trio.current_time() + TRACE_S
-        async for key, record in self._x.store.look_at(keys):
-            watch.versions[key] = version_of(record, self._x.wall_ms())
+        async for key, record in self._services.store.look_at(keys):
+            watch.versions[key] = version_of(record, self._services.wall_ms())
             if is_absent(watch.versions[key]):
                 watch.until = min(watch.until, until)
                 self._with_absent[watch] = None
@@ -71,8 +71,8 @@ class Watches:
     async def _renew(self, watch: Watch) -> None:
         until, versions = trio.current_time() + TRACE_S, watch.versions
         absent = [key for key, version in versions.items() if is_absent(version)]
-        async for key, record in self._x.store.look_at(absent):
-            if not has_version(record, versions[key], self._x.wall_ms()):
+        async for key, record in self._services.store.look_at(absent):
+            if not has_version(record, versions[key], self._services.wall_ms()):
                 watch.until = -inf
         if trio.current_time() < watch.until:
             watch.until = until

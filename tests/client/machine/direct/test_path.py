@@ -11,11 +11,12 @@ from unittest.mock import patch
 import pytest
 
 from cluster.client.machine.core import KEYS_BEFORE_DIRECT
-from cluster.client.machine.direct import rounds as direct_rounds
+from cluster.client.machine.direct import rounds
 from cluster.client.machine.direct.cluster_clock import ClusterClock
-from cluster.client.machine.direct.path import BATCH_KEYS_MAX, DirectQuorums
+from cluster.client.machine.direct.path import DirectQuorums
 from cluster.client.machine.direct.rounds import DirectWrites
 from cluster.client.machine.operation import ReadOperation, WriteOperation
+from cluster.core.key_limits import DIRECT_BATCH_KEYS_MAX
 from cluster.core.messages.operations import Uncounted
 from cluster.core.replication.quorum import ReadRound
 from cluster.core.storage.clock import STAMP_BYTES, stamp
@@ -80,7 +81,7 @@ def nothing_is_written_back():
             outcome.repair.clear()
             return outcome
 
-    with patch.object(direct_rounds, "ReadRound", Careless):
+    with patch.object(rounds, "ReadRound", Careless):
         yield
 
 
@@ -265,7 +266,7 @@ def test_owners_that_have_yet_to_be_sent_a_write_are_waited_for():
 def test_a_batch_asks_the_owners_in_one_round_for_each_thousand_keys():
     world = DirectWorld(direct=(True,))
     (caller,) = world.callers.values()
-    keys = [b"%d" % number for number in range(BATCH_KEYS_MAX + 1)]
+    keys = [b"%d" % number for number in range(DIRECT_BATCH_KEYS_MAX + 1)]
     before = {name: node.coordinator.counters.requests for name, node in world.nodes.items()}
     write = caller.set(*keys)
     world.run(0.1)

@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.client.machine import routing
-from cluster.client.machine.direct import path as direct
+from cluster.client.machine.direct import path
 from cluster.client.machine.links import ClientLink
 from cluster.core.values import Level
 from tests.client.kit.direct_world import KEYS, DirectWorld
@@ -15,9 +15,9 @@ BURSTS, OPERATIONS = 12, 12
 @pytest.fixture(autouse=True)
 def small_batches(monkeypatch):
     """Let a batch of four keys take several rounds to the owners."""
-    monkeypatch.setattr(direct, "GROUP_KEYS_MIN", 1)
-    monkeypatch.setattr(direct, "BATCH_KEYS_MAX", 3)
-    monkeypatch.setattr(routing, "KEYS_PER_REQUEST", 3)
+    monkeypatch.setattr(path, "GROUP_KEYS_MIN", 1)
+    monkeypatch.setattr(path, "DIRECT_BATCH_KEYS_MAX", 3)
+    monkeypatch.setattr(routing, "CLIENT_REQUEST_KEYS_MAX", 3)
 
 
 def play(seed, nodes=3):
@@ -143,7 +143,7 @@ def test_they_do_not_if_clients_ask_only_the_owners_in_force(monkeypatch):
         links = tuple(self._fit[node] for node in owners if node in self._fit)
         return links if len(links) == len(owners) > 1 else ()
 
-    monkeypatch.setattr(direct.DirectQuorums, "_way", way)
+    monkeypatch.setattr(path.DirectQuorums, "_way", way)
     monkeypatch.setattr(ClientLink, "is_unheard", lambda *_: False)  # a question brings the ring
     with pytest.raises(AssertionError, match="is older than"):
         play_changes(91)

@@ -6,8 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.client.machine.in_flight.bundles import BYTES_MAX, KEYS_MAX, Bundles, apart
+from cluster.client.machine.in_flight.bundles import BYTES_MAX, Bundles, apart
 from cluster.client.machine.operation import BatchOperation, NodePart
+from cluster.core.key_limits import BUNDLE_KEYS_MAX
 from cluster.core.messages.operations import (
     Delete,
     Expire,
@@ -109,7 +110,7 @@ def test_deadlines_close_together_share_the_later_one():
 
 
 def test_large_requests_leave_by_themselves():
-    large = write(1, *(b"%d" % i for i in range(KEYS_MAX // 4 + 1)))
+    large = write(1, *(b"%d" % i for i in range(BUNDLE_KEYS_MAX // 4 + 1)))
     heavy = write(2, b"h", value=b"x" * (BYTES_MAX // 4))
     small = [write(3, b"s"), write(4, b"t")]
     packed = bundles().pack(parts_of(large, small[0], heavy, small[1]), 0.0)

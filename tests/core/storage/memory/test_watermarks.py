@@ -283,7 +283,7 @@ def test_what_is_over_at_one_owner_does_not_hide_what_another_one_has_missed(ord
     """
     cluster = Cluster(3)
     limited(cluster, LIMIT)
-    exchange = cluster.nodes["n1"].coordinator._x
+    exchange = cluster.nodes["n1"].coordinator._context
     exchange.wall_ms = NOW_MS
     exchange.table.apply(b"k", ended(9 << 16))
     forget(exchange.table, b"k")

@@ -21,7 +21,7 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 from cluster.core.telemetry.metrics import Registry
-from cluster.gateway.access import buffer_limit as kept_bytes
+from cluster.gateway.access import buffer_limit
 from cluster.gateway.http import app as http_app
 from cluster.gateway.http.server import (
     HttpServer,
@@ -615,7 +615,7 @@ async def test_health_checks_are_answered_beside_a_flood_of_slow_uploads(monkeyp
             nursery.start_soon(dribble, await stack.enter_async_context(await dial(served)))
             check = await say(served, request("/refuse", "GET", CLOSE))
             assert check.startswith(b"HTTP/1.1 400"), "the answer of the page"
-            assert len(served.server._lines) <= 8 + 3 + 1
+            assert len(served.server._connections) <= 8 + 3 + 1
         other = await say(served, request("/upload", "GET", CLOSE))
         assert other.startswith(b"HTTP/1.1 429")
         party = "another address"
@@ -629,7 +629,7 @@ async def test_half_requests_cannot_take_more_than_there_is(monkeypatch):
         for _ in range(20):
             stream = await stack.enter_async_context(await dial(served))
             await stream.send_all(b"GET / HT")
-            assert len(served.server._lines) <= 5
+            assert len(served.server._connections) <= 5
         assert (await say(served, request("/refuse", "GET", CLOSE))).startswith(b"HTTP/1.1 400")
 
 
@@ -800,7 +800,7 @@ async def test_tcp_looks_after_clients_whose_machine_vanished():
     async with serving() as served, await dial(served) as stream:
         await stream.send_all(request("/refuse"))
         assert await stream.receive_some()
-        [accepted] = served.server._lines
+        [accepted] = served.server._connections
         sock = accepted._stream._socket
         assert sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE) == 1
         silent_s = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE)
@@ -829,9 +829,9 @@ async def test_a_port_on_its_way_to_tls_takes_both():
 
 
 async def test_downloads_that_nobody_reads_keep_out_only_their_own_party(monkeypatch):
-    monkeypatch.setattr(kept_bytes, "KEPT_BYTES_MAX", 2 * len(VALUE))
-    monkeypatch.setattr(kept_bytes, "LEAST_S", 0.0)
-    kept = kept_bytes.KeptBytes(0)
+    monkeypatch.setattr(buffer_limit, "KEPT_BYTES_MAX", 2 * len(VALUE))
+    monkeypatch.setattr(buffer_limit, "LEAST_S", 0.0)
+    kept = buffer_limit.KeptBytes(0)
 
     async def page(_):
         return Response(VALUE)

@@ -1,0 +1,26 @@
+"""How many keys travel together. The limits of senders have to fit those of the nodes."""
+
+from typing import Final
+
+REQUEST_KEYS_MAX: Final = 1024
+"""A node refuses larger requests, which bounds how long it works without a pause."""
+ROUND_KEYS_MAX: Final = 500
+"""A coordinator's round with this many keys takes no further request, to spare the replicas."""
+CLIENT_REQUEST_KEYS_MAX: Final = 500
+"""In a client's request to a coordinator: a few milliseconds of work."""
+BUNDLE_KEYS_MAX: Final = 256
+"""In a client's bundle; a request with more than a quarter of this is not bundled."""
+DIRECT_BATCH_KEYS_MAX: Final = 1000
+"""Of a batch on the direct path. They cost an owner what half as many cost a coordinator."""
+DIRECT_SHARED_KEYS_MAX: Final = 64
+"""In a round of the direct path that several operations share."""
+REDIS_REQUEST_KEYS_MAX: Final = 500
+"""In a request of the Redis port to its own node."""
+PIPELINE_KEYS_MAX: Final = 128
+"""Most commands of a Redis pipeline that are executed at the same time, and most of their keys."""
+LISTED_KEYS_MAX: Final = 1000
+"""In one page of a node's keys. With the longest keys, a page is 1 MiB."""
+
+assert BUNDLE_KEYS_MAX <= CLIENT_REQUEST_KEYS_MAX <= ROUND_KEYS_MAX <= REQUEST_KEYS_MAX
+assert DIRECT_SHARED_KEYS_MAX <= DIRECT_BATCH_KEYS_MAX <= REQUEST_KEYS_MAX
+assert PIPELINE_KEYS_MAX <= REDIS_REQUEST_KEYS_MAX <= ROUND_KEYS_MAX
