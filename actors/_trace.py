@@ -2,7 +2,7 @@
 
 A record is a plain tuple appended to a bounded deque; it becomes an object only when it is read. It
 holds types, ids, sizes and times, never payloads. Recording never waits and never raises. Writing
-records to a file is a sink that is attached and detached while the system runs (`_trace_file`).
+records to a file is a sink that is attached and detached while the system runs (`_trace_files`).
 
 Several systems in one process, as in a simulation, have one log each. Message ids carry the log's
 prefix in their upper bits, so that cause ids link the files of several nodes.

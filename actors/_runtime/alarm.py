@@ -35,7 +35,7 @@ class ScopeAlarm:
         self._scope = trio.CancelScope()
 
     def move(self, due: float) -> None:
-        """See `Alarm`."""
+        """Change the time for the task that waits now."""
         self.due = self._scope.deadline = due
 
     async def wait(self, due: float) -> None:

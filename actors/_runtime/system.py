@@ -139,7 +139,7 @@ class ActorSystem:
         return self.cell(path).ref
 
     def find(self, path: str, *, beside: str) -> Ref[Any]:
-        """As `ref`, relative to the siblings of `beside`."""
+        """The reference to an actor, by its absolute path or one relative to `beside`'s parent."""
         return self.cell(path, beside).ref
 
     def cell(self, path: str, beside: str = "") -> Cell:

@@ -1,7 +1,7 @@
 """Reads trace files of any size as streams, in the memory of one chunk.
 
 All good records of a file are returned. The rest is refused, with the byte at which it begins:
-wrong types, invalid times, objects of absurd size. `_show_follow` reads growing files with the same
+wrong types, invalid times, objects of absurd size. `_views.follow` reads growing files by the same
 decoder.
 """
 

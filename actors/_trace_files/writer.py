@@ -3,7 +3,7 @@
 The header is a map; every record is an array of the 14 fields of `TraceRecord`, in order. A
 separate task writes them from a bounded buffer. Records that do not fit are dropped and counted, so
 tracing never slows an actor down. If the file cannot be written any more, only the tracing ends,
-not the node. `_trace_reader` reads the files.
+not the node. `reader` reads the files.
 """
 
 import errno

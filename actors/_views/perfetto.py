@@ -94,7 +94,7 @@ class Converter:
     _slices: dict[int, Slice] = attrs.field(factory=dict)
     """The slice in which each of the latest messages was handled or noted."""
     _older: dict[int, Slice] = attrs.field(factory=dict)
-    """The same for the previous generation of messages."""
+    """The slices of the previous generation of messages."""
 
     def convert(self, entry: Entry) -> None:
         """Emit the events of one record."""

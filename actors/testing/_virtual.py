@@ -166,7 +166,7 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
         return handle
 
     def call_later(self, delay_s: float, fn: Callable[[], None]) -> TimerHandle:
-        """`call_at` from now."""
+        """Call `fn` after `delay_s` seconds; see `call_at`."""
         return self.call_at(self._now + delay_s, fn)
 
     def alarm(self) -> ClockAlarm:

@@ -347,7 +347,7 @@ class History:
 
 
 def check_unique_values(operations: Iterable[Operation]) -> None:
-    """See to it that no value is written twice.
+    """Check that no value is written twice.
 
     Raises:
         ValueError: two operations write the same value, or one writes none.

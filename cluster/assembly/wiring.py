@@ -148,7 +148,7 @@ class Wiring:
                 self.happened("spans", self.config.node_id, text)
 
     def say(self, level: str, text: str, about: str = "", *, peer: str = "") -> bool:
-        """Log a line; lines that repeat are counted instead, see `core.log_throttle`.
+        """Log a line; lines that repeat are counted instead, see `telemetry.log_throttle`.
 
         Args:
             level: `info`, `warning` or `error`.

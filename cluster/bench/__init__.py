@@ -1,7 +1,7 @@
 """The benchmark: `python -m cluster.bench`, or `hypercache bench`.
 
-`main` parses the options, measures and prints the results. Each kind of measurement has a module,
-whose docstring explains it:
+`main` parses the options, measures and prints the results. Each kind of measurement has a module in
+`measurements`, whose docstring explains it:
 
 | module | options |
 |---|---|

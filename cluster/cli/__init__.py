@@ -1,1 +1,1 @@
-"""The `hypercache` command: one module per group of commands; `main` combines them."""
+"""The `hypercache` command: `commands` has a module per group of commands; `main` combines them."""

@@ -105,7 +105,7 @@ async def ask_member(
     """Ask one member a control question within the time limit of the options.
 
     Raises:
-        ClusterError: as `Shell.ask`.
+        ClusterError: the member cannot be reached, does not answer in time, or refuses.
     """
     if member.target:
         with suppress(OtherNode):
@@ -122,7 +122,7 @@ async def ask_all(
 
     Raises:
         Unauthorized: no member answers, and the first refusal was for an unknown identity.
-        Forbidden: the same, but the identity lacks a permission.
+        Forbidden: no member answers, and the first refusal was for a missing permission.
     """
     question = Question(shell, members, topic, arguments)
     await question.ask()

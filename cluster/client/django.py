@@ -205,7 +205,7 @@ class Cache(BaseCache):
         self._bearing(lambda: self._store.delete_many(made), None)
 
     def clear(self) -> None:
-        """Delete all keys with this `KEY_PREFIX`, of every version; see `clearing`."""
+        """Delete all keys with this `KEY_PREFIX`, of every version; see `adapters.clearing`."""
         delete_prefixed(self._client, self._front)
 
     # ---------------------------------------------------------------- async

@@ -103,7 +103,7 @@ class Cache(BaseCache):
         return list(keys)
 
     def clear(self) -> bool:
-        """Delete all keys that begin with the prefix; see `clearing`."""
+        """Delete all keys that begin with the prefix; see `adapters.clearing`."""
         delete_prefixed(self._client, self._front)
         return True
 

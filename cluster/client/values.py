@@ -361,7 +361,7 @@ def _unpacked(data: bytes) -> Any:
     """Unpack a msgpack value, which any client may have packed.
 
     Some releases of msgpack allocate each list at the length that the data claims, and a thousand
-    such lists may be nested. So large values are checked first: see `wire.msgpack_format`.
+    such lists may be nested. So large values are checked first: see `wire.formats.msgpack_format`.
     """
     if len(data) >= _SKIMMED_BYTES_MIN:
         from cluster.wire.formats.msgpack_format import flaw_of  # noqa: PLC0415 - loaded once connected

@@ -1,9 +1,9 @@
 """The configuration of one node: all its options, how they are read, and how they must fit.
 
-`Config` is the option table (see `options`): each field is an option, and flags, environment
+`Config` is a table (`parsing.option_table`): each field is an option, and flags, environment
 variables, TOML keys and `--help` are derived from it. `load` reads all sources, and refuses
 unknown, malformed or contradictory options with a one-line message. The object is immutable, so any
-code may share it. The options themselves are defined in `node_options`, by topic.
+code may share it. The options themselves are defined in the modules of this package, by topic.
 """
 
 import os

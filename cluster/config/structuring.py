@@ -1,7 +1,7 @@
 """Creates the options of a node from their written values, with cattrs.
 
 It continues after an error, so that one start reports all wrong values and unknown keys. Client
-commands have few options, and use `options.resolve` instead, since cattrs takes 20 ms to import.
+commands have few options, and use `option_table.resolve`, since cattrs takes 20 ms to import.
 """
 
 from collections.abc import Iterator, Mapping

@@ -1,1 +1,1 @@
-"""Gateway of a node: websocket, HTTP and control topics. It knows message types, never services."""
+"""Gateway of a node: its websocket, HTTP and Redis ports, access control and control topics."""

@@ -1,6 +1,6 @@
 """Formats the state of a node as JSON-like bodies, for users of HTTP and control topics.
 
-These are pure functions from the answers of actors to plain data. `control` decides which topic
+These are pure functions from the answers of actors to plain data. `control.api` decides which topic
 gets which body.
 """
 

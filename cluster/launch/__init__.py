@@ -7,7 +7,7 @@ Every node binds port 0 and prints the address that it got. The first node's add
 the others, and with `--bootstrap-expect` they bootstrap the cluster together. Output goes to files,
 from which the `listening` and `ready` lines are read: so there is no pipe that can fill, and no
 hidden background task. Nodes end with the block: by SIGTERM, and after a grace period by SIGKILL.
-If the launcher itself is killed, `launch_guard` ends the processes that it started, and only those.
+If the launcher itself is killed, `guard` ends the processes that it started, and only those.
 
 The launcher does not watch the nodes. A node that dies stays dead until `restart()`; until then its
 ports are reserved for it.

@@ -1,4 +1,4 @@
-"""A connection that compresses its frames; see `wire.frame_compression`."""
+"""A connection that compresses its frames; see `wire.formats.frame_compression`."""
 
 import threading
 from functools import lru_cache
@@ -17,13 +17,13 @@ class CompressedConnection:
         self.remote: Final = inner.remote
         """The other end, as `host:port`."""
         self.certificate_names: Final = inner.certificate_names
-        """See `Connection.certificate_names`."""
+        """Names in the certificate that the other side has proven to own; empty without one."""
         self.aclose: Final = inner.aclose
         self.flush: Final = inner.flush
 
     @property
     def has_unsent(self) -> bool:
-        """See `Connection.behind`."""
+        """Whether bytes that `send_now` has accepted are still unsent."""
         return self._inner.has_unsent
 
     async def send(self, frame: bytes) -> None:

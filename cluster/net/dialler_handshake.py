@@ -1,4 +1,4 @@
-"""The dialler's part of the handshake, without I/O; see `handshaking`."""
+"""The dialler's part of the handshake, without I/O; see `handshake`."""
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final

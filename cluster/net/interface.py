@@ -137,7 +137,7 @@ class Transport(Protocol):
 
     @property
     def turned_away(self) -> "Mapping[str, Counter]":
-        """Counters of connections that failed to open here, by the reasons in `accepting`."""
+        """Counters of connections that failed to open here, by the reasons in `accept_loop`."""
 
     def dial(self, address: str, *, timeout_s: float) -> AbstractAsyncContextManager[Connection]:
         """Opens a connection to `host:port`; leaving the context closes it.
@@ -158,7 +158,7 @@ class Transport(Protocol):
         """Accepts connections at `host:port` until cancelled; port 0 picks a free one.
 
         A connection lives as long as its handler runs. `ConnectionLost` from a handler is the
-        ordinary end. Any other exception ends only its connection: `serving.run_handler` tells the
+        ordinary end. Any other exception ends only its connection: `handlers.run_handler` tells the
         other side, and the exception goes to the transport's `on_error` hook. `task_status` is
         started with the bound `host:port`.
 

@@ -2,7 +2,7 @@
 
 By default, cattrs coerces a value to the type of its field: an int becomes that many zero bytes, a
 text a list of letters. So every kind of type has a hook here that accepts only values of exactly
-this type. Classes are made from mappings, as in TOML and JSON; `wire.rows` makes them from lists.
+this type. Classes are made from mappings, as in TOML and JSON; in `wire.formats.rows`, from lists.
 
 Every mistake ends as a `FieldError` with one line that names the first wrong field. The search
 stops there, because others choose how long a list is.

@@ -4,7 +4,7 @@ A field made by `option(...)` gives the option's name, type, default and help te
 is derived from that one table: the flags and help of argparse, the environment variables
 `HYPERCACHE_<OPTION>`, the keys of the TOML file. Precedence: flag, environment, TOML, default. A
 bad value raises `ConfigError` with one line that names the place and the option.
-`node_options.file` reads TOML files; `node_options.structuring` combines all sources of a node's
+`config.file` reads TOML files; `config.structuring` combines all sources of a node's
 options.
 
 The options themselves, and rules about several of them, are in `config` and `cli`.

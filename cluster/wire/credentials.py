@@ -84,7 +84,7 @@ class TokenCredential:
         self._is_mutual = is_mutual
 
     def prove(self, transcript: Transcript, challenge: Challenge, remote: str) -> ShownProof:
-        """See `Credential`."""
+        """Answer the challenge of the node at `remote` with this client's token."""
         given = self._token
         if callable(given):
             try:
@@ -149,13 +149,13 @@ class NodeCredential:
         self._admits_old_peers = admits_old_peers
 
     def prove(self, transcript: Transcript, challenge: Challenge, remote: str) -> ShownProof:
-        """See `Credential`."""
+        """Answer the challenge of a node with a proof of the cluster secret."""
         del challenge, remote
         keys = self._keys()
         return Proof(answer=proof_of(keys[0], transcript)), keys
 
     def objection(self, welcome: Welcome) -> str:
-        """See `Credential`."""
+        """Why to refuse a node that has sent no challenge; empty to accept it."""
         if self._admits_old_peers():
             return ""
         return (

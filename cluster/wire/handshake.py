@@ -51,7 +51,7 @@ class Hello:
             that do not must not be sent such messages.
         nonce: drawn for this connection; empty for a release that cannot prove its identity.
         compression: format in which the dialler can compress and decompress frames; see
-            `frame_compression`. Empty if there is none.
+            `formats.frame_compression`. Empty if there is none.
         keeps_hints: whether a node keeps hints for coordinators that own no copy. Nodes that do not
             must not be sent `DirectMissed`.
         journal_boots: the boots in which a node has used the journal that it has loaded, ascending;

@@ -4,7 +4,7 @@
 
 prints one JSON object: for each trace the hit rate, in percent, of
 
-* `lfu`: the product's policy: the least popular of some keys, by `core.storage.popularity`,
+* `lfu`: the product's policy: the least popular of some keys, by `core.storage.memory.popularity`,
 * `lru`: the least recently used of as many keys, remembered exactly,
 * `random`: any key,
 * `best`: the most popular keys of the whole trace, which never change (no bound for `shifting`).

@@ -23,7 +23,7 @@ def check(
 
     Args:
         before: counters by name, at the beginning of the silence.
-        after: the same at its end. A counter that is missing from one of the two counts as 0.
+        after: counters by name, at its end. A counter missing from one of the two counts as 0.
         allowed: by how much a counter may have changed, by name; others not at all.
         at_s: when `after` was read, in seconds since the start of the run.
     """

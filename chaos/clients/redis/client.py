@@ -62,7 +62,7 @@ _ADD: Final = (
 
 
 class RedisClient(RecordingClient):
-    """See the module. Errors reach the caller after they are recorded.
+    """A Redis client that records its operations. Errors reach the caller after they are recorded.
 
     Args:
         name: the client's name in the history.

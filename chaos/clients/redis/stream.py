@@ -129,7 +129,7 @@ class MemoryPort:
         self.address: Final = f"{host}:{RESP_PORT}"
 
     async def accept(self, connections: trio.Nursery, handle: Handle, failures: Counter) -> None:
-        """See `RespPort`. The transport owns the connections, so it runs until all have ended."""
+        """Run `handle` for each connection. The transport owns them, and runs until all end."""
         del failures
         serving, open_ends, is_over = trio.CancelScope(), set[Connection](), trio.Event()
 

@@ -1,1 +1,1 @@
-"""The measured nodes: a cluster for injected faults (`stage`), its counters and its resources."""
+"""The measured nodes: a cluster for injected faults (`stage`), its counters and its neighbours."""

@@ -1,6 +1,6 @@
 """Runs the same code with the clients for trio, asyncio and threads.
 
-Features built on a cache are written once, as coroutine functions that take a `_cache.Cache`. This
+Features built on a cache are written once, as coroutine functions that take a `Cache`. This
 module passes them the one inside the client that the program has.
 """
 

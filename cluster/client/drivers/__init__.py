@@ -5,8 +5,9 @@ A module imports only modules from the lines below its own:
     trio_block                                      the `async with` block of a client on trio
     on_trio   on_asyncio   on_threads               the drivers
     plain_sockets   background                      sockets and background threads for on_threads
-    exchange                                        the connections of every driver
+    client_connections                              the connections of every driver
     framing                                         encoding of frames
     base   host   limits   access                   interface of a driver | clock and randomness
                                                     | limits | tls, token and route
+    loops                                           which event loop runs the program
 """

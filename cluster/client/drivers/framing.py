@@ -13,7 +13,7 @@ class WholeFrames:
 
     Attributes:
         reason: why the client has closed the connection.
-        code: the same as a close code.
+        code: the close code for that reason.
     """
 
     __slots__ = ("code", "outgoing", "reason")

@@ -340,19 +340,19 @@ class AsyncioDriver:
     # ---------------------------------------------------------------- what the connections ask for
 
     def dial(self, address: str) -> None:
-        """See `Sockets`."""
+        """Start to connect to a node."""
         connection = self._by_address[address] = _AsyncioConnection(self, address)
         connection.attempt = self._start(self._connect, connection)
 
     def send(self, address: str, data: bytes | bytearray) -> bool:
-        """See `Sockets`."""
+        """Send all of the data; False: the connection's buffer is full now."""
         connection = self._by_address[address]
         assert connection.transport is not None, "the client was told that it is open"
         connection.transport.write(data)
         return not connection.is_full
 
     def hang_up(self, address: str) -> None:
-        """See `Sockets`."""
+        """Close the connection to a node, or stop dialling it."""
         connection = self._by_address.pop(address)
         connection.is_over = True
         if connection.transport is not None:
@@ -364,7 +364,7 @@ class AsyncioDriver:
             connection.attempt.cancel()
 
     def complete(self, operation: BatchOperation) -> None:
-        """See `Sockets`."""
+        """Wake the caller of a completed operation."""
         waiter, operation.waiter = operation.waiter, None
         if waiter is not None and not waiter.done():
             waiter.set_result(None)

@@ -562,7 +562,7 @@ class ThreadsDriver:
     # ---------------------------------------------------------------- what the connections ask for
 
     def complete(self, operation: BatchOperation) -> None:
-        """See `Sockets`."""
+        """Wake the caller of a completed operation."""
         self._waiting.pop(operation, None)
         if operation is not self._leader:
             self._turns.append(operation.waiter.turn)
@@ -571,7 +571,7 @@ class ThreadsDriver:
 
 
 class _Uninterrupted:
-    """See `Block`."""
+    """A `Block` that a thread runs, which cannot be cancelled."""
 
     def cancel(self) -> None:
         """Do nothing: the error is raised at the end of the block."""

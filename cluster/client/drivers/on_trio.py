@@ -243,13 +243,13 @@ class TrioDriver:
     # ---------------------------------------------------------------- what the connections ask for
 
     def dial(self, address: str) -> WholeFrames:
-        """See `Sockets`."""
+        """Start to connect to a node."""
         state = self._by_address[address] = _TrioConnection()
         self._nursery.start_soon(self._serve, address, state)
         return state
 
     def send(self, address: str, data: bytes | bytearray) -> bool:
-        """See `Sockets`."""
+        """Send one frame to a node; False: send no more until the connection is writable."""
         state, frame, environment = self._by_address[address], bytes(data), self._environment
         if environment.is_buggified and environment.buggify(
             "client_closes_after_frame", BUGGIFY_CLOSE_RATE
@@ -268,11 +268,11 @@ class TrioDriver:
         return False
 
     def hang_up(self, address: str) -> None:
-        """See `Sockets`."""
+        """Close the connection to a node, or stop dialling it."""
         self._by_address.pop(address).scope.cancel()
 
     def complete(self, operation: BatchOperation) -> None:
-        """See `Sockets`."""
+        """Wake the caller of a completed operation."""
         if operation.waiter is not None:
             trio.lowlevel.reschedule(operation.waiter)
             operation.waiter = None

@@ -8,11 +8,11 @@ blocks, and only one thread at a time may call it.
 A module imports only modules from the lines below its own:
 
     core                                            passes events to the modules below
-    answers                                         what an answer means, and for which request
-    operations_in_flight                            send, move, retry and give up operations
-    requests   explain   slow_nodes                 requests in flight | errors | late nodes
-    bundles   refusals   routing                    bundled requests | refusals | which node to ask
-    output   heartbeat                              actions for drivers | idle connections
+    direct                                          the direct path to the owners of a key
+    in_flight                                       send, bundle, retry and give up operations
+    routing   output                                which node to ask | actions for drivers
+    heartbeat   near_feed                           idle connections | near cache invalidations
     operation   statistics                          operations and their requests | counters
-    links   seen_stamps   budget                    connections | stamps seen | retry budget
+    coordinators                                    the coordinator of a key at LINEARIZABLE
+    links   seen_stamps   trace_context             connections | stamps seen | the caller's span
 """

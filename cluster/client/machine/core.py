@@ -6,7 +6,7 @@ operations. It fetches the messages with `flush`, which marks them as sent. It c
 time that the actions give.
 
 `links` decides which addresses to dial, `heartbeat` which idle connections to check, `routing`
-which node to ask, `operations_in_flight` what happens to a request, and `answers` what an answer
+which node to ask, `in_flight.operations` what happens to a request, and `answers` what an answer
 means. `seen_stamps` has the stamps that this session has seen. This module connects them, and
 tracks the health of nodes: a node that drains, is overloaded, is cut off from other nodes or does
 not answer is asked last.

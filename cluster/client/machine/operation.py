@@ -3,8 +3,8 @@
 A `BatchOperation` is one call of a user: a batch of keys with one level, one deadline and an
 outcome per key. It is sent in one or more parts (`NodePart`), each a request to one node.
 
-These classes only hold data and build wire messages. `operations_in_flight` decides which node is
-asked, and `answers` what an answer means.
+These classes only hold data and build wire messages. `in_flight.operations` decides which node is
+asked, and `in_flight.answers` what an answer means.
 """
 
 import enum

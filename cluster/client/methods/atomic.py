@@ -49,7 +49,7 @@ class AtomicCache(DataCache):
 
         Args:
             key: `str` or `bytes`.
-            value: as for `set`.
+            value: `bytes`, `str`, or anything that msgpack or the serializer can encode.
             ttl: seconds until the value expires; None: it never expires.
             timeout: seconds.
 
@@ -76,7 +76,7 @@ class AtomicCache(DataCache):
 
         Args:
             key: `str` or `bytes`.
-            value: as for `set`.
+            value: `bytes`, `str`, or anything that msgpack or the serializer can encode.
             ttl: seconds until the new value expires; None: it never expires, even if the old value
                 did.
             expected: the stamp that the key must have, from `get_entry`, `set` or another

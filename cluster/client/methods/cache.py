@@ -1,7 +1,7 @@
 """The `Cache` class that programs use.
 
-Its methods are grouped by subject, in classes that inherit from each other: `_calls` (shared code),
-`_data` (get, set, delete, touch, expire), `_atomic` (add, replace, incr, update). This module adds
+Its methods are grouped by subject, in classes that inherit from each other: `calls` (shared code),
+`data` (get, set, delete, touch, expire), `atomic` (add, replace, incr, update). This module adds
 the methods that build on those: locks, loading, and questions about the cluster.
 """
 

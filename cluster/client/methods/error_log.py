@@ -3,7 +3,7 @@
 Readers of the log may not be allowed to read the cache. So no line has a key or a value, and for an
 error of the cluster a line has its class instead of its message. While the cluster is unreachable
 every call may fail. So equal lines are counted, and logged more and more rarely
-(`core.log_throttle`).
+(`core.telemetry.log_throttle`).
 """
 
 import logging

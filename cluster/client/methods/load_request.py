@@ -1,6 +1,6 @@
 """A request to `get_or_load`: a key, its loader, and how long a value may be used.
 
-`_loads` carries it out.
+`loads` carries it out.
 """
 
 import inspect

@@ -1,7 +1,7 @@
 """Loads missing values, by one client of the cluster at a time.
 
 Otherwise all callers of a popular value would load it at once when it expires (a "cache stampede").
-Here a caller that misses the value takes a lease (`_lease`) under a key next to it, and loads. The
+Here a caller that misses the value takes a lease (`lease`) under a key next to it, and loads. The
 others wait until the value is stored, or get the old one. If the loading process ends, another
 caller takes the lease. Of the callers in one process only one at a time asks the cluster.
 
@@ -15,7 +15,7 @@ or has one that cannot be decoded, the loader is still called, once for all call
 that wait at that moment, and they get its value.
 
 A value that may be served stale is stored for longer than it is fresh. A task of the client
-(`_refreshes`) reloads it. The caller waits for this only a moment, and gets the old value if the
+(`refreshes`) reloads it. The caller waits for this only a moment, and gets the old value if the
 reload fails or takes longer. The clock of the nodes, which comes with every answer, decides whether
 a value is fresh, and not the clock of this machine.
 

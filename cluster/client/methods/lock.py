@@ -3,7 +3,7 @@
     async with cache.lock("invoices", ttl=10) as lock:
         ledger.append(invoice, token=lock.token)
 
-A lock is a lease (`_lease`): the client renews it until the block ends, and it expires if the
+A lock is a lease (`lease`): the client renews it until the block ends, and it expires if the
 client ends. So a lock never outlives its holder for long, but it does not prove exclusive access,
 either: a process that was paused for longer than the time to live still believes that it holds the
 lock, until it looks at a clock.

@@ -2,6 +2,6 @@
 
 It guarantees that a value was the newest at some moment of the last `lease` seconds, and is never
 older than what this session has written or seen. `options` has the options, `store` the entries
-(pure), `near_cache` adds and removes entries after the operations of a client, and `feed` handles
-the invalidations from nodes.
+(pure), `near_cache` adds and removes entries after the operations of a client, and
+`machine.near_feed` handles the invalidations from nodes.
 """

@@ -185,7 +185,7 @@ class RepairSchedule:
             marked: the partitions that `begin` returned for it. They stay marked if the comparison
                 failed.
             now: seconds on the node's clock.
-            outcome: see `comparison.SessionResult.outcome`.
+            outcome: how the session ended, such as `clean`; see `comparison.SessionResult`.
         """
         peer = self._peers.get(node)
         compared = outcome in COMPARED

@@ -68,7 +68,7 @@ PURGE_COST: Final = 10
 """How many records can be looked at in the time that it takes to purge one, 2.5 us."""
 
 GIVEN_UP_COST: Final = 5
-"""The same for checking one retired register, and perhaps removing it."""
+"""How many records can be looked at in the time to check and perhaps remove a retired register."""
 
 _EXPIRY_END: Final = HEADER_BYTES + EXPIRY_BYTES
 _COUNTERS: Final = (1 << COUNTER_BITS) - 1
@@ -161,7 +161,7 @@ class TombstoneGc:
         self._rest: list[int] = []
         """Partitions that this pass has not looked at yet."""
         self._given_up_rest: list[int] = []
-        """The same for partitions with retired registers."""
+        """Partitions with retired registers that this pass has not looked at yet."""
         self._retired_gc: Final = RetiredRegisterGc(table, settle_ms, is_current)
         self.counters: Final = TombstoneGcCounters()
 

@@ -1,4 +1,4 @@
-"""The rules that define permissions; `gateway.identity_rules` reads them from a file."""
+"""The rules that define permissions; `gateway.access.identity_rules` reads them from a file."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any, Final

@@ -51,7 +51,7 @@ class Usage:
 
     Attributes:
         by_http: 1 while it sends HTTP requests, which share like one connection; else 0.
-        in_line: see `core.requests.fair_scheduling.FairAccount`.
+        in_line: how many of its connections wait for a turn; see `fair_scheduling.FairAccount`.
     """
 
     quota: Quota

@@ -3,7 +3,7 @@
 A node without a disk loses all its data when it stops. That does no harm if, for each partition
 that it owns, a majority of the owners remains that are reachable and have their copies. Then
 operations at `QUORUM` continue, every write completed at that level is at one of these owners, and
-they are enough for the node to recover its copies (`replication.voting_copies`). The hints that it
+they are enough for the node to recover its copies (`owners.voting_copies`). The hints that it
 keeps for other nodes must have been delivered.
 
 So keys with one copy are lost when their owner stops, or unavailable until it is back if it has a

@@ -39,9 +39,9 @@ class DigestReply:
     """The digests of the first of the items asked for.
 
     Attributes:
-        exchange_id: as in the request.
+        exchange_id: the id of the request.
         boot: the boot of the node that answers.
-        level: as in the request.
+        level: the level that was asked for, 0 to 3.
         items: the items that are answered.
         sums: 8 bytes each, the high byte first. Level 0: the roots of all partitions that both
             nodes own, ascending, or none if `root` was equal; levels 1 and 2: 16 for each item.

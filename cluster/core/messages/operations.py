@@ -75,7 +75,7 @@ class AtomicKind(enum.IntEnum):
     INCREMENT = 4
     """Add to its integer, or to 0 if it is absent."""
     COMMAND = 5
-    """Execute calls of commands, see `core.commands.calls`. Releases without them refuse it."""
+    """Execute calls of commands, see `core.redis.calls`. Releases without them refuse it."""
 
     @property
     def verb(self) -> str:
@@ -135,7 +135,7 @@ class Write:
     ttl_ms: int = 0
     """Time to live of all keys in milliseconds; 0: no expiry."""
     trace: bytes = b""
-    """The span that the request belongs to, see `core.spans`; empty: it is not traced."""
+    """The span that the request belongs to, see `telemetry.spans`; empty: it is not traced."""
     tried: bytes = b""
     """The stamps with which the client itself has sent the keys to owners, latest last: an owner
     may have taken one of them. Empty: no node has received this write before."""
@@ -150,9 +150,9 @@ class Delete:
     deadline: float
     keys: list[bytes]
     trace: bytes = b""
-    """As in `Write`."""
+    """The span that the request belongs to; empty: it is not traced."""
     tried: bytes = b""
-    """As in `Write`."""
+    """The stamps with which the client itself has sent the keys to owners; see `Write`."""
 
 
 @attrs.define
@@ -164,7 +164,7 @@ class Read:
     deadline: float
     keys: list[bytes]
     trace: bytes = b""
-    """As in `Write`."""
+    """The span that the request belongs to; empty: it is not traced."""
 
 
 @attrs.frozen
@@ -180,7 +180,7 @@ class Touch:
     keys: list[bytes]
     ttl_ms: int
     trace: bytes = b""
-    """As in `Write`."""
+    """The span that the request belongs to; empty: it is not traced."""
 
 
 @attrs.frozen
@@ -197,7 +197,7 @@ class Expire:
     ttl_ms: int
     """0: no expiry."""
     trace: bytes = b""
-    """As in `Write`."""
+    """The span that the request belongs to; empty: it is not traced."""
 
 
 @attrs.define
@@ -225,7 +225,7 @@ class Atomic:
     """Time to live of the new value in milliseconds; 0: no expiry. INCREMENT keeps the expiry of an
     existing key, and uses this only for an absent one."""
     trace: bytes = b""
-    """As in `Write`."""
+    """The span that the request belongs to; empty: it is not traced."""
 
 
 @attrs.frozen
@@ -266,7 +266,7 @@ class DirectRead:
     deadline: float
     keys: list[bytes]
     heard: int = 0
-    """As in `DirectWrite`."""
+    """The sum of the boots that the client last received from this node; see `DirectWrite`."""
 
 
 @attrs.define
@@ -344,7 +344,7 @@ class ReadReply:
     answered: int
     whole_since_ms: int = 0
     contended: list[int] = attrs.field(factory=list)
-    """As in `WriteReply`."""
+    """Indices of keys that another coordinator has written recently; see `WriteReply`."""
 
 
 @attrs.frozen
@@ -357,7 +357,7 @@ class TouchReply:
     asked: int
     answered: int
     contended: list[int] = attrs.field(factory=list)
-    """As in `WriteReply`."""
+    """Indices of keys that another coordinator has written recently; see `WriteReply`."""
 
 
 @attrs.define
@@ -411,11 +411,11 @@ class ReplicaWrite:
     origin: int = 0
     """An `Origin`."""
     traces: list[bytes] = attrs.field(factory=list)
-    """For each of the chains the span that it belongs to, see `core.spans`; empty bytes: it is not
-    traced. The list is empty if none of them is."""
+    """For each of the chains the span that it belongs to, see `telemetry.spans`; empty bytes: it
+    is not traced. The list is empty if none of them is."""
     left_out: list[tuple[str, int]] = attrs.field(factory=list)
     """Owners that the records were not sent to, as the coordinator could not reach them, each with
-    the milliseconds for which that matters to readers: see `core.replication.left_out`."""
+    the milliseconds for which that matters to readers: see `core.owners.skipped_owners`."""
     may_reread: bool = False
     """For WRITE_BACK: whether the read begins again if the records are refused."""
 
@@ -456,7 +456,7 @@ class ReplicaRead:
     after: int = 0
     """How many keys of the round come before these; repeated in the answer."""
     traces: list[bytes] = attrs.field(factory=list)
-    """As in `ReplicaWrite`."""
+    """The span of each of the chains; see `ReplicaWrite`."""
 
 
 @attrs.define
@@ -476,9 +476,9 @@ class ReplicaReadReply:
     records: list[bytes | None]
     refused: int = 0
     after: int = 0
-    """As in the request, so that a repeated answer to an earlier one is not taken for the next."""
+    """The request's `after`, so that a repeated earlier answer is not taken for the next one."""
     boots: list[tuple[str, int]] = attrs.field(factory=list)
-    """As in `ReplicaWriteReply`."""
+    """Boots of nodes that the receiver may not know: answers from older boots no longer count."""
     promised: list[int] = attrs.field(factory=list)
     """Indices of keys for which a ballot above the copy is promised, so that the copy does not
     vote."""

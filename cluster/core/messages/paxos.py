@@ -25,7 +25,7 @@ class RegisterPrepare:
         chains: the trace ids of the client requests that this serves.
         settles: whether this is to clear an abandoned promise (`paxos.abandoned_promises`). Even an
             owner with as many open promises as it may have does not refuse that.
-        traces: as in `operations.ReplicaWrite`.
+        traces: the span of each of the chains; see `operations.ReplicaWrite`.
     """
 
     round_id: int
@@ -43,7 +43,7 @@ class RegisterPromise:
     """Answers `RegisterPrepare`.
 
     Attributes:
-        round_id: as in the request.
+        round_id: the id of the request.
         boot: the boot in which this is promised.
         promised: earlier promises, to any proposer, that are above the record held; empty: there is
             none. If one is above the requested ballot, nothing was promised now.
@@ -70,13 +70,13 @@ class RegisterAccept:
     """Asks an acceptor to store these records, unless it has promised a higher ballot.
 
     Attributes:
-        round_id: as in `RegisterPrepare`.
-        deadline: as in `RegisterPrepare`.
+        round_id: a message id of the sender, unique over all nodes; repeated in the answer.
+        deadline: the time after which no answer is needed; see `RegisterPrepare`.
         keys: the keys of the registers.
         records: the records; their stamps are the ballots.
         ancestries: the ancestries of the records, see `ancestry`.
-        chains: as in `RegisterPrepare`.
-        traces: as in `operations.ReplicaWrite`.
+        chains: the trace ids of the client requests that this serves.
+        traces: the span of each of the chains; see `operations.ReplicaWrite`.
     """
 
     round_id: int
@@ -93,13 +93,13 @@ class RegisterAccepted:
     """Answers `RegisterAccept`.
 
     Attributes:
-        round_id: as in the request.
+        round_id: the id of the request.
         boot: the boot in which this was accepted.
         higher: positions at which nothing was accepted, each with the ballot that blocks it.
         refused: a `FailureCode`, or 0. If it is set, nothing was accepted.
         warming: where this answer does not count, although the records are stored: a set of
             `operations.Uncounted`.
-        boots: as in `RegisterPromise`.
+        boots: boots of nodes that the receiver may not know; see `RegisterPromise`.
     """
 
     round_id: int

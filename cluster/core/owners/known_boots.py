@@ -38,7 +38,7 @@ class KnownBoots:
 
     Attributes:
         changes: how often anything was learned of boots.
-        fences: the highest fence of each node that has one; see `values.fence_above`.
+        fences: the highest fence of each node that has one; see `core.values.fence_above`.
         readings: the clock reading in the last frame of each node.
     """
 

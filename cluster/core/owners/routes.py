@@ -54,7 +54,7 @@ class Route:
     serves: tuple[bool, ...]
     """Whether enough owners can vote now, by the number of the level."""
     left_out: Sequence[tuple[NodeId, int]] = ()
-    """Owners that cannot be reached, as writes to the others name them: see `left_out`."""
+    """Owners that cannot be reached, as writes to the others name them: see `skipped_owners`."""
     warming: tuple[NodeId, ...] = ()
     """Owners, reachable or not, that are believed to be recovering their copies: they cannot
     vote."""
@@ -285,7 +285,7 @@ class Routes:
     def groups_among(
         self, keys: Sequence[bytes], indices: Sequence[int]
     ) -> Mapping[int, Sequence[int]]:
-        """Like `groups_of`, for the keys at these indices only."""
+        """These indices by the group of partitions that each of their keys belongs to."""
         found = self.groups_of([keys[index] for index in indices])
         return {group: [indices[at] for at in some] for group, some in found.items()}
 

@@ -103,9 +103,10 @@ class AtomicStep:
         index: of the key in the request.
         act: the kind of the step.
         body: the value to write, the amount of an increment, or calls of commands.
-        condition: see `operations.Atomic`. For `ADOPT`, the latest clock reading of a held record
-            that may be replaced. For `EVICT`, the stamp of the record to evict. For `TOUCH` and
-            `EXPIRE`, the stamp of the value whose expiry changes, empty for any value.
+        condition: the stamp or body that the key must have, see `operations.Atomic`. For `ADOPT`,
+            the latest clock reading of a held record that may be replaced. For `EVICT`, the stamp
+            of the record to evict. For `TOUCH` and `EXPIRE`, the stamp of the value whose expiry
+            changes, empty for any value.
         expiry_ms: when the written value expires, on the wall clock; 0 means never.
         tried: the ordinary stamps under which the step may have been done already; see `ancestry`.
         open: whether the step waits for its outcome.

@@ -55,7 +55,7 @@ class Written:
 
 
 class _NoList(tuple["Answer", ...]):
-    """See `NO_LIST`."""
+    """The type of `NO_LIST`, which stands for an absent list."""
 
     __slots__ = ()
 

@@ -50,8 +50,8 @@ MEMBER_BYTES: Final = 256
 """A returned text counts as one member for each block of this many bytes. Where values may be
 large, the blocks are larger, so that one step can return `VALUES_MAX` of the largest values."""
 ANSWERS_MIB: Final = 1
-"""The same once the answers of a step have this many MiB, or half of the largest value if that is
-more: they have to fit into one message between nodes, which has room for two such values."""
+"""The rest of a step is refused once its answers have this many MiB, or half of the largest value
+if that is more: they must fit into one message between nodes, which holds two such values."""
 TOO_MUCH: Final = (
     f"ERR commands handle at most {HANDLED_MAX} members of a key in one step here, and answer at "
     f"most {ANSWERS_MIB} MiB"

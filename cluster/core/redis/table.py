@@ -85,7 +85,7 @@ class RedisCommand:
         return words == self.arity if self.arity >= 0 else words >= -self.arity
 
     def has_arity(self, words: int) -> bool:
-        """The same, but a key may lack its value: Redis finds that out only when it executes."""
+        """Whether this many words fit its arity; Redis finds a key without a value only later."""
         return self.takes(words) or 0 < -self.arity <= words
 
     def keys_of(self, words: Sequence[bytes]) -> Sequence[bytes]:

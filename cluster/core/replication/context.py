@@ -56,7 +56,7 @@ class Settings:
             batches are split; only a single key may exceed it.
         timeout_max_s: longest time until the deadline of a client's request.
         reply_bytes_max: most bytes of records in one reply, at most half a frame.
-        memory_max: most bytes that records may take, see `memory_limit`; 0: there is no limit.
+        memory_max: most bytes that records may take, see `MemoryLimit`; 0: there is no limit.
         evicts: whether the node evicts records when that limit is reached.
         resend_first_s: pause before the first resend.
         hedging: whether a read asks one more owner when those it has asked take long.

@@ -28,7 +28,7 @@ SHARE: Final = 1 / 8
 """Weight of a new round trip in the smoothed one."""
 
 SHARE_OF_SLOW: Final = 1 / 2
-"""The same for a slow peer, which is timed rarely."""
+"""Weight of a new round trip for a slow peer, which is timed rarely."""
 
 SLOW_FROM_S: Final = 0.01
 SLOW_RATIO: Final = 3.0

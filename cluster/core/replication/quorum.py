@@ -159,15 +159,15 @@ class WriteRound(RequestRound):
     """The owners that the records were sent to, in this round or an earlier one. While one of them
     is silent, it may hold them, and others may read them there."""
     left_out: Sequence[tuple[NodeId, int]] = ()
-    """The owners that the records were not sent to, as `left_out` describes."""
+    """The owners that the records were not sent to, as `skipped_owners` describes."""
     uncounted: Collection[NodeId] = ()
     """Owners whose acks do not count, since a write has left them out."""
     may_reread: bool = False
-    """As in `ReplicaWrite`."""
+    """Whether the read begins again if the records of its write-back are refused."""
     refusals: dict[int, set[NodeId]] = attrs.field(factory=dict)
     """The owners that will never hold the record at a position, since they had a newer one."""
     unsure: dict[int, set[NodeId]] = attrs.field(factory=dict)
-    """The same for owners that may have forgotten that they have held it."""
+    """The owners that refuse the record at a position, but may have held it earlier."""
 
     def ack(
         self,
@@ -413,7 +413,7 @@ class ReadRound(RequestRound):
     left_out: dict[NodeId, int] = attrs.field(factory=dict)
     """Owners that recent writes have left out, as the answers report them."""
     young: bytes = b""
-    """Records below this stamp are so old that `left_out` does not matter for them."""
+    """Records below this stamp are so old that `skipped_owners` does not matter for them."""
 
     def versions(self) -> list[bytes]:
         """The versions of the local copies, with empty bytes for absent keys.
@@ -483,7 +483,7 @@ class ReadRound(RequestRound):
         return True
 
     def note_left_out(self, owners: Iterable[tuple[NodeId, int]], wall_ms: int) -> None:
-        """Take a report of owners that recent writes have left out: see `left_out`."""
+        """Take a report of owners that recent writes have left out: see `skipped_owners`."""
         for node, left_ms in owners:
             self.left_out[node] = max(left_ms, self.left_out.get(node, 0))
         self.young = stamp(max(0, wall_ms - YOUNG_MS) << COUNTER_BITS, 0)

@@ -48,7 +48,7 @@ class ReadRepair:
 
     Args:
         context: for clock, table, settings and counters.
-        bring: see `Bring`.
+        bring: sends records to a peer until it has acked them, and returns the id of the round.
         is_under_way: whether a round has not ended yet.
     """
 

@@ -74,7 +74,7 @@ class PendingRequest:
     took_s: float = 0.0
     """From reading the request to answering it; set when it is answered."""
     whole_since_ms: int = 0
-    """See `ReadReply`."""
+    """Wall clock since which no owner has lost its memory, or 0; see `ReadReply`."""
     records: list[bytes | None] = attrs.field(factory=list)
     """The records that were found, by index of the key; for get, touch, expire and atomic."""
     restamped: dict[int, bytes] | None = None
@@ -84,7 +84,7 @@ class PendingRequest:
     failures: dict[int, Failure] | None = None
     """Failures by index of the key; None: there are none so far."""
     contended: list[int] = attrs.field(factory=list)
-    """See `WriteReply`."""
+    """Indices of keys that another coordinator has written recently; see `WriteReply`."""
 
     @property
     def chain(self) -> int:

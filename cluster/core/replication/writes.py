@@ -155,10 +155,10 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             own_votes: whether the local copy votes.
             tells_missed: whether owners that have not acked in the end are reported.
             parts: parts of requests that wait for this round. They are counted as open already.
-            joint: as in `Round`.
-            late: as in `Round`.
-            left_out: owners whose acks do not count, as `left_out` describes.
-            may_reread: as in `ReplicaWrite`.
+            joint: the joint quorum that is needed while the owners change; None at other times.
+            late: owners with incomplete copies, which count among the target owners only.
+            left_out: owners whose acks do not count, as `skipped_owners` describes.
+            may_reread: whether the read begins again if the records of its write-back are refused.
 
         Returns:
             The id of the round.

@@ -13,7 +13,7 @@ comes, the others wait with it, so that small ones do not overtake it for ever. 
 make the node larger never wait: reads, deletes, and overwrites with a value of the same size.
 
 A write whose deadline is near is refused as `FULL`, and nothing was done. Two kinds of writes do
-not wait, but begin at once and fail if the node has no memory for them (`memory_limit`): those that
+not wait, but begin at once and fail if the node has no memory for them (`MemoryLimit`): those that
 arrive when too much waits already, and those that would fill the node by themselves.
 """
 

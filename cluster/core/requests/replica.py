@@ -254,11 +254,11 @@ class Replica:
 
         Args:
             round_id: identifies the reply.
-            deadline: as in the message.
+            deadline: the time after which no answer is needed.
             keys: the keys to read.
             refused: the `FailureCode` with which to refuse instead, or 0.
             versions: one for each key, or none at all if the asking node or client has none.
-            after: as in the message.
+            after: how many keys of the round come before these; repeated in the reply.
 
         Returns:
             The reply; None if the deadline has passed.

@@ -65,4 +65,4 @@ class RingAccepted:
     against: bytes
     """The higher ballot that was promised; empty if the ring is accepted."""
     boots: list[tuple[NodeId, BootId]] = attrs.field(factory=list)
-    """As in `RingPromise`."""
+    """Latest boots of members: the votes of earlier boots no longer count."""

@@ -95,7 +95,7 @@ class Digests:
     Attributes:
         tombstones: by partition, the lowest clock reading (8 bytes, as in a stamp) of the
             tombstones merged since this was last taken out.
-        expiries: the same for records that expire: the earliest expiry, as in a record.
+        expiries: by partition, the earliest expiry (as in a record) merged since it was taken out.
         has_news: whether `check_burst` should be called, and `tombstones` and `expiries` be taken
             out. A few changes of ordinary records do not set it.
         in_burst: whether more is being written than is held; see the module.
@@ -103,7 +103,7 @@ class Digests:
             writes so much that a call for each record would be too slow.
         folded: changed keys that went into the digests immediately, since the start.
         rebuilt: records looked at to rebuild stale partitions, since the start.
-        work: the same, where each rebuilt partition counts as `REBUILD_RECORDS` more.
+        work: `rebuilt`, plus `REBUILD_RECORDS` for each rebuilt partition.
     """
 
     __slots__ = (

@@ -37,7 +37,7 @@ class Portion:
         keys: keys, none of them twice.
         records: the record of each key; empty if the table holds none.
         retired: retired registers among the keys, with their ballots (see `retired_registers`).
-        watermarks: partitions with their eviction watermarks (see `watermarks`).
+        watermarks: partitions with their eviction watermarks (see `memory.watermarks`).
     """
 
     dropped: list[int] = attrs.field(factory=list)

@@ -7,7 +7,7 @@ it up again: `series.value += 1` costs as much as any attribute, `observe` a bis
 Names follow one pattern, which is checked: `hypercache_dist_<what>[_<unit>]`, in base units only;
 counters end with `_total`, histograms with the unit that decides their bounds.
 
-This module knows no text format (`exposition`), no clock and no scrape.
+This module knows no text format (`prometheus_text`), no clock and no scrape.
 """
 
 import re

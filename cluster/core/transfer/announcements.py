@@ -20,8 +20,8 @@ PACE_S: Final = 0.05
 """Changes within this time are sent together."""
 
 PROGRESS_S: Final = 1.0
-"""The same if the only change is how much is missing for the target owners: peers do not use that
-until nothing is missing."""
+"""Changes within this time are sent together if they only say how much is missing for the target
+owners: peers do not use that until nothing is missing."""
 
 AGAIN: Final = ExponentialBackoff(0.2, 2.0)
 """Pauses before an unconfirmed message is sent again."""

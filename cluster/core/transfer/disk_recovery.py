@@ -44,7 +44,7 @@ def present_owner(heard: PulledFrom) -> PresentOwner:
 
 
 class DiskRecovery:
-    """See the module. Sets of partitions are bitmaps.
+    """The part of recovery that only nodes with a journal have. Sets of partitions are bitmaps.
 
     Attributes:
         copies: the lasting states of the copies.
@@ -65,7 +65,7 @@ class DiskRecovery:
         self._ceiling = 0
         """The ceiling that was loaded from the disk."""
         self._lost = self._lost_before = 0
-        """See `DiskNews.lost` and `DiskNews.lost_before`."""
+        """Partitions that may have lost writes, and a clock reading above those; see `DiskNews`."""
         self._lost_at: Final[dict[NodeId, tuple[BootId, int]]] = {}
         """By current owner: its boot, and the `lost` that it has announced in this ring."""
         self._has_set_aside = False

@@ -17,8 +17,8 @@ REST_FACTOR: Final = 9.0
 little else to do, and several sources share the work of sending."""
 
 OWNER_REST_FACTOR: Final = 30.0
-"""The same at a node that already owns partitions: it works for clients, and other nodes pull from
-it, too."""
+"""Pause after a page, as a multiple of its time, at a node that already owns partitions: it works
+for clients, and other nodes pull from it, too."""
 
 REST_MAX_S: Final = 0.2
 """Longest pause after a page, so that a ring change finishes."""

@@ -136,7 +136,7 @@ class Recovery:
         self.disk: Final = None if journal is None else DiskRecovery(journal, voting, coordinator)
         self._view: RingView | None = None
         self._put_off: list[int] = []
-        """See `PullVerdict`."""
+        """Partitions that wait for the clock or the disk, and have to be judged again."""
         self.attempt = 0
         """How often copies were discarded; pulls from before that do not count."""
         self.loss: PossibleLoss | None = None
@@ -261,7 +261,7 @@ class Recovery:
         This also takes over the boots that the owner knows, its promises, retired registers and
         evictions, and how popular its keys are.
 
-        It does not check whether there is enough memory: see `memory_limit`.
+        It does not check whether there is enough memory: see `storage.memory.limit`.
 
         Args:
             sender: the other owner.

@@ -130,7 +130,7 @@ class Principal:
 
     @property
     def party(self) -> str:
-        """The name under which it shares what the node keeps for clients; see `kept_bytes`.
+        """The name under which it shares what the node keeps for clients; see `buffer_limit`.
 
         Where there are identities, all anonymous clients share as one.
         """

@@ -47,7 +47,7 @@ class Kept:
     """Something that is kept.
 
     Attributes:
-        due: see `SharedCapacity`.
+        due: the time from which it makes room for any newcomer; see `SharedCapacity`.
         end: called if others get its room.
     """
 
@@ -160,7 +160,7 @@ class KeptBytes:
         """Keep answers that cannot be made again during the block.
 
         Args:
-            party: see `SharedCapacity`.
+            party: the identity or network address that the bytes count for; see `SharedCapacity`.
             scope: cancelled if others get their room.
 
         Yields:

@@ -12,7 +12,7 @@ the page over TLS; a proxy may then have forwarded the request without TLS.
 **Embedding.** A web page can load any address as a script, an image or a frame. It cannot read the
 answer, but can find out whether there was one. Browsers say in two further headers that they do so
 (`is_embedded`), if they consider the connection safe, as within one machine. In other cases they
-obey the headers of the answer, see `serving.http_exchange`.
+obey the headers of the answer, see `http.server.http_exchange`.
 
 **Downloads.** Those headers do not apply to an answer that the browser cannot show and saves as a
 file instead. A web page notices that its frame or window stays empty, so it could tell a binary

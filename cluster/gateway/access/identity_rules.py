@@ -32,7 +32,7 @@ _ENTRY: Final = re.compile(r"(token|identity)\[([0-9]+)\](\.|: )")
 Moment = NewType("Moment", int)
 """Milliseconds since the epoch, 0 for never; in TOML a date, or a date and time with a zone."""
 Seconds = NewType("Seconds", int)
-"""Like `Moment`, but given in seconds."""
+"""A `Moment` that is given in seconds since the epoch."""
 Prefix = NewType("Prefix", bytes)
 
 

@@ -164,7 +164,7 @@ class ControlApi:
         With the argument `member`, that member answers.
 
         Raises:
-            ClusterError: see `answer`; there are no other exceptions.
+            ClusterError: it is invalid or has failed, see `answer`; nothing else is raised.
             Unauthorized: the credentials are no longer valid.
             Forbidden: the principal lacks the permission.
         """

@@ -39,7 +39,7 @@ class _Learn:
 
 
 class LagInjector(Behaviour[Any]):
-    """The actor; see the module."""
+    """The actor that blocks the event loop on request; see the module."""
 
     def __init__(self, learn: Callable[[], Awaitable[object]]) -> None:
         """Creates the actor; `learn` updates the known names, and may fail without harm."""

@@ -4,7 +4,7 @@ Every request has the time limit of the node, and the number of requests handled
 limited: management requests must not be able to take a node down. Requests for data
 (`data_endpoints`) and those of monitoring have limits of their own, so that one kind cannot block
 the others. Requests for data also count towards the requests that their identity may have in flight
-(`http_in_flight`).
+(`in_flight`).
 """
 
 import re
@@ -229,7 +229,7 @@ class _ControlEndpoints:
 
         Browsers let every web page send requests to any node that they can reach. The headers
         name the origin of the page, or at least the host name by which it reaches the node; see
-        `web_names`.
+        `host_check`.
         """
         access_control, web_names = self._control.access_control, self._control.web_names
         permission = permission_of_page(endpoint.method, endpoint.path, endpoint.topic)
@@ -400,7 +400,7 @@ class _Gate:
 
 
 def _shown(page: Page) -> Page:
-    """The page, with a content type that browsers show if one opens it; see `web_names`."""
+    """The page, with a content type that browsers show if one opens it; see `host_check`."""
 
     async def shown(request: Request) -> ASGIApp:
         response = await page(request)

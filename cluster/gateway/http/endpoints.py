@@ -43,7 +43,7 @@ class Endpoint:
     """One method of one path. Endpoints that make the node do something are POSTs.
 
     An endpoint with a topic answers like that control topic. One without has a function in
-    `http_app`. A path with a key is about data of the cluster: see `data_endpoints`.
+    `app`. A path with a key is about data of the cluster: see `data_endpoints`.
     """
 
     path: str

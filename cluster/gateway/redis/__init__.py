@@ -1,6 +1,6 @@
 """The port for clients of Redis (`--resp`): reads their commands, and executes them in the store.
 
 `parsing` splits what arrives into commands, `batches` executes those about keys, `keyspace` those
-about all keys, `transactions` those between MULTI and EXEC, and `connection` all others. `face` is
-the actor that listens. The commands themselves are in `core.commands`.
+about all keys, `transactions` those between MULTI and EXEC, and `connection` all others. `actor`
+listens on the port. The commands themselves are in `core.redis`.
 """

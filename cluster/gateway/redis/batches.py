@@ -39,7 +39,7 @@ KEYS_AT_ONCE: Final = 500
 
 READS_AT_ONCE: Final = 64
 SMALL_BYTES: Final = 4 * 1024
-"""The same if they are read, until it is seen that no value is larger than this."""
+"""Only `READS_AT_ONCE` keys are read at once, until their values are seen to be this small."""
 
 HANDLED_AT_ONCE: Final = 5_000
 READ_AT_ONCE_BYTES: Final = 1 << 20

@@ -140,7 +140,7 @@ class Keyspace:
         start: int,
         count: int,
     ) -> ScanResult:
-        """The same for the keys with a prefix that a function chooses; they keep the prefix."""
+        """Return a page of the keys with a prefix that `chosen` selects; they keep the prefix."""
         if not 0 <= start < self._partitions:
             return ScanResult([], 0)
         wanted = limit = min(LISTED_KEYS_MAX, max(count, PAGE_KEYS_MIN))

@@ -90,11 +90,11 @@ class PipelineStream:
 
     @property
     def has_unsent(self) -> bool:
-        """See `TcpStream`."""
+        """Whether bytes that `send_now` has accepted are still unsent."""
         return self._stream.has_unsent
 
     def send_now(self, data: bytes) -> bool:
-        """See `TcpStream`."""
+        """Accept all data if some can be sent at once; returns whether it was accepted."""
         return self._stream.send_now(data)
 
     async def send_all(self, data: bytes) -> None:

@@ -72,7 +72,7 @@ class SocketPort:
         self.address: Final = bound_address(listeners[0])
 
     async def accept(self, connections: trio.Nursery, handle: Handle, failures: Counter) -> None:
-        """See `RespPort`."""
+        """Start `handle` in the nursery for each connection, until cancelled."""
         acceptor = Listeners(failures, UNTAKEN_S)
         async with trio.open_nursery() as accepting:
             for each in self._listeners:
@@ -81,7 +81,7 @@ class SocketPort:
                 accepting.start_soon(acceptor.run, own, connections, handle)
 
     def refuse(self) -> None:
-        """See `RespPort`."""
+        """Shut down the listening sockets, so that clients find another node."""
         for each in self._listeners:
             with suppress(OSError):  # not every system can do this
                 each.shutdown(socket.SHUT_RDWR)

@@ -64,7 +64,7 @@ class Reports:
         store: the cluster.
         node_id: of this node.
         uptime_s: how long the node has run.
-        settings: see `settings_of`.
+        settings: the options of the node as CONFIG GET names them; see `settings_of`.
         master: the name that SENTINEL knows, and the address of this port.
 
     Attributes:

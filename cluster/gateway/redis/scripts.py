@@ -165,7 +165,7 @@ class Scripts:
         return None
 
     async def named(self, name: bytes) -> bytes:
-        """The same, but raises `CommandError` if there is no such script."""
+        """Return the source of a script; raises `CommandError` if there is no such script."""
         source = await self.find(name)
         if source is None:
             raise CommandError(_NO_SCRIPT)

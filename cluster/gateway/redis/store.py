@@ -2,7 +2,7 @@
 
 Plain reads and writes are coordinated by this node (`local_requests`). Everything else, and
 requests that this node cannot execute now, go through an ordinary client of the cluster
-(`http_data_client`), which finds the owners of each key. So the same rules apply as for all other
+(`own_client`), which finds the owners of each key. So the same rules apply as for all other
 clients.
 """
 

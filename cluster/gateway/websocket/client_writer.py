@@ -1,7 +1,7 @@
 """The session actor of one client: the only writer of its connection.
 
 Waiting replies are sent together, and at once if the connection is idle. A large reply is encoded
-once the client has taken those before it and there is room for it (`kept_bytes`). Until then no
+once the client has taken those before it and there is room for it (`buffer_limit`). Until then no
 further requests of the client are read. The session also answers control requests, a limited number
 at a time, without blocking replies about data. The front door's reader reads the connection, and
 tells the session when it has ended.
@@ -127,7 +127,7 @@ def weigh(message: Any) -> int:
 
 
 class ClientWriter(Behaviour[Any]):
-    """The actor; see the module."""
+    """The actor that writes to the connection of one client; see the module."""
 
     never_waits = True
 
@@ -258,7 +258,7 @@ class ClientWriter(Behaviour[Any]):
 
     @asynccontextmanager
     async def _room(self, size_bytes: int) -> AsyncIterator[trio.CancelScope]:
-        """Keep a reply during the block; see `net.base.Keep`."""
+        """Keep a reply during the block; see `net.interface.Keep`."""
         if self._keep is None or size_bytes <= LARGE_BYTES:
             yield trio.CancelScope()
             return

@@ -142,7 +142,7 @@ class _ListeningEnded:
 
 
 class FrontDoor(Behaviour[Any]):
-    """The actor; see the module."""
+    """The actor that accepts peers and clients at the websocket port; see the module."""
 
     def __init__(self, node: NodeContext, options: FrontDoorOptions) -> None:
         self._node: Final = node

@@ -90,7 +90,7 @@ SLICE_KEYS: Final = 500
 """Most keys that the replicator gets at once: a few milliseconds of work."""
 
 LOW_PRIORITY_SLICE_KEYS: Final = 25
-"""The same for a low-priority client, so that requests of others have to wait only briefly."""
+"""Most keys of a low-priority client that the replicator gets at once, so others wait briefly."""
 
 QUEUED_MAX: Final = 128
 """Most requests of a client that may wait for the replicator. Then its connection is not read for a

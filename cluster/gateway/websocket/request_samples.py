@@ -1,6 +1,6 @@
 """Takes samples of the requests that clients send to this node.
 
-They show which keys are used most (`core.sampling.hot_keys`), and how long requests on the direct
+They show which keys are used most (`core.telemetry.hot_keys`), and how long requests on the direct
 path take. Coordinated requests are all timed by the replicator.
 """
 

@@ -60,7 +60,7 @@ class MemoryConnection:
         self._frame_bytes_max = frame_bytes_max
         self._received_bytes_max = frame_bytes_max
         self.keep: Keep | None = None
-        """See `AcceptedConnection.keep`."""
+        """Unused, since frames arrive whole here; see `AcceptedConnection`."""
         self._inbox: deque[bytes] = deque()
         self._reader: trio.lowlevel.Task | None = None
         """The task that waits for a frame or the end; None if there is none."""

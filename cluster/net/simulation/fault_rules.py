@@ -3,7 +3,7 @@
 A `FaultTable` holds the active rules. Faults add up: a frame passes if every rule lets it, and its
 delays are summed. `path` combines the rules for one direction between two hosts. `frame_faults`
 then decides what happens to a frame, and `frame_delivery` when it arrives. The same table serves
-the simulated network and, on real nodes, the transport of `faults`.
+the simulated network and, on real nodes, `faulty_transport`.
 
 Nothing here draws a random number, reads a clock or knows a connection.
 """

@@ -1,6 +1,6 @@
 """One dialled connection under faults: frames travel on simulated lines, too.
 
-The program uses one end of a simulated connection (`memory_connection`), whose lines have the
+The program uses one end of a simulated connection (`connection`), whose lines have the
 faults. Two tasks pass frames on between its other end and the real connection. Late frames wait on
 the lines, up to a window of bytes: beyond it senders wait, and reading stops.
 """

@@ -67,7 +67,7 @@ class Listeners:
 
     Args:
         failures: counts the attempts that failed.
-        untaken_s: see `TcpStream`.
+        untaken_s: a connection ends if the other side takes no bytes for this long (`TcpStream`).
     """
 
     def __init__(self, failures: Counter, untaken_s: float | None = None) -> None:

@@ -59,8 +59,8 @@ async def open_port(address: str, backlog: int, serves: str, option: str) -> lis
     """Open listening sockets for one of the ports of a node; see `open_listeners`.
 
     Raises:
-        OSError: as there; `strerror` is a message for users, with what the port serves and the
-            option that names it.
+        OSError: the port cannot be opened; `strerror` is a message for users, with what the port
+            serves and the option that names it.
     """
     try:
         return await open_listeners(address, backlog)

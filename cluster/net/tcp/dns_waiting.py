@@ -2,7 +2,7 @@
 
 trio resolves names in threads, and a program has 40 of them for all blocking calls. A client that
 dials again every other second would soon occupy all of them while no name server answers. So names
-are first looked up by `host_lookup`, whose threads do not count towards the 40.
+are first looked up by `dns_threads`, whose threads do not count towards the 40.
 """
 
 import contextlib

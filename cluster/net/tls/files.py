@@ -71,7 +71,7 @@ def accepting_context(
         protocols: names of the protocols inside TLS, the preferred one first.
 
     Raises:
-        ConfigError: as `dialling_context`.
+        ConfigError: a file cannot be used; one line that says which and why.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET

@@ -65,9 +65,9 @@ class WebSocketConnection:
         self.remote: Final = remote
         """The other end, as `host:port`."""
         self.certificate_names: Final = stream.certificate_names
-        """See `Connection.certificate_names`."""
+        """Names in the certificate that the other side has proven to own; empty without one."""
         self.keep: Keep | None = None
-        """See `AcceptedConnection.keep`."""
+        """Limits the unfinished messages of many connections together; None does not."""
         self._frames: Final = deque[bytes]()
         """Frames from the same read as one that was already returned."""
         self._read_bytes = READ_BYTES

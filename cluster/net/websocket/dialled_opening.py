@@ -1,6 +1,6 @@
 """The dialling end of a websocket without I/O: the opening request, then messages.
 
-It is for drivers that own their sockets. `websocket_protocol` handles what follows the opening.
+It is for drivers that own their sockets. `protocol` handles what follows the opening.
 """
 
 import base64

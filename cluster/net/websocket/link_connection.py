@@ -111,7 +111,7 @@ class _SharedStream(trio.abc.Stream):
         await trio.lowlevel.checkpoint()
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes:
-        """See `trio.abc.ReceiveStream`."""
+        """Wait for some bytes and return them; empty at the end of the stream."""
         return await self._stream.receive_some(max_bytes)
 
     async def aclose(self) -> None:
@@ -165,7 +165,7 @@ class LinkConnection:
         self.remote: Final = remote
         """The other end, as `host:port`."""
         self.certificate_names: Final = stream.certificate_names
-        """See `Connection.certificate_names`."""
+        """Names in the certificate that the other side has proven to own; empty without one."""
         self._frame_bytes_max: Final = frame_bytes_max
         self._ended = ""
         """Why the connection has ended on this side; empty if it has not."""

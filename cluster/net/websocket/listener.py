@@ -1,7 +1,7 @@
-"""The accepting side of the websocket transport; see `websocket`.
+"""The accepting side of the websocket transport; see `transport`.
 
-* A refused client is told why, in HTTP (`first_bytes`).
-* No connection blocks the others (`websocket_connection`).
+* A refused client is told why, in HTTP (`accepted_opening`).
+* No connection blocks the others (`connection`).
 * A node with certificates accepts no connection without TLS (`tls_accepting`), unless the cluster
   is changing to TLS.
 """

@@ -23,7 +23,7 @@ class PendingHandshake:
 
     Attributes:
         scope: surrounds everything that is done for it; cancelled when its place is needed.
-        due: see `SharedCapacity`.
+        due: the time from which it makes room for any newcomer; see `SharedCapacity`.
     """
 
     scope: trio.CancelScope

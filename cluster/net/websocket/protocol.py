@@ -4,8 +4,8 @@ Both ends of client connections use it, and the accepting end of the links betwe
 supports only what they need: binary messages, pings and closing, but no text and no extensions. A
 message takes a few microseconds; a general library takes 30 to 150.
 
-`client_websocket` adds the request that opens a connection. The accepting end starts after that
-request was answered (`first_bytes`).
+`dialled_opening` adds the request that opens a connection. The accepting end starts after that
+request was answered (`accepted_opening`).
 """
 
 import base64

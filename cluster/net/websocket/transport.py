@@ -6,7 +6,7 @@ a frame may be on the wire. Compression is not negotiated. Pings do not show tha
 probes are messages.
 
 This module is the dialling side. The accepting side, which clients never load, is
-`websocket_listener`. Nodes dial each other by `LinkTransport`, over trio-websocket.
+`listener`. Nodes dial each other by `LinkTransport`, over trio-websocket.
 """
 
 import random

@@ -74,7 +74,7 @@ _WAKE: Final = _Wake()
 
 
 class AntiEntropy(Behaviour[Any]):
-    """The actor; see the module."""
+    """The actor that compares copies with other owners, and repairs them; see the module."""
 
     def __init__(self, node: NodeContext, options: AntiEntropyOptions) -> None:
         self._node: Final = node

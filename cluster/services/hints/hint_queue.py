@@ -51,7 +51,7 @@ def weigh(message: Any) -> int:
 
 
 class HintQueue(Behaviour[Any]):
-    """The actor; see the module."""
+    """The actor that keeps hints for peers, and replays them; see the module."""
 
     def __init__(
         self,

@@ -1,6 +1,6 @@
 """Takes a sample of the node's metrics every five seconds, and keeps those of ten minutes.
 
-So a console that is opened during an incident shows how it began. See `core.sampling.history`.
+So a console that is opened during an incident shows how it began. See `core.telemetry.history`.
 """
 
 from typing import Any, Final
@@ -26,7 +26,7 @@ _TAKE: Final = _Take()
 
 
 class HistoryKeeper(Behaviour[Any]):
-    """The actor; see the module."""
+    """The actor that keeps samples of the metrics of this node; see the module."""
 
     def __init__(self, node: NodeContext) -> None:
         self._wall_ms: Final = node.environment.wall_ms

@@ -99,7 +99,7 @@ class Directory:
         os.close(self._lock)
 
     async def sizes(self) -> list[tuple[int, int]]:
-        """See `JournalFiles`."""
+        """Return the numbers of the segments, ascending, with their bytes."""
         return await _in_thread(self._sizes)
 
     def _sizes(self) -> list[tuple[int, int]]:
@@ -114,24 +114,24 @@ class Directory:
                     yield path.name, path.stat().st_size
 
     async def set_aside_bytes(self) -> int:
-        """See `JournalFiles`."""
+        """Return the size of all files that end with `OLD`."""
         return await _in_thread(lambda: sum(n for name, n in self._files() if name.endswith(OLD)))
 
     async def truncate(self, number: int, size: int) -> None:
-        """See `JournalFiles`."""
+        """Cut a segment off after this many bytes."""
         await _in_thread(partial(os.truncate, self._at(number), size))
 
     async def read(self, number: int) -> Stored:
-        """See `JournalFiles`."""
+        """Open a segment, whose parts are read when they are looked at."""
         return await _in_thread(partial(PagedFile, self._at(number)))
 
     async def create(self, number: int, content: bytes) -> None:
-        """See `JournalFiles`."""
+        """Begin a segment; one of this number is replaced."""
         await _in_thread(partial(self._write, number, content, os.O_CREAT | os.O_TRUNC))
         await _in_thread(self._sync_names)
 
     async def append(self, number: int, content: bytes) -> None:
-        """See `JournalFiles`."""
+        """Add to a segment."""
         await _in_thread(partial(self._write, number, content, os.O_APPEND))
 
     def _write(self, number: int, content: bytes, how: int) -> None:
@@ -141,7 +141,7 @@ class Directory:
                 rest = rest[os.write(file, rest) :]
 
     async def sync(self, number: int) -> None:
-        """See `JournalFiles`."""
+        """Return once all of a segment is on the disk."""
         await _in_thread(partial(self._sync, self._at(number)))
 
     def _sync(self, path: Path) -> None:
@@ -152,12 +152,12 @@ class Directory:
         sync_directory(self._path)
 
     async def delete(self, number: int) -> None:
-        """See `JournalFiles`."""
+        """Delete a segment; returns once that is on the disk."""
         await _in_thread(partial(self._at(number).unlink, missing_ok=True))
         await _in_thread(self._sync_names)
 
     async def set_aside(self, number: int, why: str) -> None:
-        """See `JournalFiles`."""
+        """Rename a segment so that it ends with `.` and `why`, and is not read again."""
         path = self._at(number)
         await _in_thread(partial(path.rename, path.with_name(f"{path.name}.{why}")))
         await _in_thread(self._sync_names)

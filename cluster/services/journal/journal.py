@@ -93,7 +93,7 @@ class JournalOptions:
 
 
 class Journal(Behaviour[Any]):
-    """The actor; see the module."""
+    """The actor that saves the records of this node on its disk; see the module."""
 
     def __init__(self, node: NodeContext, ledger: JournalLedger, options: JournalOptions) -> None:
         """Start before the replicator, and stop after it, so that its last writes are saved."""

@@ -131,20 +131,20 @@ class MemoryFiles:
         self._before.clear()
 
     async def sizes(self) -> list[tuple[int, int]]:
-        """See `JournalFiles`."""
+        """Return the numbers of the segments, ascending, with their bytes."""
         await self._wait()
         return sorted((number, len(file.data)) for number, file in self._files.items())
 
     async def set_aside_bytes(self) -> int:
-        """See `JournalFiles`."""
+        """Return the size of all files that end with `OLD`."""
         return sum(len(data) for (_, ending), data in self.aside.items() if ending.endswith(OLD))
 
     async def read(self, number: int) -> bytes:
-        """See `JournalFiles`."""
+        """Return all bytes of a segment."""
         return bytes(self._files[number].data)
 
     async def create(self, number: int, content: bytes) -> None:
-        """See `JournalFiles`."""
+        """Begin a segment; one of this number is replaced."""
         await self._wait()
         failure = self.failure
         await self._name(number, _File(bytearray(b"" if failure else content)))
@@ -152,7 +152,7 @@ class MemoryFiles:
             raise OSError(failure, os.strerror(failure))
 
     async def append(self, number: int, content: bytes) -> None:
-        """See `JournalFiles`."""
+        """Add to a segment."""
         await self._wait()
         file = self._file(number)
         file.data += content[: len(content) // 2] if self.failure else content
@@ -161,26 +161,26 @@ class MemoryFiles:
             raise OSError(self.failure, os.strerror(self.failure))
 
     async def truncate(self, number: int, size: int) -> None:
-        """See `JournalFiles`."""
+        """Cut a segment off after this many bytes."""
         await self._wait()
         file = self._file(number)
         del file.data[size:]
         file.synced, file.is_torn = min(file.synced, size), False
 
     async def sync(self, number: int) -> None:
-        """See `JournalFiles`."""
+        """Count all bytes of a segment as being on the disk."""
         await self._wait()
         file = self._file(number)
         file.synced = len(file.data)
 
     async def delete(self, number: int) -> None:
-        """See `JournalFiles`."""
+        """Delete a segment, and note its number in `deleted`."""
         await self._wait()
         await self._name(number, None)
         self.deleted.append(number)
 
     async def set_aside(self, number: int, why: str) -> None:
-        """See `JournalFiles`."""
+        """Move a segment to `aside`, where it is not read again."""
         await self._wait()
         self.aside[number, why] = bytes(self._file(number).data)
         await self._name(number, None)

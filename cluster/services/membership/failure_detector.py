@@ -58,7 +58,7 @@ _WAKE: Final = _Wake()
 
 
 class FailureDetector(Behaviour[Any]):
-    """The actor; see the module."""
+    """The actor that probes members, and reports their state; see the module."""
 
     never_waits = True
 

@@ -111,7 +111,7 @@ def weigh(message: Any) -> int:
 
 
 class Link(Behaviour[Any]):
-    """The actor; see the module."""
+    """The actor that dials one peer, and writes to that connection; see the module."""
 
     never_waits = True
 

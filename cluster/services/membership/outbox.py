@@ -1,7 +1,7 @@
 """The encoded messages that wait for one connection; they leave in as few frames as possible.
 
 Two lanes: messages between members overtake data in the next frame. A connection that takes no
-bytes for long ends by itself (`net.base.SEND_TIMEOUT_S`), so writing needs no deadline here.
+bytes for long ends by itself (`net.interface.SEND_TIMEOUT_S`), so writing needs no deadline here.
 """
 
 import math

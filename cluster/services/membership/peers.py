@@ -77,7 +77,7 @@ class _Minute:
 
 
 class Peers(Behaviour[Any]):
-    """The actor; see the module."""
+    """The actor that knows the peers, and keeps a link to each; see the module."""
 
     def __init__(
         self,

@@ -36,7 +36,7 @@ class _FoundSeeds:
 
 
 class SeedResolver(Behaviour[Any]):
-    """The actor; see the module. It takes no messages from other actors."""
+    """The actor that looks up the names of seeds. It takes no messages from other actors."""
 
     def __init__(self, node: NodeContext, names: Sequence[str], look_up: LookUp) -> None:
         """Start without lookups.

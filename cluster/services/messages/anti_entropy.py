@@ -43,7 +43,7 @@ class SyncRow:
 
     Attributes:
         node: the peer.
-        outcome: as `core.anti_entropy.comparison.SessionResult.outcome`; or `unreachable`, or
+        outcome: how the session ended (see `comparison.SessionResult`); or `unreachable`, or
             `under way`.
         reason: why the comparison was not completed.
         divergent: keys whose record was older or missing at one of the two nodes.

@@ -99,7 +99,7 @@ class CloseSlowClient:
 class KeysUsed:
     """Reports the keys of one request of Redis clients, a sample that stands for several requests.
 
-    See `core.sampling.hot_keys`.
+    See `core.telemetry.hot_keys`.
     """
 
     keys: list[bytes]

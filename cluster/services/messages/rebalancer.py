@@ -90,7 +90,7 @@ class PageMerged:
         token: the token of `MergePage`.
         reason: why the page was not merged; empty: it was.
         roots: partitions with the digests of their local copies.
-        sums: the same for the sixteenths of the partitions.
+        sums: partitions with the digests of the sixteenths of their local copies.
         is_idle: whether the replicator has not worked for clients lately.
     """
 

@@ -182,7 +182,7 @@ class RecordsQuestion(Request[RecordsReply]):
     node_id: str
     request: RecordsRequest
     ring: int | None = None
-    """See `DigestQuestion`."""
+    """Digest of the ring that the question is about; None: the current ring."""
 
 
 @attrs.frozen

@@ -102,7 +102,7 @@ class RingStatus:
     yields: bool = True
     """Whether this node has to give up its ring in the conflict, if there is one."""
     confirmed: bool = True
-    """See `RingChanged`."""
+    """Whether it is certain that no earlier boot worked by a later ring; see `RingChanged`."""
     unsynced: dict[str, int] = attrs.field(factory=dict)
     """During a ring change: partitions that each target member still lacks; -1 if it has not
     reported."""

@@ -110,7 +110,7 @@ def weigh(message: Any) -> int:
 
 
 class Replicator(Behaviour[Any]):
-    """The actor; see the module."""
+    """The actor that owns the record table, and serves clients and peers; see the module."""
 
     never_waits = True
 

@@ -1,1 +1,1 @@
-"""The actor that owns the ring."""
+"""The actor that owns the ring, and the one that requests ring changes automatically."""

@@ -48,7 +48,7 @@ class _Looked:
 
 
 class RingAutomation(Behaviour[Any]):
-    """The actor; see the module."""
+    """The actor that requests ring changes as the options say; see the module."""
 
     def __init__(
         self, node: NodeContext, answer: Answer, *, joins: bool, remove_after_s: float | None

@@ -68,8 +68,8 @@ dial it again."""
 
 
 FIRST_STARTUP_WAIT_S: Final = 1.5
-"""The same for the first node of a cluster. Its clients wait for the ring meanwhile, and most
-give up after 2 s."""
+"""How long other nodes have to send the latest ring to the first node of a cluster. Its clients
+wait for the ring meanwhile, and most give up after 2 s."""
 
 
 STARTUP_WAIT: Final = (
@@ -106,7 +106,7 @@ class _StillWaiting:
 
 
 class RingKeeper(Behaviour[Any]):
-    """The actor; see the module."""
+    """The actor that owns the ring, and publishes views of it; see the module."""
 
     def __init__(
         self,

@@ -89,7 +89,7 @@ _TELL_LOSS: Final = _TellLoss()
 
 
 class Rebalancer(Behaviour[Any]):
-    """The actor; see the module."""
+    """The actor that pulls the copies that this node lacks; see the module."""
 
     def __init__(self, node: NodeContext, options: RebalancerOptions) -> None:
         """Start without partitions to pull."""

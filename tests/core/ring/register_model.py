@@ -2,8 +2,8 @@
 
 The decisions are made by the product's `RingConsensus`. Questions and answers may be lost, accepts
 may arrive late, and nodes may restart, after which they hear of the oldest ring first. A step of
-one node is computed once and remembered by number, as in the model of registers (`paxos.model`);
-the model then combines such steps.
+one node is computed once and remembered by number, as in the model of registers
+(`paxos.models.model`); the model then combines such steps.
 """
 
 import copy

@@ -1,12 +1,12 @@
 """The direct path: the client sends to the owners of a key and counts their answers itself.
 
 Without a coordinator each request saves one hop in each direction, and a batch takes half the work.
-Single keys that are sent to the same owners at the same moment share one round (`direct_rounds`). A
+Single keys that are sent to the same owners at the same moment share one round (`rounds`). A
 batch has one round for each thousand keys with the same owners.
 
 The client handles the frequent, simple cases: a write that enough owners accept, with a new stamp
 if one of them has a newer record; and a read for which all answers agree. It hands everything else
-over to a coordinator, through `operations_in_flight`: if an owner cannot be reached, recovers its
+over to a coordinator, through `in_flight.operations`: if an owner cannot be reached, recovers its
 copies, is late or refuses, if answers differ, for registers, and after a change of the ring. A
 write that is handed over includes the stamps with which it was tried (`BatchOperation.tried`),
 since an owner may have stored it. The coordinator continues with the latest of them.
@@ -60,7 +60,7 @@ BODY_BYTES_MAX: Final = 16 * 1024
 """Longer values are sent once, to a coordinator, instead of to each owner."""
 
 BATCH_BYTES_MAX: Final = 256 * 1024
-"""The same limit for all keys and values of a batch."""
+"""A batch with more bytes of keys and values is sent to a coordinator, too."""
 
 GROUP_KEYS_MIN: Final = 16
 """Least average number of keys of a batch with the same owners. With fewer the batch would need too
@@ -152,7 +152,7 @@ class DirectQuorums:
     # ---------------------------------------------------------------- callers
 
     def submit(self, operation: BatchOperation) -> None:
-        """Start an operation: ask the owners, or let `operations_in_flight` ask a coordinator."""
+        """Start an operation: ask the owners, or let `in_flight.operations` ask a coordinator."""
         ways = self._ways_of(operation) if self._is_quicker() else ()
         if not ways:
             self._operations.submit(operation)

@@ -2,7 +2,7 @@
 
 A round is one request to each owner of some keys. The keys belong to operations of one key each, or
 all to one operation. Answers are counted by the same rules as in a coordinator,
-`core.replication.quorum`. The module `direct` decides which owners are asked and what happens to a
+`core.replication.quorum`. The module `path` decides which owners are asked and what happens to a
 round.
 """
 

@@ -2,7 +2,7 @@
 
 `Answers` finds the request that an answer belongs to: a part, a bundle of parts, a retry, or none
 if no caller waits any more. `ReplyHandler` turns successful answers into the outcomes of the
-operation. Refused keys go back to `operations_in_flight`.
+operation. Refused keys go back to `operations`.
 """
 
 from collections.abc import Callable, Sequence

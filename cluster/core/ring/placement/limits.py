@@ -1,4 +1,4 @@
-"""Limits of the arguments of placement, and a cheap check of them. See `placement`."""
+"""Limits of the arguments of placement, and a cheap check of them. See `assign`."""
 
 import math
 from collections.abc import Sequence

@@ -61,14 +61,14 @@ class EvictingTable(RecordTable):
         send, and whether the evicted record has a value."""
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        """See `RecordTable.get_many`; counts a use of each key."""
+        """Return the record of each key, or None, and count a use of each key."""
         self.popularity.note(keys)
         return super().get_many(keys)
 
     def apply_many(
         self, keys: Sequence[bytes], records: Sequence[bytes]
     ) -> list[tuple[int, bytes]]:
-        """See `RecordTable.apply_many`; counts a use of each key.
+        """Merge records and count a use of each key; see `RecordTable.apply_many`.
 
         A record of a missing key that is not above the key's watermark has lost against it.
         """
@@ -83,7 +83,7 @@ class EvictingTable(RecordTable):
         return lost
 
     def take_over(self, other: RecordTable) -> None:
-        """See `RecordTable.take_over`."""
+        """Take over everything that another table holds, and note its markers."""
         super().take_over(other)
         if self.gone:
             for partition in range(self.partitions):
@@ -117,17 +117,17 @@ class EvictingTable(RecordTable):
         return sorted([*lost.items(), *((rest[at], mark) for at, mark in beaten)])
 
     def states_of(self, keys: Sequence[bytes]) -> tuple[list[bytes], list[tuple[bytes, bytes]]]:
-        """See `RecordTable.states_of`; an evicted key has the marker that its watermark implies."""
+        """The states of keys for the journal; an evicted key has the marker of its watermark."""
         records, retired = super().states_of(keys)
         marker, pairs = self.watermarks.marker, zip(keys, records, strict=True)
         return [record or marker(key) for key, record in pairs], retired
 
     def watermarks_of(self, partition: int) -> bytes:
-        """See `RecordTable.watermarks_of`."""
+        """The eviction watermarks of a partition for the journal; empty if there are none."""
         return self.watermarks.saved(partition)
 
     def drop(self, partition: int) -> None:
-        """See `RecordTable.drop`."""
+        """Drop the local copy of a partition, and its watermarks."""
         super().drop(partition)
         self.watermarks.drop(partition)
 

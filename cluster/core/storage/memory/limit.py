@@ -163,8 +163,8 @@ def make_table(partitions: int, bytes_max: int, *, evicts: bool) -> RecordTable:
 
     Args:
         partitions: number of partitions of the ring.
-        bytes_max: see `MemoryLimit`; 0 for no limit.
-        evicts: see `MemoryLimit`.
+        bytes_max: most bytes that the records may take; 0 for no limit.
+        evicts: whether the node evicts records when the limit is reached.
     """
     if not (bytes_max and evicts):
         return RecordTable(partitions)

@@ -36,7 +36,7 @@ USES_PER_COUNTER: Final = 8
 
 
 class Popularity:
-    """The sketch; see the module."""
+    """A count-min sketch of how often keys are used; see the module."""
 
     __slots__ = ("_aged_to", "_first", "_mask", "_offset", "_owed", "_second", "noted")
 

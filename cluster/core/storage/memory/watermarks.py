@@ -106,7 +106,7 @@ class Watermarks:
         return b"" if is_lacking else self.marker(key)
 
     def marker(self, key: bytes) -> bytes:
-        """The same as `marker_for`, also while this node lacks records of the partition."""
+        """The eviction marker that a key's watermark implies, even in an incomplete partition."""
         reading = self._readings[hash_of(key) >> self._shift]
         return _left_at(reading) if reading else b""
 
@@ -115,7 +115,7 @@ class Watermarks:
         return b"" if self.lacking >> partition & 1 else self.saved(partition)
 
     def saved(self, partition: int) -> bytes:
-        """The same as `of_partition`, also while this node lacks records of the partition."""
+        """The watermarks of a partition, even while this node lacks records of it."""
         if not self.highest:
             return b""
         some = self._readings[partition * self._slots : (partition + 1) * self._slots]

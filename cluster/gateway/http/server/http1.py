@@ -142,7 +142,7 @@ async def _answer(
 
 
 class _Http1Exchange:
-    """See `HttpExchange`."""
+    """One request of HTTP/1.1 or 1.0 and its answer: an `HttpExchange`."""
 
     def __init__(self, http_connection: HttpConnection, connection: h11.Connection) -> None:
         self._http_connection: Final = http_connection

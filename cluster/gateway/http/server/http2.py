@@ -238,7 +238,7 @@ class _Connection:
 
 
 class _Http2Exchange:
-    """See `HttpExchange`. Flow control limits the bytes that wait for the application."""
+    """An `HttpExchange` on a stream. Flow control limits the bytes waiting for the application."""
 
     def __init__(self, connection: _Connection, stream_id: int, *, waits: bool) -> None:
         self._connection: Final = connection

@@ -179,7 +179,7 @@ class _Host:
         return [name.encode() for name in _LIBRARIES[arguments[0]]]
 
     def command(self, words: Sequence[Any]) -> list[Any]:
-        """`redis.call` and `redis.pcall`."""
+        """Execute a command of the script: `redis.call` and `redis.pcall`."""
         self._calls += 1
         if self._calls > CALLS_MAX:
             problem = f"a script has at most {CALLS_MAX} commands here"
@@ -193,7 +193,7 @@ class _Host:
         return self._told(Problem(f"ERR {problem}"))
 
     def setresp(self, arguments: Sequence[Any]) -> list[Any]:
-        """`redis.setresp`."""
+        """Choose the version of RESP for the answers of commands: `redis.setresp`."""
         if len(arguments) != 1:
             return self._told(Problem("ERR redis.setresp() requires one argument."))
         protocol = truncated(self._bridge.number(arguments, 0))
@@ -203,7 +203,7 @@ class _Host:
         return []
 
     def sha1hex(self, arguments: Sequence[Any]) -> list[Any]:
-        """`redis.sha1hex`."""
+        """The SHA-1 of a text in hexadecimal: `redis.sha1hex`."""
         if len(arguments) != 1:
             return self._told(Problem("ERR wrong number of arguments"))
         is_text = type(arguments[0]) in (bytes, int, float)
@@ -217,7 +217,7 @@ class _Host:
         return self._told(Problem(text if " " in text else f"ERR {text}"))
 
     def status_reply(self, arguments: Sequence[Any]) -> list[Any]:
-        """`redis.status_reply`."""
+        """Make a status reply from a text: `redis.status_reply`."""
         is_text = [*map(type, arguments)] == [bytes]
         return self._told(_words(arguments[0]) if is_text else _WRONG_ARGUMENTS)
 
