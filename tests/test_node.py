@@ -99,7 +99,7 @@ def test_the_exit_code_is_that_of_the_node(monkeypatch):
         ExceptionGroup("g", [ExceptionGroup("h", [OSError(98, "cannot listen on a:1: taken")])]),
     ],
 )
-def test_what_a_person_can_mend_is_one_line_and_exit_1(error, monkeypatch, capfd):
+def test_an_error_that_an_operator_can_fix_prints_one_line_and_exits_1(error, monkeypatch, capfd):
     monkeypatch.setattr(node, "serve", failing(error))
     assert node.main(["--node-id", "n7"]) == 1
     err = capfd.readouterr().err
@@ -158,7 +158,7 @@ def test_text_lines(capsys):
     assert line.endswith("braces {} and <tags> in {x} <red> op=get")
 
 
-def test_what_a_peer_says_is_neither_a_line_of_ours_nor_an_order_to_the_terminal(capsys):
+def test_text_from_a_peer_cannot_forge_log_lines_or_control_the_terminal(capsys):
     node.set_up_logging(Config(node_id="n7"))
     logger.info("it ended: {}", "bye\n2026-12-18 all is well\x1b[2J\r")
     first, second = capsys.readouterr().err.splitlines()

@@ -108,7 +108,7 @@ def test_a_chain_is_found_in_every_form_that_is_shown(capsys, tmp_path):
         ("--node", "n1", "--type", "Stored"),
     ],
 )
-def test_what_is_not_there_is_said_and_exit_1(capsys, files, tmp_path, wanted):
+def test_a_filter_that_matches_nothing_is_reported_and_exits_1(capsys, files, tmp_path, wanted):
     chosen = (*wanted, *(() if "--chain" in wanted else ("--chain", "abc")))
     out = tmp_path / "out.json"
     for view in ((), ("--json",), ("--stats",), ("--slow",), ("--tree",), ("--perfetto", out)):

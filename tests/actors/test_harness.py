@@ -38,7 +38,7 @@ def harness():
     return h
 
 
-def test_what_is_told_is_recorded():
+def test_the_harness_records_sent_messages():
     h = harness()
     h.deliver("hello", chain=4)
     assert h.take_told() == [Told("/test/peer", "hello", 4)]

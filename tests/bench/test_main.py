@@ -20,7 +20,7 @@ def test_everything_is_measured_by_default():
     assert default.steps == 13 * 2 * 8 + 3
 
 
-def test_what_is_named_is_measured_and_nothing_else():
+def test_the_plan_has_only_the_requested_measurements():
     assert plan("--workload", "set", "--in-flight", "8").cells == [Measurement(Access.SET, 8, 0)]
     assert plan("--workload", "get", "--batch", "10").cells == [Measurement(Access.GET, 1, 10)]
     both = plan("--workload", "set", "--in-flight", "8", "--batch", "10")

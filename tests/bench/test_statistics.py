@@ -22,11 +22,11 @@ METRICS = {
 }
 
 
-def test_what_was_sent_adds_up():
+def test_counters_of_sent_frames_messages_and_bytes_are_summed():
     assert counters_of(METRICS) == NodeCounters(15, 60, 9000)
 
 
-def test_what_a_node_does_not_count_is_unknown():
+def test_counters_that_a_node_lacks_are_none():
     assert counters_of({}) == NodeCounters(None, None, None)
 
 

@@ -102,7 +102,7 @@ def told(violations):
 
 
 @pytest.mark.parametrize("row", ROWS)
-def test_what_a_row_promises_holds_and_the_owners_agree_in_the_end(row):
+def test_the_guarantees_of_each_row_hold_and_replicas_converge(row):
     levels, promised = ROWS[row]
     run = played(levels)
     promised = promised | {CONVERGENCE}

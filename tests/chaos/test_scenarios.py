@@ -49,7 +49,7 @@ def test_the_scenarios_that_there_have_to_be_are_there():
 
 
 @pytest.mark.parametrize("name", [name for name in NAMES if name not in LOOKED_AT_CLOSELY])
-def test_what_is_promised_holds(name):
+def test_every_scenario_keeps_all_guarantees(name):
     run = run_simulated(load(name), seed=SEED, flows=False)
     assert run.error == ""
     assert not run.violations, told(run.violations)
@@ -76,7 +76,7 @@ def test_every_other_scenario_of_the_docs_holds(number, tmp_path):
     assert run.verdict is Verdict.HELD, run.error or told(run.violations)
 
 
-def test_what_contradicts_in_the_page_about_traces_can_be_seen_anew(tmp_path):
+def test_the_lost_write_example_in_the_docs_reproduces_its_violation(tmp_path):
     path = tmp_path / "forgetful.py"
     *_, forgetful = CODE.findall((DOCS / "trace" / "lost-write.md").read_text())
     path.write_text(forgetful)

@@ -58,7 +58,7 @@ def test_keys_without_a_majority_of_their_owners():
     assert advice.startswith("wait until the nodes that have restarted")
 
 
-def test_nobody_is_sent_to_read_copies_while_all_nodes_recover_theirs():
+def test_reading_at_one_is_not_advised_while_all_nodes_recover():
     asked = seen_by("n1", "alive alive dead", partitions_without_quorum=512)
     [(_, _, advice)] = found(asked)
     assert advice.endswith("; --consistency ONE reads what is left")

@@ -154,7 +154,7 @@ async def test_errors_of_the_function_are_its_callers(town):
 
 
 @in_time
-async def test_who_waits_for_a_function_that_fails_like_the_cluster_does_not_call_it_as_well(town):
+async def test_waiting_callers_do_not_each_call_a_function_that_raises_unavailable(town):
     async with town.client("a") as cache, trio.open_nursery() as nursery:
         calls, told = [], []
 
@@ -376,7 +376,7 @@ def test_the_old_result_is_there_at_once_while_a_new_one_is_worked_out(world):
     run_in("websocket", check, NODES, {"wall_ms": lambda: slow.wall_ms})
 
 
-def test_what_cannot_work_is_refused_where_it_is_written():
+def test_cached_refuses_invalid_times_and_a_missing_client():
     for ttl, refresh in ((0, 0), ("1", 0), (None, 5), (60, 60), (60, -1)):
         with pytest.raises(InvalidValue):
             cached(None, ttl, refresh=refresh)

@@ -92,7 +92,7 @@ asyncio.run(main())""",
 
 
 @pytest.mark.parametrize("world", USES)
-def test_who_has_no_trio_loads_none_and_no_server_either(world):
+def test_a_client_without_trio_imports_neither_trio_nor_the_server(world):
     use = f"from cluster.client.{world} import connect\n{USES[world]}"
     found = loaded(use, after="")
     assert [name for name in OTHERS if name in found] == []
@@ -101,7 +101,7 @@ def test_who_has_no_trio_loads_none_and_no_server_either(world):
     assert ("asyncio" in found) == (world == "asyncio")
 
 
-def test_what_all_clients_share_comes_without_trio():
+def test_shared_client_types_are_imported_without_trio():
     found = loaded("from cluster.client import Cache, Consistency, Entry, Lock, Stamp", after="")
     assert [name for name in OTHERS if name in found] == []
 

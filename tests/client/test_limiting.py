@@ -62,7 +62,7 @@ def test_threads_are_told_without_await():
     run_in("websocket", check, NODES, {})
 
 
-def test_what_is_no_limit_is_refused():
+def test_a_rate_limit_refuses_invalid_arguments():
     for limit, per in ((-1, 60), (1.5, 60), (1, 0), (1, None)):
         with pytest.raises(InvalidValue):
             RateLimit(None, "logins", limit, per)

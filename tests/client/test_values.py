@@ -140,14 +140,14 @@ def test_a_serializer_carries_what_msgpack_does_not():
 
 
 @given(PLAIN)
-def test_who_passes_values_on_has_them_packed(value):
+def test_the_pass_on_serializer_returns_packed_values_that_round_trip(value):
     passing, other = ValueCodec(PassOn()), ValueCodec()
     got = passing.decode(rec.make(STAMP, other.encode(value)))
     assert type(got) is (type(value) if type(value) in (bytes, str) else Packed)
     assert other.decode(rec.make(STAMP, passing.encode(got))) == value
 
 
-def test_who_passes_values_on_packs_none():
+def test_the_pass_on_serializer_refuses_an_unpacked_value():
     with pytest.raises(InvalidValue, match="bytes, str or Packed, not dict"):
         ValueCodec(PassOn()).encode({})
 
@@ -168,7 +168,7 @@ def test_keys_of_mappings_may_be_numbers():
     [(1, 2), [(1,)], {1, 2}, object(), 2**64, "\ud800", ["\ud800"], Stamp(STAMP), True + 1j],
     ids=lambda value: type(value).__name__ if type(value) is object else repr(value),
 )
-def test_what_would_not_come_back_the_same_is_refused(value):
+def test_a_value_that_would_not_round_trip_is_refused(value):
     codec = ValueCodec()
     with pytest.raises(InvalidValue, match=type(value).__name__):
         codec.encode(value)
@@ -247,7 +247,7 @@ def test_str_and_bytes_keys_are_the_same_bytes():
 @pytest.mark.parametrize(
     "key", ["", b"", "k" * 1025, "ü" * 513, 1, None, bytearray(b"k"), "\ud800"], ids=repr
 )
-def test_what_is_no_key(key):
+def test_an_invalid_key_is_refused(key):
     with pytest.raises(InvalidKey):
         encode_key(key)
     with pytest.raises(InvalidKey):
@@ -260,7 +260,7 @@ def test_a_single_key_is_not_taken_for_its_characters(keys):
         keys_of_batch("delete_many", keys)
 
 
-async def test_what_is_mixed_up_is_refused_with_what_to_write():
+async def test_an_argument_of_the_wrong_type_is_refused_with_a_hint():
     async def value():
         return 1
 
@@ -294,19 +294,19 @@ def test_ttl_is_whole_milliseconds():
 
 
 @pytest.mark.parametrize("ttl", [0, -1, float("nan"), float("inf"), True, "60", 10**12])
-def test_what_is_no_ttl(ttl):
+def test_an_invalid_ttl_is_refused(ttl):
     with pytest.raises(InvalidValue, match="ttl"):
         ttl_to_ms(ttl)
 
 
 @pytest.mark.parametrize("timeout", [0, -1.0, float("nan"), float("inf"), True, "2", None])
-def test_what_is_no_timeout(timeout):
+def test_an_invalid_timeout_is_refused(timeout):
     with pytest.raises(InvalidValue, match="timeout"):
         check_timeout(timeout)
 
 
 @pytest.mark.parametrize("level", [2, "QUORUM", None])
-def test_what_is_no_level(level):
+def test_an_invalid_consistency_level_is_refused(level):
     with pytest.raises(InvalidValue, match="Consistency"):
         check_level(level)
     assert check_level(Consistency.ALL) is Consistency.ALL
@@ -326,7 +326,7 @@ def test_stamps_print_compare_and_come_back(one, other):
 @pytest.mark.parametrize(
     "text", ["", "x" * 33, "0" * 33, "0" * 16 + "-" + "g" * 16, "0-0", " " * 16 + "-" + "0" * 16]
 )
-def test_what_is_no_stamp(text):
+def test_a_malformed_stamp_is_refused(text):
     with pytest.raises(InvalidValue):
         Stamp.parse(text)
 
@@ -345,7 +345,7 @@ class Interrupted:
         signal.raise_signal(signal.SIGUSR1)
 
 
-def test_what_a_signal_handler_raises_is_no_fault_of_a_value():
+def test_a_signal_handlers_exception_passes_through_the_codec():
     def handler(*_):
         raise TimeIsUp
 

@@ -27,7 +27,7 @@ def test_a_key_in_bounds_is_returned(key):
 
 
 @pytest.mark.parametrize("key", [b"", bytes(KEY_BYTES_MAX + 1), "text", 7, None, bytearray(b"k")])
-def test_what_is_no_key_is_refused(key):
+def test_an_invalid_key_is_refused(key):
     with pytest.raises(InvalidKeyError):
         check_key(key)
 
@@ -38,7 +38,7 @@ def test_a_node_id_in_bounds_is_returned(node_id):
 
 
 @pytest.mark.parametrize("node_id", ["", "x" * (NODE_ID_CHARS_MAX + 1), "a b", "a\n", "ä", b"a", 1])
-def test_what_is_no_node_id_is_refused(node_id):
+def test_an_invalid_node_id_is_refused(node_id):
     with pytest.raises(InvalidNodeIdError):
         check_node_id(node_id)
 

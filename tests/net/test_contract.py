@@ -55,7 +55,7 @@ async def test_frames_arrive_whole_and_in_order(world: World):
 
 
 @contract
-async def test_what_was_sent_before_closing_is_received(world: World):
+async def test_frames_sent_before_closing_are_received(world: World):
     endings = []
 
     async def collect(connection):
@@ -381,7 +381,7 @@ async def test_a_refusal_is_told_on_both_sides(world: World):
 
 
 @contract
-async def test_whoever_does_not_say_hello_is_told(world: World):
+async def test_a_connection_that_does_not_begin_with_hello_is_closed_with_a_reason(world: World):
     codec = Codec()
     request = codec.encode(FrameHeader(0, 0, 0), [RingRequest()], 0)
     async with trio.open_nursery() as nursery:
@@ -447,7 +447,7 @@ async def test_silence_in_the_greeting_ends(world: World):
 
 
 @contract
-async def test_what_is_sent_now_arrives_in_order_with_what_is_sent(world: World):
+async def test_frames_from_send_now_and_send_arrive_in_order(world: World):
     frames = [bytes([n]) * size for n, size in enumerate((0, 1, 126, 65_536, 900_000, 3))]
     async with trio.open_nursery() as nursery:
         address = await start(nursery, world, echo)

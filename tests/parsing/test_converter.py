@@ -98,7 +98,7 @@ def test_a_value_is_taken_as_it_is_or_not_at_all(wanted, data):
         assert kind is {Size: int, list[int]: list}.get(wanted, wanted)
 
 
-def test_nobody_makes_it_look_for_more_than_one_error():
+def test_conversion_stops_at_the_first_error():
     seen = []
 
     def refuse(value, _):

@@ -32,6 +32,6 @@ def test_the_line_and_the_cause_are_named(text, line, why):
         ("a\u200b = 1", "zero width space"),
     ],
 )
-def test_what_was_copied_from_a_web_page_is_called_by_its_name(text, name):
+def test_a_typographic_or_invisible_character_is_named_in_the_error(text, name):
     with pytest.raises(TomlError, match=f"type it anew: it has a {name}"):
         parse_toml(text)

@@ -47,7 +47,7 @@ def test_all_is_as_before_after_the_block(registry):
     assert gc.get_threshold() == threshold
 
 
-def test_what_was_built_since_is_left_alone_and_garbage_is_not_kept(registry):
+def test_live_objects_are_frozen_and_no_garbage_remains(registry):
     with collector_watched(registry):
         before = gc.get_freeze_count()
         built = [[] for _ in range(1_000)]

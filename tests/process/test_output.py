@@ -92,7 +92,7 @@ def test_a_reader_that_has_gone_costs_lines_and_nothing_else(pipe):
     assert pipe.gaps == [], "nobody is there to be told"
 
 
-def test_what_cannot_be_written_is_told_once_there_is_room_again(monkeypatch, pipe):
+def test_lost_lines_are_reported_once_the_output_has_room_again(monkeypatch, pipe):
     full = True
     write = os.write
 
@@ -128,7 +128,7 @@ def test_the_end_waits_for_a_slow_reader_but_not_for_ever(pipe):
     assert not reading.is_alive()
 
 
-def test_what_was_dropped_before_is_counted_in_the_metrics(pipe):
+def test_lines_dropped_before_the_counter_is_attached_are_counted(pipe):
     pipe.close_reader()
     pipe.out.write("a\n")
     pipe.out.end(PATIENCE_S)

@@ -28,7 +28,7 @@ async def at_once(read):
     return read()
 
 
-async def test_what_cannot_be_used_leaves_what_was_there_and_is_told(
+async def test_an_invalid_file_is_logged_and_the_old_value_is_kept(
     tmp_path, said, autojump_clock, nursery
 ):
     path, values = tmp_path / "file", []
@@ -66,7 +66,7 @@ async def test_what_cannot_be_used_leaves_what_was_there_and_is_told(
         ExceptionGroup("", [OSError()]),
     ],
 )
-async def test_whatever_goes_wrong_leaves_what_was_there(
+async def test_an_unexpected_reload_error_is_reported_and_changes_nothing(
     error, tmp_path, said, autojump_clock, nursery
 ):
     path, values, told = tmp_path / "file", [], []

@@ -317,7 +317,7 @@ def test_mutated_frames(codec, messages, seed):
 
 @settings(max_examples=150, deadline=None)
 @given(MESSAGES, st.lists(st.tuples(st.integers(0, 9), PLAIN), max_size=2), st.integers(-2, 2))
-def test_what_is_compiled_agrees_with_the_general_hooks(message, changes, longer):
+def test_compiled_readers_and_writers_agree_with_the_general_hooks(message, changes, longer):
     kind = type(message)
     family = CLIENT_FAMILY if kind in CLIENT_FAMILY.tags else NODE_FAMILY
     general = family.general_reader(kind)

@@ -165,7 +165,7 @@ def test_frames_are_split_exactly(codec, sizes, frame_bytes_max, messages_max):
 
 
 @both
-def test_what_does_not_fit_is_refused_where_it_is_made(codec):
+def test_an_oversized_message_or_frame_is_refused_when_it_is_encoded(codec):
     small = Codec(codec.name, FrameLimits(frame_bytes_max=1000, messages_max=3))
     with pytest.raises(ValueError, match=r"Write of \d+ bytes is over the frame limit of 1000"):
         small.encode_message(Write(1, 2, 0.0, [b"k"], [bytes(1000)]), 0.0)
@@ -186,7 +186,7 @@ def test_what_does_not_fit_is_refused_where_it_is_made(codec):
         MembersUpdate([MemberEntry("n1", "a:1", 1, "", float("nan"))]),
     ],
 )
-def test_what_cannot_travel_is_a_mistake_here_or_refused_there(codec, message):
+def test_an_unrepresentable_message_raises_on_encoding_or_decoding(codec, message):
     with pytest.raises((ValueError, ProtocolError)):
         codec.decode(codec.encode(HEADER, [message], 0.0), 0.0)
 
@@ -198,7 +198,7 @@ def test_the_packer_survives_a_failed_message():
     assert codec.decode(codec.encode(HEADER, [RingRequest()], 0.0), 0.0).messages == [RingRequest()]
 
 
-def test_what_is_kept_of_large_messages_is_bounded():
+def test_the_cache_of_encoded_large_messages_is_bounded():
     """They would stay for as long as a client sends nothing else."""
     codec, body = Codec(), b"x" * 64 * 1024
     messages = [Write(number, 1, 5.0, [b"k"], [body]) for number in range(100)]

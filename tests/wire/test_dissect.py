@@ -69,7 +69,7 @@ def test_unknown_messages_have_the_name_of_their_tag():
         b"\x91" * 100_000,
     ],
 )
-def test_what_is_no_frame_is_not_taken_apart(frame):
+def test_an_invalid_frame_is_not_dissected(frame):
     assert dissect(frame) is None
     assert message_names(frame) == ()
 

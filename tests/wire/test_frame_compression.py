@@ -31,7 +31,7 @@ def test_text_becomes_smaller_and_comes_back(packer):
 
 
 @pytest.mark.parametrize("frame", [b"\x95" + TEXT, b"[" + RNG.randbytes(20_000), b""])
-def test_what_would_not_become_smaller_stays_as_it_is(packer, frame):
+def test_a_frame_that_would_not_shrink_is_left_uncompressed(packer, frame):
     assert packer.compress(frame) is frame
     assert packer.decompress(frame) is frame
 
@@ -54,7 +54,7 @@ def damaged():
 
 
 @pytest.mark.parametrize(("what", "data"), damaged().items(), ids=damaged())
-def test_what_is_damaged_or_too_large_is_refused(packer, what, data):
+def test_a_damaged_or_oversized_compressed_frame_is_refused(packer, what, data):
     with pytest.raises(ProtocolError, match="a compressed frame"):
         packer.decompress(data)
 
@@ -95,7 +95,7 @@ async def test_nodes_and_clients_pack_what_they_say_to_each_other(monkeypatch):
 
 
 @virtual()
-async def test_who_has_never_heard_of_it_is_sent_none(monkeypatch):
+async def test_a_client_that_offers_no_compression_gets_uncompressed_frames(monkeypatch):
     monkeypatch.setattr("cluster.client.drivers.client_connections.offered", lambda: "")
     monkeypatch.setattr(CompressedConnection, "__init__", None)  # must not be created
     async with memory_cluster(1, compression="zstd") as cluster, cluster.client() as cache:

@@ -117,7 +117,7 @@ async def test_a_crash_is_the_actors_and_not_the_callers():
 
 
 @virtual()
-async def test_what_it_tells_is_caused_by_the_message_and_a_nested_call_waits():
+async def test_a_handed_over_message_is_the_cause_of_its_sends_and_nested_ones_wait():
     log = []
     async with running(made(log)) as s:
         await trio.sleep(1)
@@ -219,7 +219,7 @@ def chained(log, *, waits=False, in_handler=False):
 
 
 @virtual()
-async def test_what_leaves_when_an_actor_settles_is_handled_at_once():
+async def test_a_message_sent_while_an_actor_settles_is_handled_at_once():
     log = []
     async with running(chained(log)) as s:
         await trio.sleep(1)
@@ -239,7 +239,7 @@ async def test_with_a_message_in_hand_it_is_a_tell():
 
 
 @virtual()
-async def test_what_settling_waits_for_is_left_to_the_actors_own_task_and_order_holds():
+async def test_settling_that_waits_runs_in_the_actors_own_task_and_keeps_the_order():
     log = []
     async with running(chained(log, waits=True)) as s:
         await trio.sleep(1)

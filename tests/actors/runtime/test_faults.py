@@ -41,7 +41,7 @@ async def test_suspend_all_holds_everybody_and_whoever_is_made_meanwhile():
 
 
 @virtual()
-async def test_who_was_suspended_alone_stays_so_when_all_are_resumed():
+async def test_an_actor_suspended_alone_stays_suspended_after_resume_all():
     log = []
     async with running(system(child("a", log), child("b", log))) as s:
         await trio.sleep(1)
@@ -125,7 +125,7 @@ async def test_a_squeezed_mailbox_that_drops_counts_so(overflow):
 
 
 @virtual()
-async def test_who_waits_for_room_gets_it_on_release():
+async def test_senders_waiting_on_a_squeezed_mailbox_get_room_on_release():
     log = []
     async with running(system(child("a", log))) as s:
         s.squeeze("a")

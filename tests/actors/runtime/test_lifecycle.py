@@ -27,7 +27,7 @@ def test_a_whole_life():
 
 
 @pytest.mark.parametrize("state", list(State))
-def test_whatever_is_not_in_the_table_is_a_bug(state):
+def test_a_transition_that_is_not_in_the_table_raises(state):
     for step in LifecycleEvent:
         if (state, step) not in TRANSITIONS:
             with pytest.raises(InvalidTransition, match=f"{state.value} cannot take"):

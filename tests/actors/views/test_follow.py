@@ -138,7 +138,7 @@ def test_a_node_that_restarts_begins_its_file_anew(tmp_path, following, how, mor
     assert follower.complaints == []
 
 
-def test_what_is_written_to_a_removed_file_is_still_shown(tmp_path, following):
+def test_records_written_to_a_removed_file_are_still_shown(tmp_path, following):
     path = tmp_path / "f"
     trace = log()
     records(trace, [1])

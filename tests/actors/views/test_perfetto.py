@@ -83,7 +83,7 @@ def test_notes_link_the_batches_in_which_a_request_travelled(capsys, tmp_path):
     ], "the batches in which one request travelled stay with it"
 
 
-def test_what_else_happens_is_an_instant_and_failures_end_their_slice(capsys, tmp_path):
+def test_other_events_are_instants_and_failures_end_their_slice(capsys, tmp_path):
     trace = log()
     add(trace, 0.0, "start", "/n1/a", chain=0, type_name="", took=0.001)
     add(trace, 0.5, "handle", "/n1/a", 9, took=0.2)  # was taken out before the trace began

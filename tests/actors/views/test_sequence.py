@@ -90,7 +90,7 @@ def test_a_request_that_travels_in_batches(capsys, tmp_path):
     ]
 
 
-def test_what_did_not_get_there_ends_in_a_cross(capsys, tmp_path):
+def test_an_undelivered_message_ends_in_a_cross(capsys, tmp_path):
     files = batched(tmp_path, lost=True)
     steps, lines = steps_of(capsys, *files)
     assert "p1-xp3: +2.000 ms Write n3, no record of it there" in steps

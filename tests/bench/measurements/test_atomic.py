@@ -14,7 +14,7 @@ from tests.process.kit.raw import UNHURRIED
         ("--atomic --memory", "--memory"),
     ],
 )
-def test_what_does_not_go_together_is_refused(arguments, part, capsys):
+def test_options_that_conflict_with_atomic_are_refused(arguments, part, capsys):
     with pytest.raises(SystemExit) as ended:
         main(arguments.split())
     assert ended.value.code == 2

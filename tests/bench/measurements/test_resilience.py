@@ -40,7 +40,7 @@ def test_all_parts_or_those_that_are_named_are_measured():
         ("--resilience --no-bare", "--no-bare"),
     ],
 )
-def test_what_does_not_go_together_is_refused(arguments, part, capsys):
+def test_invalid_or_conflicting_resilience_options_are_refused(arguments, part, capsys):
     with pytest.raises(SystemExit) as ended:
         main(arguments.split())
     assert ended.value.code == 2

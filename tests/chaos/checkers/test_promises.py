@@ -92,14 +92,14 @@ def test_every_property_is_found_under_its_name():
         ("QUORUM", 4.0, [DURABILITY]),
     ],
 )
-def test_what_one_owner_alone_had_may_be_lost_with_its_memory(level, restart_s, broken):
+def test_a_write_at_one_may_be_lost_in_a_restart(level, restart_s, broken):
     make = Maker()
     make.set("c1", "a", (1, 2), "10", level=level)
     make.get("c2", None, (6, 7), level="ALL", final=True)
     assert kinds(judge(make, restarts_s=(restart_s,))) == broken
 
 
-def test_what_one_owner_has_since_a_restart_is_not_hidden_by_what_was_lost_with_it():
+def test_a_write_lost_in_a_restart_does_not_excuse_missing_a_later_one():
     make = Maker()
     make.set("c1", "lost", (1, 2), "30", level="ONE")
     make.set("c2", "kept", (4, 5), "20", level="ONE")
@@ -131,7 +131,7 @@ def test_linearizable_operations_are_judged_as_such():
     assert judge(make) == [], "at QUORUM that is allowed"
 
 
-def test_what_a_condition_kept_from_being_written_is_never_seen():
+def test_reading_the_value_of_a_failed_conditional_write_is_a_violation():
     make = Maker(level="LINEARIZABLE")
     make.add("add", "c1", (0, 1), value="a", applied=True, stamp="8010")
     make.add("replace", "c2", (2, 3), value="b", expected="x", applied=False)

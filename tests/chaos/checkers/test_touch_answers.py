@@ -86,7 +86,7 @@ def test_a_touch_that_found_nothing_lifts_the_floor(make, outcome):
     assert check(make) == []
 
 
-def test_what_is_found_again(make):
+def test_a_touch_that_finds_a_value_after_a_read_missed_it_is_a_violation(make):
     make.set("c1", "v", (0, 1), "10")
     make.delete("c1", (2, 3), outcome="unknown")
     make.get("c2", None, (4, 5))
@@ -97,7 +97,7 @@ def test_what_is_found_again(make):
     assert violation.text.startswith("c3's touch found a value at 7.000 s, having begun ")
 
 
-def test_what_was_deleted_is_not_found(make):
+def test_a_touch_that_finds_a_deleted_value_is_a_violation(make):
     make.set("c1", "v", (0, 1), "10")
     make.delete("c1", (2, 3), "20")
     make.touch("c2", 60, (4, 5))
@@ -114,7 +114,7 @@ def test_what_was_deleted_is_not_found(make):
         ((4.5, 4.6), {"outcome": "unknown", "ttl_s": 0.1}),
     ],
 )
-def test_what_another_set_may_have_written_is_found(make, at, how):
+def test_a_touch_may_find_a_value_that_another_set_may_have_written(make, at, how):
     make.set("c1", "v", (0, 1), "10")
     make.delete("c1", (2, 3), "20")
     make.set("c3", "w", at, **how)
@@ -139,7 +139,7 @@ def test_sets_that_cannot_be_what_was_found(make, at, how):
 
 
 @pytest.mark.parametrize("level", ["ONE", "QUORUM"])
-def test_what_is_over_is_not_found(make, level):
+def test_a_touch_that_finds_an_expired_value_is_a_violation(make, level):
     make.set("c1", "v", (0, 1), "10", ttl_s=2)
     make.touch("c2", 60, (3.05, 4), level=level)
     assert check(make) == []

@@ -109,7 +109,7 @@ def test_atomic_operations_are_recorded_with_what_they_came_to():
     assert not run.violations
 
 
-def test_what_is_set_is_counted_from_if_it_is_a_number_of_its_own():
+def test_increments_from_a_unique_stored_number_are_no_violation():
     async def scenario(world):
         async with world.client() as client, world.client() as other:
             number, another = client.new_number(), other.new_number()
@@ -187,7 +187,7 @@ def test_chains_lead_to_the_trace_of_the_nodes():
     play(scenario)
 
 
-def test_what_certainly_was_not_done_has_failed_and_the_rest_is_unknown():
+def test_an_error_is_recorded_as_failed_only_if_it_certainly_had_no_effect():
     async def scenario(world):
         async with AsyncExitStack() as stack:
             # One for each call: a client that waited in vain lets the next calls fail at once.

@@ -60,7 +60,7 @@ def test_operations_stand_in_order_of_invocation():
     assert [one.number for one in history.of_key("b")] == [1, 3]
 
 
-def test_what_begins_at_the_instant_of_an_end_comes_after_it():
+def test_an_operation_that_begins_as_another_ends_is_ordered_after_it():
     history = History()
     first = history.end(
         history.begin("c1", Action.SET, "k", at_s=1.0, level="ONE", value="v"),
@@ -85,7 +85,7 @@ def test_operations_of_a_batch_overlap():
     assert history.end(other, 2.0, OperationOutcome.OK).invoke_s > ended[-1].complete_s
 
 
-def test_what_is_open_at_the_end_is_unknown():
+def test_operations_still_open_at_close_are_unknown():
     history = History()
     history.begin("c1", Action.DELETE, "k", at_s=1.0, level="ONE")
     history.begin("c2", Action.GET, "k", at_s=1.5, level="ONE")
@@ -111,7 +111,7 @@ def test_values_are_unique():
     ("action", "value", "words"),
     [(Action.SET, None, "needs a value"), (Action.GET, "v", "writes no value")],
 )
-def test_what_makes_no_sense_is_refused(action, value, words):
+def test_a_set_without_a_value_or_a_get_with_one_is_refused(action, value, words):
     with pytest.raises(ValueError, match=words):
         History().begin("c1", action, "k", at_s=1.0, level="ONE", value=value)
 

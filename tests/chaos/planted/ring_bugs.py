@@ -19,7 +19,7 @@ from cluster.core.values import Level
 
 
 @contextmanager
-def nobody_pulls() -> Iterator[None]:
+def no_owner_pulls() -> Iterator[None]:
     """A target owner reports at once that it has all records."""
     original = voting_copies.begin
 
@@ -38,7 +38,7 @@ def nobody_pulls() -> Iterator[None]:
 
 
 @contextmanager
-def who_stays_pulls_nothing() -> Iterator[None]:
+def remaining_owners_pull_nothing() -> Iterator[None]:
     """An owner that had the partition before counts as complete for the target, too."""
 
     def patched(*arguments: Any) -> tuple[Copies, int]:

@@ -20,8 +20,8 @@ pytestmark = pytest.mark.swarm
 @pytest.mark.parametrize(
     ("bug", "scenario", "wanted"),
     [
-        (bugs.nobody_pulls, "grow_and_shrink", {DURABILITY}),
-        (bugs.who_stays_pulls_nothing, "one_to_three_and_back", {DURABILITY, REGULAR_READS}),
+        (bugs.no_owner_pulls, "grow_and_shrink", {DURABILITY}),
+        (bugs.remaining_owners_pull_nothing, "one_to_three_and_back", {DURABILITY, REGULAR_READS}),
         (
             bugs.former_owners_keep_their_copies,
             "grow_and_shrink",

@@ -63,13 +63,13 @@ async def test_orders_are_carried_out_in_order_and_confirmed(desk, process, auto
     assert trio.current_time() == 3
 
 
-async def test_nobody_has_to_wait_for_an_order_to_be_sent(desk, process, autojump_clock):
+async def test_a_command_is_sent_without_the_caller_waiting_for_it(desk, process, autojump_clock):
     desk.give({"action": "a"})
     await trio.sleep(1)
     assert process.seen == ["a"]
 
 
-async def test_what_is_meant_for_a_paused_process_waits_until_it_goes_on(desk, process):
+async def test_commands_for_a_paused_process_wait_until_it_resumes(desk, process):
     for order in (PAUSE, *orders("a", "b")):
         desk.give(order)
     await desk.confirmed()

@@ -107,11 +107,15 @@ async def at_rest(depths, nursery, tmp_path):
 
 
 @pytest.mark.parametrize("depths", [(1, 0), (0, 1, 2, 1, 1), (1, 1, 1, 1, 0)])
-async def test_what_waits_for_a_moment_is_no_queue(depths, nursery, tmp_path, autojump_clock):
+async def test_a_mailbox_that_is_empty_in_one_sample_is_no_violation(
+    depths, nursery, tmp_path, autojump_clock
+):
     assert await at_rest(depths, nursery, tmp_path) == []
 
 
-async def test_what_waits_at_every_look_is_one(nursery, tmp_path, autojump_clock):
+async def test_a_mailbox_with_messages_in_every_sample_is_a_violation(
+    nursery, tmp_path, autojump_clock
+):
     (found,) = await at_rest((3, 1, 2), nursery, tmp_path)
     assert found.property == violation.BOUNDED_QUEUES
     assert "mailbox messages of n1 is 1 at rest" in found.text
@@ -122,7 +126,7 @@ async def test_a_single_look_above_its_limit_is_enough(nursery, tmp_path, autoju
     assert "was 11, above its limit of 10" in found.text
 
 
-async def test_who_has_crashed_is_seen_at_the_next_look(nursery, tmp_path, autojump_clock):
+async def test_a_crash_is_reported_at_the_next_sample(nursery, tmp_path, autojump_clock):
     world = AskedWorld(1, FakeCluster(), nursery, tmp_path)
     world.crashes = 1
     await world.take_samples()
@@ -151,7 +155,7 @@ async def test_a_crash_in_the_last_second_is_seen(fails, nursery, tmp_path, auto
     assert [each.property for each in world.violations] == [violation.NO_CRASH]
 
 
-def test_what_lasts_is_the_least_of_what_was_seen():
+def test_the_lasting_value_of_a_gauge_is_the_minimum_of_its_samples():
     assert lasting([{"a": 3, "b": 1}, {"a": 2, "c": 0}, {"a": 5}]) == {"a": 2, "b": 1, "c": 0}
 
 

@@ -90,7 +90,7 @@ def test_an_operation_keeps_all_its_fields():
     }
 
 
-def test_what_never_ended_has_no_end():
+def test_an_operation_that_never_ended_has_a_null_end_time():
     endless = operation(1, 1.0, math.inf, outcome=OperationOutcome.UNKNOWN)
     run = empty_run(violations=(Violation("durability", "gone", operations=(endless,)),))
     data = page_data(run)

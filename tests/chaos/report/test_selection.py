@@ -30,7 +30,7 @@ def test_all_are_chosen_where_they_fit():
     assert choose_operations(many(10), [], 10) == many(10)
 
 
-def test_what_is_left_out_is_left_out_evenly():
+def test_operations_are_sampled_evenly():
     assert numbers(choose_operations(many(100), [], 10)) == list(range(1, 101, 10))
 
 

@@ -80,7 +80,7 @@ def test_usage_errors_are_one_line(arguments, words, capsys):
     assert captured.err.count("\n") == 1
 
 
-def test_what_cannot_be_written_is_said_before_the_run(written, tmp_path, capsys):
+def test_an_unwritable_output_path_is_reported_before_the_run(written, tmp_path, capsys):
     (tmp_path / "file").touch()
     assert main(["run", written(HOLDS), "--trace", str(tmp_path / "file")]) == 2
     assert main(["run", written(HOLDS), "--report", str(tmp_path / "no" / "report.html")]) == 2
@@ -114,7 +114,7 @@ def test_a_reader_that_leaves_is_no_error(written, arguments):
     assert process.returncode == EXIT_PIPE
 
 
-def test_what_was_not_looked_at_is_told_to_people(written, capsys):
+def test_the_output_reports_skipped_checks(written, capsys):
     text = """
 NODES = 5
 async def scenario(world):

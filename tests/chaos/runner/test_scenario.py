@@ -40,13 +40,13 @@ def test_a_scenario_is_loaded_from_a_file_with_what_it_wants(written):
         ("OPTIONS = {1: 2}\nasync def scenario(world): ...", "OPTIONS a dict of options"),
     ],
 )
-def test_what_cannot_be_loaded_says_why(written, text, words):
+def test_a_scenario_that_cannot_be_loaded_raises_with_the_reason(written, text, words):
     with pytest.raises(BadScenario) as caught:
         load(written(text))
     assert words in str(caught.value)
 
 
-def test_what_is_not_there_is_said_with_what_is():
+def test_an_unknown_scenario_name_raises_and_lists_the_known_ones():
     with pytest.raises(BadScenario, match="ten_percent_loss"):
         load("no_such_scenario")
     assert load("ten_percent_loss").name == "ten_percent_loss"

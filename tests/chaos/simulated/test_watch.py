@@ -70,7 +70,7 @@ def test_a_queue_behind_a_frozen_actor_is_held_against_its_limit(monkeypatch):
     assert violation.text.startswith("mailbox messages of n1 was ")
 
 
-def test_what_clients_have_not_settled_and_what_is_not_delivered_are_gauged():
+def test_gauges_count_unsettled_outcomes_and_undelivered_rounds():
     async def scenario(world):
         world.clog("n1", "n3")
         world.clog("n2", "n3")

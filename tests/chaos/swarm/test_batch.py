@@ -72,7 +72,7 @@ def test_all_seeds_are_played_in_turn():
     assert tally.took_s == 5.0
 
 
-def test_what_fails_is_shrunk_next_but_not_every_time():
+def test_a_failed_seed_is_shrunk_next_up_to_a_limit():
     world = World(lambda seed: result(seed, LIVENESS, DURABILITY))
     tally = play(world)
     shrinks = [task for task in world.tasks if task.shrink]
@@ -84,7 +84,7 @@ def test_what_fails_is_shrunk_next_but_not_every_time():
     assert tally.exit_code == 1
 
 
-def test_what_is_given_as_a_selection_is_not_shrunk_again():
+def test_a_run_with_a_given_selection_is_not_shrunk_again():
     world = World(lambda seed: result(seed, DURABILITY))
     play(world, seeds=1, selection=PlanSelection.parse("3"))
     assert [task.shrink for task in world.tasks] == [""]

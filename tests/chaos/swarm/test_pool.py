@@ -47,7 +47,7 @@ def test_a_process_that_hangs_or_dies_is_replaced_and_its_task_reported(monkeypa
     assert [done[name][0] for name in "abc"] == ["a", "b", "c"]
 
 
-def test_what_a_result_leads_to_is_done_too():
+def test_the_pool_runs_tasks_added_after_a_result():
     waiting = deque([1])
     pool = Pool(work, jobs=2, limit_s=lambda _: 60.0)
     seen = []

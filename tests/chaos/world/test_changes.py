@@ -15,7 +15,7 @@ async def epoch(world, node="n1"):
     return (await world.ask(node, "ring"))["epoch"]
 
 
-def test_what_is_refused_changes_nothing():
+def test_a_refused_ring_change_raises_and_leaves_the_ring_unchanged():
     """Each refusal is an error with the product's own message."""
     refused = {
         ("join", "n1"): (InvalidValue, "n1 is a member already"),
@@ -98,7 +98,7 @@ def test_a_change_that_does_not_end_and_a_copy_that_stays_are_violations():
         (("replace", "n1"), "change: one node replaces one other, not n1"),
     ],
 )
-def test_what_makes_no_sense_is_a_mistake_of_the_scenario(change, error):
+def test_a_malformed_ring_change_is_a_usage_error(change, error):
     async def scenario(world):
         await world.change(*change)
 
@@ -107,7 +107,7 @@ def test_what_makes_no_sense_is_a_mistake_of_the_scenario(change, error):
     assert error in run.error
 
 
-def test_what_an_isolated_node_alone_had_counts_as_lost_as_soon_as_others_replaced_it():
+def test_an_isolated_nodes_data_counts_as_lost_once_the_node_is_replaced():
     async def scenario(world):
         await world.add_node("n4")
         world.isolate("n3")

@@ -23,7 +23,7 @@ def left_out(run):
     return [text.removeprefix(NOT_LOOKED_AT) for text in texts(run) if NOT_LOOKED_AT in text]
 
 
-def test_what_is_still_broken_is_named_when_a_cluster_does_not_come_back():
+def test_a_liveness_violation_names_the_remaining_faults():
     async def scenario(world):
         world.pause("n1")
         world.partition("n2", "n3")

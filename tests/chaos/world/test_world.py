@@ -72,7 +72,7 @@ def test_a_name_that_nobody_has_is_refused_and_named(call):
         (lambda world: world.workload(levels=("MOST",)), "MOST"),
     ],
 )
-def test_what_makes_no_sense_is_refused_in_words(call, words):
+def test_invalid_fault_and_workload_arguments_are_refused_with_a_reason(call, words):
     async def scenario(world):
         with pytest.raises(ScenarioError, match=words):
             call(world)
@@ -276,7 +276,7 @@ def test_a_restarted_node_is_empty_and_has_its_name_and_address():
     ]  # fmt: skip
 
 
-def test_what_a_node_had_alone_is_not_missed_once_it_was_started_again():
+def test_losing_unreplicated_writes_in_a_restart_is_no_violation():
     async def scenario(world):
         async with world.client(level="ONE") as client:
             cut = world.partition("n1", ("n2", "n3"))

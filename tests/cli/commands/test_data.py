@@ -114,7 +114,7 @@ async def test_bytes_come_from_standard_input():
         assert "VALUE or --stdin" in ran.err
 
 
-async def test_what_the_shell_hands_over_is_kept_byte_for_byte():
+async def test_arguments_that_are_not_utf8_are_stored_byte_for_byte():
     world = World()
     await world.run("set", "\udcff", "\udcfe")
     assert world.cache.data == {b"\xff": (b"\xfe", None)}

@@ -67,7 +67,7 @@ def test_a_slow_node_is_named_unless_one_answer_alone_was_late():
         ({}, "look again in a minute"),
     ],
 )
-def test_what_to_do_about_nodes_that_are_not_ready(fields, advice):
+def test_the_advice_for_nodes_that_are_not_ready_depends_on_the_cause(fields, advice):
     waiting = [Answer(each, status(each.id, ready=False, reason="x", **fields)) for each in NODES]
     wrong = [each for each in diagnose(survey(statuses=waiting)) if each.word != "ok"]
     [ready] = [each for each in wrong if each.check == "nodes are ready"]
@@ -212,7 +212,7 @@ async def test_the_command():
     assert [each["check"] for each in wrong] == ["members answer"]
 
 
-async def test_nobody_answers():
+async def test_doctor_exits_3_when_no_node_answers():
     world = three_nodes()
     world.nodes.clear()
     ran = await world.run("doctor")

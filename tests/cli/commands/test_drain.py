@@ -137,7 +137,7 @@ async def test_a_node_that_had_ended_before_is_no_failure(state, reason, code):
     assert ran.out == (b"" if code else b"n1 had already stopped\n")
 
 
-async def test_nobody_answers():
+async def test_drain_exits_3_when_no_node_answers():
     ran = await World(environment={"HYPERCACHE_TARGET": "a:1"}).run("drain", "n1")
     assert ran.code == 3
     assert (

@@ -101,7 +101,7 @@ async def test_a_plan_is_shown_and_nothing_is_done(line, wish):
 
 
 @pytest.mark.parametrize("line", ["replace n1", "replace n1 n2 --with n3", "join n1 --with n2"])
-async def test_who_is_replaced_by_whom_has_to_be_said(line):
+async def test_replace_needs_one_old_node_and_only_replace_takes_the_with_option(line):
     ran = await world(Node()).run("plan", *line.split())
     assert (ran.code, "replace OLD --with NEW" in ran.err) == (2, True)
 
@@ -134,7 +134,7 @@ async def test_only_who_waits_is_patient(autojump_clock):
     assert json.loads(ran.out)["moves"] == 256
 
 
-async def test_nobody_to_ask_is_nothing_to_wait_for():
+async def test_plan_with_wait_exits_3_when_no_node_answers():
     ran = await World(environment={"HYPERCACHE_TARGET": "gone:1"}).run(
         "plan", "join", "n2", "--wait"
     )

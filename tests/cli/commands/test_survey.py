@@ -109,7 +109,7 @@ async def test_status_says_who_may_be_restarted():
     assert [row[8] for row in rows] == ["yes", "no: n3 cannot be reached", "-"]
 
 
-async def test_nobody_answers():
+async def test_status_ring_and_keys_exit_3_when_no_node_answers():
     world = World(environment={"HYPERCACHE_TARGET": "a:1,b:2"})
     for command in ("status", "ring", "keys"):
         ran = await world.run(command)
@@ -174,7 +174,7 @@ async def test_keys_with_silent_nodes():
     assert "keys may be missing" in ran.err
 
 
-async def test_who_owns_nothing_hides_no_keys():
+async def test_keys_succeeds_when_only_members_without_partitions_are_dead():
     world = three_nodes(n1=["a"], n2=["a"], n3=["a"])
     gone = [
         {"id": each, "address": f"{each}:1", "state": "dead", "role": "coordinator"}

@@ -44,7 +44,7 @@ async def test_one_member_in_json():
 
 
 @pytest.mark.parametrize("outcome", ["partial", "under way", "unreachable", "timeout"])
-async def test_what_is_not_compared_is_no_success(outcome):
+async def test_sync_exits_3_when_a_comparison_is_incomplete(outcome):
     ran = await world(n1={"node": "n1", "peers": [row("n2", outcome)]}).run("sync")
     assert ran.code == 3
 
@@ -55,7 +55,7 @@ async def test_a_member_that_does_not_answer_is_named():
     assert "n2\t-\tsilent: too slow" in ran.out.decode()
 
 
-async def test_who_was_replaced_or_removed_is_left_out_unless_it_is_named():
+async def test_a_replaced_or_removed_node_is_skipped_unless_it_is_named():
     after = world()
     rows = after.nodes["n1:1"]["members"]["members"]
     rows.append({"id": "n3", "address": "n3:1", "state": "dead", "role": "coordinator"})

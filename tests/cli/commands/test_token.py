@@ -68,7 +68,7 @@ async def test_without_a_file_the_entry_is_shown(capsys):
     assert digest_of(said.out.strip()).hex() in said.err
 
 
-async def test_what_nodes_would_refuse_is_not_written(tmp_path):
+async def test_an_invalid_identity_is_refused_and_not_written(tmp_path):
     path = tmp_path / "auth.toml"
     await make("web", "--file", path)
     before = path.read_text()

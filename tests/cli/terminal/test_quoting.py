@@ -14,7 +14,7 @@ KEYS = st.binary(min_size=1, max_size=30) | st.text(min_size=1, max_size=20).map
 
 
 @given(KEYS)
-def test_whatever_is_printed_is_one_line_and_read_back(data):
+def test_quoted_data_is_one_line_and_round_trips(data):
     for quote in (quoted, quoted_key):
         text = quote(data)
         assert unquoted(text) == data
@@ -44,7 +44,7 @@ def test_ordinary_keys_stay_as_they_are(key):
         (b"$'a'", r"$'$\'a\''"),
     ],
 )
-def test_what_would_be_taken_for_something_else_is_quoted(key, line):
+def test_an_ambiguous_or_unprintable_key_is_quoted(key, line):
     assert quoted_key(key) == line
 
 
@@ -53,7 +53,7 @@ def test_a_value_may_begin_with_a_minus():
 
 
 @pytest.mark.parametrize("text", ["$'a", "$'a'b'", "'a'", "$a", r"a\nb", "$'"])
-def test_what_is_not_quoted_is_what_it_is(text):
+def test_unquoted_text_is_taken_literally(text):
     assert unquoted(text) == text.encode()
 
 

@@ -16,7 +16,7 @@ def test_sentences_are_wrapped_and_words_are_whole():
     assert not any("firewall" in line and "start" in line for line in lines)
 
 
-def test_what_does_not_fit_is_listed():
+def test_a_table_that_is_too_wide_is_printed_as_a_list():
     assert drawn(COLUMNS, ROWS, width=20).splitlines() == [
         "node        n1",
         "address     127.0.0.1:7946",

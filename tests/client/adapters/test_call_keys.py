@@ -78,7 +78,7 @@ def test_long_arguments_make_no_long_key():
     assert len(KEYS.key_of("x" * 100_000)) < 200
 
 
-def test_what_differs_from_process_to_process_is_refused():
+def test_an_argument_without_a_stable_text_is_refused():
     for value in (object(), report, [object()], CallKeys(report)):
         with pytest.raises(InvalidKey, match=r"report: an argument of type \w+ .* give `key`"):
             KEYS.key_of(value)
@@ -360,7 +360,7 @@ def test_a_function_may_use_another_one_with_a_cache():
     assert "of type partial" in CallKeys(made(partial(scaled(2), 1))).flaw
 
 
-def test_what_nothing_tells_apart_is_said_with_its_name():
+def test_an_object_without_a_stable_text_is_reported_by_name():
     assert "'by', which it uses, of type Shop has no text" in CallKeys(scaled(Shop())).flaw
     assert "of type Shop has no text" in CallKeys(Shop(Shop())).flaw
     with pytest.raises(InvalidKey, match=r"price: an argument of type Shop"):

@@ -36,7 +36,7 @@ class Cache:
         self.keys -= set(keys)
 
 
-def test_who_may_read_and_write_clears_the_keys_of_a_prefix():
+def test_read_and_write_scopes_suffice_to_clear_a_prefix():
     cache = Cache({Scope.READ, Scope.WRITE}, silent=["n2"])
     delete_prefixed(cache, "pages:")
     assert cache.keys == {b"other"}
@@ -47,7 +47,7 @@ def test_keys_may_be_left_if_a_majority_of_their_owners_is_silent():
         delete_prefixed(Cache({Scope.READ, Scope.WRITE}, silent=["n1", "n2"]), "pages:")
 
 
-def test_who_may_not_read_is_told_so():
+def test_clearing_without_the_read_scope_raises_forbidden():
     with pytest.raises(Forbidden):
         delete_prefixed(Cache({Scope.WRITE}), "pages:")
 

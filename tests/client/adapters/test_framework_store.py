@@ -58,7 +58,7 @@ def serve(town):
         node.script = None
 
 
-def test_what_was_to_be_deleted_goes_though_nobody_can_say_whether_it_was_there(town, store):
+def test_delete_removes_the_key_even_when_reads_are_refused(town, store):
     store.set(KEY, "ada", 60)
     refuse(town, Read)
     assert store.delete(KEY)
@@ -92,7 +92,7 @@ def test_after_a_change_that_failed_the_old_value_goes_as_soon_as_nodes_answer(
     assert store.get(KEY, None) is None
 
 
-def test_what_others_have_written_since_stays(town, store):
+def test_a_retried_delete_keeps_a_value_written_since(town, store):
     store.set(KEY, "ada", 60)
     refuse(town)
     with pytest.raises(Unavailable):
@@ -159,7 +159,7 @@ class Interrupted:
         signal.raise_signal(signal.SIGUSR1)
 
 
-def test_what_a_signal_handler_raises_while_an_object_is_read_goes_to_the_caller():
+def test_a_signal_handlers_exception_during_decoding_reaches_the_caller():
     def stop(*_):
         raise TimeIsUpError
 
@@ -171,7 +171,7 @@ def test_what_a_signal_handler_raises_while_an_object_is_read_goes_to_the_caller
         signal.signal(signal.SIGUSR1, before)
 
 
-def test_what_another_program_has_stored_in_its_own_way_counts_as_missing(town, cache):
+def test_a_value_stored_with_another_serializer_is_a_miss(town, cache):
     with connect(*town.addresses, serializer=pickle, timeout=PATIENCE_S) as other:
         made = cache.make_key(KEY) if hasattr(cache, "make_key") else cache._front + KEY
         other.set(made, {"visits": 1})

@@ -138,7 +138,7 @@ def test_a_cancelled_block_frees_its_lock(town, run):
     run(main())
 
 
-def test_who_is_cancelled_while_a_lock_is_taken_leaves_nothing_behind(town, run):
+def test_a_task_cancelled_while_acquiring_a_lock_leaves_it_free(town, run):
     held = []
 
     def script(message):
@@ -213,7 +213,7 @@ async def wait_for(block):
     await block
 
 
-def test_whoever_connects_from_elsewhere_is_told_what_to_use():
+def test_connecting_in_the_wrong_context_raises_and_names_the_right_client():
     for_asyncio = r"asyncio runs: use `async with cluster\.client\.asyncio\.connect"
     for_trio = r"trio runs: use `async with cluster\.client\.connect"
     for_threads = r"no event loop runs: use `with cluster\.client\.blocking\.connect"

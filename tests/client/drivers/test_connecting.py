@@ -8,7 +8,7 @@ from tests.client.kit.fake_cluster import everywhere, in_time, until
 
 
 @everywhere()
-async def test_what_needs_no_cluster_to_start_begins_at_once_and_finds_it_later(town):
+async def test_an_optional_client_starts_without_a_cluster_and_connects_later(town):
     for node in town.nodes:
         town.stop(node)
     await trio.sleep(0.01)
@@ -31,7 +31,7 @@ async def test_addresses_may_come_from_a_list_with_blanks_after_its_commas(town)
 
 
 @in_time
-async def test_who_gives_no_answer_is_waited_for_as_long_as_the_timeout(town):
+async def test_an_optional_client_waits_for_a_silent_node_until_the_timeout(town):
     town.network.faults.cut(["client"], ["n1"])
     async with town.connect(required=False, timeout=0.5) as cache:
         assert trio.current_time() == pytest.approx(0.5)
@@ -40,7 +40,7 @@ async def test_who_gives_no_answer_is_waited_for_as_long_as_the_timeout(town):
 
 
 @everywhere()
-async def test_who_insists_takes_no_node_that_asks_nobody_who_he_is(town):
+async def test_mutual_auth_refuses_a_node_that_does_not_authenticate(town):
     async with town.connect(token="web") as cache:
         await cache.set("k", 1)
     with pytest.raises(Unavailable, match="has not asked who this is"):

@@ -62,7 +62,7 @@ def test_a_client_that_is_closed_just_before_its_caller_waits_says_so(monkeypatc
         cache.get("k")
 
 
-def test_who_has_its_answer_before_it_leads_leaves_the_lead_to_others(monkeypatch, cache):
+def test_a_thread_answered_before_it_leads_leaves_the_lead_to_others(monkeypatch, cache):
     driver = cache._driver
     lead = driver._lead
 
@@ -129,7 +129,7 @@ def test_a_value_that_no_thread_can_load_anew_is_served_as_it_is(monkeypatch, ca
         assert found == 1
 
 
-def test_who_waits_for_no_moment_at_all_is_woken_by_others():
+def test_a_wait_without_a_deadline_returns_when_woken():
     sockets = PlainSockets()
     try:
         sockets.wake_waiter()
@@ -153,7 +153,7 @@ def test_each_request_belongs_to_the_trace_of_its_own_caller(town, cache):
     assert len(found - {(b"k", b"")}) == 8
 
 
-def test_who_comes_while_another_thread_sends_leaves_it_to_that_one(monkeypatch, cache):
+def test_a_thread_that_is_sending_also_sends_the_request_of_a_newcomer(monkeypatch, cache):
     driver = cache._driver
     ask, asking = driver._ask, []
 
@@ -176,7 +176,7 @@ def test_who_comes_while_another_thread_sends_leaves_it_to_that_one(monkeypatch,
     assert cache.get("other") == 2
 
 
-def test_who_was_answered_is_woken_though_the_one_before_does_not_come_to_do_so(town, cache):
+def test_an_answered_thread_is_woken_even_if_its_predecessor_does_not_wake_it(town, cache):
     driver = cache._driver
     for node in town.nodes:
         node.script = lambda m: (
@@ -196,7 +196,7 @@ def test_who_was_answered_is_woken_though_the_one_before_does_not_come_to_do_so(
         assert isinstance(leading.exception(), Timeout)
 
 
-def test_who_leads_behind_others_that_wake_each_other_wakes_none_of_them(monkeypatch, cache):
+def test_a_new_leader_does_not_wake_threads_that_are_waking_each_other(monkeypatch, cache):
     """Otherwise two would run at a time, and the leader would send before the last one has its
     request.
     """

@@ -66,7 +66,7 @@ def is_alone() -> bool:
     return all(thread.name != "cluster.client" for thread in threading.enumerate())
 
 
-def test_what_many_threads_ask_for_leaves_together(town, cache):
+def test_requests_of_many_threads_share_frames(town, cache):
     barrier = threading.Barrier(THREADS)
 
     def work(number):
@@ -184,7 +184,7 @@ def test_after_a_long_pause_connections_are_made_anew_at_once(town, clock):
 
 
 @pytest.mark.parametrize("pause_s", [1, 5, 60])
-def test_who_calls_rarely_finds_a_cluster_that_is_back(town, clock, pause_s):
+def test_a_client_that_calls_rarely_reconnects_to_a_restarted_cluster(town, clock, pause_s):
     with connect(*town.addresses, timeout=PATIENCE_S) as cache:
         cache.set("k", 1)
         for node in town.nodes:
@@ -354,7 +354,7 @@ def set_until_interrupted(cache):
             return
 
 
-def test_what_others_wait_for_when_a_change_is_interrupted_is_unknown(town, cache):
+def test_an_interrupt_fails_the_pending_writes_of_other_threads_with_timeout(town, cache):
     for node in town.nodes:
         node.script = mute
     with ThreadPoolExecutor(2) as pool:
@@ -372,9 +372,7 @@ def test_what_others_wait_for_when_a_change_is_interrupted_is_unknown(town, cach
     assert cache.get("k") == 3
 
 
-def test_what_others_wait_for_ends_though_two_signals_come_one_after_the_other(
-    town, cache, monkeypatch
-):
+def test_pending_writes_of_other_threads_end_despite_a_second_interrupt(town, cache, monkeypatch):
     """The second signal arrives while the client cleans up after the first one."""
     for node in town.nodes:
         node.script = mute

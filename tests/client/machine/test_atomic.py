@@ -112,7 +112,7 @@ def test_a_key_that_fails_does_not_fail_the_others():
     assert rec.value_of(number[1])[-1] == 1
 
 
-def test_what_was_not_done_is_asked_of_another_node():
+def test_a_refused_atomic_operation_is_retried_on_the_next_replica():
     world = five()
     key = key_of(world.core.view, "n2")
 
@@ -126,7 +126,7 @@ def test_what_was_not_done_is_asked_of_another_node():
     assert [name for name, sent in world.asked(Atomic).items() if sent] == sorted(["n2", second])
 
 
-def test_what_may_have_been_done_is_repeated_to_the_same_node_under_the_same_id():
+def test_an_unanswered_operation_is_retried_on_the_same_node_with_the_same_id():
     world = five()
     node = address_of("n2")
     key = key_of(world.core.view, "n2")
@@ -199,14 +199,14 @@ def stale_at_one():
 
 
 @pytest.mark.parametrize("kind", [AtomicKind.ADD, AtomicKind.INCREMENT])
-def test_what_was_written_atomically_is_seen_at_one(kind):
+def test_a_read_at_one_sees_the_sessions_atomic_write(kind):
     world = stale_at_one()
     ((stamp, _),) = world.decide(kind, b"k", body=b"\x03\x01").outcomes
     assert rec.stamp_of(world.get(b"k", level=Level.ONE).outcomes[0]) == stamp
     assert [m.level for sent in world.asked(Read).values() for m in sent].count(Level.ALL) == 1
 
 
-def test_what_did_not_meet_the_condition_was_seen():
+def test_a_read_at_one_sees_the_record_that_failed_a_condition():
     world = stale_at_one()
     held = rec.make(ballot((WALL_MS << 16) + 5, 7), BODY)
     for node in world.nodes.values():

@@ -272,7 +272,7 @@ def test_a_silent_node_is_asked_last_and_its_reads_are_asked_of_others():
     assert len(nodes[0].requests) > before, "it has spoken: it is asked again"
 
 
-def test_what_a_silent_node_was_not_sent_is_asked_of_others():
+def test_writes_not_yet_sent_to_a_silent_node_go_to_other_nodes():
     nodes = cluster("n1", "n2", "n3")
     world = World(nodes, [address_of("n1")])
     key = key_of(world.core.view, "n1")

@@ -183,7 +183,7 @@ def test_few_meetings_among_many_requests_are_of_these_keys_alone():
         assert client.keeps_one
 
 
-def test_what_a_client_has_left_elsewhere_is_not_taken_for_others():
+def test_a_takeover_soon_after_the_clients_own_failover_is_not_contention():
     client = Client(1)
     home = client.asks(b"a")
     client.set_links(5.0, home)
@@ -249,7 +249,7 @@ def test_an_answer_tells_where_a_key_is_asked_for(bundled):
     assert asked_for(world, Read, key) == {view.owners_of(key)[0]}
 
 
-def test_what_atomic_operations_use_is_asked_of_its_first_owner():
+def test_writes_to_keys_of_atomic_operations_go_to_their_first_owner():
     world = World(cluster(*THREE), [address_of("n1")])
     view = world.core.view
     keys = [key_of(view, name) for name in THREE]

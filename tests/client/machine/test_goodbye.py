@@ -22,7 +22,7 @@ def started(**options):
     return world, key_of(world.core.view, "n2")
 
 
-def test_what_a_node_leaves_unread_is_done_by_others_at_once():
+def test_requests_that_a_stopping_node_left_unread_go_to_others_at_once():
     world, key = started()
     node = world.nodes[address_of("n2")]
     node.script = lambda _message: None  # what arrives after its last look

@@ -59,7 +59,7 @@ def change(key, number):
     return hash_of(key).to_bytes(8, "big") + stamp_at(number)
 
 
-def test_who_is_asked_for_a_key_is_followed_for_its_partition(heard):
+def test_a_partition_is_followed_on_the_first_node_asked_for_its_keys(heard):
     first, second = link_to("n1"), link_to("n2")
     assert heard.asks(first, *KEYS[:10]) == {partition_of(key, SHIFT) for key in KEYS[:10]}
     assert heard.asks(first, *KEYS[:5]) is None
@@ -87,7 +87,7 @@ def test_a_gap_in_the_numbers_ends_what_is_held(heard):
 
 
 @pytest.mark.parametrize("end", ["lost", "dropped", "moved"])
-def test_what_nobody_tells_of_any_more_ends_and_is_followed_anew(heard, end):
+def test_a_broken_feed_invalidates_its_partitions_and_they_are_followed_again(heard, end):
     link, other = link_to("n1"), link_to("n1")
     heard.asks(link, *KEYS)
     if end == "lost":
@@ -103,7 +103,7 @@ def test_what_nobody_tells_of_any_more_ends_and_is_followed_anew(heard, end):
     assert len(heard.changes) == 1
 
 
-def test_what_is_followed_for_nothing_is_given_up(heard):
+def test_partitions_without_cached_keys_are_unfollowed_after_useless_changes(heard):
     link = link_to("n1")
     heard.asks(link, *KEYS)
     heard.held = {partition_of(KEYS[0], SHIFT)}
@@ -117,7 +117,7 @@ def test_what_is_followed_for_nothing_is_given_up(heard):
     assert heard.missed == [gone], "an answer that is under way would not be told of"
 
 
-def test_whatever_is_asked_is_followed_somewhere():
+def test_every_requested_partition_is_followed_on_exactly_one_connection():
     rng = random.Random(1)
     heard = Heard()
     links = [link_to("n1"), link_to("n2"), link_to("n3")]

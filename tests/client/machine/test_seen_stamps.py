@@ -85,7 +85,7 @@ def asked_levels(world):
     return sorted(m.level for messages in world.asked(Read).values() for m in messages)
 
 
-def test_what_all_owners_lack_and_none_of_them_lost_is_a_miss():
+def test_a_key_absent_on_all_replicas_without_data_loss_is_a_miss():
     world = scripted(all_owners(WALL_MS - 1), b"k")
     assert world.get(b"k", level=Level.ONE).outcomes == [None]
     assert asked_levels(world) == [Level.ONE] * 3 + [Level.ALL]
@@ -94,14 +94,14 @@ def test_what_all_owners_lack_and_none_of_them_lost_is_a_miss():
 
 
 @pytest.mark.parametrize("since_ms", [0, WALL_MS, WALL_MS + 9])
-def test_what_may_be_lost_with_the_memory_of_an_owner_is_no_miss(since_ms):
+def test_a_key_that_a_replica_may_have_lost_is_unavailable_not_a_miss(since_ms):
     world = scripted(all_owners(since_ms), b"k")
     for times in (1, 2):
         assert isinstance(world.get(b"k", level=Level.ONE).outcomes[0], Unavailable)
         assert asked_levels(world) == [Level.ONE] * 3 * times + [Level.ALL] * times
 
 
-def test_what_all_owners_hold_is_shown_unless_it_is_older():
+def test_a_record_read_from_all_replicas_is_returned_unless_it_is_stale():
     old, new = rec.make(stamp_at(1), BODY), rec.make(stamp_at(1 << 62), BODY)
     world = scripted(all_owners(WALL_MS - 1, {b"a": old, b"b": new}), b"a", b"b", b"c")
     older, newer, gone = world.get(b"a", b"b", b"c", level=Level.ONE).outcomes
@@ -123,7 +123,7 @@ def test_if_not_all_owners_can_be_asked_it_stays_unavailable_and_says_why():
     assert "older than this session has seen" in str(error)
 
 
-def test_what_was_seen_while_all_owners_were_asked_is_remembered():
+def test_a_stamp_seen_during_a_read_of_all_replicas_is_remembered():
     session = SeenStamps()
     before, since = stamp_at(WALL_MS << 16), stamp_at((WALL_MS << 16) + 1)
     session.wrote([b"k"], before, 0, deleted=False)
@@ -222,7 +222,7 @@ def test_an_expire_counts_for_what_may_disappear_whether_it_is_sooner_later_or_n
     assert session.is_stale(b"k", None)
 
 
-def test_what_has_no_end_may_not_disappear_after_a_touch():
+def test_a_miss_of_a_key_without_ttl_is_stale_even_after_a_touch():
     session = SeenStamps()
     session.observe(WALL_MS << 16)
     session.wrote([b"k"], stamp_at(WALL_MS << 16), 0, deleted=False)

@@ -77,14 +77,14 @@ def test_a_node_that_may_know_it_is_waited_for():
     assert type(operation.outcomes[0]) is bytes
 
 
-def test_who_waits_in_vain_is_told_what_the_others_lack():
+def test_an_expire_that_times_out_names_the_nodes_of_an_older_release():
     world = world_of("n1", "n2", unanswered=[address_of("n3")])
     operation = expire(world, KEYS[0])
     world.advance(3)
     assert "n1, n2 run an older release" in str(operation.outcomes[0])
 
 
-def test_what_a_new_node_was_not_sent_stays_with_it_when_it_is_late():
+def test_an_unsent_expire_waits_for_the_only_node_that_supports_it():
     """The other nodes are older and do not know this request."""
     world = world_of("n1", "n3")
     world.hold_writes = {address_of("n2")}

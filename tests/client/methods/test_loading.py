@@ -128,7 +128,7 @@ async def test_processes_do_not_queue_for_a_value_that_is_too_large_to_be_kept(t
 
 
 @everywhere()
-async def test_who_waits_for_a_loader_that_fails_gets_its_exception_or_that_of_the_next(town):
+async def test_callers_waiting_for_a_failing_loader_share_its_failures(town):
     async with town.connect() as cache:
         source, results = Source(0.1, fails=1000), []
         await ask_all([cache], source, results, ttl=60)

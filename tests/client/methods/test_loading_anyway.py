@@ -130,7 +130,7 @@ async def test_a_cluster_that_is_only_slow_is_used_again(town):
 
 @everywhere(value_max=100)
 @pytest.mark.filterwarnings("error")
-async def test_what_the_cluster_does_not_keep_reaches_its_callers(town):
+async def test_a_loaded_value_that_cannot_be_stored_still_reaches_its_callers(town):
     async with town.connect() as cache:
         for value, error in [((1, 2), InvalidValue), (b"x" * 101, ValueTooLarge)]:
             source = Source(value, takes_s=0.05)
@@ -173,7 +173,7 @@ async def test_the_longest_keys_can_be_loaded(town):
 
 
 @in_time
-async def test_who_waits_shares_what_is_loaded_while_the_cluster_is_lost(town):
+async def test_waiting_callers_share_one_load_when_the_cluster_goes_down(town):
     async with town.connect() as cache:
         source = Source("loaded", takes_s=10.0)
         results = []
@@ -235,7 +235,7 @@ async def test_errors_of_the_loader_are_its_own(town):
 
 
 @in_time
-async def test_nobody_waits_long_for_a_new_value_while_the_old_one_will_do(town):
+async def test_a_stale_value_is_returned_soon_while_a_slow_reload_runs(town):
     async with town.client("a") as cache:
         how = {"ttl": 10, "stale": 60}
         await cache.get_or_load("report", Source("old").load, **how)

@@ -81,7 +81,7 @@ async def test_it_is_held_until_its_block_ends_and_no_longer(town):
 
 
 @everywhere()
-async def test_who_does_not_get_it_is_told_so(town):
+async def test_a_lock_held_past_the_timeout_raises_contended(town):
     async with town.connect() as cache, cache.lock("job", ttl=60):
         with pytest.raises(Contended, match="the lock was held by others"):
             async with cache.lock("job", ttl=60, timeout=0.1):
@@ -375,7 +375,7 @@ async def test_a_holder_that_wakes_up_late_is_refused_by_its_token(town):
 
 
 @everywhere()
-async def test_what_the_block_raises_comes_out_as_it_is(town):
+async def test_an_exception_in_the_block_propagates_and_releases_the_lock(town):
     async with town.connect() as cache:
         with pytest.raises(ZeroDivisionError):
             async with cache.lock("job"):
@@ -394,7 +394,7 @@ async def test_a_cancelled_block_frees_it(town):
 
 
 @in_time
-async def test_what_a_cancelled_block_raises_is_not_lost(town):
+async def test_an_exception_in_a_cancelled_block_is_not_lost(town):
     async def clean_up_badly(cache):
         async with cache.lock("job"):
             try:
@@ -409,7 +409,7 @@ async def test_what_a_cancelled_block_raises_is_not_lost(town):
 
 
 @in_time
-async def test_who_leaves_while_it_is_taken_leaves_nothing_behind(town):
+async def test_a_caller_cancelled_while_acquiring_leaves_the_lock_free(town):
     """The node has taken the lock, and the answer is still on its way."""
     async with town.client("a") as cache:
         held = []
@@ -473,7 +473,7 @@ async def test_a_lock_that_is_nearly_over_when_it_is_told_is_renewed_before_it_i
 
 
 @virtual()
-async def test_who_is_always_told_too_late_has_no_lock():
+async def test_acquiring_times_out_if_replies_take_longer_than_the_lease():
     slow = Slow(3.0, 3.0, 0.0)
     with pytest.raises(Timeout, match="later than a lease of 2 s lasts"):
         await slow.lease.try_take()
@@ -530,7 +530,7 @@ async def test_while_no_node_can_be_reached_nobody_waits_for_a_lock(town):
 
 
 @in_time
-async def test_who_waits_for_a_lock_is_told_when_the_client_is_closed(town):
+async def test_waiting_for_a_lock_raises_when_the_client_is_closed(town):
     told_at = []
 
     async def wait(cache):

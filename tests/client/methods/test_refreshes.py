@@ -59,7 +59,7 @@ async def nothing(*_):
     return True
 
 
-def test_what_is_too_much_or_asked_for_already_is_left_out():
+def test_a_duplicate_refresh_or_one_over_the_limit_is_skipped():
     refreshes = Refreshes(lambda _function: None, lambda: 0.0, nothing)
     assert refreshes.ask(loading(0), None)
     assert not refreshes.ask(loading(0), None)

@@ -75,7 +75,7 @@ async def test_its_holder_goes_on_while_it_is_released_later(town):
 
 
 @in_time
-async def test_nobody_waits_for_the_next_load_after_a_node_is_killed(town):
+async def test_the_next_load_is_not_delayed_by_a_node_killed_during_release(town):
     async def load():
         return 1
 
@@ -89,7 +89,7 @@ async def test_nobody_waits_for_the_next_load_after_a_node_is_killed(town):
 
 
 @in_time
-async def test_what_a_node_takes_after_its_caller_has_left_is_released_too(town):
+async def test_a_lock_granted_after_its_caller_was_cancelled_is_released(town):
     """The node was paused, and another one got the release before the lock was taken."""
     asked = []
     async with town.client("a", timeout=2) as cache:
@@ -105,7 +105,7 @@ async def test_what_a_node_takes_after_its_caller_has_left_is_released_too(town)
 
 
 @in_time
-async def test_nobody_is_kept_for_long_by_the_release_of_a_long_lock(town):
+async def test_an_unanswered_release_blocks_no_longer_than_the_client_timeout(town):
     async with town.client("a", timeout=2) as cache:
         async with cache.lock("job", ttl=3600):
             for node in town.nodes:

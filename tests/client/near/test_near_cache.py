@@ -40,7 +40,7 @@ def reads(town):
 
 
 @in_both(worlds=WORLDS)
-async def test_what_was_read_is_served_without_a_node(town):
+async def test_repeated_reads_are_served_from_the_near_cache(town):
     async with town.connect() as other:
         await other.set("user:1", {"name": "Ada"})
         await other.set_many({"text": "t", "number": 7})
@@ -254,7 +254,7 @@ async def test_a_closed_client_serves_nothing(town):
 
 
 @in_both(worlds=WORLDS, count=1)
-async def test_what_makes_no_sense_is_refused(town):
+async def test_invalid_near_cache_options_are_refused(town):
     for near in (0, -1, True, "1", float("nan"), 1e9):
         with pytest.raises(InvalidValue, match="near"):
             async with town.connect(near=near):

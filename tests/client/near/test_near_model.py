@@ -69,7 +69,7 @@ def served_after(*steps, **options):
     return town.served
 
 
-def test_what_neither_cache_nor_session_knows_any_more_does_not_come_back():
+def test_a_late_reply_does_not_restore_a_value_the_cache_and_session_forgot():
     late = ("get", 0), ("effect", 0), ("set", 0), ("answer", 0, "last")
     others = ("set", 1), ("answer", 1, "last"), ("answer", 0)
     assert served_after(*late, *others, ("hit", 0), entries=1, remembered=1) == 0
@@ -189,7 +189,7 @@ def test_a_gap_in_the_numbers_that_is_ignored_is_found():
         tell(on_missed=lambda *_: None)
 
 
-def test_what_is_read_while_a_write_fails_is_not_kept():
+def test_a_value_read_during_a_failing_write_is_not_cached():
     """A program that reads back whether its write took effect must get the answer from the
     nodes.
     """

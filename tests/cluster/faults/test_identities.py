@@ -132,7 +132,7 @@ async def test_a_token_that_is_taken_out_ends_what_is_open(identities):
 @pytest.mark.swarm
 @pytest.mark.parametrize("direct", [False, True])
 @virtual()
-async def test_who_is_taken_out_while_it_writes_hears_so_soon_and_knows_what_was_done(
+async def test_a_client_revoked_while_writing_is_refused_soon_with_exact_outcomes(
     identities, direct
 ):
     path = identities(web=scopes("read", "write"), old=scopes("read", "write"))
@@ -171,7 +171,7 @@ async def test_who_is_taken_out_while_it_writes_hears_so_soon_and_knows_what_was
 
 
 @virtual()
-async def test_who_is_taken_out_while_a_write_hangs_is_told_that_its_end_is_unknown(identities):
+async def test_revocation_during_a_pending_write_reports_an_unknown_outcome(identities):
     path = identities(old=scopes("read", "write"))
     async with (
         memory_cluster(3, auth_file=path, **QUIET) as cluster,
@@ -237,7 +237,7 @@ async def test_a_client_whose_token_is_replaced_goes_on(identities, new_id, end)
 
 
 @virtual()
-async def test_who_has_no_other_token_is_told_that_it_has_expired(identities):
+async def test_a_client_whose_only_token_has_expired_raises_unauthorized(identities):
     ends = dt.datetime.fromtimestamp(WALL_START_MS / 1000 + 60, dt.UTC)
     path = identities(web=scopes("read", "write") + f"\nexpires = {ends.isoformat()}")
     async with memory_cluster(1, auth_file=path) as cluster, cluster.client(token="web") as cache:
@@ -362,7 +362,7 @@ def test_equal_seeds_give_equal_runs_with_identities_too(identities):
 
 
 @virtual()
-async def test_who_may_not_read_all_keys_is_told_of_no_changes(identities):
+async def test_a_client_that_may_not_read_all_keys_gets_no_invalidations(identities):
     path = identities(
         reader=scopes("read"), writer=scopes("write"),
         job=scopes("read", "write") + '\nkey_prefixes = ["job:"]',

@@ -52,7 +52,7 @@ async def test_a_node_whose_clock_was_ahead_in_the_life_before_ends_and_its_next
 
 
 @virtual()
-async def test_what_a_confused_peer_says_of_others_and_of_the_ring_harms_nobody():
+async def test_bad_members_and_a_bad_ring_from_a_peer_are_refused():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
         await cache.set("key", "value")
         transport, codec = cluster.network.transport("evil"), Codec("msgpack")
@@ -80,7 +80,7 @@ async def test_what_a_confused_peer_says_of_others_and_of_the_ring_harms_nobody(
 
 
 @virtual()
-async def test_what_a_confused_peer_says_of_warming_and_of_the_boots_of_others_harms_nobody():
+async def test_bad_warm_bits_and_boots_from_a_peer_are_refused():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
         transport, codec = cluster.network.transport("evil"), Codec("msgpack")
         hello = Hello(1, 1, "default", "peer", "n9", 77, 256, 3, "evil:7946")

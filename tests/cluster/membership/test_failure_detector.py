@@ -165,7 +165,7 @@ async def test_a_node_without_detector_is_not_accused_for_saying_nothing():
 
 
 @virtual()
-async def test_what_happened_to_members_is_among_the_events():
+async def test_member_state_changes_are_recorded_as_events_and_counted():
     async with memory_cluster(3) as cluster:
         await trio.sleep(3)
         cluster.kill("n2")

@@ -254,7 +254,7 @@ async def test_a_first_node_that_comes_back_without_seeds_is_ready_with_its_keys
 
 
 @virtual()
-async def test_nobody_is_told_to_start_nodes_anew_while_the_first_one_listens():
+async def test_readiness_advises_no_restart_while_the_first_node_waits_for_others():
     async with empty_cluster() as cluster:
         await cluster.start("n1")
         await cluster.start("n2", seeds=("n1",))

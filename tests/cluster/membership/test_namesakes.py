@@ -84,7 +84,7 @@ async def test_a_node_whose_machine_vanished_comes_back_elsewhere_while_its_conn
 
 
 @virtual()
-async def test_who_follows_a_node_that_is_stopping_waits_for_its_end():
+async def test_the_successor_of_a_stopping_node_waits_for_it_and_then_joins():
     async with memory_cluster(3) as cluster:
         first = cluster["n1"]
         cluster["n2"].node.system.suspend("replicator")

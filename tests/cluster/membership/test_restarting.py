@@ -127,7 +127,7 @@ async def drained_or_refused(cluster, name):
 
 
 @virtual()
-async def test_who_gives_up_asking_leaves_a_node_that_goes_on():
+async def test_a_cancelled_drain_request_leaves_the_node_running():
     async with memory_cluster(3) as cluster:
         await until_unsafe_reason(cluster, "n1", "")
         cluster.network.faults.delay("n1", ["n2", "n3"], 0.1, 0.1)

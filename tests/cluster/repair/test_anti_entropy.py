@@ -28,7 +28,7 @@ def are_equal(copies):
 
 
 @virtual()
-async def test_who_was_cut_off_catches_up_within_the_interval_without_any_read():
+async def test_a_partitioned_node_catches_up_within_the_interval_without_reads():
     async with memory_cluster(3, no_hints=True) as cluster, cluster.client() as cache:
         keys = [f"key-{number}" for number in range(60)]
         await cache.set_many(dict.fromkeys(keys[:40], "old"), consistency=ALL)
@@ -119,7 +119,7 @@ async def test_a_comparison_can_be_asked_for_and_tells_what_it_did():
 
 
 @virtual()
-async def test_what_is_not_done_in_time_is_said_and_goes_on():
+async def test_a_sync_that_does_not_finish_in_time_is_reported_as_under_way():
     async with memory_cluster(2, membership="static") as cluster:
         cluster.network.faults.drop("n1", "n2", 1.0)
         body = await cluster.ask("n1", "sync")

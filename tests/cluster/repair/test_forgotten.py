@@ -16,7 +16,7 @@ async def left(cluster):
 
 
 @virtual(horizon_s=1000)
-async def test_what_another_client_has_let_expire_is_a_miss():
+async def test_a_key_that_expired_by_another_clients_ttl_is_a_miss():
     async with (
         memory_cluster(3, virtual_nodes=256) as cluster,
         cluster.client() as cache,
@@ -32,7 +32,7 @@ async def test_what_another_client_has_let_expire_is_a_miss():
 
 
 @virtual(horizon_s=1000)
-async def test_what_was_evicted_is_a_miss():
+async def test_an_evicted_key_is_a_miss():
     options = {"memory_max_bytes": 1_000_000, "value_max_bytes": 60_000, "virtual_nodes": 256}
     async with memory_cluster(3, **options) as cluster, cluster.client() as cache:
         await trio.sleep(2)
@@ -47,7 +47,7 @@ async def test_what_was_evicted_is_a_miss():
 
 
 @virtual(horizon_s=1000)
-async def test_what_was_lost_with_the_memory_of_its_only_holder_is_no_miss():
+async def test_a_key_lost_with_its_only_replica_is_unavailable_to_its_writer():
     """It is absent everywhere, too; but the session has written it, and it was neither deleted
     nor expired.
     """

@@ -69,7 +69,7 @@ async def test_a_restarted_node_is_ready_at_once_though_nobody_writes():
 
 
 @virtual()
-async def test_what_both_other_owners_hold_is_pulled_once():
+async def test_a_restarted_node_pulls_each_key_about_once_from_two_replicas():
     many = dict.fromkeys((f"key-{number}" for number in range(5000)), "value")
     async with memory_cluster(3) as cluster, cluster.client("n1") as cache:
         await cache.set_many(many, consistency=ALL)

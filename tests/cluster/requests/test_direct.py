@@ -38,7 +38,7 @@ async def test_owners_are_asked_and_nobody_coordinates():
 
 
 @virtual()
-async def test_what_owners_cannot_do_by_themselves_is_left_to_a_node():
+async def test_a_direct_client_handles_atomic_keys_large_values_and_reads_at_one():
     async with memory_cluster(3) as cluster, cluster.client(direct=True) as cache:
         await cache.set("k", 0)
         assert await cache.incr("n") == 1

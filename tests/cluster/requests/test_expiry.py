@@ -46,7 +46,7 @@ async def test_a_record_that_is_overwritten_for_good_is_kept():
 
 
 @virtual()
-async def test_nobody_wakes_up_while_nothing_expires():
+async def test_the_expiry_timer_does_not_fire_while_nothing_expires():
     async with memory_cluster(3, **QUIET) as cluster, cluster.client() as cache:
         await cache.set_many(dict.fromkeys(KEYS, "value"), consistency=ALL)
         await trio.sleep(600)

@@ -13,7 +13,7 @@ LINEARIZABLE = Consistency.LINEARIZABLE
 
 @virtual()
 @pytest.mark.parametrize("nodes", [1, 2, 3, 5])
-async def test_whoever_coordinates_sees_what_others_wrote(nodes):
+async def test_every_coordinator_sees_the_writes_of_the_others(nodes):
     async with memory_cluster(nodes) as cluster:
         for turn, writer in enumerate(cluster.names):
             async with cluster.only(writer, consistency=LINEARIZABLE) as cache:
@@ -31,7 +31,7 @@ async def test_whoever_coordinates_sees_what_others_wrote(nodes):
 
 
 @virtual()
-async def test_what_was_written_before_is_taken_over():
+async def test_a_key_with_ordinary_writes_can_be_read_and_written_linearizably():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
         await cache.set("key", "ordinary")
         assert await cache.get("key", consistency=LINEARIZABLE) == "ordinary"

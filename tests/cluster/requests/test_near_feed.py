@@ -24,7 +24,7 @@ def figure(cluster, name, *nodes):
 
 
 @virtual()
-async def test_what_another_client_writes_shows_at_once():
+async def test_another_clients_writes_invalidate_the_near_cache_at_once():
     async with (
         memory_cluster(3, **QUIET) as cluster,
         cluster.client() as writer,
@@ -52,7 +52,7 @@ async def test_what_another_client_writes_shows_at_once():
 
 
 @virtual()
-async def test_what_was_asked_of_the_first_node_that_answered_is_told_of_by_owners():
+async def test_keys_first_read_through_a_non_replica_still_get_invalidations():
     """Two of five nodes own no copy of a key, and do not hear of its changes."""
     async with memory_cluster(5, **QUIET) as cluster, cluster.client() as writer:
         await writer.set_many(dict.fromkeys(KEYS, "old"))
@@ -87,7 +87,7 @@ async def test_nothing_is_left_of_a_client_that_has_gone():
 
 
 @virtual()
-async def test_what_a_lost_node_told_of_is_asked_for_anew():
+async def test_near_cache_entries_from_a_lost_node_are_dropped_and_read_again():
     async with (
         memory_cluster(3, **QUIET) as cluster,
         cluster.client() as writer,

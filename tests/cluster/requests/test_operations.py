@@ -22,7 +22,7 @@ async def test_founders_agree_on_one_ring():
 
 
 @virtual()
-async def test_nobody_serves_before_all_founders_have_met():
+async def test_requests_are_unavailable_until_all_founders_have_met():
     async with empty_cluster() as cluster:
         await cluster.start("n1", bootstrap_expect=3)
         await cluster.start("n2", seeds=("n1",), bootstrap_expect=3)
@@ -182,7 +182,7 @@ async def test_batches_span_owners():
 
 
 @virtual()
-async def test_what_is_refused_is_refused_with_a_clear_line_and_changes_nothing():
+async def test_invalid_keys_and_values_raise_and_store_nothing():
     options = {"value_max_bytes": 1000, "frame_max_bytes": 1 << 16}
     async with memory_cluster(3, **options) as cluster, cluster.client() as cache:
         with pytest.raises(InvalidKey):

@@ -79,7 +79,7 @@ async def test_members_join_and_leave_and_nobody_has_to_say_when_it_is_done():
 
 
 @virtual()
-async def test_who_was_to_join_and_is_gone_does_not_hold_up_the_ring():
+async def test_a_join_is_cancelled_when_the_joining_node_stays_down():
     async with memory_cluster(3) as cluster:
         await ring_changes.add_guest(cluster, "n4")
         cluster.network.faults.partition("n4", "n3")  # so that it cannot get all copies
@@ -160,7 +160,7 @@ async def test_two_changes_at_once_become_one():
 
 
 @virtual()
-async def test_what_cannot_be_decided_is_refused_and_changes_nothing():
+async def test_an_impossible_ring_change_is_refused_and_keeps_the_epoch():
     async with memory_cluster(3) as cluster:
         ask = keeper(cluster, "n1").ask
         answer = await ask(CancelChange(), timeout_s=1.0)
@@ -177,7 +177,7 @@ async def test_what_cannot_be_decided_is_refused_and_changes_nothing():
 
 
 @virtual()
-async def test_who_has_left_ends_only_when_the_others_know_it():
+async def test_a_leaving_node_stops_only_after_the_members_know_the_new_ring():
     """The remaining members must not continue with the previous ring."""
     async with memory_cluster(3) as cluster:
         late = {"low_s": 1.0, "high_s": 1.0, "message": "RingState"}
@@ -218,7 +218,7 @@ async def test_the_owners_of_a_large_ring_are_worked_out_beside_everything_else(
 
 
 @virtual()
-async def test_nobody_waits_for_a_node_that_takes_long_to_work_out_the_owners(monkeypatch):
+async def test_slow_placement_of_a_new_ring_does_not_delay_requests(monkeypatch):
     """Every node has computed them before the ring is decided."""
     late_s = {"n1": 0.01, "n2": 0.01, "n3": 0.2, "n4": 0.25}
     place = RingKeeper._place
@@ -249,7 +249,7 @@ async def test_nobody_waits_for_a_node_that_takes_long_to_work_out_the_owners(mo
 
 
 @virtual()
-async def test_who_hears_of_a_ring_late_is_not_told_it_with_every_frame(monkeypatch):
+async def test_a_lagging_node_is_not_sent_the_ring_with_every_frame(monkeypatch):
     told = []
 
     def tell(*what):
@@ -271,7 +271,7 @@ async def test_who_hears_of_a_ring_late_is_not_told_it_with_every_frame(monkeypa
 
 
 @virtual()
-async def test_whoever_founded_the_cluster_alone_comes_back_without_seeds():
+async def test_a_sole_founder_rejoins_after_a_restart_without_seeds():
     """It bootstraps the first ring again, until the others find it."""
     async with memory_cluster(1) as cluster:
         for name in ("n2", "n3"):

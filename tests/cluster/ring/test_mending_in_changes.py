@@ -34,7 +34,7 @@ async def are_equal(cluster):
 
 
 @virtual()
-async def test_what_an_owner_missed_before_a_change_comes_to_it_afterwards():
+async def test_writes_missed_before_a_ring_change_reach_the_owner_afterwards():
     async with memory_cluster(3) as cluster, cluster.client("n1", "n2") as cache:
         await ring_changes.add_guest(cluster, "n4")
         faults = await missed_by(cluster, cache, "n3", KEYS, "new")
@@ -50,7 +50,7 @@ async def test_what_an_owner_missed_before_a_change_comes_to_it_afterwards():
 
 @pytest.mark.swarm
 @virtual()
-async def test_who_is_yet_to_take_over_is_compared_with_the_others():
+async def test_a_joining_owner_is_repaired_while_the_ring_is_changing():
     options = {"no_hints": True, "sync_interval_s": 1.0}
     async with memory_cluster(3, **options) as cluster, cluster.client("n1", "n2") as cache:
         await ring_changes.add_guest(cluster, "n4", **options)

@@ -44,7 +44,7 @@ async def test_a_join_is_planned_with_what_the_nodes_hold():
 
 
 @virtual()
-async def test_what_is_refused_leaves_the_ring_as_it_was():
+async def test_invalid_plans_and_changes_are_refused_with_a_reason():
     async with memory_cluster(3) as cluster:
         assert "not known here" in await refusal(cluster, Unavailable, join="n4")
         assert "--force" in await refusal(cluster, InvalidValue, leave=["n3"])
@@ -187,7 +187,7 @@ async def test_nodes_that_are_told_to_join_do_so_one_after_the_other():
 
 @pytest.mark.swarm
 @virtual()
-async def test_who_is_away_for_too_long_is_removed_if_nothing_is_lost():
+async def test_a_long_dead_node_is_removed_only_if_a_majority_remains():
     async with memory_cluster(5, remove_dead_after_s=120.0) as cluster:
         cluster.kill("n1")
         await trio.sleep(110)

@@ -172,7 +172,7 @@ async def test_a_cluster_whose_clocks_were_set_back_reads_and_writes_what_it_had
 
 @WITH_THE_RULE
 @virtual(horizon_s=1000)
-async def test_what_was_saved_before_a_damaged_frame_is_not_used(holds):
+async def test_records_saved_before_a_damaged_frame_are_not_loaded(holds):
     """The unreadable frames have the expiry of keys that all owners have purged since."""
     rule = nullcontext() if holds else patch.object(Replay, "damaged", lambda _: None)
     with rule:

@@ -131,7 +131,7 @@ async def restart(cluster, name, **options):
 
 
 @virtual()
-async def test_what_was_evicted_stays_so_though_all_that_evicted_it_restart():
+async def test_evicted_keys_stay_absent_after_the_evicting_owners_restart():
     """A third owner was cut off meanwhile, and still has older values."""
     async with memory_cluster(3, **OPTIONS) as cluster:
         keys = [f"key-{number}" for number in range(100)]
@@ -158,7 +158,7 @@ async def test_what_was_evicted_stays_so_though_all_that_evicted_it_restart():
 
 @pytest.mark.swarm
 @virtual()
-async def test_what_is_popular_stays_though_its_first_owner_restarts():
+async def test_popular_keys_survive_eviction_when_their_first_owner_restarts():
     """The restarted owner learns from the others what is popular, and takes no missing key for
     evicted.
 

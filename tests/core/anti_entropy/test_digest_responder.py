@@ -156,7 +156,7 @@ def test_an_answer_looks_at_so_many_records_and_then_ends(monkeypatch):
     assert 25 <= world.desk.counters.digest_records_scanned < 25 + 40
 
 
-def test_what_is_not_held_is_left_out_but_covered():
+def test_a_missing_key_is_left_out_of_the_reply_but_counts_as_covered():
     world = World()
     keys = sorted([*shared_keys()[:3]], key=hash_of)
     world.table.remove(keys[1])
@@ -180,7 +180,7 @@ def test_what_is_not_held_is_left_out_but_covered():
         (1, [next(p for p in range(256) if p not in SHARED)], FailureCode.NOT_OWNER),
     ],
 )
-def test_what_asks_for_too_much_is_refused_and_counted(level, items, code):
+def test_an_excessive_digest_request_is_refused_and_counted(level, items, code):
     world = World()
     answer = world.ask(level, items)
     assert answer.refused == code
@@ -188,7 +188,7 @@ def test_what_asks_for_too_much_is_refused_and_counted(level, items, code):
     assert world.desk.counters.digests_refused == 1
 
 
-def test_who_has_another_ring_is_refused():
+def test_a_request_from_a_peer_with_another_ring_is_refused():
     world = World()
     assert world.ask(0, [], same_ring=False).refused == FailureCode.NOT_OWNER
     assert world.records(shared_keys()[:1], same_ring=False).refused == FailureCode.NOT_OWNER

@@ -98,7 +98,7 @@ def test_a_write_on_its_way_is_no_difference():
     assert result.except_leaves == [leaf_of(b"k")]
 
 
-def test_who_got_what_was_missing_is_not_repaired_for_what_came_later():
+def test_a_peer_that_caught_up_is_not_repaired_for_a_later_write():
     here, there = owners()
     here.put(b"k", value(9))
     there.put(b"k", value(3))
@@ -110,7 +110,7 @@ def test_who_got_what_was_missing_is_not_repaired_for_what_came_later():
     assert Pair(here, there).run(meanwhile).outcome == "settled"
 
 
-def test_who_is_still_behind_is_repaired_with_what_came_later():
+def test_a_peer_that_is_still_behind_is_repaired_with_the_later_write():
     here, there = owners()
     here.put(b"k", value(9))
     result = Pair(here, there).run(meanwhile=lambda: here.put(b"k", value(12)))
@@ -130,7 +130,7 @@ def test_who_is_still_behind_is_repaired_with_what_came_later():
     ],
 )
 @pytest.mark.parametrize("held_here", [True, False])
-def test_what_may_have_been_purged_is_not_brought_back(record, is_over, held_here):
+def test_a_record_that_may_have_been_purged_is_not_copied_back(record, is_over, held_here):
     here, there = owners()
     (here if held_here else there).put(b"k", record)
     result = Pair(here, there).run()
@@ -140,7 +140,7 @@ def test_what_may_have_been_purged_is_not_brought_back(record, is_over, held_her
     assert result.lacking_leaves == [], "it is no register"
 
 
-def test_who_lacks_what_is_over_of_a_register_is_told():
+def test_an_old_register_tombstone_that_one_owner_lacks_is_reported_not_sent():
     here, there = owners()
     over = rec.tombstone(ballot(WALL_MS - 5 * HOUR_MS << 16, 1))
     for owner, key in ((here, b"a"), (there, b"b")):
@@ -196,7 +196,7 @@ def test_partitions_with_hints_are_compared_and_are_no_proof():
 @pytest.mark.parametrize(
     "limits", [Limits(partitions=4), Limits(leaves=4), Limits(keys=4), Limits(bytes=100)]
 )
-def test_what_is_beyond_a_limit_is_left_to_the_next_session(limits):
+def test_differences_beyond_a_limit_are_left_to_the_next_session(limits):
     here, there = owners(few=3)
     for number, key in enumerate(KEYS):
         (here if number % 2 else there).put(key, value(5))
@@ -315,7 +315,7 @@ def test_answers_that_nobody_waits_for_change_nothing():
 
 @pytest.mark.swarm
 @pytest.mark.parametrize("side", ["here", "there", "both"])
-def test_who_has_no_room_is_given_no_more_and_the_other_is_repaired(side):
+def test_a_full_owner_gets_no_more_records_and_the_other_is_repaired(side):
     here, there = owners()
     for number in range(600):
         here.put(b"here-%d" % number, value(5))

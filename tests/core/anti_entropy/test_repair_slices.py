@@ -121,7 +121,7 @@ def test_no_step_looks_at_more_pairs_than_its_bound(apart):
     assert versions(pair.here) == versions(pair.there)
 
 
-def test_what_is_beyond_the_limit_of_keys_is_not_even_looked_at(apart):
+def test_partitions_beyond_the_key_limit_are_left_to_later_sessions(apart):
     pair = apart(limits=Limits(leaves=1 << 16, keys=500))
     result = pair.run()
     assert result.outcome == "partial"
@@ -138,7 +138,7 @@ def test_what_is_beyond_the_limit_of_keys_is_not_even_looked_at(apart):
     assert versions(pair.here) == versions(pair.there)
 
 
-def test_what_is_shared_with_each_of_many_is_found_in_one_pass():
+def test_partitions_shared_with_each_peer_are_found_in_one_pass():
     rows = RingView(1, tuple(RingMember(f"n{n}", f"h{n}:1") for n in range(9)), 256, 3).table.rows
     passes = []
 

@@ -126,7 +126,7 @@ def test_a_copy_that_came_late_to_who_never_had_it_is_found_by_the_second_compar
     assert (stage.held(), stage.given_up()) == ([None] * 3, [False] * 3)
 
 
-def test_who_was_started_again_has_to_be_compared_anew():
+def test_a_restarted_owner_is_compared_again_before_registers_are_removed():
     stage = Stage()
     stage.prove()
     stage.work()

@@ -70,7 +70,7 @@ def test_want_of_room_is_no_reason_to_hurry():
 
 
 @pytest.mark.parametrize("outcome", ["repaired", "partial", "timeout", "refused", "lost"])
-def test_what_was_not_clean_is_looked_at_again_soon(outcome):
+def test_a_session_that_was_not_clean_is_repeated_soon(outcome):
     made = schedule("n1", "n2")
     for now in (1.0, 3.0, 10.0):
         made.force("n2", now)

@@ -170,7 +170,7 @@ def test_a_leaf_that_differed_is_kept_and_others_go(which):
     assert desk.work(again_ms)
 
 
-def test_what_came_late_voids_what_was_compared_before():
+def test_a_late_tombstone_voids_earlier_comparisons():
     desk = Desk()
     desk.put(deleted(START_MS), START_MS)
     desk.compared(OLD_MS, "n2", "n3")
@@ -198,7 +198,7 @@ def test_an_expired_record_goes_without_age():
     assert desk.table.statistics().bytes == 0
 
 
-def test_what_lives_and_what_never_ends_stays():
+def test_live_values_are_not_purged_with_or_without_an_expiry():
     desk = Desk()
     desk.put(r.make(stamp(START_MS << 16, 1), b"\x01v"), START_MS)
     assert desk.purge.idle
@@ -219,7 +219,7 @@ def test_the_only_owner_waits_for_what_may_be_under_way():
     assert desk.work(over_ms + MESSAGE_LIFETIME_MS)
 
 
-def test_what_was_compared_in_another_ring_is_no_proof_however_late_it_is_told():
+def test_a_comparison_from_an_older_ring_is_no_proof_even_if_reported_late():
     desk = Desk()
     desk.put(deleted(START_MS), START_MS)
     desk.compared(OLD_MS, "n2", "n3")
@@ -446,7 +446,7 @@ def test_a_slice_ends_soon_even_where_all_of_a_large_partition_goes():
     assert desk.purge.idle
 
 
-def test_what_is_forgotten_ends_a_slice_sooner_than_what_is_only_looked_at():
+def test_purged_tombstones_count_extra_against_the_budget_of_a_slice():
     desk = Desk()
     keys = [b"key %d" % number for number in range(25_600)]
     desk.table.apply_many(keys, [deleted(START_MS)] * len(keys))

@@ -37,7 +37,7 @@ records = st.builds(
 
 
 @given(records, records)
-def test_what_ends_a_record_wins_over_it_and_over_nothing_that_is_newer(held, other):
+def test_an_eviction_marker_wins_over_its_record_but_not_over_newer_ones(held, other):
     over = eviction_marker(held, NOW_MS)
     assert check(over, 0) == over
     assert rec.merge(held, over) == over
@@ -58,7 +58,7 @@ def test_the_next_write_of_a_burst_wins_over_what_ends_the_one_before_it(boot):
     assert rec.merge(second, over) == second
 
 
-def test_what_ends_a_record_of_the_highest_boot_there_is_carries_over():
+def test_an_eviction_marker_for_the_highest_boot_carries_into_the_clock():
     over = eviction_marker(record(NOW_MS << 16, (1 << 64) - 1), NOW_MS)
     assert rec.stamp_of(over) == stamp((NOW_MS << 16) + 1, EVICTED_ABOVE - 1)
 
@@ -71,7 +71,7 @@ def test_no_touch_brings_a_record_back_that_was_ended(held, expiry_ms):
 
 
 @given(records, st.integers(1, EVICTED_ABOVE - 1), st.integers(1, (1 << 47) - 1))
-def test_who_gave_the_same_write_another_end_does_not_bring_it_back(held, times, expiry_ms):
+def test_an_eviction_marker_wins_over_the_same_write_with_another_expiry(held, times, expiry_ms):
     changed = above(held, times) + record(1, expiry_ms=expiry_ms)[16:]
     over = eviction_marker(held, NOW_MS)
     assert rec.merge(changed, over) == over
@@ -193,7 +193,7 @@ def test_room_is_made_everywhere_alike_and_no_more_than_is_needed():
     assert {b"key %d" % number for number in range(172)} - copies[0] == set(recent)
 
 
-def test_what_is_used_stays():
+def test_frequently_read_keys_survive_eviction():
     cluster = Cluster(3)
     evictors = limited(cluster, LIMIT)
     hot = [b"key %d" % number for number in range(15)]
@@ -271,7 +271,7 @@ def test_while_the_ring_changes_owners_in_force_decide_and_tell_those_to_come():
     assert live(cluster.nodes["n4"]) < kept, "it is told what has ended"
 
 
-def test_what_is_left_goes_in_passes_that_are_far_apart():
+def test_eviction_markers_are_freed_in_passes_that_are_far_apart():
     """A peer that pulls a partition starts again after each pass, and must be able to finish."""
     cluster = Cluster(1)
     (evictor,) = limited(cluster, 100 * LIMIT).values()

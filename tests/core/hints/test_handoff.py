@@ -79,7 +79,7 @@ class World:
         return self.hints.take_output()
 
 
-def test_what_a_peer_missed_is_brought_to_it_when_it_is_back():
+def test_hints_are_replayed_when_the_peer_is_back():
     world = World()
     world.miss("n3", b"a", b"b")
     world.miss("n3", b"a", at=2)
@@ -101,7 +101,7 @@ def test_what_a_peer_missed_is_brought_to_it_when_it_is_back():
     assert world.hints.wake_at is None
 
 
-def test_who_owns_no_copy_lets_the_other_owners_keep_the_hints():
+def test_a_non_owner_hands_hints_over_to_a_reachable_owner():
     ring = view("n1", "n2", "n3", "n4", "n5")
     key = key_without(ring, "n1", "n3")
     keepers = [node for node in ring.owners_of(key) if node != "n3"]
@@ -196,7 +196,7 @@ def test_a_delivery_that_could_not_be_asked_for_is_tried_again():
 
 
 @pytest.mark.parametrize("code", [FailureCode.TOO_OLD, FailureCode.INVALID])
-def test_what_the_peer_refuses_for_good_is_marked(code):
+def test_hints_refused_for_good_are_dropped_and_their_partitions_marked(code):
     world = World()
     world.miss("n3", b"a", b"b")
     world.up("n3")
@@ -207,7 +207,7 @@ def test_what_the_peer_refuses_for_good_is_marked(code):
     assert output.drained
 
 
-def test_what_the_table_holds_no_more_is_marked():
+def test_a_hint_whose_key_is_gone_is_dropped_and_its_batch_marked():
     world = World()
     world.miss("n3", b"a", b"b")
     world.up("n3")
@@ -217,7 +217,7 @@ def test_what_the_table_holds_no_more_is_marked():
     assert (output.counts.dropped, output.counts.replayed) == ({"gone": 1}, {"n3": 1})
 
 
-def test_what_waited_too_long_is_marked_partition_by_partition():
+def test_expired_hints_are_dropped_and_marked_partition_by_partition():
     world = World()
     world.miss("n3", b"a")
     world.now = 10.0
@@ -246,7 +246,7 @@ def test_hints_that_expire_together_are_let_go_of_in_steps():
     assert world.output().counts.dropped["expired"] == len(keys) - first
 
 
-def test_what_does_not_fit_is_marked_and_what_is_held_stays():
+def test_hints_beyond_the_limit_become_marks_and_stored_hints_stay():
     world = World(limits=HintLimits(node_count_max=1, ttl_s=TTL_S))
     world.miss("n3", b"a", b"b", b"c")
     output = world.output()
@@ -256,7 +256,7 @@ def test_what_does_not_fit_is_marked_and_what_is_held_stays():
     assert world.hints.counts() == {"n3": 1}
 
 
-def test_what_could_not_be_told_or_taken_is_marked():
+def test_missed_partitions_and_hints_refused_by_the_mailbox_are_marked():
     world = World()
     world.miss("n3", b"a", partitions=(7, 9))
     assert world.output().marks == {"n3": {7: None, 9: None}}
@@ -316,7 +316,7 @@ def test_hints_are_kept_before_a_ring_is_known():
     assert sent.keys == [b"a"]
 
 
-def test_nobody_can_be_reached_after_a_reset():
+def test_hints_are_not_delivered_after_the_peers_are_reset():
     world = World()
     world.miss("n3", b"a")
     world.hints.peer_up("n3", world.now)

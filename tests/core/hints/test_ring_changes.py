@@ -28,7 +28,7 @@ def test_an_owner_that_is_yet_to_take_over_gets_hints_like_the_others():
     assert (sent.node, sent.keys) == ("n4", [key])
 
 
-def test_who_gives_its_copy_away_keeps_no_hint_that_would_read_from_it():
+def test_a_node_that_gives_up_a_partition_turns_its_hints_into_marks():
     three = view("n1", "n2", "n3")
     ring = joining(three, "n1", "n2", "n3", "n4")
     key = key_without(RingView.of(finish(ring)), "n1", "n3")

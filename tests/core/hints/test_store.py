@@ -119,7 +119,7 @@ def test_a_hint_takes_as_much_memory_for_a_large_record_as_for_a_small_one():
     assert store.size_bytes == HINT_BYTES + 3 + 20
 
 
-def test_what_was_missed_again_on_its_way_stays_even_with_the_same_stamp():
+def test_a_hint_added_again_during_delivery_stays_even_with_the_same_stamp():
     store = stored()
     store.add("n2", 5, b"key", record(7), 0.0)
     taken = store.take("n2", 10, 1 << 20)

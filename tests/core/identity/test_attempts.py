@@ -25,7 +25,7 @@ def test_after_some_failures_there_is_a_pause_that_ends_by_itself():
 
 
 @given(st.lists(st.tuples(st.integers(1, 5), st.floats(0, 100)), max_size=60))
-def test_nobody_waits_for_longer_than_one_attempt(failures):
+def test_a_pause_never_exceeds_the_time_of_one_attempt(failures):
     attempts, now = FailedAttempts(), 0.0
     for host, pause_s in failures:
         now += pause_s

@@ -19,7 +19,7 @@ from cluster.core.identity.proofs import digest_of
         "123456",
     ],
 )
-def test_what_anyone_could_guess_is_common(token):
+def test_a_guessable_token_counts_as_common(token):
     assert is_common(digest_of(token))
 
 

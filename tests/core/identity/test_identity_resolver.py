@@ -80,7 +80,7 @@ def test_a_token_is_known_in_the_open_and_covered():
         authority.covered_claim(hint_of(digest_of("wed")), covered("wed", TALK), TALK)
 
 
-def test_who_is_taken_out_is_a_stranger_at_once():
+def test_an_identity_removed_from_the_rules_is_denied_at_once():
     authority = IdentityResolver(rules(("web", ""), ("job", "")))
     claim, version = authority.token_claim("web"), authority.version
     authority.put_in_force(rules(("job", "")))
@@ -126,7 +126,7 @@ def test_a_name_in_a_certificate_is_an_identity():
         authority.identify(Claim(Shown.CERTIFICATE, names=("other",)), 0)
 
 
-def test_what_a_verifier_vouches_for_is_known_until_it_ends():
+def test_a_verified_token_is_accepted_until_it_expires():
     authority = IdentityResolver(rules())
     claim, ada = authority.token_claim("a.b.c"), Identity("ada", ALL_SCOPES)
     authority.remember_verified(claim, ada, 1000)
@@ -153,7 +153,7 @@ def test_only_keys_and_scopes_that_were_given_pass(prefixes, wanted, needed):
 
 
 @given(st.lists(keys, max_size=5), keys | st.just(b""), st.sets(keys, max_size=30))
-def test_who_browses_finds_each_key_that_it_may_see_once(prefixes, prefix, held):
+def test_an_identity_that_browses_finds_each_visible_key_once(prefixes, prefix, held):
     who = Identity("x", ALL_SCOPES, tuple(prefixes))
     found = [key for each in who.within(prefix) for key in sorted(held) if key.startswith(each)]
     visible = [

@@ -42,13 +42,13 @@ def test_another_token_is_not_taken_for_it(token, other, transcript):
 
 
 @given(tokens, talks, talks)
-def test_what_was_recorded_fits_no_other_connection(token, transcript, later):
+def test_a_recorded_proof_is_invalid_on_another_connection(token, transcript, later):
     if transcript != later:
         assert not uncovers(covered(token, transcript), digest_of(token), later)
 
 
 @given(tokens, talks)
-def test_who_knows_the_hash_alone_cannot_show_the_token(token, transcript):
+def test_the_hash_of_a_token_is_not_enough_to_make_a_proof(token, transcript):
     """The node's file contains the hash, so reading the file must not be enough to log in."""
     digest = digest_of(token)
     for guess in (digest.hex(), "", token[:-1]):

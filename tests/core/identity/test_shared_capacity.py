@@ -60,7 +60,7 @@ def test_no_places_are_no_places():
     st.integers(1, 8),
     st.lists(st.tuples(st.sampled_from("abcd"), st.sampled_from((0.0, 3.0, NEVER)), st.booleans())),
 )
-def test_whoever_has_less_than_others_gets_in_and_stays(size, steps):
+def test_a_smaller_party_gets_a_place_and_the_largest_makes_room(size, steps):
     places = Places(size)
     for now, (party, due, leaves) in enumerate(steps):
         if leaves and places.count(party):

@@ -76,7 +76,7 @@ def test_the_sums_are_those_of_the_connections(steps):
     assert (usage.requests, usage.request_bytes) == (0, 0)
 
 
-def test_what_is_asked_by_http_shares_like_one_more_connection():
+def test_http_requests_share_the_quota_like_one_more_connection():
     usages, quota = Usages(), Quota(connections=1, requests=100)
     connected, asking = (
         InFlight(usages.enter("web", quota, 9)),

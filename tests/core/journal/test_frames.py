@@ -66,7 +66,7 @@ def test_a_damaged_frame_is_told_from_a_torn_one_by_what_was_synced(contents, da
 
 
 @given(CONTENTS, st.data())
-def test_what_the_next_segment_knows_to_be_there_is_damage_if_it_is_not(contents, data):
+def test_a_segment_shorter_than_its_known_length_is_damaged(contents, data):
     whole = segment_of(contents)
     cut = data.draw(st.integers(0, len(whole)))
     found = contents_in(frames_in(whole[:cut], len(whole)))
@@ -76,7 +76,7 @@ def test_what_the_next_segment_knows_to_be_there_is_damage_if_it_is_not(contents
     ]
 
 
-def test_what_an_earlier_boot_could_not_read_is_not_read_later():
+def test_frames_beyond_the_known_length_of_a_segment_are_not_read():
     whole = segment_of([b"a", b"b"])
     known = next(ends_of([b"a"]))
     assert contents_in(frames_in(whole, known)) == [b"a"]

@@ -9,7 +9,7 @@ def seen(there, members="abcd"):
     return {each: each in there for each in members}
 
 
-def test_who_is_away_for_long_is_given_up():
+def test_a_member_that_is_absent_for_long_enough_is_given_up():
     absences = AbsentMembers("a", HOUR_S)
     assert absences.given_up(0.0, seen("abc")) == []
     assert absences.given_up(HOUR_S - 1, seen("ab")) == []
@@ -17,7 +17,7 @@ def test_who_is_away_for_long_is_given_up():
     assert absences.given_up(2 * HOUR_S, seen("ab")) == ["c", "d"]
 
 
-def test_who_has_been_back_begins_anew():
+def test_a_member_that_returns_resets_its_time_of_absence():
     absences = AbsentMembers("a", HOUR_S)
     for at, there in ((0.0, "abc"), (HOUR_S / 2, "abcd"), (HOUR_S, "abc"), (1.4 * HOUR_S, "abc")):
         assert absences.given_up(at, seen(there)) == []

@@ -51,7 +51,7 @@ anything = st.integers(-(10**9), 10**9)
 
 
 @given(good=st.lists(near, min_size=3, max_size=5), bad=st.lists(anything, max_size=2))
-def test_whatever_a_minority_says_all_nodes_stay_within_the_limit_of_the_good_ones(good, bad):
+def test_a_minority_of_bad_clocks_leaves_all_nodes_within_the_limit(good, bad):
     skews_ms = {f"n{at}": skew_ms for at, skew_ms in enumerate([*good, *bad])}
     used = []
     for own in skews_ms:
@@ -124,7 +124,7 @@ def test_an_answer_that_was_held_up_says_little_though_another_question_came_bet
     assert time.wall_ms() == wall_ms(0, 10.55)
 
 
-def test_who_asks_may_begin_to_count_anew():
+def test_a_probe_number_reused_much_later_gives_a_valid_clock_reading():
     machine = Machine(5000, now=10.0)
     time = time_of("n1", machine)
     time.set_members(["n1", "n2"])
@@ -135,7 +135,7 @@ def test_who_asks_may_begin_to_count_anew():
     assert time.wall_ms() == wall_ms(0, machine.at)
 
 
-def test_who_has_nobody_to_compare_with_goes_by_its_machine_at_once():
+def test_a_lone_node_follows_its_machine_clock_at_once():
     alone, machine = clock_of("n1", {"n1": 0})
     assert not alone.why_unsure()
     machine.at, machine.skew_ms = 11.0, -7000
@@ -143,7 +143,7 @@ def test_who_has_nobody_to_compare_with_goes_by_its_machine_at_once():
     assert alone.ahead_ms() == 0
 
 
-def test_who_owns_nothing_compares_with_the_one_member_that_there_is():
+def test_a_non_member_takes_its_time_from_the_only_member():
     time = time_of("n4", Machine(5000))
     time.set_members(["n1"])
     assert time.why_unsure()

@@ -95,7 +95,7 @@ def test_one_that_is_asked_and_does_not_answer_is_probed_at_once(seed):
     assert world.all_see(B, SUSPECT)
 
 
-def test_who_has_refuted_since_a_probe_began_is_not_accused_by_it():
+def test_a_member_that_refuted_during_a_probe_is_not_suspected_by_it():
     """Seed 107 of the swarm: a member that had been back for half a second was suspected again."""
     wall_ms = 1_700_000_000_000
     boot = wall_ms << 16
@@ -155,7 +155,7 @@ def test_a_node_cut_off_from_all_accuses_and_is_accused_and_all_is_well_after():
 
 
 @pytest.mark.parametrize("pause_s", [1, 10, 1000])
-def test_who_was_paused_ejects_nobody_and_is_taken_back(pause_s):
+def test_a_paused_node_suspects_no_peer_and_is_taken_back(pause_s):
     world = World(5)
     world.run(10)
     world.pause(A)
@@ -236,7 +236,7 @@ def test_goodbye_does_not_wait_for_those_who_do_not_answer():
     assert node.left
 
 
-def test_who_is_not_sampled_is_not_accused():
+def test_sampling_declares_no_live_member_dead_and_detects_a_dead_one():
     world = World(10, probe_interval_s=1.0, sample=1)
     world.run(300)
     assert world.deaths() == []

@@ -64,7 +64,7 @@ def held(members):
 
 
 @given(st.lists(NEWS, max_size=12), st.randoms())
-def test_who_has_heard_the_same_holds_the_same_in_any_order(news, chance):
+def test_member_tables_converge_on_the_same_updates_in_any_order(news, chance):
     one, other = table(), table()
     for each in news:
         one.hear(each, "n4", 0.0, WALL_MS)
@@ -87,7 +87,7 @@ def test_nothing_ever_goes_back(news, last):
 
 
 @given(st.integers(0, COUNTER_MAX - 1), st.sampled_from([SUSPECT, DEAD, LEFT]))
-def test_whatever_it_is_accused_of_a_node_outdoes_it(counter, state):
+def test_a_node_refutes_any_accusation_with_a_higher_counter(counter, state):
     members = table()
     members.hear(SwimUpdate("n1", BOOT, counter, state), "n2", 0.0, WALL_MS)
     assert precedence(members.own_news()) > (BOOT, counter, state)
@@ -108,7 +108,7 @@ def test_whatever_it_is_accused_of_a_node_outdoes_it(counter, state):
         SwimUpdate("n1", BOOT, 1 << 63, ALIVE),
     ],
 )
-def test_what_cannot_be_true_is_refused_and_counted(news):
+def test_an_impossible_update_is_refused_and_counted(news):
     members = table()
     before = held(members), members.own_news()
     members.hear(news, "n3", 0.0, WALL_MS)
@@ -189,7 +189,7 @@ def test_a_member_that_asks_for_too_much_is_refused():
 @given(st.lists(st.builds(SwimUpdate, st.text("abc.:9", min_size=1, max_size=64), st.integers(
     0, (1 << 64) - 1), st.integers(0, COUNTER_MAX), st.sampled_from(MemberState),
     st.text("abc", max_size=64)), max_size=40), st.integers(0, (1 << 63) - 1))  # fmt: skip
-def test_what_a_message_takes_along_is_bounded_and_its_size_known(news, seq):
+def test_gossip_in_a_ping_is_bounded_and_within_its_estimated_size(news, seq):
     gossip_queue = GossipQueue()
     for each in news:
         gossip_queue.add(each)

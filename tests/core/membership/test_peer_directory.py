@@ -144,7 +144,7 @@ def test_introductions_are_passed_on_and_dialled():
     )
 
 
-def test_what_is_said_of_this_node_is_ignored():
+def test_an_introduction_of_this_node_by_a_peer_is_ignored():
     known = members()
     assert (
         known.introduced("n2", [entry(1, boot=999, address="lie:1")], WALL_MS) == MembershipOutput()
@@ -295,7 +295,7 @@ def random_event(rng, known):
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_what_is_told_is_always_consistent(seed):
+def test_outputs_stay_consistent_with_the_directory_under_random_events(seed):
     """An actor that only follows the outputs has the same list of peers, and no dead connection."""
     rng = random.Random(seed)
     known = members("h2:1", "h3:1")

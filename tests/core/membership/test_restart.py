@@ -45,7 +45,7 @@ def test_one_more_that_is_fit_never_stands_in_the_way(world, data):
 
 
 @given(worlds())
-def test_who_is_named_is_needed(world):
+def test_obstacles_name_only_nodes_that_a_quorum_needs(world):
     view, reachable, warming = world
     text = "; ".join(obstacles("n1", view, reachable, warming, {}))
     for other in [each.id for each in view.members if each.id in text]:
@@ -71,7 +71,7 @@ def test_who_is_named_is_needed(world):
         (3, 1, "", "", "it holds the only copy of keys, which would be lost"),
     ],
 )
-def test_what_it_costs_is_said_in_words(nodes, copies, away, warming, told):
+def test_obstacles_describe_why_a_node_may_not_stop(nodes, copies, away, warming, told):
     view = ring(nodes, copies)
     reachable = {each.id for each in view.members} - {*away.split()}
     assert "; ".join(obstacles("n1", view, reachable, {*warming.split()}, {})) == told
@@ -89,7 +89,7 @@ def test_reasons_that_do_not_pass_come_first():
     assert found[1:] == ["n2 cannot be reached", "it keeps hints for n2"]
 
 
-def test_what_it_keeps_for_others_must_have_reached_them():
+def test_undelivered_hints_are_an_obstacle_to_stopping():
     everybody = {"n1", "n2", "n3"}
     kept = {"n2": 0, "n3": 2}
     assert obstacles("n1", ring(3), everybody, set(), kept) == ["it keeps hints for n3"]
@@ -109,6 +109,6 @@ def test_a_change_of_the_ring_would_wait_for_it():
     assert obstacles("n4", removing, everybody, set(), {}) == []
 
 
-def test_who_owns_nothing_may_end():
+def test_a_node_that_owns_nothing_may_stop():
     assert obstacles("n9", ring(3), {"n9"}, set(), {}) == []
     assert obstacles("n1", None, {"n1"}, set(), {}) == []

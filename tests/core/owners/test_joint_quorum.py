@@ -85,7 +85,7 @@ def test_each_level_waits_for_its_number_in_both_tables(level, enough, too_few):
     assert not joint.is_met(too_few)
 
 
-def test_who_is_late_counts_in_the_target_only():
+def test_a_late_owner_counts_only_in_the_target_quorum():
     joint = joint_of("abc", "abd")
     assert not joint.is_met("ab", late="b")
     assert joint.is_met("abc", late="b")
@@ -102,7 +102,9 @@ def test_two_answers_do_where_one_of_three_changes():
 @given(
     owners, owners, st.permutations(NODES), st.sampled_from(Level), st.sets(st.sampled_from(NODES))
 )
-def test_who_is_asked_first_is_enough_if_anybody_is(current, target, nodes, level, late):
+def test_the_chosen_owners_meet_the_quorum_if_the_available_ones_do(
+    current, target, nodes, level, late
+):
     joint = joint_of(current, target, level)
     chosen = joint.choose(nodes, None, late)
     assert joint.is_met(chosen, late) == joint.is_met(nodes, late)

@@ -26,7 +26,7 @@ def test_a_boot_that_may_have_saved_nothing_is_not_missed():
     assert boots.without_journal("n1", 30, [10], NOW_MS) == 0
 
 
-def test_what_was_before_the_journal_does_not_matter():
+def test_boots_from_before_the_journal_are_ignored():
     assert known(10, 20).without_journal("n1", 40, [20, 30], NOW_MS) == 0
     assert known(10, 20).without_journal("n1", 40, [30], NOW_MS) == 0
     assert known(10, 20).without_journal("n1", 40, [], NOW_MS) == 0, "it has loaded nothing"

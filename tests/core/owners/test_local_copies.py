@@ -57,7 +57,7 @@ def pull(made, view, partitions=range(PARTITIONS), **options):
         made.try_complete(each, heard, current, **options)
 
 
-def test_who_joins_owns_nothing_that_counts_until_the_change_is_over():
+def test_copies_of_a_joining_node_do_not_vote_until_they_are_pulled():
     founded = view_of(3)
     made = in_ring("n4", founded)
     changing = begun(founded, 1, 2, 3, 4)
@@ -72,7 +72,7 @@ def test_who_joins_owns_nothing_that_counts_until_the_change_is_over():
     assert (made.recovering_bits, made.owned, made.non_voting_bits) == (0, len(own), 0)
 
 
-def test_who_has_not_synced_all_of_it_warms_the_rest_after_the_finish():
+def test_partitions_still_unsynced_when_a_change_finishes_are_recovered():
     founded = view_of(3)
     made = in_ring("n4", founded)
     changing = begun(founded, 1, 2, 3, 4)
@@ -83,7 +83,7 @@ def test_who_has_not_synced_all_of_it_warms_the_rest_after_the_finish():
     assert list(bits_of(made.recovering_bits)) == own[:10]
 
 
-def test_who_leaves_drops_everything_and_the_others_what_they_own_no_more():
+def test_nodes_drop_the_partitions_they_no_longer_own_after_a_change():
     founded = view_of(5)
     changing = begun(founded, 1, 2, 3, 4)
     stable = finished(changing)
@@ -116,7 +116,7 @@ def test_a_cancel_and_another_begin_leave_the_table_in_force_as_it_is():
         assert made.recovering_bits == 0
 
 
-def test_who_slept_through_a_whole_change_begins_anew():
+def test_a_node_that_missed_a_whole_change_drops_and_recovers_all_copies():
     founded = view_of(3)
     made = in_ring("n1", founded)
     later = finished(begun(founded, 1, 2, 3, 4))
@@ -181,7 +181,7 @@ def test_an_owner_in_both_tables_syncs_with_the_others_where_owners_change():
         (["n1", "n2", "n3"], True, [], VotingRule.LOSS),
     ],
 )
-def test_nobody_waits_for_removed_members_but_too_few_are_a_loss(removed, loss, heard, how):
+def test_recovery_skips_removed_members_and_too_few_sources_are_a_loss(removed, loss, heard, how):
     founded = view_of(3)
     made = in_ring("n4", founded)
     rest = [each for each in (1, 2, 3) if f"n{each}" not in removed]
@@ -209,7 +209,7 @@ def test_a_new_owner_takes_writes_once_an_owner_of_the_partition_was_heard():
     assert made.refusing_bits == 0
 
 
-def test_what_a_node_says_counts_nowhere_until_it_has_made_sure_of_the_ring():
+def test_copies_do_not_vote_until_the_node_has_confirmed_the_ring():
     changing = begun(view_of(3), 1, 2, 3, 4)
     made = VotingCopies("n1", PARTITIONS)
     made.enter_ring(changing, 1, {}, confirmed=False)
@@ -231,7 +231,7 @@ def test_what_a_node_says_counts_nowhere_until_it_has_made_sure_of_the_ring():
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_whatever_happens_a_copy_counts_only_for_the_table_that_it_was_made_for(seed):
+def test_a_copy_counts_only_for_the_table_that_it_was_made_for(seed):
     """Rings follow each other; the node adopts some of them, and pulls some of the copies."""
     rng = random.Random(seed)
     ring = view_of(rng.randint(1, 5))

@@ -159,7 +159,7 @@ def test_a_new_owner_takes_no_write_before_it_has_heard_an_older_one(without, br
 
 
 @pytest.mark.parametrize(("without", "broken"), [("", False), ("pulls of this epoch", True)])
-def test_what_was_pulled_for_a_cancelled_change_does_not_count_for_the_next(without, broken):
+def test_a_pull_for_a_cancelled_change_does_not_count_for_the_next(without, broken):
     written = Written(without)
     world = written.world
     world.now = 100
@@ -180,7 +180,7 @@ def test_what_was_pulled_for_a_cancelled_change_does_not_count_for_the_next(with
 
 
 @pytest.mark.parametrize(("without", "broken"), [("", False), ("pulls carry boots", True)])
-def test_who_pulls_hears_of_restarts_before_its_own(without, broken):
+def test_a_recovering_owner_learns_of_earlier_restarts_from_its_sources(without, broken):
     """With five owners it need not ask the restarted one, whose old ack would otherwise count."""
     written = Written(without, "abcde")
     world, ring = written.world, written.world.last

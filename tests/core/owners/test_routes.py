@@ -52,7 +52,7 @@ def test_peers_come_and_go_and_routes_follow_at_once():
     assert not made.is_reachable("n2")
 
 
-def test_who_owns_nothing_of_a_group_is_no_part_of_its_route():
+def test_a_route_contains_only_the_owners_of_its_group():
     made = routes(5)
     for node in ("n2", "n3", "n4", "n5", "stranger"):
         made.peer_up(node, 1)

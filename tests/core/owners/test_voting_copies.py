@@ -51,7 +51,7 @@ def test_the_sources_and_a_write_quorum_without_this_node_always_overlap(owners)
         (0, [], True),
     ],
 )
-def test_what_was_heard_is_enough_or_not(others, heard, enough):
+def test_is_enough_decides_whether_the_sources_heard_suffice(others, heard, enough):
     assert is_enough(others, heard) is enough
 
 
@@ -98,7 +98,7 @@ def test_a_source_that_has_restarted_counts_no_more():
     assert made.try_complete(7, heard, current) is None, "it is warm already"
 
 
-def test_who_owns_nothing_of_a_partition_is_no_source_of_it():
+def test_a_non_owner_is_no_source_for_a_partition():
     made = voting(5)
     partition = next(bits_of(made.recovering_bits))
     others = set(view_of(5).table.rows[partition])

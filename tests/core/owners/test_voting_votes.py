@@ -77,7 +77,7 @@ def test_an_owner_whose_ack_is_overtaken_by_the_news_that_it_is_warm_is_asked_ag
     assert cluster.reply(write).failures == []
 
 
-def test_what_is_known_to_recover_makes_a_write_unavailable_at_once_and_says_so():
+def test_a_write_is_unavailable_at_once_if_a_majority_is_recovering():
     cluster = Cluster()
     tell(cluster, "n1", "n2", ALL)
     tell(cluster, "n1", "n3", ALL)

@@ -73,7 +73,7 @@ def test_one_owner_ends_what_nobody_has_kept(is_held):
     assert all(node.coordinator.wake_at is None for node in cluster.nodes.values())
 
 
-def test_who_has_promised_alone_ends_it_too():
+def test_a_promise_held_by_only_one_owner_is_cleared_too():
     cluster = Deserting()
     cluster.write("n1", {KEY: b"old"})
     cluster.cut = {("n4", "n1"), ("n4", "n2")}
@@ -113,7 +113,7 @@ def test_without_a_majority_it_is_tried_again_when_the_promise_is_as_old_as_befo
     assert cluster.prepares - before < 1_000
 
 
-def test_what_cannot_be_settled_keeps_nothing_else_waiting():
+def test_a_promise_that_cannot_be_settled_does_not_block_others():
     """An example is a partition whose copy cannot recover while another owner is down."""
     cluster = Deserting()
     keys = [b"k%d" % number for number in range(3 * AT_ONCE)]
@@ -167,7 +167,7 @@ def test_a_copy_that_comes_takes_the_place_of_a_promise():
 
 
 @pytest.mark.parametrize("before", ["nothing", "deleted"])
-def test_what_was_written_at_one_meanwhile_is_newer_than_what_is_written_anew(before):
+def test_a_write_at_level_one_wins_over_a_concurrent_settlement(before):
     cluster = Deserting()
     if before == "deleted":
         cluster.delete("n1", [KEY])

@@ -44,7 +44,7 @@ def acceptor(table, promises):
     return Acceptor(table, promises)
 
 
-def test_what_was_promised_is_told_and_refuses_what_is_lower(acceptor, table):
+def test_a_promise_is_reported_and_refuses_lower_ballots(acceptor, table):
     table.apply(KEY, ORDINARY)
     assert acceptor.prepare(KEY, at(5)) == (b"", ORDINARY)
     assert acceptor.prepare(KEY, at(4, 2)) == (at(5), ORDINARY)
@@ -104,7 +104,7 @@ def test_of_a_message_all_is_accepted_that_nothing_stands_against(acceptor, tabl
     assert acceptor.promises == 1
 
 
-def test_what_was_given_up_stands_against_lower_ballots(acceptor, table, promises):
+def test_a_retired_register_still_refuses_lower_ballots(acceptor, table, promises):
     acceptor.accept(KEY, made(5), b"")
     promises.retire_register(KEY)
     assert acceptor.promise_and_record(KEY) == (b"", b""), "nobody sees it"
@@ -141,7 +141,7 @@ def test_beyond_a_limit_nothing_more_is_promised(acceptor, table, promises, monk
     assert acceptor.prepare(b"k2", at(5)) == (b"", b""), "a copy came that is above a promise"
 
 
-def test_who_lost_its_memory_takes_over_what_others_promised(acceptor):
+def test_a_recovering_acceptor_takes_over_the_promises_of_others(acceptor):
     acceptor.prepare(KEY, at(5))
     partition = partition_of(KEY, 64 - 8)
     assert hash_of(KEY) >> 56 == partition
@@ -162,7 +162,7 @@ def test_of_what_is_held_already_no_promise_is_taken_over(acceptor, table):
     assert acceptor.promises == 0
 
 
-def test_who_names_no_keys_has_promised_for_all_of_a_partition(acceptor, promises):
+def test_a_recovered_promise_without_keys_covers_the_whole_partition(acceptor, promises):
     partition = partition_of(KEY, 64 - 8)
     acceptor.recover([], [(partition, at(5))])
     assert acceptor.accept(KEY, made(4), b"") == at(5)

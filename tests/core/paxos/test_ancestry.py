@@ -36,7 +36,7 @@ def test_the_latest_of_each_boot_is_an_ancestor():
     assert latest_of({ballot(NOW, 3)}, ancestry) is None, "nothing of this boot is there"
 
 
-def test_what_each_owner_proposes_to_adopt_stands_there_once():
+def test_an_adopted_stamp_is_added_to_the_ancestry_only_once():
     late, other, ancestor = stamp(NOW + 5, 3), stamp(NOW, 2), ballot(NOW + 9, 1)
     ancestry = bytes(STAMP_BYTES) + ancestor + other
     once = adopting(ancestry, [late])
@@ -56,7 +56,7 @@ def test_where_a_part_is_not_known_nobody_can_say():
     assert latest_of({ballot(NOW, 1)}, ancestry) == ballot(NOW, 1)
 
 
-def test_what_is_older_than_any_deadline_is_left_out():
+def test_an_ancestor_older_than_any_deadline_is_left_out():
     old, new = ballot(NOW, 1), ballot(NOW + (AGE_MAX_MS + 1 << COUNTER_BITS), 2)
     ancestry = chain(old, new)
     assert len(ancestry) == 2 * STAMP_BYTES

@@ -146,7 +146,7 @@ def test_a_lock_is_no_counter_though_its_number_may_look_like_one():
         (body_of_integer(INTEGER_MIN), -1, "more than 64 bits"),
     ],
 )
-def test_what_cannot_be_summed_is_left_alone(body, amount, problem):
+def test_an_impossible_increment_reports_a_problem_and_writes_nothing(body, amount, problem):
     record, result = one(Act.INCREMENT, rec.make(OLD, body), body_of_integer(amount))
     assert record is None
     assert problem in result.problem

@@ -76,7 +76,7 @@ def test_if_proposals_do_not_begin_anew_there_are_two_orders(monkeypatch):
         run_some()
 
 
-def test_what_is_chosen_and_not_at_all_owners_yet_is_not_written_again_by_the_next_ring():
+def test_a_chosen_write_waiting_for_all_is_not_repeated_in_the_next_ring():
     cluster, key = ChangingCluster(5), b"key"
     cluster.write("n1", {key: b"first"}, Level.LINEARIZABLE)
     cluster.run(0.1)

@@ -87,7 +87,7 @@ def test_a_value_may_have_an_end_and_may_be_deleted(ttl_ms):
     assert all(rec.is_tombstone(cluster.held(key)["n3"]) for key in KEYS)
 
 
-def test_what_else_is_wanted_of_a_key_waits_for_it():
+def test_later_operations_on_a_key_wait_for_the_shared_round():
     cluster = written()
     write(cluster, b"1")
     read = cluster.read("n1", KEYS[:1], Level.LINEARIZABLE)
@@ -176,7 +176,7 @@ def test_a_lost_message_is_repeated():
     assert busy(cluster) == (0, 0)
 
 
-def test_who_is_not_answered_in_time_does_not_know_what_became_of_it():
+def test_an_unanswered_round_times_out_and_frees_its_keys():
     cluster = written()
     cluster.cut = {("n1", "n2"), ("n1", "n3")}
     request = write(cluster, b"1", timeout_s=0.1)

@@ -87,7 +87,7 @@ def test_a_write_that_was_read_and_replaced_is_not_written_again(is_known):
     assert {body_of(each) for each in cluster.held(KEY).values()} == {b"\1third"}
 
 
-def test_what_nobody_waits_for_any_more_is_left_to_no_register():
+def test_a_timed_out_read_does_not_turn_another_key_into_a_register():
     cluster = RegisterCluster()
     owners = cluster.view.owners_of(KEY)
     key = next(k for k in map(b"%d".__mod__, range(10_000)) if cluster.view.owners_of(k) == owners)

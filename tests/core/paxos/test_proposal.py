@@ -94,7 +94,7 @@ def test_a_quorum_that_has_not_heard_of_the_newest_is_an_answer_too():
     assert transcript.proposal.results[0][1].record == OLD
 
 
-def test_what_is_read_where_owners_differ_is_written_anew_with_the_stamp_of_its_value():
+def test_a_read_of_differing_owners_rewrites_the_value_with_its_value_stamp():
     transcript = Talk(Act.GET)
     transcript.proposal.prepare(at(4))
     assert transcript.tell(b"", OLD) is Next.ACCEPT
@@ -114,7 +114,7 @@ def test_from_prepare_to_done():
     assert transcript.sum == 6
 
 
-def test_what_an_older_boot_said_is_void():
+def test_an_accept_from_an_older_boot_is_void():
     transcript = Talk()
     transcript.proposal.prepare(at(4))
     transcript.tell(OLD, OLD)

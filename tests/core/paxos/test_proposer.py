@@ -119,7 +119,7 @@ def test_a_read_asks_the_other_owners_when_the_first_take_long():
     assert 0.003 < max(took) < 0.06, "one of them has asked the silent one first"
 
 
-def test_what_waits_in_a_line_goes_together():
+def test_queued_operations_on_a_key_share_rounds():
     cluster = RegisterCluster()
     requests = [increment(cluster, "n1") for _ in range(600)]
     cluster.run(0.1)
@@ -220,7 +220,7 @@ def test_without_a_quorum_of_promises_nothing_is_done():
     assert read(cluster, "n1") == [None]
 
 
-def test_what_was_proposed_and_not_answered_is_unknown():
+def test_an_unanswered_proposal_times_out_but_may_take_effect():
     cluster = RegisterCluster()
     increment(cluster, "n1")
     cluster.run(0.1)
@@ -303,7 +303,7 @@ def test_a_coordinator_without_room_says_so_at_once():
     assert "nothing was done, as n1 holds" in reply.message
 
 
-def test_what_was_done_does_not_fail_for_lack_of_room_in_the_reply():
+def test_a_completed_operation_does_not_fail_for_lack_of_room_in_the_reply():
     class Small(RegisterCluster):
         settings = {"reply_bytes_max": 100}  # noqa: RUF012 - read only
 
@@ -465,7 +465,7 @@ def test_a_client_is_told_which_keys_were_taken_over_from_another_coordinator():
     assert total(cluster, "register_contended") == 3
 
 
-def test_what_nobody_has_written_of_late_is_nobodys():
+def test_a_key_not_written_recently_is_not_reported_as_contended():
     cluster = RegisterCluster()
     contended(cluster, "n1", b"a")
     cluster.run(SUCCESSOR_MAX_MS / 1_000)

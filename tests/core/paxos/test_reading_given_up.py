@@ -51,7 +51,7 @@ def test_some_owners_have_forgotten_it(forgotten):
     assert cluster.held(KEY) == dict.fromkeys(NAMES)
 
 
-def test_what_is_newer_than_that_is_read():
+def test_a_record_newer_than_the_retired_one_is_read_without_a_prepare():
     cluster = RegisterCluster()
     newer = rec.make(ballot(START_MS << COUNTER_BITS, 1), b"\x01w")
     for name in NAMES:

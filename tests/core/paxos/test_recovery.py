@@ -102,7 +102,7 @@ def written():
     return body_of(cluster.reply(read).records[0])
 
 
-def test_what_it_takes_over_stands_against_ordinary_writes_too():
+def test_a_recovered_promise_keeps_an_ordinary_write_from_being_lost():
     assert written() == b"\x01new"
     with promises_are_forgotten(["promised"]):  # only the highest is reported
         assert written() == body_of_integer(1), "a write that was answered is lost"

@@ -115,7 +115,7 @@ def test_another_owner_is_asked_when_one_is_silent_and_first_from_then_on():
     assert accepts(cluster) == ["n2"], "it is quick again"
 
 
-def test_who_refuses_costs_no_pause():
+def test_a_refusal_makes_the_coordinator_ask_the_next_owner_at_once():
     """The owner that is asked has promised a higher ballot to another coordinator."""
     cluster = written()
     cluster.cut = {("n3", "n1"), ("n2", "n3")}
@@ -130,7 +130,7 @@ def test_who_refuses_costs_no_pause():
     assert cluster.replies[-1][0] - began < SILENCE_MAX_S / 2
 
 
-def test_what_a_peer_lacks_that_cannot_be_reached_is_told():
+def test_writes_held_for_a_peer_that_goes_down_are_reported_as_missed():
     cluster = written()
     write(cluster, b"1")
     cluster.run(0.005)
@@ -141,7 +141,7 @@ def test_what_a_peer_lacks_that_cannot_be_reached_is_told():
     assert {rec.body_of(each)[1:] for each in records} == {b"1"}
 
 
-def test_what_does_not_arrive_is_told():
+def test_a_late_accept_that_does_not_arrive_is_reported_as_missed():
     cluster = written()
     cluster.cut = {("n1", "n3")}
     write(cluster, b"1")
@@ -149,7 +149,7 @@ def test_what_does_not_arrive_is_told():
     assert [(node, sorted(keys)) for node, keys, _ in cluster.missed] == [("n3", KEYS)]
 
 
-def test_who_lacks_much_is_asked_at_once_and_the_rest_is_told(monkeypatch):
+def test_an_owner_far_behind_is_asked_at_once_and_the_excess_is_reported(monkeypatch):
     monkeypatch.setattr(late_accepts, "WAITING_KEYS_MAX", 6)
     cluster = written()
     cluster.cut = {("n1", "n3")}
@@ -197,7 +197,7 @@ def test_a_read_by_who_lacks_the_latest_write_finds_it():
 
 
 @pytest.mark.parametrize("level", [Level.QUORUM, Level.LINEARIZABLE])
-def test_who_has_written_reads_in_one_round(level):
+def test_a_coordinator_reads_its_own_write_in_one_round(level):
     cluster = written()
     for _ in range(4):
         write(cluster, b"1")
@@ -232,7 +232,7 @@ def test_a_changed_ring_leaves_nothing_to_wait_for():
     assert node.wake_at is None
 
 
-def test_what_a_node_lacks_itself_is_compared_when_the_ring_changes():
+def test_keys_the_coordinator_lacks_become_doubtful_when_the_ring_changes():
     cluster = written()
     node = cluster.nodes["n1"].coordinator
     records = [cluster.held(key)["n2"] for key in KEYS]

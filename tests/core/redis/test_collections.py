@@ -52,7 +52,7 @@ def test_other_values_are_no_collections(value):
 
 
 @given(COLLECTIONS, st.data())
-def test_what_is_cut_off_is_no_collection(collection, data):
+def test_a_truncated_body_is_not_a_collection(collection, data):
     body = body_of_collection(collection)
     with pytest.raises(NoCollectionError):
         collection_of(body[: data.draw(st.integers(1, len(body) - 1))])

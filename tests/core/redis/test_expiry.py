@@ -42,7 +42,7 @@ def test_conditions():
     assert key("EXPIRE 9223372036854775807") == "-ERR invalid expire time in 'expire' command"
 
 
-def test_what_is_further_than_our_clocks_go_does_not_expire_soon():
+def test_an_expiry_beyond_the_clock_range_stays_far_in_the_future():
     key = Key()
     assert (key("SET v EX 1000000000000"), key("GET")) == ("OK", b"v")
     assert key("TTL") > 10**11

@@ -47,7 +47,7 @@ def test_set_and_its_options():
         ("GETEX EX", SYNTAX),
     ],
 )
-def test_what_is_refused_changes_nothing(line, answer):
+def test_a_refused_command_leaves_the_key_unchanged(line, answer):
     key = Key()
     key("SET 7 EX 100")
     before = key.cell
@@ -77,7 +77,7 @@ def test_a_value_keeps_the_type_that_clients_of_the_sdk_read():
     assert (new("INCR"), new.cell.body) == (1, body_of_integer(1))
 
 
-def test_what_redis_does_not_know_is_of_another_type():
+def test_a_value_of_a_non_redis_type_gives_wrongtype():
     key = Key(b"\x03\x80")  # an empty dict
     wrong = "-WRONGTYPE Operation against a key holding the wrong kind of value"
     assert {key(line) for line in ("GET", "APPEND a", "INCR", "GETDEL", "SET a GET")} == {wrong}

@@ -14,7 +14,7 @@ def test_each_command_takes_as_many_words_as_its_arguments_say():
         assert found.arity < 0 or not takes_more, name
 
 
-def test_what_may_be_left_out_is_marked():
+def test_an_optional_argument_is_flagged_as_optional():
     assert described("spop") == [
         {b"name": b"key", b"type": b"string"},
         {b"name": b"count", b"type": b"string", b"flags": ["optional"]},

@@ -60,7 +60,7 @@ def test_hedges_are_never_more_than_their_share_of_the_rounds(events):
     assert hedges <= TOKENS_MAX + SHARE * rounds
 
 
-def test_what_was_refused_can_be_paid_after_twenty_rounds():
+def test_an_exhausted_budget_allows_a_hedge_after_twenty_rounds():
     hedging = Hedging(MAX_S)
     while hedging.take():
         pass
@@ -105,7 +105,7 @@ def test_peers_that_are_about_equally_quick_take_turns():
     assert firsts == ["n1", "n2", "n3"] * 2
 
 
-def test_who_is_far_slower_is_asked_last_and_the_slowest_at_the_very_end():
+def test_much_slower_peers_are_asked_last_in_order_of_latency():
     peer_latency = timed(n1=0.2, n2=0.001, n3=0.05, n4=0.002)
     assert [list(peer_latency.order(NODES, turn)) for turn in range(2)] == [
         ["n2", "n4", "n3", "n1"],
@@ -117,7 +117,7 @@ def test_where_all_are_slow_nobody_is():
     assert not timed(n1=0.2, n2=0.15, n3=0.3).any_slow
 
 
-def test_who_hangs_is_slow_after_three_rounds_and_says_nothing():
+def test_a_hanging_peer_is_asked_last_after_three_missed_rounds():
     peer_latency = timed(n1=0.001, n2=0.001)
     for _ in range(3):
         peer_latency.missed("n1", 0.005)
@@ -171,7 +171,7 @@ def test_an_answer_that_never_comes_is_not_waited_for_for_ever():
     assert peer_latency.round_trip_s("n1") == pytest.approx(0.101)
 
 
-def test_who_was_away_is_as_good_as_any():
+def test_a_forgotten_peer_has_no_latency_and_is_not_slow():
     peer_latency = timed(n1=0.2, n2=0.001)
     peer_latency.forget("n1")
     assert not peer_latency.any_slow

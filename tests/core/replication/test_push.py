@@ -55,7 +55,7 @@ def test_without_records_the_own_copies_are_sent_as_far_as_there_are_any():
     assert cluster.held(b"a")["n2"] == record(5)
 
 
-def test_who_has_no_memory_left_is_not_asked_until_the_deadline():
+def test_a_delivery_to_a_full_peer_fails_before_the_deadline():
     cluster = Cluster(3)
     node = cluster.nodes["n2"]
     node.coordinator.context.memory_limit = MemoryLimit(node.table, 1, evicts=False)
@@ -66,7 +66,7 @@ def test_who_has_no_memory_left_is_not_asked_until_the_deadline():
     assert failures[0].message == "n2 has no memory left for it"
 
 
-def test_what_was_meant_for_an_owner_of_another_ring_is_not_sent():
+def test_a_delivery_meant_for_another_ring_is_not_sent():
     cluster = Cluster(3)
     ring = cluster.nodes["n1"].coordinator.view.digest
     deliver(cluster, "n1", "n2", KEYS, [record(1), record(2)], ring=ring + 1)
@@ -86,7 +86,7 @@ def test_nothing_to_send_is_delivered_at_once():
     assert cluster.sent == []
 
 
-def test_what_the_peer_holds_that_is_newer_stays_and_counts_as_acked():
+def test_a_newer_record_at_the_peer_stays_and_counts_as_acked():
     cluster = Cluster(3)
     cluster.nodes["n2"].table.apply(b"a", record(9, b"newer"))
     deliver(cluster, "n1", "n2", KEYS, [record(1), record(2)])
@@ -130,7 +130,7 @@ def test_a_large_delivery_travels_in_pieces_and_ends_once():
     assert all(cluster.held(key)["n2"] for key in keys)
 
 
-def test_who_missed_a_write_that_is_done_is_told():
+def test_an_owner_that_missed_a_completed_write_is_reported():
     cluster = Cluster(3)
     down(cluster, "n1", "n3")
     written = cluster.write("n1", {b"k": b"v", b"l": b"w"})

@@ -38,7 +38,7 @@ class TestWrites:
             round_.ack("n2", 10)
         assert not round_.done
 
-    def test_what_a_majority_refuses_is_to_be_written_again_once(self):
+    def test_a_key_refused_by_a_majority_is_written_again_once(self):
         round_ = writing()
         round_.ack("n1", 10, [1])
         assert round_.decide(["n2", "n3"]) == []
@@ -49,7 +49,7 @@ class TestWrites:
         assert round_.moved == {1, 2}
         assert round_.done, "all three owners have acked key 0"
 
-    def test_what_one_owner_refuses_waits_for_the_third(self):
+    def test_a_key_refused_by_one_owner_waits_for_the_third(self):
         round_ = writing()
         round_.ack("n1", 10, [1])
         round_.ack("n2", 10)
@@ -72,14 +72,14 @@ class TestWrites:
         assert alone.remove_undecided() == []
         assert not alone.done
 
-    def test_nobody_waits_for_an_owner_that_cannot_answer(self):
+    def test_a_refused_key_does_not_wait_for_an_owner_that_cannot_answer(self):
         round_ = writing()
         round_.ack("n1", 10, [1])
         round_.ack("n2", 10)
         assert round_.decide([]) == [1]
         assert round_.done
 
-    def test_what_may_be_forgotten_is_not_written_again(self):
+    def test_a_key_that_owners_may_have_forgotten_is_not_written_again(self):
         round_ = writing()
         round_.ack("n1", 10, [], [1])
         round_.ack("n2", 10, [], [1])
@@ -134,7 +134,7 @@ class TestWrites:
         round_.ack("n2", 11)
         assert round_.done
 
-    def test_what_is_done_stays_done(self):
+    def test_a_completed_round_stays_done_when_an_owner_restarts(self):
         round_ = writing()
         round_.ack("n1", 10)
         round_.ack("n2", 10)
@@ -183,7 +183,7 @@ class TestReads:
         assert outcome.write_back == {("n2",): [0, 2], ("n1",): [1]}
         assert outcome.repair == {}
 
-    def test_what_is_at_a_write_quorum_is_only_repaired(self):
+    def test_a_record_at_a_write_quorum_is_repaired_without_a_write_back(self):
         round_ = reading(need=3, copies=[value(9), value(9), value(1)])
         round_.answer("n2", 10, 3, [], [])
         round_.answer("n3", 10, 3, [0, 1, 2], [None, value(9), value(9)])

@@ -40,7 +40,7 @@ def repairs(cluster):
     return [m for _, _, m in cluster.sent if isinstance(m, ReplicaWrite)]
 
 
-def test_what_many_reads_find_behind_is_one_batch():
+def test_repairs_from_many_reads_are_sent_in_one_batch():
     cluster = behind(keys=50)
     for number in range(50):
         for _ in range(3):
@@ -68,7 +68,7 @@ def test_the_own_copy_is_not_repaired_beyond_the_memory_there_is():
     assert x.counters.read_repairs_dropped == 200 - len(table) > 100
 
 
-def test_what_waits_is_let_go_of_when_others_may_own_it():
+def test_waiting_repairs_are_dropped_when_the_ring_changes():
     cluster = behind(keys=3)
     coordinator = cluster.nodes["n1"].coordinator
     cluster.read("n1", [b"k0", b"k1", b"k2"], Level.ALL)
@@ -111,7 +111,7 @@ def test_a_lost_batch_is_sent_again_and_another_waits_for_it():
     assert cluster.held(b"k0")["n3"] == cluster.held(b"k1")["n3"] == record_at(1)
 
 
-def test_what_waits_for_a_peer_that_is_gone_is_dropped_and_counted():
+def test_repairs_for_a_peer_that_is_down_are_dropped_and_counted():
     cluster = behind(keys=2)
     cluster.read("n1", [b"k0", b"k1"], Level.ALL)
     cluster.run(0.01)

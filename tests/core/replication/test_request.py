@@ -93,7 +93,7 @@ def test_a_failed_key_is_never_answered_as_absent():
     assert [each.index for each in reply.failures] == [1]
 
 
-def test_what_would_outgrow_the_reply_is_left_out_and_said_so():
+def test_a_record_that_does_not_fit_the_reply_is_reported_as_overloaded():
     record = rec.make(STAMP, b"\x01" + b"x" * 100)
     size = len(record) + REPLY_ITEM_BYTES
     request = pending(GET, records=[record] * 3)

@@ -34,7 +34,7 @@ def test_a_quick_peer_leaves_no_trace():
 
 
 @pytest.mark.parametrize("usual_s", [0.15, 0.5, 1.0])
-def test_who_always_takes_long_is_not_asked_again_before(usual_s):
+def test_a_consistently_slow_peer_rarely_gets_a_resend(usual_s):
     known, rng, late = times(), random.Random(1), 0
     for number in range(1_000):
         took_s = rng.uniform(0.8, 1.2) * usual_s

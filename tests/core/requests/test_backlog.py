@@ -49,7 +49,7 @@ def test_a_write_waits_until_there_is_room_and_is_done():
     assert all(node.table.held_bytes <= LIMIT for node in cluster.nodes.values())
 
 
-def test_what_makes_the_node_no_larger_does_not_wait():
+def test_a_request_that_needs_no_more_memory_does_not_wait():
     cluster, _ = full_cluster()
     waits = cluster.write("n1", batch(3))
     requests = [
@@ -62,7 +62,7 @@ def test_what_makes_the_node_no_larger_does_not_wait():
     assert not is_answered(cluster, waits)
 
 
-def test_who_waited_in_vain_is_told_in_time_that_nothing_was_done():
+def test_a_write_that_gets_no_memory_is_refused_before_its_deadline():
     cluster, _ = full_cluster()
     request = cluster.write("n1", batch(3), timeout_s=1.0)
     cluster.run(0.99)
@@ -88,7 +88,7 @@ def test_small_writes_do_not_overtake_a_large_one_for_ever():
     assert all(isinstance(cluster.reply(each), WriteReply) for each in (large, *later))
 
 
-def test_who_writes_much_keeps_no_other_client_waiting():
+def test_a_client_with_many_waiting_writes_does_not_delay_another():
     cluster, evictors = full_cluster()
     greedy = [cluster.write("n1", {b"many %d" % number: bytes(900)}) for number in range(20)]
     node = cluster.nodes["n1"]

@@ -127,7 +127,7 @@ def test_a_delivery_to_one_node_ends_with_the_ring_that_it_was_begun_by():
     assert "the ring has changed" in failure.message
 
 
-def test_what_a_removed_node_may_have_held_alone_is_not_said_to_have_been_deleted():
+def test_removing_a_node_advances_whole_since_to_the_time_of_removal():
     """`whole_since_ms` is the time from which on a missing key proves that it was not written."""
     cluster = ChangingCluster(4)
     read = cluster.read("n1", [b"k"], Level.ALL)

@@ -30,7 +30,7 @@ def value_of(reply):
 
 @pytest.mark.parametrize("level", list(Level))
 @pytest.mark.parametrize("nodes", [1, 2, 3, 5])
-def test_what_is_written_is_read_at_every_level_through_every_node(nodes, level):
+def test_a_write_is_readable_at_every_level_through_every_node(nodes, level):
     cluster = Cluster(nodes)
     for number, writer in enumerate(cluster.nodes):
         key = b"key-%d" % number
@@ -282,7 +282,7 @@ def test_an_ack_of_a_boot_that_is_gone_does_not_count():
     assert node.coordinator.counters.answers_void >= 1
 
 
-def test_what_all_owners_lack_is_answered_with_the_start_of_the_youngest():
+def test_a_key_that_all_owners_lack_reports_the_start_of_the_youngest():
     """This holds for any node as the youngest, and also through a node that is no owner."""
     cluster = Cluster(4)
     for name in list(cluster.nodes):

@@ -74,7 +74,7 @@ BAD = {
 
 
 @pytest.mark.parametrize("what", BAD)
-def test_what_a_client_may_not_write_is_refused(what):
+def test_an_invalid_direct_write_is_refused_and_counted(what):
     make, code = BAD[what]
     cluster = Cluster(3)
     answer = write(cluster, make(cluster))
@@ -114,7 +114,7 @@ def test_where_clients_have_to_wait_for_room_it_is_refused():
     assert write(cluster, rec.make(at(cluster, 1), BODY), key=b"0").refused == 0
 
 
-def test_what_others_have_missed_is_kept_for_them():
+def test_a_write_that_a_client_reports_as_missed_is_kept_for_the_owner():
     cluster = Cluster(3)
     record = rec.make(at(cluster), BODY)
     write(cluster, record)
@@ -194,7 +194,7 @@ def test_a_batch_goes_on_as_one_though_owners_hold_something_newer_of_a_key():
 
 
 @pytest.mark.parametrize("tried", [bytes(15), bytes(80), b"\xff" * 16])
-def test_what_was_tried_has_its_form(tried):
+def test_a_request_with_an_invalid_tried_stamp_is_refused(tried):
     cluster = Cluster(3)
     request = Delete(9, 2, cluster.now + 2, [KEY], tried=tried)
     answer = go_on(cluster, request=request)

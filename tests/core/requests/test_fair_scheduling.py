@@ -75,7 +75,7 @@ def test_those_who_take_as_much_as_each_other_yield_to_none(count_):
 
 
 @pytest.mark.parametrize("count_", [1, 4, 16, 40])
-def test_who_wants_little_waits_for_one_step_of_others_and_these_have_all_that_is_left(count_):
+def test_a_light_client_waits_one_step_and_heavy_ones_share_the_rest(count_):
     floods = [Client(STEP_S) for _ in range(count_)]
     few = Client(LITTLE_S, period_s=0.02)
     assert play([*floods, few], 5) == pytest.approx(1.0, abs=0.01)
@@ -99,7 +99,7 @@ def test_one_that_asks_now_and_then_takes_nothing_from_a_flood():
         assert not flood.share.is_low_priority
 
 
-def test_who_has_yielded_does_so_no_more_once_the_others_have_gone():
+def test_a_client_regains_its_priority_once_the_others_have_gone():
     turns, flood, few = FairScheduler(), Client(STEP_S), Client(LITTLE_S, period_s=0.005)
     play([flood, few], 2, turns)
     assert flood.share.is_low_priority
@@ -136,7 +136,7 @@ def test_owners_have_equal_parts_however_many_connections_and_how_long_turns(see
     assert max(had_s) < 1.1 * min(had_s) + 0.1
 
 
-def test_who_was_away_has_saved_up_nothing():
+def test_an_idle_client_saves_up_no_turns():
     line, owner, away, here = (
         FairQueue(),
         Owner(),
@@ -155,7 +155,7 @@ def test_who_was_away_has_saved_up_nothing():
     assert turns.count(here) == turns.count(away) == 5
 
 
-def test_who_has_had_little_goes_before_those_who_wait_already():
+def test_a_light_client_goes_before_heavy_ones_that_already_wait():
     line, owner, few = FairQueue(), Owner(), ClientLoad(last_s=LITTLE_S)
     floods = [ClientLoad(last_s=STEP_S) for _ in range(10)]
     for _ in range(3):
@@ -171,7 +171,7 @@ def test_who_has_had_little_goes_before_those_who_wait_already():
 
 
 @pytest.mark.parametrize(("part", "yields"), [(1.5, True), (0.8, False)])
-def test_who_yields_does_so_until_it_takes_less_than_others(part, yields):
+def test_a_client_keeps_low_priority_until_it_takes_less_than_others(part, yields):
     turns, few, much = FairScheduler(), ClientLoad(), ClientLoad()
     for window in range(20):
         now = 10.0 + window * 0.1001

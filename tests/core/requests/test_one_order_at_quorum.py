@@ -157,7 +157,7 @@ def read_where_the_coordinator_reaches_nobody():
     return history
 
 
-def test_nobody_reads_a_write_at_an_owner_that_it_left_out():
+def test_a_read_at_an_owner_that_a_write_left_out_keeps_one_order():
     assert read_where_the_coordinator_reaches_nobody().verdict() is SearchVerdict.FOUND
 
 

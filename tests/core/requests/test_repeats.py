@@ -27,7 +27,7 @@ def test_a_late_copy_of_a_settled_write_does_not_undo_what_came_after_it():
     assert cluster.nodes["n1"].coordinator.counters.requests_repeated == 1
 
 
-def test_what_cannot_be_remembered_is_refused_and_not_begun(monkeypatch):
+def test_a_write_beyond_the_reply_cache_limit_is_refused_and_not_begun(monkeypatch):
     monkeypatch.setattr(reply_cache, "UNDER_WAY_MAX", 2)
     cluster = Cluster(3)
     cluster.cut = {(a, b) for a in cluster.nodes for b in cluster.nodes}

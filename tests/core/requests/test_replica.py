@@ -51,7 +51,7 @@ def test_a_write_is_merged_and_acked_in_this_boot():
     assert world.replica.counters.replica_records_merged == 1
 
 
-def test_what_an_owner_sends_on_request_is_not_taken_beyond_the_upper_limit():
+def test_requested_records_are_refused_beyond_the_hard_memory_limit():
     world = World()
     replica, memory_limit = world.replica, MemoryLimit(world.table, 10_000, evicts=False)
     world.context.memory_limit = memory_limit
@@ -66,7 +66,7 @@ def test_what_an_owner_sends_on_request_is_not_taken_beyond_the_upper_limit():
     assert memory_limit.refusals.value == refused > 80
 
 
-def test_what_makes_a_full_node_no_larger_is_taken_from_among_what_does():
+def test_a_full_node_merges_only_the_records_that_need_no_more_memory():
     world = World()
     large = value(1, b"\x01" + bytes(500))
     world.write({b"k": large})
@@ -107,7 +107,7 @@ def test_the_clock_follows_what_is_merged():
     assert world.clock.tick(START_MS) > (START_MS + 400) << 16
 
 
-def test_what_is_stamped_too_far_ahead_is_refused_and_not_merged():
+def test_a_write_stamped_too_far_ahead_is_refused_and_not_merged():
     world = World()
     answer = world.write({b"k": value(1), b"l": value(501)})
     assert answer.refused == FailureCode.CLOCK_SKEW
@@ -141,7 +141,7 @@ def test_as_many_records_as_keys():
 
 
 @pytest.mark.parametrize("deadline", [NOW, NOW - 1])
-def test_what_is_over_is_neither_done_nor_answered(deadline):
+def test_an_expired_request_is_neither_executed_nor_answered(deadline):
     world = World()
     assert world.write({b"k": value(1)}, deadline=deadline) is None
     assert world.read([b"k"], deadline=deadline) is None
@@ -159,7 +159,7 @@ def test_without_a_ring_everything_is_refused():
     assert len(world.table) == 0
 
 
-def test_who_names_another_ring_is_refused_whatever_it_asks_for():
+def test_reads_and_writes_for_another_ring_are_refused():
     world = World()
     assert world.write({b"k": value(1)}, same_ring=False).refused == FailureCode.NOT_OWNER
     assert world.read([b"k"], same_ring=False).refused == FailureCode.NOT_OWNER

@@ -79,7 +79,7 @@ def test_beyond_the_limit_the_oldest_outcomes_are_forgotten_and_counted():
     assert sessions.forgotten == FORGOTTEN_AT_ONCE
 
 
-def test_what_is_under_way_is_never_forgotten():
+def test_a_request_under_way_is_never_forgotten():
     """Otherwise a retry would execute it a second time."""
     sessions = ReplyCache()
     session = sessions.get(7)
@@ -91,7 +91,7 @@ def test_what_is_under_way_is_never_forgotten():
     assert session.under_way == 10
 
 
-def test_who_has_too_much_under_way_is_refused_until_something_ends():
+def test_a_session_with_too_many_requests_is_refused_until_one_ends():
     sessions = ReplyCache()
     session = sessions.get(7)
     for request_id in range(UNDER_WAY_MAX):

@@ -31,13 +31,13 @@ def play(cluster):
 
 
 @pytest.mark.parametrize("slow", [("n1", "n2", "n3"), ("n3",)])
-def test_who_takes_long_to_answer_is_hardly_ever_asked_twice(slow):
+def test_slow_replicas_cause_few_resends(slow):
     quick, busy = Cluster(3), Cluster(3)
     busy.lag_s = dict.fromkeys(slow, 0.5)
     assert play(busy) < 1.35 * play(quick)
 
 
-def test_what_is_lost_is_still_repeated_soon():
+def test_a_lost_message_is_still_resent_soon():
     cluster = Cluster(3, seed=3)
     cluster.drop = 0.1
     took_s = []

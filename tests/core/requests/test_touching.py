@@ -66,7 +66,7 @@ def test_expire_sets_shortens_prolongs_and_removes(level, before_ms, ttl_ms):
     assert value_at(cluster, "n3", b"k") == (None if ttl_ms == 1_000 else b"v")
 
 
-def test_what_has_ended_meanwhile_was_there():
+def test_an_expire_reports_the_key_as_found_even_if_it_expires_meanwhile():
     cluster = Cluster(3)
     cluster.write("n1", {b"k": b"v"})
     cluster.run(0.5)
@@ -89,7 +89,7 @@ def test_a_ttl_out_of_bounds_is_refused(ttl_ms):
 
 
 @pytest.mark.parametrize("op", ["touch", "expire"])
-def test_what_would_change_nothing_writes_nothing(op):
+def test_a_touch_or_expire_that_changes_nothing_writes_nothing(op):
     cluster = Cluster(3)
     stamp = cluster.write("n1", {b"k": b"v"})
     cluster.run(0.5)

@@ -34,7 +34,7 @@ def test_it_is_finished_once_everybody_has_all():
     assert made.next_ring(0.0) == finish(JOINING)
 
 
-def test_what_was_said_in_an_earlier_life_or_of_another_epoch_is_nothing():
+def test_progress_from_an_earlier_boot_or_another_epoch_is_ignored():
     made = driving()
     all_synced(made, *"abcd")
     made.down("d", 1.0)
@@ -50,7 +50,7 @@ def test_what_was_said_in_an_earlier_life_or_of_another_epoch_is_nothing():
     assert set(made.unsynced().values()) == {NOT_REPORTED}
 
 
-def test_whoever_was_to_join_and_stays_away_is_done_without():
+def test_a_change_is_cancelled_when_a_joining_node_stays_away():
     made = driving()
     made.down("b", 0.0)
     made.down("d", 1.0)
@@ -77,7 +77,7 @@ def test_it_waits_for_members_that_are_away_as_long_as_anybody_lacks_copies():
     assert made.waits_for() == ("c",)
 
 
-def test_nobody_waits_for_who_is_taken_for_dead_or_when_nothing_changes():
+def test_the_driver_waits_for_no_removed_node_and_only_during_a_change():
     removing = begin(RING, map(member, "ab"), removed=["c"])
     made = driving(ring=removing)
     made.down("c", 1.0)
@@ -120,7 +120,7 @@ def test_those_are_asked_for_their_ring_who_have_not_told_that_it_is_ours():
     assert made.lacking("bcd") == ["b", "c", "d"]
 
 
-def test_who_has_left_may_end_when_a_majority_of_the_members_knows_it():
+def test_a_node_that_left_may_stop_once_a_majority_of_members_knows_it():
     made = RingPropagation("d")
     assert made.may_end, "there is no ring yet"
     made.enter(JOINING)

@@ -80,7 +80,7 @@ changes = st.builds(
 
 @settings(max_examples=40, deadline=None)
 @given(changes, st.integers(1, 4))
-def test_what_is_planned_is_what_the_tables_say(change, copies):
+def test_a_plan_matches_the_placement_tables_before_and_after(change, copies):
     join, leave, remove, weights = change
     weights = {each: weight for each, weight in weights.items() if each not in leave | remove}
     ring, reports = ring_of("abcde", copies), known(silent=remove)
@@ -173,7 +173,7 @@ def test_a_node_is_weighed_as_it_runs_or_as_is_said():
         ({"weights": {"a": None}}, known(silent="a"), NotNowError, "a cannot be .* its weight"),
     ],
 )
-def test_what_cannot_be_done_is_refused_in_one_line(wish, reports, error, told):
+def test_an_impossible_change_is_refused_in_one_line(wish, reports, error, told):
     with pytest.raises(ChangeRefusedError, match=told) as refusal:
         planned(ring_of(), ChangeRequest(**wish), reports)
     assert type(refusal.value) is error
@@ -211,7 +211,7 @@ def test_a_loss_is_named_and_has_to_be_accepted():
     assert (alone.loss, alone.lost_partitions) == (False, 0)
 
 
-def test_who_has_no_room_is_named():
+def test_a_plan_that_overfills_a_node_is_refused_by_name_unless_forced():
     reports = known("abcd", memory_bytes=60 * MIB, memory_max_bytes=70 * MIB)
     with pytest.raises(ChangeRefusedError, match=r"a would need .* --memory-max .*--force"):
         planned(ring_of("abcd"), ChangeRequest(leave="d"), reports)

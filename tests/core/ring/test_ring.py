@@ -349,7 +349,7 @@ def test_a_senseless_expectation_is_refused(expect):
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_whatever_the_order_of_messages_all_end_with_the_same_ring(seed):
+def test_all_nodes_reach_the_same_ring_in_any_order_of_messages(seed):
     """Nodes exchange introductions and views at random, as their outputs ask for."""
     rng = random.Random(seed)
     members = [RingMember(f"n{n}", f"h{n}:1") for n in range(5)]

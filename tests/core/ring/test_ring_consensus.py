@@ -41,7 +41,7 @@ def test_a_majority_decides():
     assert (a.confirmed, a.question, a.questions()) == (True, None, [])
 
 
-def test_what_may_have_been_decided_is_proposed_by_the_next_one():
+def test_the_next_proposer_adopts_a_ring_that_may_have_been_decided():
     a, b, c = map(node, "abc")
     a.propose(LARGER)
     ask(a, b)
@@ -57,7 +57,7 @@ def test_what_may_have_been_decided_is_proposed_by_the_next_one():
     assert c.decided.digest == LARGER.digest
 
 
-def test_who_starts_reads_what_the_others_have_voted():
+def test_a_restarted_node_reads_the_votes_of_the_others_before_it_votes():
     a, b, c = map(node, "abc")
     a.propose(LARGER)
     ask(a, b)
@@ -87,7 +87,7 @@ def test_if_too_many_have_forgotten_their_votes_everybody_else_is_asked():
     assert c.confirmed
 
 
-def test_who_has_founded_anew_what_there_was_reads_too():
+def test_a_founder_that_learns_of_its_restart_is_unconfirmed_in_the_next_ring():
     a = RingConsensus("a", 7)
     a.enter(founded("a"), founded=True)
     a.end_startup_wait()
@@ -142,14 +142,14 @@ def promise_twice():
     return a.decided, d.decided
 
 
-def test_who_starts_keeps_what_it_had_promised():
+def test_a_restarted_node_keeps_its_earlier_promise():
     smaller, larger = promise_twice()
     assert (smaller, larger.digest) == (None, LARGER.digest)
     with left_out.promises_are_read_too():
         assert None not in promise_twice()
 
 
-def test_what_makes_no_sense_is_refused():
+def test_an_invalid_ballot_or_ring_is_refused_and_leaves_the_vote_unchanged():
     a = node("a")
     ballot = ballot_above(b"", 5)
     for question in (
@@ -177,7 +177,7 @@ def test_votes_on_another_ring_are_none_on_this_one():
     assert "b" not in a.reported_votes
 
 
-def test_what_an_earlier_life_was_answered_is_no_answer():
+def test_a_reply_to_an_earlier_boot_is_ignored():
     """The node that answered may have voted since, without knowing of the restart."""
     a, b = map(node, "ab")
     a.propose(LARGER)

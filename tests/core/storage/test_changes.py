@@ -38,7 +38,7 @@ def bits(partitions):
     return sum(1 << each for each in set(partitions)).to_bytes(PARTITIONS // 8, "little")
 
 
-def test_who_follows_a_partition_is_told_of_its_keys_and_of_no_others():
+def test_a_follower_gets_invalidations_only_for_its_partitions():
     changes = KeyChanges(PARTITIONS)
     mine = {partition_of(KEYS[0], SHIFT), partition_of(KEYS[1], SHIFT)}
     changes.follow("a", bits(mine))
@@ -55,7 +55,7 @@ def test_who_follows_a_partition_is_told_of_its_keys_and_of_no_others():
     assert told(changes)["a"] == (2, {hash_of(KEYS[0]): stamp(6)})
 
 
-def test_who_left_is_told_nothing_and_nothing_is_noted_for_nobody():
+def test_no_invalidations_are_sent_or_queued_after_all_followers_leave():
     changes = KeyChanges(PARTITIONS)
     changes.follow("a", ALL)
     changes.follow("b", ALL)
@@ -85,7 +85,7 @@ def test_more_than_there_is_room_for_shows_as_a_gap():
     assert told(changes)["a"][0] == 3
 
 
-def test_who_leaves_while_others_are_told_is_told_nothing():
+def test_a_follower_that_leaves_during_a_round_of_invalidations_gets_none():
     changes = KeyChanges(PARTITIONS)
     for who in "abc":
         changes.follow(who, ALL)

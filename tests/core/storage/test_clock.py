@@ -51,7 +51,7 @@ def test_clocks_that_were_set_back_go_on_together_from_what_they_had_reached():
     assert clock.observe(5_000_501 << 16, 5_000_000) is not None, "the wall clock has caught up"
 
 
-def test_what_most_members_have_reached_is_believed():
+def test_the_clock_accepts_a_far_future_time_that_most_members_have_reached():
     clock, far = HybridClock(offset_max_ms=500), 5_000_000 << 16
     for member, hlc in (("n2", far + 2), ("n2", far + 3), ("n3", 900 << 16), ("n4", far)):
         assert clock.last < far, "one node alone may be wrong"

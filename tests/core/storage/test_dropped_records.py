@@ -66,7 +66,7 @@ def test_a_table_that_dropped_partitions_is_as_if_it_never_had_them(seed):
     assert told(table) == told(other), "and what is older comes in anew"
 
 
-def test_who_went_through_a_partition_that_was_dropped_begins_anew():
+def test_dropping_a_partition_changes_only_its_own_removal_count():
     table = RecordTable(PARTITIONS)
     before = list(table.removals)
     table.drop(3)
@@ -74,7 +74,7 @@ def test_who_went_through_a_partition_that_was_dropped_begins_anew():
     assert table.removals[4] == before[4]
 
 
-def test_what_was_evicted_of_a_dropped_partition_is_forgotten():
+def test_dropping_a_partition_clears_its_eviction_watermarks():
     table = EvictingTable(Popularity(1024), PARTITIONS, slots=4)
     table.watermarks.raise_for(b"key", tombstone(stamp(50, 1)))
     table.drop(hash_of(b"key") >> SHIFT)

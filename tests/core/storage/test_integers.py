@@ -31,7 +31,7 @@ def test_at_the_edges_of_each_form(value):
 
 
 @pytest.mark.parametrize("value", [1.5, None, True, "1", [1], {"n": 1}])
-def test_what_is_no_integer(value):
+def test_a_body_of_another_type_is_not_read_as_an_integer(value):
     assert integer_of_body(b"\x03" + msgpack.packb(value)) is None
 
 
@@ -64,5 +64,5 @@ def test_texts_that_are_no_counter(text):
         assert count_of_body(encoding + text.encode()) is None
 
 
-def test_what_a_serializer_made_is_no_counter():
+def test_a_body_from_a_custom_serializer_is_not_a_counter():
     assert count_of_body(b"\x047") is None

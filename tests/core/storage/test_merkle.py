@@ -228,7 +228,7 @@ def test_few_changes_are_no_news_until_they_add_up():
 
 
 @pytest.mark.parametrize("record", [r.tombstone(stamp(1, 1)), r.make(stamp(1, 1), b"\x01v", 9)])
-def test_what_is_or_will_be_over_is_news_at_once(record):
+def test_a_tombstone_or_expiring_record_sets_has_news_at_once(record):
     table = RecordTable()
     table.apply(b"key", record)
     assert table.digests.has_news
@@ -256,7 +256,7 @@ def test_partitions_with_few_records_are_built_in_slices_too():
     assert 0 < before - table.digests.stale < 1_250 / REBUILD_RECORDS + 1
 
 
-def test_what_is_asked_for_in_a_burst_is_built_in_slices_and_then_exact():
+def test_digests_requested_in_a_burst_are_built_in_slices_and_then_exact():
     table = RecordTable()
     digests = table.digests
     write(table, 2, 1_000)

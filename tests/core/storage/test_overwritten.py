@@ -54,12 +54,12 @@ def test_a_read_that_can_begin_again_is_refused_and_the_write_is_not():
     assert not refuses(table, value(2), Origin.WRITE_BACK)
 
 
-def test_what_no_client_waits_for_is_answered_as_it_is():
+def test_a_repair_write_of_an_overwritten_record_is_refused():
     table = table_with(value(1), value(3))
     assert refuses(table, value(1), Origin.REPAIR)
 
 
-def test_what_a_register_replaced_is_left_to_the_register():
+def test_a_write_that_a_register_replaced_is_refused():
     table = table_with(value(1), rec.make(ballot(NOW_MS << COUNTER_BITS, 1), b"\x01v"))
     assert refuses(table, value(1))
 

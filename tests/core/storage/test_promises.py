@@ -30,7 +30,7 @@ def test_a_key_with_a_promise_takes_no_ordinary_write(promises, table):
     assert (table.get(OTHER), table.get(KEY)) == (ordinary(7), None)
 
 
-def test_what_comes_again_is_refused_too(promises, table):
+def test_a_repeated_write_is_refused_under_an_open_promise(promises, table):
     table.apply(KEY, ordinary(3))
     promises.open[KEY] = ballot(5, 2)
     assert promises.apply([KEY], [ordinary(3)], Origin.CLIENT) == [(0, ballot(5, 2))], (
@@ -64,7 +64,7 @@ def test_a_lower_stamp_loses_against_what_is_held_beside_keys_with_promises(prom
     assert lost == [(0, ballot(5, 2)), (1, stamp(9, 1))]
 
 
-def test_what_owners_pass_on_is_merged_all_the_same(promises, table):
+def test_hints_repairs_and_transfers_are_merged_despite_a_promise(promises, table):
     promises.open[KEY] = ballot(5, 2)
     for at, origin in enumerate((Origin.HINT, Origin.REPAIR, Origin.TRANSFER), 7):
         assert promises.apply([KEY], [ordinary(at)], origin) == []

@@ -23,7 +23,7 @@ def proven(but=frozenset()):
 
 
 @pytest.mark.parametrize("make", [stamp, ballot])
-def test_what_was_over_is_taken_for_held_and_all_else_is_merged(make):
+def test_records_below_the_purge_cutoff_are_dropped_and_others_are_merged(make):
     value = b"\x01v"
     over = [r.tombstone(make(100, 1)), r.make(make(NOW_MS << 16, 1), value, NOW_MS)]
     over.append(r.expiry_marker(over[-1]))

@@ -82,7 +82,7 @@ def test_the_order_at_one_stamp():
 
 
 @given(stamps, bodies, expiries)
-def test_what_goes_in_comes_out(stamp, body, expiry_ms):
+def test_a_record_returns_the_stamp_body_and_expiry_it_was_made_with(stamp, body, expiry_ms):
     record = r.make(stamp, body, expiry_ms)
     assert r.stamp_of(record) == stamp
     assert r.body_of(record) == body
@@ -231,7 +231,7 @@ def test_any_bytes_are_refused_or_a_record_whose_fields_can_be_read(data):
     assert r.is_visible(record, 0) == (r.flags_of(record) & r.ENCODING_MASK != 0)
 
 
-def test_what_is_written_anew_is_as_old_as_it_was():
+def test_a_record_rewritten_under_a_higher_ballot_keeps_its_age():
     """The record is a value, with or without an expiry, a tombstone, or that of an absent key."""
     written, ended_ms, higher = 5000, 7000, ballot(9000 << 16, 2)
     at, body = stamp(written << 16, 1), b"\x01v"

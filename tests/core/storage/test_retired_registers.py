@@ -21,7 +21,7 @@ def given_up():
     return table
 
 
-def test_nobody_sees_it_and_its_memory_counts():
+def test_a_retired_register_is_invisible_but_counts_as_held_memory():
     table = given_up()
     assert table.get(KEY) is None
     assert table.digests.root(PARTITION) == 0
@@ -41,7 +41,7 @@ def test_newer_records_of_the_register_and_ordinary_ones_take_its_place():
     assert table.get(KEY) == newer
 
 
-def test_what_is_forgotten_stands_against_nothing():
+def test_a_forgotten_register_frees_its_memory_and_blocks_no_write():
     table = given_up()
     table.retired_registers.forget(KEY)
     assert (table.retired_registers.count, table.held_bytes, table.retired_registers.of(KEY)) == (

@@ -14,7 +14,7 @@ def test_a_subject_is_said_ever_more_seldom_with_how_often_it_came():
     assert lines.suffix("a", 500.0) == "", "it came once only"
 
 
-def test_what_goes_on_for_a_day_is_said_about_once_an_hour():
+def test_a_line_repeated_for_a_day_is_logged_about_once_an_hour():
     lines = LogThrottle()
     said = [now for now in range(0, 86_400, 10) if lines.suffix("a", float(now)) is not None]
     assert len(said) < 32

@@ -27,7 +27,7 @@ def test_the_context_of_a_sampled_trace():
         "x" * 1000,
     ],
 )
-def test_what_is_not_sampled_or_malformed_is_no_context(header):
+def test_an_unsampled_or_malformed_trace_header_gives_no_context(header):
     assert context_of(header) == b""
 
 

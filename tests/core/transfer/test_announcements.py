@@ -27,7 +27,7 @@ def test_a_peer_is_told_at_once_and_no_more_once_it_has_confirmed():
     assert made.due(100.0) == []
 
 
-def test_what_is_not_confirmed_is_told_again_with_growing_pauses():
+def test_an_unconfirmed_announcement_is_repeated_with_growing_pauses():
     made = news()
     pauses, now = [], 1.0
     made.due(now)

@@ -33,7 +33,7 @@ def test_while_clients_ask_copies_take_a_small_share_of_the_time_whatever_a_page
     assert busy_s / 60.0 == pytest.approx(1 / REST_FACTOR, rel=0.02)
 
 
-def test_who_owns_a_share_already_takes_less_since_it_gives_and_serves_as_well():
+def test_an_existing_owner_pulls_more_slowly_than_a_joining_node():
     joiner, owner = MovePace(), MovePace()
     owner.is_owner = True
     pages = [len(play(each, 60.0, lambda _: 0.002)) for each in (joiner, owner)]

@@ -138,7 +138,7 @@ def test_an_empty_cluster_is_pulled_in_a_few_questions():
     assert world.pulls.wake_at is None
 
 
-def test_what_only_one_of_the_sources_holds_is_pulled():
+def test_keys_that_only_one_source_holds_are_pulled():
     world = World()
     world.sources["n2"].put(*texts(300, "a"))
     world.sources["n3"].put(*texts(300, "b"))
@@ -148,7 +148,7 @@ def test_what_only_one_of_the_sources_holds_is_pulled():
     assert world.pulls.counters.keys == 600
 
 
-def test_what_both_sources_hold_comes_once():
+def test_keys_that_both_sources_hold_are_pulled_about_once():
     world = World()
     for source in world.sources.values():
         source.put(*texts(5000))
@@ -161,7 +161,7 @@ def test_what_both_sources_hold_comes_once():
 
 
 @pytest.mark.parametrize("slow", ["n2", "n3", "n4"])
-def test_what_all_sources_hold_comes_once_though_one_of_them_is_slow(slow):
+def test_keys_that_all_sources_hold_are_pulled_about_once_despite_a_slow_one(slow):
     world = World(4, copies=4)
     for source in world.sources.values():
         source.put(*texts(20_000))
@@ -179,7 +179,7 @@ def test_what_all_sources_hold_comes_once_though_one_of_them_is_slow(slow):
     assert world.pulls.counters.keys < 1.1 * 20_000
 
 
-def test_what_is_done_meanwhile_by_any_two_owners_is_there_in_the_end():
+def test_writes_acknowledged_by_two_owners_during_a_pull_all_arrive():
     world = World(page_bytes=2000)
     for source in world.sources.values():
         source.put(*texts(2000))
@@ -332,7 +332,7 @@ def test_a_cluster_of_one_is_ready_at_once():
 
 @settings(max_examples=25, deadline=None)
 @given(seed=st.integers(0, 2**32), nodes=st.integers(2, 6))
-def test_whatever_is_lost_and_whoever_restarts_all_that_sources_hold_arrives(seed, nodes):
+def test_a_pull_gets_all_records_despite_lost_messages_and_restarts(seed, nodes):
     rng = random.Random(seed)
     world = World(nodes, page_bytes=rng.choice((64, 1000, 256 * 1024)))
     held = texts(150)
@@ -375,7 +375,7 @@ def test_a_page_says_who_is_warming_and_which_boots_are_known():
     assert reply.boots == [("n9", 9)]
 
 
-def test_what_arrives_during_the_pull_stands_behind_and_what_is_gone_begins_anew():
+def test_a_page_lists_new_keys_last_and_restarts_if_its_cursor_is_gone():
     source = Source("n2", view_of(3))
     partition = source.view.partition_of(b"k0")
     same = [key for key in texts(20_000) if source.view.partition_of(key) == partition]
@@ -442,7 +442,7 @@ def test_a_pull_is_whole_though_a_key_was_forgotten_and_came_again_between_two_p
         ([0] * 1025, {}, FailureCode.INVALID),
     ],
 )
-def test_who_asks_for_too_much_or_in_another_ring_is_refused(partitions, options, code):
+def test_a_transfer_read_for_too_much_or_in_another_ring_is_refused(partitions, options, code):
     assert ask(Source("n2", view_of(3)), partitions, **options).refused == code
 
 
@@ -495,7 +495,7 @@ def test_where_little_differs_a_sixteenth_of_the_partition_is_sent(page_bytes):
     assert len(source.answer(senseless).keys) == len(texts_there) + 1
 
 
-def test_what_has_begun_goes_on_whatever_its_digest():
+def test_a_partly_read_partition_continues_even_if_its_digest_matches():
     source = Source("n2", view_of(3))
     source.put(*texts(3000))
     root = root_of(source.table, 0)
@@ -578,7 +578,7 @@ def test_every_partition_comes_with_its_watermarks_once_in_pages_of_any_size(pag
 
 
 @pytest.mark.parametrize("page_bytes", [1, 300, 1 << 20])
-def test_what_is_promised_comes_with_the_page_that_begins_its_partition(page_bytes):
+def test_promises_come_with_the_first_page_of_their_partition(page_bytes):
     """Not with a later one: a promise may be fulfilled before the transfer of the partition
     ends.
     """
@@ -603,7 +603,7 @@ def test_what_is_promised_comes_with_the_page_that_begins_its_partition(page_byt
     assert floors == {*highest.items(), (7, ballot(1000, 1))}, "for owners that know no others"
 
 
-def test_what_is_given_up_comes_with_the_page_that_completes_its_partition():
+def test_retired_registers_come_with_the_last_page_of_their_partition():
     source = Source("n2", view_of(3))
     texts = [b"%d" % number for number in range(2000)]
     source.put(*(text for text in texts if partition_of(text, 56) == 7))

@@ -137,7 +137,7 @@ def test_boots_are_believed_up_to_a_bound_and_the_others_of_the_message_all_the_
     assert world.coordinator.counters.boots_refused == (not believed)
 
 
-def test_what_the_node_has_said_itself_may_be_named_by_others():
+def test_a_peer_may_report_an_implausible_boot_that_is_already_known():
     world = World()
     world.coordinator.learn_boot("n3", TOO_LATE)
     assert world.hear(boots=[("n3", TOO_LATE)]) == [WarmBitsHeard(1)]
@@ -201,7 +201,7 @@ def test_the_boot_of_a_node_is_news_from_when_it_is_a_member():
     assert [message.boots for _, message in world.tell()] == [[("n4", REAL)]]
 
 
-def test_who_lacks_nothing_of_one_ring_has_not_said_so_of_the_next():
+def test_a_sync_report_for_one_ring_does_not_count_for_the_next():
     """A report that is due may be sent just after the next ring was adopted: with that ring's epoch
     in the frame, but computed before its copies were checked. The change would end at once.
     """
@@ -244,7 +244,7 @@ def test_the_work_for_a_page_does_not_grow_with_what_came_of_its_partition(monke
 AT = ballot(WALL_MS << COUNTER_BITS, 7)
 
 
-def test_what_another_owner_has_promised_and_given_up_is_taken_over():
+def test_pulled_promises_and_retired_registers_block_older_writes():
     world = World()
     page = TransferReply(
         1, world.boot, 1, b"", [], [], b"", [], promised=[(b"k", AT)], given_up=[(b"old", AT)]

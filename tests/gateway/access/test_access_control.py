@@ -77,7 +77,7 @@ async def test_a_client_may_do_what_its_scopes_say():
 
 
 @virtual()
-async def test_who_may_see_some_keys_only_does_not_hear_which_others_change():
+async def test_only_a_client_that_may_read_all_keys_can_follow_changes():
     async with front_door(known()) as world:
         for number, (who, hears) in enumerate(
             {"reader": True, "writer": False, "some": False}.items()
@@ -91,7 +91,7 @@ async def test_who_may_see_some_keys_only_does_not_hear_which_others_change():
 
 
 @virtual()
-async def test_who_is_not_known_is_told_so_and_nothing_else():
+async def test_an_unknown_client_or_peer_is_refused_as_unauthorized():
     async with front_door(known()) as world:
         for number, credential in enumerate((None, shown(None), shown("wrong"), shown(""))):
             with pytest.raises(Unauthorized) as caught:
@@ -123,7 +123,7 @@ async def test_without_identities_releases_that_know_none_get_in():
 
 
 @virtual()
-async def test_nobody_goes_on_with_the_session_of_another_one():
+async def test_a_session_cannot_be_resumed_by_another_identity():
     more = '[anonymous]\nscopes = ["read"]'
     async with front_door(known(more=more)) as world:
 
@@ -190,7 +190,7 @@ async def test_a_client_goes_on_with_a_token_that_may_do_less_and_nobody_else_do
 
 
 @virtual()
-async def test_who_began_a_session_has_no_part_in_it_once_it_is_another_ones():
+async def test_an_identity_cannot_resume_a_session_that_another_has_taken_over():
     stranger, itself = shown("reader"), shown("all")
     async with front_door(known()) as world:
         for host, who in (("a", stranger), ("b", itself)):
@@ -250,7 +250,7 @@ async def test_an_old_client_that_is_let_in_is_refused_in_words_that_it_knows():
 
 
 @virtual()
-async def test_who_may_read_less_than_before_hears_of_no_more_changes():
+async def test_a_client_gets_no_more_invalidations_once_its_read_access_shrinks():
     identities = known("reader")
     async with (
         front_door(identities) as world,
@@ -319,7 +319,7 @@ async def is_parted_from(caller, *answers):
 
 
 @virtual()
-async def test_who_is_taken_out_gets_the_answers_to_what_was_read_and_nothing_else_is():
+async def test_a_revoked_client_gets_pending_replies_but_no_new_request_is_read():
     identities = known("writer")
     async with (
         front_door(identities) as world,
@@ -429,7 +429,7 @@ async def test_an_order_names_the_trace_that_it_is_part_of(log):
     assert ids == [trace_id, None]
 
 
-async def test_who_is_taken_out_hears_no_more_events():
+async def test_a_revoked_client_receives_no_more_events():
     identities = known("reader")
     async with served(identities=identities) as (node, get), trio.open_nursery() as nursery:
         replies = []
@@ -448,7 +448,7 @@ async def test_who_is_taken_out_hears_no_more_events():
     assert b"after" not in replies[0].body
 
 
-async def test_who_tries_tokens_does_not_hide_behind_who_shows_none(log):
+async def test_a_wrong_token_is_logged_separately_from_a_missing_one(log):
     async with served(identities=known()) as (_, get):
         for headers in ("", "", "Authorization: Bearer wrong\r\n", "Authorization: Bearer bad\r\n"):
             assert (await get("/metrics", headers=headers)).status == 401
@@ -646,7 +646,7 @@ async def test_one_address_has_so_many_connections_as_it_may_and_others_have_the
 
 
 @virtual()
-async def test_who_has_as_much_in_flight_as_it_may_is_read_again_after_an_answer():
+async def test_a_client_at_its_request_limit_is_read_again_after_a_reply():
     more = '[anonymous]\nscopes = ["read", "write"]\nrequests_max = 2'
     async with front_door(known(more=more)) as world, client(world) as caller:
         for number in (1, 2, 3):

@@ -21,7 +21,7 @@ async def keep_for_ever(kept, party, size_bytes, log):
 
 
 @virtual()
-async def test_what_one_party_keeps_is_limited_and_others_get_room():
+async def test_the_buffers_of_one_party_are_limited_and_others_get_room():
     kept, log = KeptBytes(MB), []
     async with trio.open_nursery() as nursery:
         for _ in range(150):
@@ -48,7 +48,7 @@ async def test_slow_ones_make_room_for_others_of_their_party():
 
 
 @virtual()
-async def test_whoever_waits_goes_on_as_soon_as_there_is_room():
+async def test_a_waiting_task_continues_as_soon_as_there_is_room():
     kept, done = KeptBytes(MB), []
 
     async def work(number):

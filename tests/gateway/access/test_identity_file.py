@@ -37,7 +37,7 @@ def test_no_part_of_a_comment_in_another_encoding_is_a_secret(tmp_path):
     assert IdentityFile(str(path)).authority.rules.keys == (key_of(SECRET),)
 
 
-def test_what_is_wrong_is_said_with_its_line(tmp_path):
+def test_an_encoding_or_syntax_error_is_reported_with_its_file_and_line(tmp_path):
     path = tmp_path / "auth.toml"
     (tmp_path / "peer.secret").write_text(SECRET)
     for text, encoding, said in (

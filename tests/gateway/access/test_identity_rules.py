@@ -95,7 +95,7 @@ def test_a_whole_file():
         (PEER + '[verifier]\nclass = "a:B"\noptions = 5\n', "verifier.options: int, expected dict"),
     ],
 )
-def test_what_could_leave_something_open_is_refused(text, said):
+def test_a_rule_that_could_leave_access_open_is_refused(text, said):
     with pytest.raises(RulesError) as caught:
         parse(text)
     assert said in str(caught.value)
@@ -149,7 +149,7 @@ ANYTHING = st.recursive(
 
 
 @given(ANYTHING | st.dictionaries(st.sampled_from(FIELDS), ANYTHING))
-def test_whatever_a_verifier_says_is_refused_in_one_line_or_an_identity(said):
+def test_any_verifier_result_is_an_identity_or_a_one_line_refusal(said):
     refusal = ""
     try:
         identity, until_ms = parse_verified(said)
@@ -180,7 +180,7 @@ def test_texts_of_a_verifier_may_be_of_classes_of_their_own():
     assert type(identity.name) is str
 
 
-def test_what_no_file_can_hold_makes_no_identity_either():
+def test_a_verifier_result_that_toml_could_not_express_is_refused():
     for scopes in (("read",), {"read"}, "read", ["\ud800"]):
         with pytest.raises(RulesError, match="scopes"):
             parse_verified({"id": "a", "scopes": scopes})

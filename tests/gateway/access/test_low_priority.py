@@ -48,7 +48,7 @@ async def test_several_connections_of_one_owner_have_no_more_than_one_of_another
 
 
 @virtual()
-async def test_whatever_is_under_way_for_others_comes_first():
+async def test_other_running_tasks_go_before_a_low_priority_client():
     (low_priority, _), done = queue(), []
 
     async def under_way():
@@ -82,7 +82,7 @@ async def test_one_goes_on_though_the_node_never_rests():
 
 
 @virtual()
-async def test_who_leaves_the_line_holds_up_nobody():
+async def test_a_cancelled_waiter_does_not_block_the_queue():
     (low_priority, _), done = queue(), []
     owner = SimpleNamespace(in_line=0)
     scopes = [trio.CancelScope() for _ in range(4)]

@@ -132,7 +132,7 @@ async def test_every_topic_asks_who_it_is(who):
 
 
 @virtual()
-async def test_what_stands_in_no_table_needs_everything():
+async def test_a_topic_missing_from_the_table_needs_all_permissions():
     async with fake_node(identities=known()) as node:
         node.control._topics["new"] = node.control._topics["status"]
         authority = node.control.access_control.authority

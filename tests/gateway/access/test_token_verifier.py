@@ -38,7 +38,7 @@ class Odd:
         sys.exit("no items")
 
 
-async def test_what_a_verifier_answers_cannot_end_the_node():
+async def test_a_verifier_result_that_calls_exit_raises_unavailable():
     for limiter in (None, trio.CapacityLimiter(1)):
         with pytest.raises(Unavailable, match="does not answer"):
             await whose_token(Odd(), "secret", limiter)

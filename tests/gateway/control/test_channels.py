@@ -64,7 +64,7 @@ async def test_a_node_that_is_gone_holds_nobody_up_for_long():
 
 
 @virtual()
-async def test_who_listens_by_the_old_protocol_can_do_little_else():
+async def test_a_resp2_subscriber_may_ping_and_unsubscribe_but_not_get():
     async with memory_cluster(1) as cluster, cluster.client() as own:
         say = await talker(services_on(cluster, own))
         for line in (b"SUBSCRIBE a", b"GET k", b"PING", b"UNSUBSCRIBE", b"PING"):

@@ -34,7 +34,7 @@ async def test_a_report_has_what_the_single_topics_answer():
 
 
 @virtual()
-async def test_who_is_connected():
+async def test_the_clients_topic_lists_the_connected_clients():
     async with fake_node() as node:
         assert await node.control.answer("clients", {}, 1) == {
             "node": "n1",

@@ -152,7 +152,7 @@ async def test_a_bad_argument_of_a_list_is_refused(query):
 
 
 @virtual()
-async def test_what_one_batch_has_read_another_one_stores():
+async def test_rows_from_get_many_can_be_stored_with_set_many():
     stored = {"text": "é", "bytes": b"\x00\xff", "list": [1, None, "a"], "odd": {b"\xff": 1}}
     async with asked(3) as (_, cache, ask):
         await cache.set_many(stored)

@@ -48,7 +48,7 @@ async def test_a_value_goes_and_comes():
         assert Consistency.ONE in {message.level for message in town.requests(Read)}
 
 
-async def test_what_a_browser_opens_is_never_a_download():
+async def test_a_browser_gets_values_as_plain_text_and_never_as_a_download():
     """Otherwise a web page could tell a download from an error, and so find out which keys
     exist.
     """
@@ -153,7 +153,7 @@ NESTED = b"\xdd\x00\x0f\xff\xff" * 200
 NO_MSGPACK = (b"\xc1", b"", b"\x01\x02", b"\x81\x90\x01", b"\x91" * 900, NESTED, b"\xa1\xff")
 
 
-async def test_what_is_no_msgpack_is_refused_before_anything_is_built():
+async def test_invalid_msgpack_is_refused_without_large_allocations():
     async with pages() as (town, _, get):
         for body in NO_MSGPACK:
             kind = f"Content-Type: application/msgpack\r\nContent-Length: {len(body)}\r\n"
@@ -238,7 +238,7 @@ async def test_many_requests_at_once_have_their_turn(monkeypatch):
             assert {await client.answer(number) for number in numbers} == {(200, b"v")}
 
 
-async def test_who_waits_for_a_turn_is_refused_if_too_many_do(monkeypatch):
+async def test_a_request_gets_429_when_too_many_are_waiting(monkeypatch):
     monkeypatch.setattr(app, "DATA_REQUESTS_MAX", 0)
     monkeypatch.setattr(app, "WAITING_MAX", 2)
     async with pages() as (_, _, get), h2_client(get.address) as client:
@@ -262,7 +262,7 @@ async def test_a_part_of_a_value_is_not_taken_for_all_of_it():
         assert reply.headers["content-type"] == "application/json"
 
 
-async def test_what_another_serializer_made_comes_as_it_is():
+async def test_a_value_from_a_custom_serializer_is_returned_as_raw_bytes():
     class Reversed:
         def dumps(self, value):
             return repr(value).encode()[::-1]

@@ -35,7 +35,7 @@ async def in_flight(usages, requests):
 @pytest.mark.parametrize(
     "limit", ["requests_max = 2", f"request_bytes_max = {2 * VALUE_MAX}"], ids=["requests", "bytes"]
 )
-async def test_who_has_as_much_in_flight_as_it_may_waits_and_others_do_not(monkeypatch, limit):
+async def test_an_identity_at_its_in_flight_limit_waits_and_others_do_not(monkeypatch, limit):
     monkeypatch.setattr(app, "WAIT_S", 60)
     async with limited(limit) as (usages, get, client):
         uploads = [await client.begin("PUT", "/v1/cache/k", last=False) for _ in range(2)]
@@ -50,7 +50,7 @@ async def test_who_has_as_much_in_flight_as_it_may_waits_and_others_do_not(monke
         assert (await client.answer(uploads[1]))[0] == 204
 
 
-async def test_who_has_waited_for_long_enough_is_told_why(monkeypatch):
+async def test_a_request_that_waits_too_long_gets_429_with_the_reason(monkeypatch):
     monkeypatch.setattr(app, "WAIT_S", 0.1)
     async with limited("requests_max = 1") as (usages, get, client):
         upload = await client.begin("PUT", "/v1/cache/k", last=False)

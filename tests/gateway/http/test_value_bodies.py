@@ -90,7 +90,7 @@ def taken(body):
 
 
 @given(values)
-def test_what_msgpack_packs_is_taken_as_it_is(value):
+def test_a_valid_msgpack_body_is_accepted_and_returned_unchanged(value):
     zoned = msgpack.packb(value, datetime=False, default=lambda _: msgpack.Timestamp(5, 7))
     assert taken(zoned) == zoned
     assert body_of_value(Packed(zoned), "") == (zoned, "application/msgpack")
@@ -99,7 +99,7 @@ def test_what_msgpack_packs_is_taken_as_it_is(value):
 @given(
     st.binary(max_size=30) | st.lists(st.sampled_from(b"\x80\x81\x90\x92\xc0\x01\xa1a")).map(bytes)
 )
-def test_what_is_taken_is_what_others_can_read(body):
+def test_a_msgpack_body_is_accepted_exactly_if_it_can_be_decoded(body):
     assert (taken(body) is not None) == is_readable(body)
 
 

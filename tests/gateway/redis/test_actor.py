@@ -238,7 +238,7 @@ async def test_a_large_command_takes_room_until_it_is_whole(monkeypatch):
         assert answers == b"+OK\r\n:900\r\n"
 
 
-async def test_who_has_to_authenticate_does_so_soon(monkeypatch):
+async def test_a_client_that_does_not_authenticate_in_time_is_disconnected(monkeypatch):
     async with port(identities=known()) as connect, await connect() as good:
         await good.send_all(b"AUTH all\r\nPING\r\n")
         assert await good.receive_some() == b"+OK\r\n+PONG\r\n"

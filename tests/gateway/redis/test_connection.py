@@ -539,7 +539,7 @@ async def test_a_password_that_a_verifier_knows_is_checked_again_without_the_cli
 
 
 @virtual()
-async def test_what_programs_ask_when_they_connect():
+async def test_handshake_and_introspection_commands_get_redis_replies():
     async with memory_cluster(1) as cluster, cluster.client() as own:
         say = await talker(services_on(cluster, own))
         hello = await say("HELLO 3 SETNAME web")

@@ -64,7 +64,7 @@ async def test_commands_of_many_clients_leave_together():
 
 
 @virtual()
-async def test_what_a_node_cannot_do_is_done_elsewhere():
+async def test_a_partitioned_node_passes_requests_to_another_coordinator():
     async with (
         memory_cluster(3) as cluster,
         cluster.client("n2", "n3") as own,
@@ -258,7 +258,7 @@ class Replicator:
 
 
 @virtual()
-async def test_what_a_reply_leaves_out_is_read_before_the_deadline_of_the_request():
+async def test_keys_left_out_of_a_full_reply_are_read_with_the_same_deadline():
     replicator, keys = Replicator(), (b"a", b"b")
     full = [Failure(1, FailureCode.OVERLOADED, "the reply is full")]
     async with memory_cluster(3) as cluster, cluster.client() as cache:

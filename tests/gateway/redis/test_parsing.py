@@ -80,7 +80,7 @@ def test_malformed_input_gets_the_answer_of_redis(data, problem):
     assert alone.problem == parsed.problem
 
 
-def test_who_has_not_authenticated_may_send_little():
+def test_an_unauthenticated_client_may_send_only_small_commands():
     command = packed([b"AUTH", b"secret"])
     reader = parser(is_known=False)
     assert reader.feed(command + packed([b"a"] * 11)).commands == [[b"AUTH", b"secret"]]

@@ -61,7 +61,7 @@ async def test_messages_are_published_once_and_after_the_write():
 
 
 @virtual()
-async def test_what_a_script_may_not_do_with_messages():
+async def test_publish_in_a_script_is_refused_if_forbidden_too_large_or_depended_on():
     async with memory_cluster(1) as cluster, cluster.client() as own:
         heard = Heard(services_on(cluster, own, known()))
         say = await talker(heard.services)

@@ -37,7 +37,7 @@ async def execute_all(shared, count, key=b"k"):
 
 
 @virtual()
-async def test_what_waits_leaves_as_one_step(monkeypatch):
+async def test_waiting_commands_are_sent_as_one_step(monkeypatch):
     monkeypatch.setattr(shared_steps, "WAIT_S", 5)
     coordinator = Coordinator()
     shared = SharedSteps(coordinator)

@@ -278,7 +278,7 @@ async def test_it_tells_the_ring_when_told_to():
 
 
 @virtual()
-async def test_what_cannot_leave_any_more_is_counted():
+async def test_replies_for_a_lost_connection_are_counted_as_dropped():
     async with client_writer() as world:
         world.connection.lost = True
         world.client_writer.tell(Replies(HEADER, [reply(1), reply(2)]))
@@ -337,7 +337,7 @@ async def test_large_replies_are_encoded_when_the_client_has_taken_those_before(
 
 
 @virtual()
-async def test_what_waits_behind_a_lost_connection_is_dropped(monkeypatch):
+async def test_queued_replies_are_dropped_when_the_connection_is_lost(monkeypatch):
     monkeypatch.setattr(session_module, "LARGE_BYTES", LARGE - 1)
     monkeypatch.setattr(session_module, "SLICE_BYTES", LARGE)
     async with client_writer() as world:

@@ -108,7 +108,7 @@ async def test_a_client_is_not_read_while_much_of_it_waits_for_the_replicator():
 
 
 @virtual()
-async def test_who_lets_others_go_first_is_not_looked_at_before_its_turn(monkeypatch):
+async def test_a_low_priority_client_is_not_read_before_its_turn(monkeypatch):
     turn = trio.Event()
 
     async def wait(_pauses, _share, _owner):
@@ -172,7 +172,7 @@ async def test_a_client_that_knows_another_ring_is_told_ours_once():
         ProtocolFailure("x"),
     ],
 )
-async def test_what_no_client_sends_ends_its_connection(message):
+async def test_a_non_client_message_from_a_client_ends_its_connection(message):
     async with front_door() as world:
         async with client(world) as caller, client(world, 71, "other") as other:
             await caller.send(message)
@@ -274,7 +274,7 @@ async def test_connections_of_peers_are_told_until_the_last_of_a_boot_has_ended(
 
 
 @virtual()
-async def test_whoever_starts_anew_is_told_again():
+async def test_republish_repeats_the_bound_address_and_the_peer_connections():
     async with front_door() as world, peer(world):
         await trio.sleep(0.1)
         world.peers.messages.clear()
@@ -325,7 +325,7 @@ async def test_connections_are_numbered_upwards_also_over_a_crash():
 
 
 @virtual()
-async def test_what_must_be_known_is_not_lost_to_a_full_mailbox():
+async def test_connection_events_are_not_lost_to_a_full_mailbox():
     async with front_door() as world:
         for name in ("replicator", "peers"):
             world.system.suspend(name)
@@ -423,7 +423,7 @@ async def test_clients_beyond_the_limit_are_told_and_never_keep_out_peers():
 
 
 @virtual()
-async def test_who_says_nothing_is_closed_and_counted():
+async def test_a_silent_connection_is_closed_and_counted():
     async with front_door() as world:
         async with world.network.transport("mute").dial("n1:7946", timeout_s=1) as connection:
             with pytest.raises(ConnectionLost, match="did not say Hello within 5 s"):

@@ -53,7 +53,7 @@ async def test_answers_leave_first_then_a_refusal_of_all_that_was_not_read():
 
 
 @virtual()
-async def test_what_comes_when_it_has_parted_is_neither_read_nor_answered():
+async def test_a_request_that_arrives_after_the_disconnect_is_not_read_or_answered():
     async with front_door() as world, client(world) as caller:
         await world.door.ask(Drain(), timeout_s=1)
         await caller.send(write(1))
@@ -96,7 +96,7 @@ async def test_it_waits_for_clients_that_have_not_heard_yet_but_not_for_ever():
 
 
 @virtual()
-async def test_who_has_not_asked_anything_for_a_while_is_not_waited_for():
+async def test_a_stopping_node_does_not_wait_for_an_idle_client():
     async with front_door() as world, client(world) as caller:
         await caller.send(write(1))
         await world.replicator.wait_for(lambda m: isinstance(m, ClientBatch))
@@ -142,7 +142,7 @@ async def test_a_client_that_takes_nothing_is_cut_off_and_peers_stay():
 
 
 @virtual()
-async def test_who_comes_later_is_told_at_once_and_a_question_is_not_left_open():
+async def test_a_stopping_node_fails_open_control_requests_and_refuses_late_clients():
     async with front_door() as world:
         await world.door.ask(Drain(), timeout_s=1)
         async with client(world) as caller:

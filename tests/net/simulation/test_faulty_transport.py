@@ -189,7 +189,7 @@ async def test_a_full_window_holds_senders_back_and_then_ends_the_connection():
 
 
 @virtual()
-async def test_what_is_not_received_stops_the_reading():
+async def test_a_receiver_that_does_not_read_blocks_the_sender():
     world = FaultyWorld()
     sent = []
 

@@ -31,7 +31,7 @@ async def fill(stream):
     await trio.lowlevel.checkpoint()
 
 
-async def test_what_is_sent_arrives(pair):
+async def test_sent_bytes_arrive(pair):
     left, right = pair
     await left.send_all(b"hello")
     assert await right.receive_some() == b"hello"
@@ -143,7 +143,7 @@ async def test_the_kernel_tells_what_was_not_acknowledged(pair):
             await trio.sleep(0.01)
 
 
-async def test_what_is_sent_now_arrives_without_a_checkpoint(pair):
+async def test_send_now_delivers_without_a_checkpoint(pair):
     left, right = pair
     with trio.testing.assert_no_checkpoints():
         assert left.send_now(b"hello")
@@ -151,7 +151,7 @@ async def test_what_is_sent_now_arrives_without_a_checkpoint(pair):
     assert await right.receive_some() == b"hello"
 
 
-async def test_what_the_kernel_leaves_of_a_send_comes_before_all_else(pair):
+async def test_the_rest_of_a_partial_send_goes_before_later_data(pair):
     left, right = pair
     data = bytes(range(256)) * 65_536
     assert left.send_now(data)
@@ -183,7 +183,7 @@ async def test_nothing_is_sent_now_on_a_closed_stream(pair):
         pair[0].send_now(b"x")
 
 
-async def test_what_has_left_of_a_rest_is_not_sent_again_after_a_send_that_broke_off(pair):
+async def test_a_cancelled_flush_does_not_send_bytes_twice(pair):
     left, right = pair
     data = b"".join(number.to_bytes(4, "big") for number in range(4_000_000))
     assert left.send_now(data)
@@ -205,7 +205,7 @@ async def test_what_has_left_of_a_rest_is_not_sent_again_after_a_send_that_broke
     assert got == data
 
 
-async def test_what_has_come_is_seen_without_a_wait(pair):
+async def test_has_unread_reports_pending_bytes_without_waiting(pair):
     left, right = pair
     assert not right.has_unread
     await left.send_all(b"hello")
@@ -219,7 +219,7 @@ async def test_what_has_come_is_seen_without_a_wait(pair):
     assert not right.has_unread, "its end is nothing to read"
 
 
-async def test_what_is_put_back_comes_first(pair):
+async def test_bytes_that_are_put_back_are_read_first(pair):
     left, right = pair
     await left.send_all(b"abcdef")
     head = await right.receive_some()

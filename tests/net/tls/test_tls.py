@@ -75,7 +75,7 @@ async def test_both_sides_prove_who_they_are(office):
     assert names == [("localhost", "n2.example", "n2")]
 
 
-async def test_who_shows_nothing_has_no_names(office):
+async def test_a_client_without_an_optional_certificate_connects_with_no_names(office):
     told, errors, names = await meet(
         Certificates(office.files(), "optional"), ClientTrust(office.ca)
     )
@@ -251,7 +251,7 @@ async def test_a_certificate_that_nobody_would_take_shows_before_it_matters(offi
     assert "its certificate is not for 127.0.0.1" in told
 
 
-async def test_nobody_on_the_way_makes_a_strict_node_speak_plainly(office):
+async def test_a_strict_node_cannot_be_downgraded_to_plain_text(office):
     """A server that claims to have no TLS, or comes without, receives only TLS data."""
     heard = []
 
@@ -395,7 +395,7 @@ def test_half_a_file_changes_nothing(office):
     assert certificates.current.websocket is not before
 
 
-def test_what_others_would_not_take_is_not_put_in_force(office, stranger):
+def test_a_reload_refuses_certificates_that_other_nodes_would_reject(office, stranger):
     files = office.files()
     certificates = Certificates(files, "none")
     Path(files.ca).write_bytes(stranger.ca.read_bytes())
@@ -447,7 +447,7 @@ def test_a_client_follows_its_file(office, stranger):
     assert trust.context_for("n1:1") is not first
 
 
-def test_what_a_client_cannot_use_is_refused_at_once(tmp_path):
+def test_an_unusable_client_tls_setting_is_refused_at_once(tmp_path):
     with pytest.raises(ConfigError, match="tls: cannot read"):
         ClientTrust(tmp_path / "nothing")
     with pytest.raises(ConfigError, match="this context is for servers"):

@@ -71,7 +71,7 @@ def test_a_message_in_pieces_is_one_and_pings_may_come_between(sizes):
     assert found == [b"x" * sum(sizes)]
 
 
-def test_what_came_before_the_end_is_given_and_the_end_has_a_reason():
+def test_messages_before_a_close_are_delivered_and_its_reason_is_kept():
     client, server = connected()
     last = server.send(BytesMessage(b"goodbye")) + server.send(CloseConnection(1001, "it stops"))
     assert client.receive(last) == [b"goodbye"]
@@ -88,7 +88,7 @@ def test_what_came_before_the_end_is_given_and_the_end_has_a_reason():
         (BytesMessage(bytes(LIMIT + 1)), 1009, "100001 bytes"),
     ],
 )
-def test_what_is_no_message_of_a_node_ends_it(event, code, words):
+def test_a_text_or_oversized_message_closes_the_websocket(event, code, words):
     client, server = connected()
     client.receive(server.send(event))
     assert words in client.ended
@@ -113,7 +113,7 @@ def test_pieces_over_the_limit_together_end_it():
         (b"HTTP/1.1 200 OK\r\n" + b"x" * 20_000, "no end"),
     ],
 )
-def test_who_is_no_node_is_named(answer, words):
+def test_a_failed_upgrade_ends_the_websocket_with_a_reason(answer, words):
     client = ClientWebSocket("n1:7946", random.Random(1), LIMIT)
     assert client.receive(answer) == []
     assert words in client.ended

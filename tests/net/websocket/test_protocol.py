@@ -77,7 +77,7 @@ def test_messages_and_pings_arrive_however_the_bytes_are_cut(stream):
         (b"\x82\xff" + (LIMIT + 1).to_bytes(8, "big"), 1009),
     ],
 )
-def test_who_breaks_the_protocol_is_told_how(junk, code):
+def test_a_protocol_violation_closes_the_websocket_with_its_code(junk, code):
     websocket = accepted()
     before = FrameProtocol(client=True, extensions=[]).send_data(b"before", fin=True)
     assert websocket.receive(before + junk) == [b"before"]

@@ -230,7 +230,7 @@ async def test_any_valid_name_of_a_node_opens_a_websocket(transport):
 
 
 @pytest.mark.parametrize("name", STRANGERS)
-async def test_what_speaks_no_websocket_is_turned_away(transport, errors, name):
+async def test_a_non_websocket_client_is_refused_and_counted(transport, errors, name):
     sent, answer, reason = STRANGERS[name]
     heard = b""
     with trio.fail_after(TEST_TIMEOUT_S):
@@ -284,7 +284,7 @@ async def test_broken_framing_ends_only_that_connection(transport, errors, junk)
     assert [type(error) for error in errors] == [BadFrame]
 
 
-async def test_who_is_on_the_way_out_keeps_nobody_out(transport):
+async def test_closing_connections_do_not_count_against_the_connection_limit(transport):
     """These clients do not answer the close frame, so the server waits for them."""
     served = []
 

@@ -15,7 +15,9 @@ LONG = 3600
 
 
 @pytest.mark.parametrize("world", ["trio", *WORLDS])
-async def test_what_another_client_writes_shows_long_before_the_lease_ends(world, shared_cluster):
+async def test_a_write_by_another_client_is_visible_long_before_the_lease_ends(
+    world, shared_cluster
+):
     seeds, key = shared_cluster.addresses, f"near-{world}"
     connect_reader = WORLDS.get(world, connect)
     async with (

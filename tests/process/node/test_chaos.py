@@ -122,7 +122,7 @@ async def slow_actor(world):
     world.slow_actor("n1", "replicator", ms=10)
 
 
-def test_what_cannot_be_had_is_refused_by_name(tmp_path):
+def test_an_unsupported_scenario_is_a_usage_error_that_names_it(tmp_path):
     run = play(slow_actor, nodes=1, trace_dir=tmp_path / "kept")
     assert run.verdict is Verdict.USAGE
     assert "slow_actor" in run.error

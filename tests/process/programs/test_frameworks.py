@@ -111,7 +111,7 @@ async def paste(name, address, folder, script):
         )  # fmt: skip
 
 
-async def test_what_the_page_shows_works(tmp_path):
+async def test_the_documented_framework_examples_print_the_expected_output(tmp_path):
     assert len(BLOCKS) == len(CASES)
     assert HURRIED in PAGE
     said = {}

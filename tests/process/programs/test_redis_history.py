@@ -109,7 +109,7 @@ async def break_nodes(cluster):
 
 
 @pytest.mark.process
-async def test_what_redis_clients_see_keeps_all_promises(tmp_path):
+async def test_the_history_of_redis_clients_meets_the_guarantees_while_nodes_fail(tmp_path):
     history, ended = History(), trio.Event()
     options = ("--resp", "127.0.0.1:0", *UNHURRIED)
     async with (

@@ -149,7 +149,7 @@ def test_equal_copies_are_proof_for_both(world):
     assert world.reports == [Compared(equal.at_ms, equal.partitions, [], [])]
 
 
-def test_what_differs_is_repaired_both_ways_after_a_second_look(world):
+def test_divergent_keys_are_repaired_both_ways_after_a_second_comparison(world):
     world.here.put(b"mine", RECORD)
     world.there.put(b"theirs", RECORD)
     world.harness.advance(1.0)
@@ -239,7 +239,7 @@ def test_an_own_replicator_without_time_ends_the_session(world):
     assert world.metric("sessions_total", "refused") == 1
 
 
-def test_what_nobody_asked_for_changes_nothing(world):
+def test_unsolicited_messages_change_nothing(world):
     world.hear(DigestReply(77, 22, 0, [], b"", [], [], b"", []))
     world.harness.deliver(Delivered(9, True, 0.1, 1, 1, ""))
     world.harness.deliver(DigestHeard("n9", 5, Compared(1, [1], [])))
@@ -305,7 +305,7 @@ def test_another_ring_ends_what_is_under_way(world):
     assert world.metric("sessions_total", "stopped") == 1
 
 
-def test_what_the_replicator_takes_no_more_under_its_new_ring_ends_the_session(world):
+def test_a_merge_refused_after_a_ring_change_stops_the_session(world):
     world.there.put(b"theirs", RECORD)
     world.merge = lambda _: OtherRingError("the ring has changed")
     world.harness.advance(1.0)
@@ -330,7 +330,7 @@ def test_owners_that_are_yet_to_take_over_are_compared_like_the_others():
     assert (equal.node_id, equal.partitions) == ("n2", list(range(256)))
 
 
-def test_who_asks_gets_a_comparison_that_began_after_that(world):
+def test_sync_now_waits_for_a_comparison_that_began_after_the_request(world):
     world.harness.advance(1.0)
     first = world.sent()
     reply = world.harness.request(SyncNow(9.0))
@@ -342,7 +342,7 @@ def test_who_asks_gets_a_comparison_that_began_after_that(world):
     assert outcomes == {"n2": "clean", "n3": "unreachable"}
 
 
-def test_who_asks_is_answered_in_time(world):
+def test_sync_now_replies_at_its_timeout_with_unfinished_comparisons(world):
     reply = world.harness.request(SyncNow(2.0))
     world.harness.advance(2.0)
     assert {each.node: each.outcome for each in reply.value}["n2"] == "under way"

@@ -94,7 +94,7 @@ def test_it_asks_for_what_was_published_before():
     assert world.start == [("peers", Republish(own)), ("ring_keeper", Republish(own))]
 
 
-def test_what_was_missed_is_delivered_by_the_replicator_once_the_peer_is_back():
+def test_hints_are_delivered_by_the_replicator_once_the_peer_is_back():
     world = World()
     assert world.deliver(missed(b"a", b"b")) == []
     assert world.metric("hints", "n3") == 2
@@ -122,7 +122,7 @@ def test_a_peer_that_is_away_again_gets_nothing():
     assert world.back("n2", 5.0) == []
 
 
-def test_what_does_not_fit_is_told_to_those_that_compare():
+def test_hints_over_the_limit_are_reported_to_anti_entropy():
     world = World(limits=HintLimits(count_max=1))
     told = world.deliver(missed(b"a", b"b", partitions=(3,)))
     assert told == [("anti_entropy", MarkDirty("n3", (3, partition(b"b"))))]
@@ -139,7 +139,7 @@ def test_it_works_where_nobody_compares():
     assert world.metric("hint_partitions_marked_total") == 1
 
 
-def test_what_the_peer_refuses_for_good_is_told_to_those_that_compare():
+def test_hints_that_the_peer_refuses_for_good_are_reported_to_anti_entropy():
     world = World()
     world.deliver(missed(b"a"))
     ((_, delivery),) = world.back()
@@ -147,7 +147,7 @@ def test_what_the_peer_refuses_for_good_is_told_to_those_that_compare():
     assert world.deliver(end) == [("anti_entropy", MarkDirty("n3", (partition(b"a"),)))]
 
 
-def test_what_it_held_when_it_crashed_is_told_to_those_that_compare():
+def test_hints_lost_in_a_crash_are_reported_to_anti_entropy():
     ledger = HintLedger()
     before = World(ledger=ledger)
     before.deliver(missed(b"a"))
@@ -162,7 +162,7 @@ def test_what_it_held_when_it_crashed_is_told_to_those_that_compare():
     assert after.metric("hints_dropped_total", "crashed") == 1
 
 
-def test_who_waits_is_answered_when_nothing_is_kept_any_more():
+def test_wait_drained_is_answered_when_no_hints_are_left():
     world = World()
     assert world.harness.request(WaitDrained()).answered
     world.deliver(missed(b"a"))

@@ -118,7 +118,7 @@ async def test_an_empty_directory_is_a_new_node(tmp_path):
     directory.close()
 
 
-async def test_what_was_saved_before_damage_is_not_used():
+async def test_records_saved_before_damage_to_the_journal_are_not_loaded():
     first, second = example()
     files = await written(first, second)
     files.damage(1, len(first) - 200)
@@ -162,7 +162,7 @@ async def test_a_boot_that_has_saved_nothing_yet_may_have_lost_something():
     assert records(ledger) == records(closed)
 
 
-async def test_what_was_read_outlives_a_power_cut():
+async def test_a_loaded_segment_survives_a_power_cut():
     """Before that, only the process had crashed, so the end of the segment was not synced yet."""
     first, _ = example()
     files = await written(first)

@@ -123,7 +123,7 @@ async def test_it_dials_greets_and_says_who_is_there():
 
 
 @virtual()
-async def test_what_waits_leaves_in_one_frame_members_messages_first():
+async def test_queued_messages_are_sent_in_one_frame_with_urgent_ones_first():
     async with linked() as (world, _):
         await world.peers.wait_count(1)
         world.send(write(1), write(2))
@@ -236,7 +236,7 @@ async def test_a_peer_that_knows_a_later_boot_of_this_node_is_told_of():
 
 
 @virtual()
-async def test_what_it_says_of_itself_is_not_lost_to_a_full_mailbox():
+async def test_link_down_is_not_lost_to_a_full_mailbox():
     async with linked() as (world, _):
         await world.peers.wait_count(1)
         world.system.suspend("peers")

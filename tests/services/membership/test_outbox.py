@@ -65,7 +65,7 @@ def test_a_frame_right_after_another_one_waits_only_if_more_may_follow():
     assert wire.sent == 2
 
 
-async def test_what_becomes_urgent_leaves_with_the_next_slice():
+async def test_an_urgent_message_is_sent_with_the_next_slice():
     box, traffic = outbox()
     wire = Wire()
     filled(box, 8, SLICE_BYTES // 2 - 1000)
@@ -90,7 +90,7 @@ async def test_a_message_larger_than_a_slice_leaves_alone():
 
 
 @pytest.mark.parametrize("slices", [1, 2])
-async def test_what_a_lost_connection_cuts_off_is_counted(slices):
+async def test_messages_cut_off_by_a_lost_connection_are_counted_as_dropped(slices):
     box, traffic = outbox()
     wire = Wire(frames_max=slices - 1)
     filled(box, 4, SLICE_BYTES - 1000)
@@ -112,7 +112,7 @@ async def test_frames_of_heartbeats_alone_are_counted_apart():
     assert traffic.heartbeats.value == 1
 
 
-async def test_what_was_said_by_one_ring_does_not_leave_in_the_name_of_the_next():
+async def test_messages_of_different_ring_epochs_are_sent_in_separate_frames():
     box, traffic = outbox()
     wire = Wire()
     for epoch in (1, 1, 2, 3, 3):

@@ -165,7 +165,7 @@ def test_members_that_are_heard_of_are_dialled_and_passed_on():
     ]
 
 
-def test_what_makes_no_sense_is_counted_and_started_nowhere():
+def test_invalid_member_entries_are_counted_and_start_no_link():
     world = World("h2:1")
     world.up()
     bad = [MemberEntry("n4", "no address", 400, "", 1.0), attrs.evolve(THIRD, boot=1 << 63)]
@@ -176,7 +176,7 @@ def test_what_makes_no_sense_is_counted_and_started_nowhere():
     assert family.series[()].value == 2
 
 
-def test_who_can_be_reached_is_told_on_the_lane_that_has_no_bound():
+def test_peer_events_are_sent_on_the_unbounded_control_lane():
     world = World("h2:1")
     controls = [each.control for each in world.harness.world.told]
     assert controls == [True] * 4
@@ -238,7 +238,7 @@ def test_without_a_ring_it_introduces_itself_again_and_again_to_who_is_linked():
     assert "introduce" not in world.harness.timers
 
 
-def test_whoever_starts_anew_is_told_who_can_be_reached():
+def test_republish_repeats_which_peers_are_up():
     world = World("h2:1")
     world.up()
     again = world.deliver(Republish(world.ref("replicator")))

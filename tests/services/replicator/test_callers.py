@@ -35,7 +35,7 @@ def test_news_of_the_end_may_overtake_the_last_frames():
     assert not callers.heard(7, 4, SECOND)
 
 
-def test_what_is_kept_of_the_ended_is_bounded():
+def test_the_memory_of_ended_sessions_is_bounded():
     callers = ReplyRoutes()
     for session_id in range(ENDED_MAX + 1):
         callers.heard(session_id, session_id, FIRST)

@@ -55,7 +55,7 @@ class Shell:
         self.take(message)
 
 
-def test_who_does_not_read_is_told_no_more_and_keeps_nobody_waiting():
+def test_a_follower_that_does_not_read_is_dropped_and_delays_no_others():
     shell, slow, quick = Shell(), Session(2), Session(100)
     for session in (slow, quick):
         shell.take(Followed(session, ALL))

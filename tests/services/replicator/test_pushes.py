@@ -92,7 +92,7 @@ def test_menders_are_told_what_was_missed_and_what_is_in_doubt():
         ]
 
 
-def test_what_a_mender_could_not_take_is_told_later_by_partition():
+def test_missed_writes_that_a_full_actor_refused_are_reported_later_by_partition():
     world = World()
     full, other = world.repair_actors
     full.takes = False
@@ -106,7 +106,7 @@ def test_what_a_mender_could_not_take_is_told_later_by_partition():
     assert [each.partitions for each in other.told] == [(), (), ()]
 
 
-def test_what_a_mender_could_not_take_is_told_with_whatever_comes_next():
+def test_missed_writes_that_a_full_actor_refused_are_reported_with_any_output():
     world = World()
     full, other = world.repair_actors
     full.takes = False

@@ -74,7 +74,7 @@ def test_a_ring_is_told_to_peers_before_anybody_here_goes_by_it(world):
     assert reply.value == ChangeAnswer("", 2)
 
 
-def test_who_does_not_answer_is_asked_again_whatever_else_comes_in(world):
+def test_a_silent_node_is_asked_again_even_while_other_messages_arrive(world):
     reply, told = ask(world)
     ((_, prepare), _) = sent(told)
     world.harness.world.told.clear()

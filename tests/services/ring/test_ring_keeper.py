@@ -135,7 +135,7 @@ def test_a_newer_ring_is_asked_for_and_taken_over():
     assert world.deliver(RingHeard("n2", wire(ring(4)))) == [], "known by now"
 
 
-def test_who_is_behind_is_told_our_ring():
+def test_a_peer_that_is_behind_is_sent_the_current_ring():
     world = World(expected=1)
     own = [("peers", SendTo("n2", RingState(list(world.status().view.as_wire()), [("n1", 0)])))]
     assert world.deliver(met(2)) == own
@@ -162,7 +162,7 @@ def test_two_rings_are_a_conflict_told_once_and_never_merged():
     assert world.metric("ring_conflicts_total") == 5
 
 
-def test_what_is_no_ring_or_no_member_is_counted_and_logged():
+def test_an_invalid_ring_or_member_is_counted_and_logged():
     world = World()
     assert world.deliver(RingHeard("n2", ["no", "ring"])) == []
     assert (

@@ -43,9 +43,7 @@ def test_agrees_with_trying_all_orders(rows):
 
 @settings(max_examples=200, deadline=None)
 @given(st.integers(0, 2**32), st.sampled_from((0, 0.3, 0.7)), st.sampled_from(((1,), (1, 2, 5))))
-def test_what_a_store_answers_holds_and_one_wrong_answer_is_judged_as_by_all_orders(
-    seed, unknown, amounts
-):
+def test_valid_histories_pass_and_altered_ones_are_judged_as_by_brute_force(seed, unknown, amounts):
     rng = random.Random(seed)
     store = AtomicStore(rng, clients=3, mix=COUNTS, unknown=unknown, amounts=amounts)
     operations = store.history(6)

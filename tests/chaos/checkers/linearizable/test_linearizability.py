@@ -279,7 +279,7 @@ def test_a_key_may_begin_at_a_lower_level():
     assert kinds(linearizability.check(make.operations)) == [LINEARIZABLE]
 
 
-def test_what_was_there_though_it_is_said_not_to_be():
+def test_a_replace_that_misses_the_current_value_is_a_violation():
     make = Maker(level="LINEARIZABLE")
     make.set("c1", "a", (0, 1))
     make.add("replace", "c2", (2, 3), value="b", expected="a", applied=False)

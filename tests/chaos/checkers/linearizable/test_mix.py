@@ -69,7 +69,7 @@ def test_agrees_with_trying_all_orders_of_what_is_set_and_counted(ttls):
 
 @pytest.mark.parametrize("mix", [MIX, TEXTS], ids=["numbers", "texts"])
 @pytest.mark.parametrize(("count", "histories"), [(8, 500), (60, 100), (1500, 3)])
-def test_what_a_store_answers_holds(mix, count, histories):
+def test_histories_of_a_correct_store_pass(mix, count, histories):
     for seed in range(histories):
         operations = MixedStore(random.Random(seed), mix=mix).history(count)
         assert linearizability.check(operations) == [], seed
@@ -193,7 +193,7 @@ def test_a_delete_counts_again_only_while_it_is_under_way():
     assert check(make)
 
 
-def test_what_was_written_at_one_may_be_lost_to_an_atomic_operation():
+def test_a_write_at_one_may_be_lost_to_an_atomic_operation():
     make = Maker(level="LINEARIZABLE")
     make.set("c1", ONE, (0, 1), "1", level="ONE")
     make.incr("c2", 1, (2, 3))
@@ -204,7 +204,7 @@ def test_what_was_written_at_one_may_be_lost_to_an_atomic_operation():
     assert check(make)
 
 
-def test_who_names_a_value_by_its_version_misses_it_once_an_expire_has_touched_it():
+def test_a_replace_by_stamp_may_fail_after_an_expire():
     make = Maker(level="LINEARIZABLE")
     make.set("c1", "a", (0, 1), "1")
     how = {"level": "LINEARIZABLE", "value": "b", "expected": "a", "applied": False}

@@ -36,7 +36,7 @@ def test_owners_that_differ(held, behind):
     assert violation.nodes == behind
 
 
-def test_who_holds_nothing_is_named():
+def test_a_replica_without_a_copy_is_reported_as_behind():
     held = {"n1": "20", "n2": None}
     (violation,) = convergence.check({"k": held}, CONVERGENCE_AFTER_READS, 9.0)
     assert violation.text == "the owners of 'k' differ: n1 20, n2 nothing; behind: n2."
@@ -66,7 +66,7 @@ def test_above_the_cap_is_told_once_for_each_gauge_and_node():
     assert found[0].text == "depth of n1 was 101, above its limit of 100."
 
 
-def test_what_does_not_come_back_down():
+def test_a_gauge_that_stays_high_at_rest_is_a_violation():
     samples = [
         sample(1, depth=50),
         sample(2, quiet=True, depth=50),
@@ -98,7 +98,7 @@ def test_counters_that_move():
     assert violation.text.endswith("these counters moved: sent by 2, new by 1.")
 
 
-def test_what_is_allowed_to_move():
+def test_a_counter_may_grow_only_by_its_allowance():
     assert silence.check({"beat": 5}, {"beat": 8}, allowed={"beat": 3}) == []
     assert len(silence.check({"beat": 5}, {"beat": 9}, allowed={"beat": 3})) == 1
 

@@ -37,7 +37,7 @@ def at_rest(rings, copies, *dropped):
     ],
     ids=["join", "and leave", "cancelled", "never heard of", "cancelled, then joined", "restarts"],
 )
-def test_what_was_planned(changes, end):
+def test_shares_and_moved_copies_that_match_the_plan_pass(changes, end):
     assert check(changes, end) == []
 
 

@@ -5,7 +5,7 @@ from chaos.history.violation import UNDISTURBED
 from tests.chaos.checkers.kit.histories import Maker, numbers
 
 
-def test_what_failed_or_is_unknown_is_told_once_for_each_key():
+def test_failed_or_unknown_operations_are_reported_once_per_key():
     make = Maker()
     make.set("c1", "a", (0, 1))
     make.get("c1", None, (1, 2), outcome="failed", error="Unavailable: nobody")

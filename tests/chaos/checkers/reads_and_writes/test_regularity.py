@@ -68,7 +68,7 @@ def test_a_version_above_answers_for_all_below_it(make):
 
 
 @pytest.mark.parametrize("outcome", ["unknown", "failed"])
-def test_what_was_not_acknowledged_need_not_be_seen(make, outcome):
+def test_an_unacknowledged_write_need_not_be_seen(make, outcome):
     make.set("c1", "old", (0, 1), "10")
     make.set("c2", "new", (2, 3), outcome=outcome)
     make.get("c3", "old", (4, 5), "10")
@@ -129,7 +129,7 @@ def test_a_newer_value_that_came_to_its_end_explains_it(make):
         ("ONE", "ALL", True),
     ],
 )
-def test_who_meets_whom(make, write, read, must):
+def test_a_read_must_see_a_write_only_if_their_quorums_overlap(make, write, read, must):
     make.set("c1", "v", (0, 1), "10", level=write)
     make.get("c2", None, (2, 3), level=read)
     assert bool(check(make)) == must

@@ -66,7 +66,7 @@ def test_a_read_at_quorum_need_not_see_a_write_at_one(make):
 
 
 @pytest.mark.parametrize("outcome", ["unknown", "failed"])
-def test_what_was_not_acknowledged_is_not_remembered(make, outcome):
+def test_a_session_need_not_see_its_unacknowledged_write(make, outcome):
     make.set("c1", "mine", (0, 1), outcome=outcome, level="ONE")
     make.get("c1", None, (2, 3), level="ONE")
     assert check(make) == []

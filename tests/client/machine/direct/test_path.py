@@ -214,7 +214,7 @@ def test_a_write_to_all_that_was_deleted_before_the_last_owner_had_it_stays_dele
     assert last.table.get(KEY) == deleted
 
 
-def test_what_is_traced_goes_to_a_coordinator():
+def test_a_traced_read_goes_to_a_coordinator():
     world = DirectWorld(direct=(True,))
     (caller,) = world.callers.values()
     begun = caller.direct.begun
@@ -235,7 +235,7 @@ def test_a_read_that_owners_had_when_its_time_was_over_says_so():
     assert isinstance(error, Timeout), error
 
 
-def test_who_has_missed_a_write_is_told_of_it_though_the_ring_changes():
+def test_a_write_that_a_replica_missed_is_reported_despite_a_ring_change():
     world = DirectWorld(direct=(True,))
     (writer,) = world.callers.values()
     far(world, writer, "n3")
@@ -366,7 +366,7 @@ def test_a_frame_that_was_held_up_does_not_set_the_clock_back():
     assert clock.wall_ms(399) == 1_700_000_396_000
 
 
-def test_what_has_expired_by_one_node_is_not_there_again_by_another_one():
+def test_the_cluster_clock_never_goes_back_when_node_clocks_differ():
     clock, shown = ClusterClock(), []
     for number in range(200):
         now = 1.0 + number / 100

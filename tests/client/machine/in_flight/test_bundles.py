@@ -124,7 +124,7 @@ def test_a_bundle_is_not_larger_than_allowed():
     assert len(bundles().pack(parts_of(*(read(i, b"%d" % i) for i in range(300))), 0.0)) == 2
 
 
-def test_what_is_to_leave_alone_does():
+def test_a_request_marked_alone_is_not_bundled():
     parts = parts_of(write(1, b"a"), write(2, b"b"), write(3, b"c"))
     parts[1].operation.alone = True
     packed = bundles().pack(parts, 0.0)

@@ -49,7 +49,7 @@ def assert_nothing_is_left(world):
     assert not world.core._requests._parts
 
 
-def test_what_leaves_together_is_one_request_and_each_caller_gets_its_own():
+def test_concurrent_calls_share_one_request_and_each_gets_its_own_result():
     world = one()
     writes = together(world, world.set, b"a", b"b", b"c")
     (request,) = sent(world)

@@ -38,7 +38,7 @@ def test_after_a_look_the_next_deadline_is_known_and_earlier_ones_are_told_again
     assert deadlines.at == inf
 
 
-def test_what_is_done_is_swept_before_and_after_a_look():
+def test_finished_operations_are_swept_before_and_after_they_reach_the_heap():
     deadlines = Deadlines(lambda _: None)
     for turn in range(1000):
         each = operation(1e6 + turn)

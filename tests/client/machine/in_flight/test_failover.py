@@ -257,7 +257,7 @@ def test_a_read_is_refused_once_the_late_node_has_refused_it_or_is_gone():
         assert_nothing_is_left(world)
 
 
-def test_what_no_node_would_do_is_told_although_one_is_late():
+def test_an_invalid_request_fails_without_waiting_for_a_late_node():
     _, read = with_one_late(FailureCode.INVALID)
     assert isinstance(read.outcomes[0], InvalidValue)
 
@@ -306,7 +306,7 @@ def test_no_more_than_a_few_nodes_are_asked():
 
 
 @pytest.mark.parametrize("code", [FailureCode.DRAINING, FailureCode.NOT_OWNER])
-def test_what_passes_soon_is_waited_for(code):
+def test_a_write_is_retried_after_a_transient_refusal(code):
     world = three()
     for node in world.nodes.values():
         node.script = refuse(code, times=1)

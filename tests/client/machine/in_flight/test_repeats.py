@@ -130,7 +130,7 @@ def test_repeats_end_while_the_node_still_recognises_them():
 
 
 @pytest.mark.parametrize(("asleep_s", "copies"), [(50.0, 2), (70.0, 1)])
-def test_who_stood_still_repeats_only_what_the_node_still_recognises(asleep_s, copies):
+def test_a_paused_client_retries_only_while_the_node_remembers_the_request(asleep_s, copies):
     """The connection may have ended long before the client noticed."""
     world, (write,) = stranded(None, timeout=100.0, asleep_s=asleep_s)
     assert len(ids(world)["n2"]) == copies
@@ -177,7 +177,7 @@ def test_a_first_copy_that_is_refused_was_certainly_not_done():
     assert isinstance(world.set(b"k").outcomes[0], Unavailable)
 
 
-def test_what_is_put_off_is_not_sent_to_another_node_at_the_same_address():
+def test_a_deferred_retry_is_not_sent_to_another_node_at_the_same_address():
     script = refuse(FailureCode.OVERLOADED, retry_after_ms=4_000)
     world, (write,) = stranded(script, nodes=("n2",))
     world.cut(NODE)

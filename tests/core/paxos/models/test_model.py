@@ -219,7 +219,7 @@ def test_a_write_that_was_read_and_replaced_is_not_written_again(by):
 
 
 @pytest.mark.parametrize("by", REPLACEMENTS)
-def test_whoever_writes_again_what_was_replaced_is_found(by, monkeypatch):
+def test_the_model_detects_a_replaced_value_that_is_written_again(by, monkeypatch):
     monkeypatch.setattr(ancestry, "is_replaced", lambda *_: False)
     monkeypatch.setattr(ancestry, "_is_followed", lambda *_: False)
     with pytest.raises(UnsoundError, match="seen again"):

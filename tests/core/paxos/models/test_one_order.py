@@ -68,10 +68,10 @@ NOT_EXPLAINED = {
 
 
 @pytest.mark.parametrize("case", EXPLAINED)
-def test_what_can_be_has_an_order(case):
+def test_a_possible_history_has_an_order(case):
     assert is_explained(EXPLAINED[case])
 
 
 @pytest.mark.parametrize("case", NOT_EXPLAINED)
-def test_what_cannot_be_has_none(case):
+def test_an_impossible_history_has_no_order(case):
     assert not is_explained(NOT_EXPLAINED[case])

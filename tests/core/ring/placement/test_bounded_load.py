@@ -80,7 +80,7 @@ def test_a_shift_that_is_forbidden_is_not_made():
     assert work.held == [[0], [1]]
 
 
-def test_nobody_holds_two_units_of_a_partition():
+def test_balancing_gives_no_node_two_units_of_a_partition():
     held = [[0, 1], [0, 1], [0, 1], [0, 2]]
     work = balancer(held, [range(4)] * 4, [[0.0] * 4] * 4, [(2, 2)] * 4)
     assert run_all(work.balance())

@@ -35,14 +35,14 @@ def test_everything_is_taken_below_the_limit():
     assert memory_limit.refusals.value == 0
 
 
-def test_who_may_not_evict_refuses_clients_and_takes_what_keeps_copies_equal():
+def test_a_full_node_without_eviction_refuses_only_client_writes():
     _, memory_limit = full(LIMIT)
     assert not memory_limit.has_room_for([b"new"], [record(1)], Origin.CLIENT)
     assert memory_limit.refusals.value == 1
     assert all(memory_limit.has_room_for([b"new"], [record(1)], origin) for origin in OTHERS)
 
 
-def test_who_evicts_takes_writes_up_to_the_upper_limit():
+def test_an_evicting_node_accepts_client_writes_at_its_memory_limit():
     _, memory_limit = full(LIMIT, evicts=True)
     assert memory_limit.has_room_for([b"new"], [record(1)], Origin.CLIENT)
 
@@ -69,7 +69,7 @@ def test_beyond_the_upper_limit_nothing_is_taken_that_makes_it_larger(origin, ev
 
 
 @pytest.mark.parametrize("held", [LIMIT, LIMIT * 11 // 10, LIMIT * 2])
-def test_what_makes_it_no_larger_is_always_taken(held):
+def test_a_write_that_needs_no_more_memory_is_always_accepted(held):
     table, memory_limit = full(held)
     assert memory_limit.has_room_for([b"0"], [rec.tombstone(stamp(9, 1))], Origin.CLIENT), (
         "a delete"

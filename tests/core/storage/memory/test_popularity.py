@@ -37,7 +37,7 @@ def test_a_key_that_is_used_more_is_more_popular():
     assert popularity.of(b"another") == 0
 
 
-def test_what_was_popular_long_ago_is_forgotten():
+def test_the_popularity_of_an_unused_key_decays():
     popularity = Popularity(64)
     used(popularity, b"once", 40)
     before = popularity.of(b"once")
@@ -46,7 +46,7 @@ def test_what_was_popular_long_ago_is_forgotten():
     assert popularity.of(b"once") < before / 2
 
 
-def test_what_is_popular_elsewhere_is_so_here():
+def test_popularity_learned_from_another_node_only_raises_local_counts():
     source, popularity = Popularity(1 << 16), Popularity(1 << 10)
     for times, key in enumerate(KEYS):
         used(source, key, times)
@@ -63,7 +63,7 @@ def test_counts_end_at_a_bound():
     assert 200 <= popularity.of(b"hot") <= 255
 
 
-def test_what_is_noted_is_bounded():
+def test_the_buffer_of_noted_keys_is_bounded():
     popularity = Popularity(64)
     for _ in range(10):
         popularity.note(KEYS * 100)

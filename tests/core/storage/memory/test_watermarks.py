@@ -118,7 +118,9 @@ histories = st.lists(
 
 
 @given(histories, st.permutations([0, 1]), st.sampled_from([SLOTS_MAX, SLOTS_MAX // 8]))
-def test_who_pulls_from_two_owners_holds_what_it_would_had_both_kept_everything(some, order, slots):
+def test_a_pull_from_two_evicting_owners_shows_the_same_keys_as_without_eviction(
+    some, order, slots
+):
     """The owners have missed different writes, come in either order, and keep few or many
     watermarks.
     """
@@ -144,7 +146,7 @@ def test_who_pulls_from_two_owners_holds_what_it_would_had_both_kept_everything(
         )
 
 
-def test_what_is_evicted_before_a_partition_was_pulled_says_nothing_of_what_it_lacks():
+def test_an_eviction_before_a_pull_does_not_hide_the_pulled_records():
     table, source = table_of_one_slot(), table_of_one_slot()
     table.watermarks.lacking = 1
     source.apply(b"popular", record(2 << 16))
@@ -233,7 +235,7 @@ def test_no_older_value_is_read_of_an_owner_that_missed_the_eviction(coordinator
     assert b"k" in {key for log in logs for key, _, _ in log.values()} or coordinator != "n3"
 
 
-def test_who_brings_what_is_evicted_is_told_and_evicts_it_too():
+def test_a_replica_that_sends_an_evicted_record_is_made_to_evict_it_too():
     cluster = Cluster(3)
     away, others = evicted_but_for(cluster, "n3")
     evictors = {
@@ -277,7 +279,7 @@ def test_an_asker_that_is_no_owner_is_told_of_evictions():
 
 
 @pytest.mark.parametrize("order", [("n2", "n3"), ("n3", "n2")])
-def test_what_is_over_at_one_owner_does_not_hide_what_another_one_has_missed(order):
+def test_an_old_marker_at_one_owner_does_not_revive_an_evicted_value_at_another(order):
     """One owner has the marker of a value, another the next value, and this node has evicted
     both.
     """

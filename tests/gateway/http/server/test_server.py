@@ -175,7 +175,7 @@ async def test_a_refused_upload_is_readable_for_whoever_sends_first(path):
             assert await client.request("PUT", "/upload", body=b"12345") == (200, b'{"size":5}')
 
 
-async def test_what_is_larger_than_can_be_thrown_away_is_refused_all_the_same(monkeypatch):
+async def test_a_refusal_is_delivered_even_if_the_body_is_too_large_to_discard(monkeypatch):
     monkeypatch.setattr("cluster.gateway.http.server.http_exchange.DISCARD_BYTES_MAX", 100_000)
     async with serving() as served:
         answer = await say(served, request("/refuse", "PUT", body=LARGE))
@@ -191,7 +191,7 @@ async def test_what_is_larger_than_can_be_thrown_away_is_refused_all_the_same(mo
             assert (await client.request("GET", "/refuse"))[0] == 400, "the connection stays"
 
 
-async def test_who_asks_before_it_sends_is_answered_at_once():
+async def test_a_request_with_expect_100_continue_is_answered_before_its_body():
     expect = ("Expect: 100-Continue", CLOSE, "Content-Length: 5")
     async with serving() as served:
         async with await dial(served) as stream:
@@ -225,7 +225,7 @@ async def test_an_upload_that_is_broken_off_is_no_error(caplog):
         assert served.ended("failed") == 0
 
 
-async def test_who_resets_the_connection_has_broken_off_too():
+async def test_a_connection_reset_aborts_the_upload():
     async with serving() as served:
         async with await dial(served) as stream:
             await stream.send_all(request("/upload", "PUT", "Content-Length: 100") + b"half")
@@ -239,7 +239,9 @@ async def test_who_resets_the_connection_has_broken_off_too():
     ("library", "name"),
     [(h11.Connection, "next_event"), (h2.connection.H2Connection, "end_stream")],
 )
-async def test_whatever_a_library_raises_ends_one_connection(monkeypatch, library, name):
+async def test_an_exception_in_an_http_library_ends_only_one_connection_or_stream(
+    monkeypatch, library, name
+):
     def broken(*_):
         raise RuntimeError("planted")
 
@@ -261,7 +263,7 @@ async def test_whatever_a_library_raises_ends_one_connection(monkeypatch, librar
         assert (await say(served, request("/refuse", "GET", CLOSE))).startswith(b"HTTP/1.1 400")
 
 
-async def test_who_takes_no_bytes_is_dropped(monkeypatch):
+async def test_a_client_that_does_not_read_its_response_is_dropped(monkeypatch):
     monkeypatch.setattr(server, "UNTAKEN_S", 0.1)
     monkeypatch.setattr(http2, "UNTAKEN_S", 0.1)
     async with serving() as served:
@@ -320,7 +322,7 @@ def clock():
     return trio.testing.MockClock(autojump_threshold=0.05)
 
 
-async def test_who_was_at_work_is_answered_once_more_at_a_stop(monkeypatch, clock):
+async def test_a_stopping_server_answers_active_clients_once_more_and_closes(monkeypatch, clock):
     monkeypatch.setattr(http_connection, "AT_WORK_S", 0.5)
     monkeypatch.setattr(server, "AT_WORK_S", 0.5)
     data = request("/refuse")
@@ -411,7 +413,7 @@ async def test_a_stop_ends_idle_connections_at_once(monkeypatch, clock):
             assert trio.current_time() == began
 
 
-async def test_what_a_stop_cannot_wait_for_is_answered_too(monkeypatch):
+async def test_requests_that_outlast_the_grace_period_of_a_stop_get_504(monkeypatch):
     monkeypatch.setattr(server, "GRACE_S", 0.1)
     async with serving() as served, h2_client(served.address) as client:
         number = await client.begin("GET", "/wait")
@@ -532,7 +534,7 @@ class PingsOnly:
         await trio.sleep_forever()
 
 
-async def test_who_reads_no_answers_is_not_read_for_ever(monkeypatch):
+async def test_the_server_stops_reading_from_a_client_that_reads_no_replies(monkeypatch):
     monkeypatch.setattr(http2, "AHEAD_BYTES_MAX", 100_000)
     client, settings = PingsOnly(), b"\0\0\0\x04\0\0\0\0\0"
     async with trio.open_nursery() as nursery:
@@ -696,7 +698,7 @@ async def test_pipelined_requests_are_answered_in_order():
         assert answer.index(b'{"size":1}') < answer.index(b'{"size":2}')
 
 
-async def test_what_follows_the_last_request_costs_nobody_its_answer():
+async def test_bytes_after_the_last_request_do_not_cause_a_reset():
     async with serving() as served, await dial(served) as stream:
         await stream.send_all(request("/refuse", "GET", CLOSE) + bytes(1_000_000))
         with trio.fail_after(PATIENCE_S):
@@ -704,7 +706,7 @@ async def test_what_follows_the_last_request_costs_nobody_its_answer():
         assert heard.endswith(b'{"error":"Refused"}')
 
 
-async def test_what_follows_a_fault_in_http_2_costs_nobody_the_reason():
+async def test_bytes_after_an_http2_protocol_error_do_not_lose_the_goaway():
     async with serving() as served, h2_client(served.address) as client:
         await client.stream.send_all(bytes(1_000_000))  # settings of stream 0 come first
         with trio.fail_after(PATIENCE_S):
@@ -771,7 +773,9 @@ async def test_addresses_that_are_not_ascii_are_taken_as_they_are_meant():
         (b"GET / HT", 408, "not complete"),
     ],
 )
-async def test_what_is_no_request_is_told_so(monkeypatch, data, status, part):
+async def test_a_malformed_request_gets_an_error_status_and_a_reason(
+    monkeypatch, data, status, part
+):
     if status == 408:
         monkeypatch.setattr(http1, "HEAD_S", 0.2)
     if b"chunked" in data:  # the end of its body never comes

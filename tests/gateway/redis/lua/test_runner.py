@@ -40,7 +40,7 @@ def run(source):
         ),
     ],
 )
-def test_what_scripts_return(source, answer):
+def test_a_script_returns_the_expected_value_and_type(source, answer):
     result = run(source)
     assert (type(result), result) == (type(answer), answer)
 
