@@ -17,7 +17,6 @@ from cluster.core.anti_entropy.digest_queries import (
     PushThere,
 )
 from cluster.core.anti_entropy.repair_session import RepairSession
-from cluster.core.messages.digests import DigestReply, DigestRequest, RecordsReply
 from cluster.core.messages.operations import FailureCode, Origin
 from cluster.core.storage.memory.limit import NoRoomError
 from cluster.core.values import CoreError
@@ -26,7 +25,6 @@ from cluster.services.messages.replicator import (
     Delivered,
     DigestQuestion,
     MergeRecords,
-    RecordsQuestion,
 )
 from cluster.services.node_context import NodeContext
 
@@ -86,16 +84,9 @@ class RepairActions:
     async def _ask_own(
         self, ctx: Context[Any], session: RepairSession, action: AskOwn
     ) -> list[Action]:
-        request, node = action.request, session.peer
-        replicator = self._node.actor("replicator")
-        answer: DigestReply | RecordsReply
+        asked = DigestQuestion(session.peer, action.request, session.ring)
         try:
-            if isinstance(request, DigestRequest):
-                asked = DigestQuestion(node, request, session.ring)
-                answer = await ctx.ask(replicator, asked, timeout_s=OWN_TIMEOUT_S)
-            else:
-                looked = RecordsQuestion(node, request, session.ring)
-                answer = await ctx.ask(replicator, looked, timeout_s=OWN_TIMEOUT_S)
+            answer = await ctx.ask(self._node.actor("replicator"), asked, timeout_s=OWN_TIMEOUT_S)
         except AskError as error:
             session.end("refused", f"the replicator of this node: {error}")
             return []

@@ -6,7 +6,12 @@ from typing import Any, TypeAlias
 import attrs
 
 from actors import Ref, Request
-from cluster.core.messages.digests import DigestReply, DigestRequest, RecordsReply, RecordsRequest
+from cluster.core.messages.digests import (
+    Answer,
+    DigestRequest,
+    Question,
+    RecordsRequest,
+)
 from cluster.core.messages.operations import (
     ClientRequest,
     DirectMissed,
@@ -166,21 +171,11 @@ class UncertainWrites:
 
 
 @attrs.frozen
-class DigestQuestion(Request[DigestReply]):
-    """Asks `replicator` for the digests that it would send to `node_id`."""
+class DigestQuestion(Request[Answer]):
+    """Asks `replicator` for the digests or records that it would send to `node_id`."""
 
     node_id: str
-    request: DigestRequest
-    ring: int | None = None
-    """Digest of the ring that the question is about; None: the current ring."""
-
-
-@attrs.frozen
-class RecordsQuestion(Request[RecordsReply]):
-    """Asks `replicator` for the records that it would answer `node_id`."""
-
-    node_id: str
-    request: RecordsRequest
+    request: Question
     ring: int | None = None
     """Digest of the ring that the question is about; None: the current ring."""
 

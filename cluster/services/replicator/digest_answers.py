@@ -27,7 +27,6 @@ from cluster.services.messages.replicator import (
     ComparedEqual,
     DigestQuestion,
     GetDigests,
-    RecordsQuestion,
 )
 from cluster.services.node_context import NodeContext
 from cluster.services.replicator.mail import PeerMail
@@ -173,7 +172,6 @@ class DigestAnswers:
             _Answer: self._on_answer,
             ComparedEqual: self._on_compared,
             DigestQuestion: self._on_own_question,
-            RecordsQuestion: self._on_own_question,
             GetDigests: self._on_get_digests,
         }
 
@@ -315,7 +313,7 @@ class DigestAnswers:
         rows = [digests.leaves(question.partition, each) for each in range(FAN_OUT)]
         return [leaf for row in rows for leaf in row]
 
-    def _on_own_question(self, ctx: Context[Any], asked: DigestQuestion | RecordsQuestion) -> None:
+    def _on_own_question(self, ctx: Context[Any], asked: DigestQuestion) -> None:
         answer = ctx.take_reply().send
         self._enqueue(ctx, _Asked(asked.node_id, asked.request, asked.ring, answer))
 

@@ -19,7 +19,6 @@ from cluster.services.messages.replicator import (
     GetRecord,
     MergeRecords,
     PeerBatch,
-    RecordsQuestion,
 )
 from cluster.services.replicator.digest_answers import WAITING_MAX
 from cluster.wire.client_messages import FrameHeader
@@ -108,7 +107,7 @@ async def test_peers_are_answered_and_own_questions_too():
         answer = await own.ask(DigestQuestion("n1", DigestRequest(1, 3, [leaf])), timeout_s=1)
         assert [each for each, _ in answer.pairs] == [hashed]
         found = await own.ask(
-            RecordsQuestion("n1", RecordsRequest(1, [leaf], [hashed])), timeout_s=1
+            DigestQuestion("n1", RecordsRequest(1, [leaf], [hashed])), timeout_s=1
         )
         assert found.keys == [b"key"]
         other = DigestQuestion("n1", DigestRequest(1, 3, [leaf]), ring=7)
