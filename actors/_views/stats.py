@@ -1,6 +1,7 @@
 """Statistics per actor from a stream of trace records; memory grows with the actors only."""
 
 import json
+import math
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
@@ -8,7 +9,6 @@ import attrs
 
 from actors._trace_files.entries import Entry
 from actors._views.columns import aligned
-from actors._views.histogram import TimeHistogram
 from actors._views.lines import printable
 
 ACTORS_MAX: Final = 10_000  # that have a line of their own
@@ -20,6 +20,45 @@ HEADINGS: Final = (
 )  # fmt: skip
 LEFT: Final = frozenset({0, len(HEADINGS) - 1})
 OWN_COLUMN: Final = frozenset({"send", "deliver", "handle", "drop", "dead", "restart"})
+
+GROWTH: Final = 1.02  # ratio of the widths of adjacent buckets
+LEAST_S: Final = 1e-9  # shorter times count as zero
+
+_SCALE: Final = 1.0 / math.log(GROWTH)
+_ZERO: Final = -1
+
+
+@attrs.define
+class TimeHistogram:
+    """Times in seconds, counted in at most 2,400 buckets: percentiles are right to 1 %."""
+
+    count: int = 0
+    total_s: float = 0.0
+    max_s: float = 0.0
+    buckets: dict[int, int] = attrs.field(factory=dict)
+    """How many values by bucket; bucket n begins at LEAST_S * GROWTH ** n, -1 is for zeros."""
+
+    def add(self, value_s: float) -> None:
+        """Count one value; one below zero, of a clock that went back, counts as zero."""
+        self.count += 1
+        if value_s < LEAST_S:
+            bucket = _ZERO
+        else:
+            self.total_s += value_s
+            if value_s > self.max_s:  # noqa: PLR1730  # max() costs three times as much here
+                self.max_s = value_s
+            bucket = int(math.log(value_s / LEAST_S) * _SCALE)
+        self.buckets[bucket] = self.buckets.get(bucket, 0) + 1
+
+    def percentile_s(self, share: float) -> float | None:
+        """The value that `share` (0 to 1) of all values do not exceed; None without values."""
+        left = math.ceil(share * self.count)
+        for bucket in sorted(self.buckets):
+            left -= self.buckets[bucket]
+            if left <= 0:
+                middle_s = LEAST_S * math.exp((bucket + 0.5) / _SCALE)
+                return 0.0 if bucket == _ZERO else min(middle_s, self.max_s)
+        return None
 
 
 @attrs.define

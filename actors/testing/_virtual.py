@@ -14,13 +14,15 @@ import functools
 import gc
 import heapq
 import math
+import signal
+import threading
 from collections.abc import Awaitable, Callable
-from typing import Final, ParamSpec, TypeVar
+from types import FrameType
+from typing import Any, Final, ParamSpec, TypeVar
 
 import attrs
 import trio
 
-from actors.testing._interrupts import InterruptWatch
 from actors.testing._scheduler import seeded_scheduler
 from actors.testing._stuck import describe_tasks
 
@@ -32,6 +34,40 @@ INTERRUPTED_S: Final = 60.0  # that a run may take to clean up after Ctrl-C
 IDLE_PASSES: Final = 3  # passes of trio's loop in which nothing can happen, to be sure
 ABANDON_PASSES: Final = 300
 SPIN_PASSES: Final = 200_000  # passes of trio's loop without time moving: the tasks never wait
+
+
+class InterruptWatch(trio.abc.Instrument):
+    """Reports Ctrl-C during the run, unless the program handles it itself.
+
+    It may come while trio starts a task, which then never runs; the final error would not say why.
+
+    Args:
+        told: Called on Ctrl-C before trio's handler, between any two steps of the program.
+    """
+
+    def __init__(self, told: Callable[[], None]) -> None:
+        self._told = told
+        self._is_for_trio = (
+            threading.current_thread() is threading.main_thread()
+            and signal.getsignal(signal.SIGINT) is signal.default_int_handler
+        )
+        self._handler: Any = None
+        """The handler of trio."""
+
+    def before_run(self) -> None:
+        """Install the handler around trio's, which is set now."""
+        if self._is_for_trio:
+            self._handler = signal.getsignal(signal.SIGINT)  # before the other is there to call it
+            signal.signal(signal.SIGINT, self._note)
+
+    def after_run(self) -> None:
+        """Restore trio's handler, so that trio finds and removes it."""
+        if self._is_for_trio:
+            signal.signal(signal.SIGINT, self._handler)
+
+    def _note(self, number: int, frame: FrameType | None) -> None:
+        self._told()
+        self._handler(number, frame)
 
 
 class Deadlock(AssertionError):

@@ -13,7 +13,7 @@ from cluster.core.ring.ring_spec import RingMember
 from cluster.core.ring.ring_tracker import RingTracker
 from cluster.core.values import BootId
 from cluster.net.addresses import parse_address
-from cluster.net.tcp.dns_seeds import is_name
+from cluster.net.tcp.dns import is_name
 from cluster.services.membership.failure_detector import FailureDetector
 from cluster.services.membership.link import LinkOptions
 from cluster.services.membership.peers import Peers

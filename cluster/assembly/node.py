@@ -39,7 +39,7 @@ from cluster.gateway.control.api import ControlApi
 from cluster.gateway.control.fault_topic import NodeFaults
 from cluster.gateway.redis.port import RespPort
 from cluster.net.tcp.bind import bound_address, fix_of
-from cluster.net.tcp.dns_seeds import addresses_of
+from cluster.net.tcp.dns import addresses_of
 from cluster.net.tls.certificates import Certificates, TrustInItself
 from cluster.process.descriptors import BUDGET_MAX, ConnectionBudget
 from cluster.process.trace_recording import last_lines, recording

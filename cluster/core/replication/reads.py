@@ -15,12 +15,13 @@ import attrs
 from cluster.core.messages.operations import FailureCode, ReplicaReadReply
 from cluster.core.replication.admission import why_unavailable
 from cluster.core.replication.context import CoordinatorContext, NodeReply, pieces
-from cluster.core.replication.evicted_reads import fill_in_markers, hide_markers
 from cluster.core.replication.hedging import Hedging
 from cluster.core.replication.quorum import ReadOutcome, ReadRound, locate
 from cluster.core.replication.request import PendingRequest, RequestPart
 from cluster.core.replication.rounds import RequestHandler, Rounds, why_late
 from cluster.core.replication.write_back import WriteBack
+from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.values import COUNTER_BITS, Level, NodeId
 
 
@@ -324,3 +325,33 @@ def _fits(reply: ReplicaReadReply, round_: ReadRound, sender: NodeId) -> bool:
         and len(reply.indices) == len(reply.records)
         and all(0 <= index < reply.covered for index in (*reply.indices, *reply.promised))
     )
+
+
+def fill_in_markers(context: CoordinatorContext, round_: ReadRound) -> None:
+    """For keys that only other owners hold, use the eviction marker implied by the watermark.
+
+    An owner that missed an eviction may answer with the evicted record. So a node that evicts
+    answers with that marker, and the coordinator does the same for its own copy.
+    """
+    table = context.table
+    if round_.own is None or not isinstance(table, EvictingTable) or not table.watermarks.highest:
+        return
+    newest: dict[int, bytes] = {}
+    for answer in round_.answers.values():
+        for position, record in answer.differing.items():
+            if record is not None and round_.copies[position] is None:
+                newest[position] = max(record, newest.get(position, b""))
+    for position, record in newest.items():
+        round_.copies[position] = table.implied_marker(
+            round_.keys[position], record, context.wall_ms
+        )
+
+
+def hide_markers(context: CoordinatorContext, round_: ReadRound, outcome: ReadOutcome) -> None:
+    """Note the keys that a read found evicted, and answer that they do not exist."""
+    records = outcome.records
+    for position, record in enumerate(records):
+        if record is not None and is_watermark(record):
+            records[position] = None
+            if isinstance(context.table, EvictingTable):
+                context.table.evictions.note(round_.keys[position], record, context.now)

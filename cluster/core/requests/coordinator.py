@@ -6,8 +6,7 @@ the rounds: one batch per node for everything that came in one batch of mail. Ou
 
 `rounds` exchanges all messages with owners. What to ask, and when the answers are enough, is
 decided by `writes`, `reads` and, for level LINEARIZABLE, `proposer`. See `quorum` for how answers
-count, `reply_cache` for retries of a client, `admission` for what is refused at once, and
-`touching` for the second stage of a touch or an expire.
+count, `reply_cache` for retries of a client, and `admission` for what is refused at once.
 """
 
 import random
@@ -62,10 +61,9 @@ from cluster.core.requests.backlog import Backlog
 from cluster.core.requests.boot_gossip import BootGossip
 from cluster.core.requests.direct import stamp_to_continue
 from cluster.core.requests.reply_cache import ReplyCache, SessionReplies
-from cluster.core.requests.touching import touch_registers, write_expiries
 from cluster.core.ring.ring import RingView
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import HybridClock, hlc_of, stamp, stamps_in
+from cluster.core.storage.clock import HybridClock, hlc_of, is_ballot, stamp, stamps_in
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.table import RecordTable
@@ -442,3 +440,47 @@ class Coordinator:
             "peers_slow": self._rounds.peer_latency.slow,
             "sessions": len(self._reply_cache),
         }
+
+
+def touch_registers(context: CoordinatorContext, request: PendingRequest) -> bool:
+    """Touch the keys as registers if all local copies are registers; returns False otherwise."""
+    copies = [context.table.get(key) for key in request.keys]
+    if not all(copy is not None and is_ballot(copy) for copy in copies):
+        return False
+    request.writing, request.records = True, [None] * len(copies)
+    for index in range(len(copies)):
+        context.registers.continue_as_register(request, index)
+    return True
+
+
+def write_expiries(
+    context: CoordinatorContext, writes: WriteCoordinator, request: PendingRequest
+) -> bool:
+    """Write the records that were read with their new expiry; False: there is nothing to write.
+
+    This is the second stage of a touch or an expire; see docs/protocol/reads-and-writes.md.
+    """
+    request.writing = True
+    ending = rec.prolonged if request.op == TOUCH else rec.expiring_at
+    written: dict[int, bytes] = {}
+    for index, record in enumerate(request.records):
+        if record is None or (request.failures is not None and index in request.failures):
+            continue
+        if not rec.is_visible(record, context.wall_ms):
+            continue
+        if is_ballot(record):
+            context.registers.continue_as_register(request, index)
+            continue
+        after = ending(record, request.expiry_ms)
+        if after is not record or request.level == Level.ALL:  # else enough owners have it
+            request.records[index] = after
+            written[index] = rec.stamp_of(after)
+    request.restamped = written
+    groups: dict[int, list[int]] = {}
+    for group, members in context.routes.groups_of(request.keys).items():
+        present = [index for index in members if index in written]
+        if present:
+            groups[group] = present
+    if groups:
+        writes.submit(request, groups, request.records, fixed=True)
+    return request.open_parts > 0

@@ -30,7 +30,6 @@ import attrs
 
 from cluster.core.storage.changes import KeyChanges
 from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES, is_ballot
-from cluster.core.storage.dropped_records import DroppedRecords
 from cluster.core.storage.merkle import Digests, digest_of
 from cluster.core.storage.overwritten import Overwritten
 from cluster.core.storage.purge_cutoffs import PurgeCutoffs
@@ -77,6 +76,41 @@ _SWEEP_REST_RECORDS_PER_MS: Final = 4
 cache."""
 
 _SWEEP_REST_MS_MAX: Final = 10_000
+
+
+class DroppedRecords:
+    """The records of one table that wait to be freed.
+
+    A dropped partition is invisible at once. Freeing takes 0.3 us a record, and is done in slices.
+
+    Attributes:
+        count: number of these records.
+    """
+
+    __slots__ = ("_partitions", "count")
+
+    def __init__(self) -> None:
+        """Start without records."""
+        self._partitions: Final[list[dict[bytes, bytes]]] = []
+        self.count = 0
+
+    def add(self, records: dict[bytes, bytes]) -> None:
+        """Add the records of a partition that was dropped."""
+        if records:
+            self._partitions.append(records)
+            self.count += len(records)
+
+    def take(self, limit: int) -> list[tuple[bytes, bytes]]:
+        """Remove and return up to `limit` records."""
+        found: list[tuple[bytes, bytes]] = []
+        while self._partitions and len(found) < limit:
+            records = self._partitions[-1]
+            while records and len(found) < limit:
+                found.append(records.popitem())
+            if not records:
+                self._partitions.pop()
+        self.count -= len(found)
+        return found
 
 
 @attrs.frozen

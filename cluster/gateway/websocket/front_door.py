@@ -31,22 +31,23 @@ from actors import (
     Reply,
     Restart,
 )
+from cluster.client.drivers.access import ClientAccess
 from cluster.core.identity.usage import InFlight
 from cluster.core.owners.known_boots import KnownBoots
 from cluster.core.ring.ring_spec import MEMBERS_MAX
-from cluster.errors import ConnectionLost
+from cluster.environment import Environment
+from cluster.errors import ClusterError, ConnectionLost
 from cluster.gateway.access.access_control import AccessControl, Principal
 from cluster.gateway.access.client_slots import ClientSlots
 from cluster.gateway.access.low_priority import LowPriorityQueue
 from cluster.gateway.websocket.client_writer import ClientWriter, HangUp, weigh
 from cluster.gateway.websocket.connected_principals import ConnectedPrincipals
-from cluster.gateway.websocket.duplicate_ids import still_runs
 from cluster.gateway.websocket.graceful_close import GracefulClose
 from cluster.gateway.websocket.metrics import FrontDoorMetrics
 from cluster.gateway.websocket.readers import ClientReader, PeerReader, ReaderContext, may_follow
 from cluster.gateway.websocket.request_samples import RequestSamples
 from cluster.net.compressed_connection import compressed
-from cluster.net.handshake import Ask, Seal, accept_handshake
+from cluster.net.handshake import Ask, Seal, accept_handshake, dial_handshake
 from cluster.net.interface import AcceptedConnection, Connection, Keep
 from cluster.net.websocket.pending_handshakes import PendingHandshakes
 from cluster.services.messages.front_door import (
@@ -73,6 +74,7 @@ from cluster.wire.handshake import (
     LocalNode,
     Reject,
     Welcome,
+    client_hello,
     judge,
 )
 
@@ -98,6 +100,40 @@ CONNECTION_BITS: Final = 40
 
 AnswerTo: TypeAlias = Callable[[Principal, str, Mapping[str, Any], float], Awaitable[Any]]
 """Answers a control request, given its principal, topic, arguments and timeout in seconds."""
+
+ANSWER_TIMEOUT_S: Final = 1.0
+"""Longest wait for the answer; shorter than the new node waits for its `Welcome`."""
+
+
+async def still_runs(
+    known: PeerConnection, environment: Environment, limits: FrameLimits, token: str | None
+) -> bool:
+    """Whether a node still answers at its address in the boot that was connected.
+
+    An open connection proves nothing: if the machine vanished, it was never closed.
+
+    Args:
+        known: the connection of that boot to this node.
+        environment: the network.
+        limits: of frames.
+        token: that nodes use to authenticate as clients.
+    """
+    dial = environment.transport.dial
+    with trio.move_on_after(ANSWER_TIMEOUT_S):
+        try:
+            async with dial(known.address, timeout_s=ANSWER_TIMEOUT_S) as connection:
+                # Dial as a client, which every release accepts. Nothing is requested, so the
+                # session has no effect.
+                found = await dial_handshake(
+                    connection,
+                    client_hello(known.boot),
+                    Codec("msgpack", limits),
+                    credential=ClientAccess(token=token).credential(environment.entropy),
+                )
+        except ClusterError:
+            return False
+        return (found.node_id, found.boot) == (known.node_id, known.boot)
+    return False
 
 
 @attrs.frozen(kw_only=True)

@@ -28,7 +28,7 @@ from cluster.net.interface import (
 )
 from cluster.net.nurseries import plain_nursery
 from cluster.net.tcp.bind import reason_of
-from cluster.net.tcp.dns_waiting import wait_resolvable
+from cluster.net.tcp.dns import wait_resolvable
 from cluster.net.tcp.stream import TcpStream, take_over
 from cluster.net.websocket.connection import WebSocketConnection
 from cluster.net.websocket.dialled_opening import ClientWebSocket

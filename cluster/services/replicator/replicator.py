@@ -60,7 +60,6 @@ from cluster.services.messages.replicator import (
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import FrameObserved, RingChanged, RingHeard
 from cluster.services.node_context import NodeContext
-from cluster.services.replicator.buggified_settings import buggified
 from cluster.services.replicator.copy_recovery import CopyRecovery
 from cluster.services.replicator.digest_answers import DigestAnswers
 from cluster.services.replicator.followers import Followers
@@ -68,7 +67,7 @@ from cluster.services.replicator.held_replies import HeldReplies
 from cluster.services.replicator.mail import PeerMail, ReplyRoutes
 from cluster.services.replicator.memory_manager import Evict, FreeMarkers, MemoryManager
 from cluster.services.replicator.metrics import ReplicatorMetrics
-from cluster.services.replicator.options import ReplicatorOptions
+from cluster.services.replicator.options import ReplicatorOptions, buggified
 from cluster.services.replicator.pushes import Pushes
 from cluster.services.replicator.record_queries import RecordQueries
 from cluster.services.replicator.request_spans import RequestSpans

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from actors._views.histogram import TimeHistogram
+from actors._views.stats import TimeHistogram
 
 SHARES = (0.0001, 0.5, 0.9, 0.99, 1.0)
 

@@ -5,7 +5,7 @@ import socket
 import pytest
 import trio
 
-from cluster.net.tcp.dns_seeds import addresses_of, is_name
+from cluster.net.tcp.dns import addresses_of, is_name
 
 
 @pytest.mark.parametrize(

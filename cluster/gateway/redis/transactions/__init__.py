@@ -1,6 +1,5 @@
 """Transactions of Redis clients: MULTI, EXEC and WATCH.
 
 `commands` holds the transaction of one connection, and `watches` its watched keys. At EXEC, `plan`
-groups the commands by key, without I/O, and `execution` reads and writes these keys. `listings`
-answers commands such as KEYS as of their place in the transaction.
+groups the commands by key, without I/O, and `execution` reads and writes these keys.
 """

@@ -8,6 +8,7 @@ from typing import Final, TypeAlias
 import attrs
 import trio
 
+from cluster.core.identity.identity import Identity
 from cluster.core.redis.answers import NO_LIST, OK, Answer, Problem
 from cluster.core.redis.calls import discarded, limit_in
 from cluster.core.redis.cell import CommandError
@@ -16,7 +17,7 @@ from cluster.errors import ClusterError
 from cluster.gateway.redis.batches import AnswerRoom, answer_of
 from cluster.gateway.redis.client import RespClient
 from cluster.gateway.redis.handlers import Services, measured_key, script_of
-from cluster.gateway.redis.keyspace import prefix_of
+from cluster.gateway.redis.keyspace import Keyspace, ScanResult, prefix_of
 from cluster.gateway.redis.parsing import WORDS_MAX, bytes_max
 from cluster.gateway.redis.store import problem_of
 from cluster.gateway.redis.transactions.execution import (
@@ -26,7 +27,6 @@ from cluster.gateway.redis.transactions.execution import (
     StoppedError,
     Transactions,
 )
-from cluster.gateway.redis.transactions.listings import EarlierKeyspace
 from cluster.gateway.redis.transactions.plan import (
     FLUSHES,
     LISTINGS,
@@ -55,6 +55,8 @@ _RETRIED: Final = ("CLUSTERDOWN", "TRYAGAIN")
 """Errors after which programs send a whole transaction again."""
 
 _Queue: TypeAlias = list[tuple[RedisCommand, Sequence[bytes]]]
+
+_ABSENT: Final = "none"
 
 
 @attrs.define
@@ -287,3 +289,33 @@ def _after_execution(problem: Problem) -> Problem:
     if problem.startswith(_RETRIED):
         return Problem(f"ERR the transaction was executed, but not this command: {problem}")
     return problem
+
+
+class EarlierKeyspace(Keyspace):
+    """A keyspace in which some keys of one database have earlier types.
+
+    KEYS, SCAN, DBSIZE and RANDOMKEY run after the writes, so that each key stays one step. They
+    must not see the commands that stand behind them, though.
+
+    Args:
+        keyspace: the present one.
+        types: the answers of TYPE, by the names of these keys.
+    """
+
+    def __init__(self, keyspace: Keyspace, types: Mapping[bytes, str]) -> None:
+        vars(self).update(vars(keyspace))
+        self._types: Final = types
+
+    async def page(self, database: int, identity: Identity, start: int, count: int) -> ScanResult:
+        """Return some keys; those with an earlier type are on the last page."""
+        page = await super().page(database, identity, start, count)
+        keys = [key for key in page.keys if key not in self._types]
+        if not page.after:
+            keys += [key for key, kind in self._types.items() if kind != _ABSENT]
+        return ScanResult(keys, page.after)
+
+    async def of_type(self, database: int, keys: Sequence[bytes], kind: bytes) -> list[bytes]:
+        """Those of these keys that had a type."""
+        types = self._types
+        found = await super().of_type(database, [key for key in keys if key not in types], kind)
+        return found + [key for key in keys if key in types and types[key].encode() == kind]

@@ -5,8 +5,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.core.messages.operations import Origin, ReplicaRead, ReplicaWrite
-from cluster.core.replication.evicted_reads import fill_in_markers
 from cluster.core.replication.quorum import ReadRound
+from cluster.core.replication.reads import fill_in_markers
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, stamp
 from cluster.core.storage.memory.evicting_table import EvictingTable

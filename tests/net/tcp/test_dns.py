@@ -8,7 +8,7 @@ import trio
 
 from cluster.errors import ConnectionLost
 from cluster.net.tcp import dns_threads
-from cluster.net.tcp.dns_waiting import wait_resolvable
+from cluster.net.tcp.dns import wait_resolvable
 from cluster.net.websocket.transport import WebSocketTransport
 
 GUARD_S = 60
