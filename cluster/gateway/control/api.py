@@ -30,8 +30,10 @@ from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import (
     EVENT_NUMBER_MAX,
     event_body,
+    latency_body,
     members_body,
     silent_rows,
+    stats_body,
     trace_row,
 )
 from cluster.gateway.control.channels import Channels
@@ -39,7 +41,6 @@ from cluster.gateway.control.drain_topic import DrainTopic
 from cluster.gateway.control.fault_topic import FaultsTopic, NodeFaults
 from cluster.gateway.control.forwarding import MEMBER, pass_on
 from cluster.gateway.control.live_topics import LiveTopics
-from cluster.gateway.control.metrics_bodies import latency_body, stats_body
 from cluster.gateway.control.overview import Overview
 from cluster.gateway.control.record_topics import RecordTopics, Topic
 from cluster.gateway.control.ring_bodies import ring_head

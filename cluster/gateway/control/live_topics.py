@@ -1,27 +1,31 @@
 """The control topics for people who watch a node: its last minutes, its clients, its hot keys."""
 
+import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final
 
 import attrs
+import trio
 
 from cluster.core.telemetry.history import STEP_S, Sample
 from cluster.diagnosis.node_answers import METRICS
+from cluster.errors import Timeout
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import text_or_b64
 from cluster.gateway.control.forwarding import ROWS_DEFAULT, ROWS_MAX
-from cluster.gateway.control.largest_keys import LargestKeys
 from cluster.gateway.control.record_topics import Topic
 from cluster.services.asking import ask
 from cluster.services.messages.front_door import GetClients, GetHotKeys
 from cluster.services.messages.history import GetHistory
-from cluster.services.messages.replicator import GetSlowRequests
+from cluster.services.messages.replicator import FindLargeKeys, GetSlowRequests, LargeKeys
 from cluster.services.node_context import NodeContext
 
 NUMBER_MAX: Final = 1 << 53
 """Largest number of a sample in a request: beyond it, JSON numbers are not exact."""
 CLIENTS_MAX: Final = 1_000
 """Most clients in one answer: the latest ones."""
+SEARCH_AGE_S: Final = 60.0
+"""How long after the beginning of a search for the largest records its results are used."""
 REPORTED: Final = ("status", "members", "ring", "hints", "stats")
 """The topics that a report answers together."""
 _METRICS: Final = tuple(f"hypercache_dist_{name}" for name in METRICS)
@@ -127,6 +131,57 @@ class LiveTopics:
             for each in found[:CLIENTS_MAX]
         ]
         return {"node": self._node.node_id, "count": len(found), "clients": rows}
+
+
+class LargestKeys:
+    """The latest search for the largest records of one node.
+
+    A search reads every record once: that takes half a second for a million of them, in slices of a
+    few milliseconds. If a request has less time, the next one continues where it stopped, unless
+    that was long ago.
+
+    Args:
+        node: this node.
+        partitions: number of partitions of the ring.
+    """
+
+    def __init__(self, node: NodeContext, partitions: int) -> None:
+        self._node: Final = node
+        self._partitions: Final = partitions
+        self._done: list[tuple[int, bytes]] | None = None
+        """The result, once the search is complete."""
+        self._began = -math.inf
+        self._found: list[tuple[int, bytes]] = []
+        self._partition = 0
+        """Where the search continues that has found these."""
+        self._searching: Final = trio.Lock()
+
+    async def find(self, timeout_s: float) -> list[tuple[int, bytes]]:
+        """Return the largest records as (bytes of key and record, key), largest first.
+
+        Raises:
+            Timeout: the search is not complete yet.
+        """
+        now = self._node.environment.now
+        until = now() + timeout_s / 2
+        async with self._searching:
+            if now() > self._began + SEARCH_AGE_S:
+                self._began, self._done, self._found, self._partition = now(), None, [], 0
+            if self._done is not None:
+                return self._done
+            partition: int | None = self._partition
+            while partition is not None:
+                if now() >= until:
+                    done = 100 * partition // self._partitions
+                    raise Timeout(f"large_keys: {done} % of the keys are searched: ask again")
+                over = self._found[-1][0] if len(self._found) == ROWS_MAX else 0
+                request = FindLargeKeys(partition, ROWS_MAX, over)
+                page: LargeKeys = await ask(self._node, "replicator", request, timeout_s)
+                self._found = sorted([*self._found, *page.keys], reverse=True)[:ROWS_MAX]
+                partition = page.partition
+                self._partition = partition or 0
+            self._done = self._found
+            return self._done
 
 
 def _limit(given: Arguments) -> int:

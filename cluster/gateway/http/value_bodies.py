@@ -6,6 +6,7 @@ their own, so a body that needs one to make sense (`Content-Encoding`) is refuse
 
 import codecs
 import json
+import re
 from email.message import Message
 from typing import Final
 
@@ -16,7 +17,6 @@ from starlette.exceptions import HTTPException
 
 from cluster.client.values import Packed
 from cluster.errors import InvalidValue
-from cluster.gateway.http.accept import weight_of
 
 BYTES: Final = "application/octet-stream"
 TEXT: Final = "text/plain; charset=utf-8"
@@ -34,7 +34,10 @@ JSON_BYTES_MAX: Final = 16 * 1024
 """Largest msgpack value that is converted to JSON: that takes 6 ms at most, without a pause."""
 ITEMS_AT_ONCE: Final = 5_000
 """Items of a msgpack value that are checked before other tasks run: some 3 ms."""
+ACCEPT_CHARS_MAX: Final = 2048
+"""Longest part of `Accept` that is read: all of 32 KiB would block other requests for 0.1 s."""
 
+_WEIGHT: Final = re.compile(r"0(\.[0-9]*)?|1(\.0*)?")
 _LISTS: Final = frozenset((*range(0x90, 0xA0), 0xDC, 0xDD))
 _MAPS: Final = frozenset((*range(0x80, 0x90), 0xDE, 0xDF))
 """First bytes of lists and maps in msgpack."""
@@ -87,6 +90,34 @@ def body_of_value(value: bytes | str, accept: str) -> tuple[bytes, str]:
         return body, own
     converted = as_json(body) if own is MSGPACK else body
     return (body, own) if converted is None else (converted, JSON)
+
+
+def weight_of(kind: str, accept: str) -> float:
+    """How much a client prefers a media type: from 1 (most) down to 0 (not accepted).
+
+    The most specific entry decides: `text/plain` before `text/*` before `*/*`. Parameters of media
+    types are ignored. See RFC 9110, section 12.5.1.
+
+    Args:
+        kind: the media type in lower case, such as `text/plain`.
+        accept: the `Accept` header; if it is empty, the client accepts every type.
+    """
+    if not accept.strip():
+        return 1.0
+    weights: dict[str, float] = {}
+    for entry in accept[:ACCEPT_CHARS_MAX].split(","):
+        name, *parameters = (part.strip().lower() for part in entry.split(";"))
+        weights[name] = max(weights.get(name, 0.0), _weight(parameters))
+    ranges = (kind, f"{kind.partition('/')[0]}/*", "*/*")
+    return next((weights[each] for each in ranges if each in weights), 0.0)
+
+
+def _weight(parameters: list[str]) -> float:
+    for each in parameters:
+        name, _, value = each.partition("=")
+        if name.rstrip() == "q" and _WEIGHT.fullmatch(value.lstrip()):
+            return float(value)
+    return 1.0
 
 
 def as_json(packed: bytes) -> bytes | None:

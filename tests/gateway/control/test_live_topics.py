@@ -9,7 +9,7 @@ from cluster.core.storage import record as records
 from cluster.core.storage.clock import stamp
 from cluster.errors import InvalidValue, Timeout
 from cluster.gateway.control.forwarding import ROWS, permitted
-from cluster.gateway.control.largest_keys import AGE_S
+from cluster.gateway.control.live_topics import SEARCH_AGE_S
 from tests.gateway.kit.fake_node import WALL_MS, fake_node
 
 OWN = Identity("web", frozenset((Scope.READ,)), (b"own:",))
@@ -89,7 +89,7 @@ async def test_a_search_for_large_keys_begins_again_if_the_last_request_was_long
             await node.control.answer("large_keys", {}, 1.7)
         deleted = records.tombstone(stamp((WALL_MS + 1) << 16, 9))
         node.world.table.apply(b"largest", deleted)
-        await trio.sleep(AGE_S)
+        await trio.sleep(SEARCH_AGE_S)
         body = await node.control.answer("large_keys", {"limit": 1}, 10)
         assert body["keys"][0]["bytes"] == 1021
 

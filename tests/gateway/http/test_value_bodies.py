@@ -13,10 +13,12 @@ from starlette.datastructures import Headers
 from cluster.client.values import Packed
 from cluster.errors import InvalidValue
 from cluster.gateway.http.value_bodies import (
+    ACCEPT_CHARS_MAX,
     ITEMS_AT_ONCE,
     JSON_BYTES_MAX,
     body_of_value,
     value_of_body,
+    weight_of,
 )
 
 
@@ -119,3 +121,28 @@ async def test_others_have_their_turn_while_a_large_value_is_looked_at(item):
         await value_of_body(PACKED, b"\xdd" + count.to_bytes(4, "big") + item * count)
         nursery.cancel_scope.cancel("done")
     assert turns >= 18, "one for each pause, but perhaps the first and the last"
+
+
+@pytest.mark.parametrize(
+    ("accept", "text", "json"),
+    [
+        ("", 1, 1),
+        (" ", 1, 1),
+        ("*/*", 1, 1),
+        ("text/*;q=0.3, text/plain;q=0.7, */*;q=0.5", 0.7, 0.5),
+        ("*/*, text/*;q=0", 0, 1),
+        ("Application/JSON ; Q = 0.25", 0, 0.25),
+        ("application/json;charset=utf-8;q=0.5, image/png", 0, 0.5),
+        ("application/json;q=0.000, text/plain;q=1.000", 1, 0),
+        ("application/json;q=high, text/plain;q=-1, application/*;q=nan", 1, 1),
+        (",, application/json,", 0, 1),
+    ],
+)
+def test_the_most_specific_entry_of_accept_decides(accept, text, json):
+    assert weight_of("text/plain", accept) == text
+    assert weight_of("application/json", accept) == json
+
+
+def test_the_rest_of_a_header_without_end_is_not_looked_at():
+    assert weight_of("text/plain", "text/plain, " + "a," * ACCEPT_CHARS_MAX) == 1
+    assert weight_of("text/plain", "a," * ACCEPT_CHARS_MAX + "text/plain") == 0
