@@ -42,10 +42,11 @@ from cluster.gateway.control.fault_topic import FaultsTopic, NodeFaults
 from cluster.gateway.control.forwarding import MEMBER, pass_on
 from cluster.gateway.control.live_topics import LiveTopics
 from cluster.gateway.control.overview import Overview
-from cluster.gateway.control.record_topics import RecordTopics, Topic
+from cluster.gateway.control.record_topics import RecordTopics
 from cluster.gateway.control.ring_bodies import ring_head
 from cluster.gateway.control.ring_topics import RingTopics
 from cluster.gateway.control.sequence import SequenceTopic
+from cluster.gateway.control.topics import ARGUMENTS, Topic
 from cluster.net.throttled_log import ThrottledLog
 from cluster.net.tls.certificates import Certificates
 from cluster.parsing.converter import plain
@@ -199,15 +200,14 @@ class ControlApi:
             Overloaded: the mailbox of an actor is full.
             InternalError: an actor failed or has stopped.
         """
-        known = self._topics.get(topic)
-        if known is None and topic == FAULTS:
+        method = self._topics.get(topic)
+        if method is None and topic == FAULTS:
             raise InvalidValue(f"{topic}: fault injection is off; start the node with --chaos")
-        if known is None:
+        if method is None:
             raise InvalidValue(f"unknown topic {topic!r:.80}; known: {', '.join(self._topics)}")
-        method, *names = known
         given = Arguments(topic, arguments, asker)
         if topic != FAULTS:  # it checks them itself, with better messages
-            given.allow(*names)
+            given.allow(*(each.name for each in ARGUMENTS.get(topic, ())))
         try:
             with trio.fail_after(timeout_s):
                 return await method(given, timeout_s)
@@ -216,21 +216,21 @@ class ControlApi:
 
     def _all_topics(self) -> dict[str, Topic]:
         topics: dict[str, Topic] = {
-            "status": (self._status,),
-            "members": (self._members,),
+            "status": self._status,
+            "members": self._members,
             **self._ring.topics,
-            "stats": (self._stats,),
-            "latency": (self._latency,),
+            "stats": self._stats,
+            "latency": self._latency,
             **self.records.topics,
-            "config": (self._configuration,),
-            "sync": (self._sync,),
-            "drain": (self._drain.answer, "force"),
-            "acknowledge_loss": (self._acknowledge_loss,),
-            "hints": (self._hints,),
-            "hints_drained": (self._hints_drained, "node"),
-            "actors": (self._actors,),
-            "trace": (self._trace, "chain"),
-            "events": (self._events, "after"),
+            "config": self._configuration,
+            "sync": self._sync,
+            "drain": self._drain.answer,
+            "acknowledge_loss": self._acknowledge_loss,
+            "hints": self._hints,
+            "hints_drained": self._hints_drained,
+            "actors": self._actors,
+            "trace": self._trace,
+            "events": self._events,
             **self._live.topics,
             **self._overview.topics,
             **self._sequence.topics,
@@ -238,7 +238,7 @@ class ControlApi:
         }
         if self._faults is not None:
             fault_topic = FaultsTopic(self._node.node_id, self._faults, self._system, self.learn)
-            topics[FAULTS] = (fault_topic.answer,)
+            topics[FAULTS] = fault_topic.answer
         return topics
 
     async def readiness(self, timeout_s: float) -> str:

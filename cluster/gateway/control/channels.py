@@ -28,7 +28,7 @@ from cluster.core.redis.cell import CommandError
 from cluster.core.redis.patterns import glob
 from cluster.errors import InvalidValue
 from cluster.gateway.arguments import Arguments
-from cluster.gateway.control.record_topics import Topic
+from cluster.gateway.control.topics import Topic
 
 WAITING_BYTES_MAX: Final = 32 << 20
 """Most bytes of messages that may wait for one client; one that reads too slowly is cut off."""
@@ -114,8 +114,8 @@ class Channels:
         self._numbers: Final[dict[str, int]] = {}
         """By node and boot: the highest number of a message that was passed on or missed."""
         self.topics: Final[Mapping[str, Topic]] = {
-            "publish": (self._told, "channel", "message", "origin", "messages"),
-            "channels": (self._asked, "pattern_b64", "names"),
+            "publish": self._told,
+            "channels": self._asked,
         }
 
     @property

@@ -14,7 +14,7 @@ from actors import ActorSystem, NoSuchActor
 from cluster.errors import InvalidValue
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.control.lag_injector import LAG_INJECTOR, LAG_MS_MAX, Lag
-from cluster.gateway.control.record_topics import Topic
+from cluster.gateway.control.topics import Topic
 from cluster.net.addresses import parse_address
 from cluster.net.simulation.fault_rules import DELAY_S_MAX, KINDS, Fault, FaultRule, FaultTable
 
@@ -85,7 +85,7 @@ class FaultsTopic:
         self._lag_ms = 0
         self._frozen: Final[dict[str, None]] = {}
         self._squeezed: Final[dict[str, None]] = {}
-        self._actions: Final[dict[str, Topic]] = {
+        self._actions: Final[dict[str, tuple[Topic, *tuple[str, ...]]]] = {
             "add": (self._add,),
             "stop": (self._stop, "id"),
             "clear": (self._clear,),
@@ -97,6 +97,7 @@ class FaultsTopic:
             "squeeze": (self._squeeze, "actor"),
             "release": (self._release, "actor"),
         }
+        """By name: the function of an action, and the arguments that it needs."""
 
     async def answer(self, given: Arguments, timeout_s: float) -> Any:
         """Carry out one action.

@@ -13,15 +13,13 @@ from cluster.core.identity.identity import Identity
 from cluster.errors import Forbidden, InvalidValue
 from cluster.gateway.access.permissions import Keys, permission_of_topic
 from cluster.gateway.arguments import Arguments
+from cluster.gateway.control.topics import ROWS_DEFAULT, ROWS_MAX
 from cluster.services.asking import ask
 from cluster.services.messages.peers import GetMembers
 from cluster.services.node_context import NodeContext
 
 MEMBER: Final = "member"
 """The argument that names a member."""
-ROWS_DEFAULT: Final = 20
-ROWS_MAX: Final = 100
-"""Rows about keys or requests in one answer: without `limit`, and at most."""
 ROWS: Final[Mapping[str, str]] = {
     "hot_keys": "keys",
     "large_keys": "keys",

@@ -12,16 +12,13 @@ from cluster.diagnosis.node_answers import METRICS
 from cluster.errors import Timeout
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import text_or_b64
-from cluster.gateway.control.forwarding import ROWS_DEFAULT, ROWS_MAX
-from cluster.gateway.control.record_topics import Topic
+from cluster.gateway.control.topics import NUMBER_MAX, ROWS_DEFAULT, ROWS_MAX, Topic
 from cluster.services.asking import ask
 from cluster.services.messages.front_door import GetClients, GetHotKeys
 from cluster.services.messages.history import GetHistory
 from cluster.services.messages.replicator import FindLargeKeys, GetSlowRequests, LargeKeys
 from cluster.services.node_context import NodeContext
 
-NUMBER_MAX: Final = 1 << 53
-"""Largest number of a sample in a request: beyond it, JSON numbers are not exact."""
 CLIENTS_MAX: Final = 1_000
 """Most clients in one answer: the latest ones."""
 SEARCH_AGE_S: Final = 60.0
@@ -50,11 +47,11 @@ class LiveTopics:
         self._answer: Final = answer
         self._largest: Final = LargestKeys(node, partitions)
         self.topics: Final[dict[str, Topic]] = {
-            "report": (self._report, "after"),
-            "slow_requests": (self._slow_requests, "limit"),
-            "hot_keys": (self._hot_keys, "limit"),
-            "large_keys": (self._large_keys, "limit"),
-            "clients": (self._clients,),
+            "report": self._report,
+            "slow_requests": self._slow_requests,
+            "hot_keys": self._hot_keys,
+            "large_keys": self._large_keys,
+            "clients": self._clients,
         }
 
     async def _report(self, given: Arguments, timeout_s: float) -> Any:

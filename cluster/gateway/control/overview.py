@@ -29,7 +29,7 @@ from cluster.errors import ClusterError, InvalidValue
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.control.forwarding import AnswerTopic, ask_member
 from cluster.gateway.control.live_topics import REPORTED
-from cluster.gateway.control.record_topics import Topic
+from cluster.gateway.control.topics import Topic
 from cluster.services.node_context import NodeContext
 
 INTERVAL_S: Final = float(STEP_S)
@@ -86,7 +86,7 @@ class Overview:
         self._body: dict[str, Any] | None = None
         self._fresh_until = 0.0
         self._gathering: Final = trio.Lock()
-        self.topics: Final[dict[str, Topic]] = {"overview": (self._overview,)}
+        self.topics: Final[dict[str, Topic]] = {"overview": self._overview}
 
     async def _overview(self, _: Arguments, timeout_s: float) -> Any:
         """The findings of `hypercache doctor`, the members, the ring, and the last ten minutes."""

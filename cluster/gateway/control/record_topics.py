@@ -3,8 +3,8 @@
 import base64
 import fnmatch
 import re
-from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, Final, TypeAlias, TypeVar
+from collections.abc import Callable, Mapping
+from typing import Any, Final, TypeVar
 
 import attrs
 import trio
@@ -21,6 +21,7 @@ from cluster.gateway.bodies import (
     stamp_text,
     text_or_b64,
 )
+from cluster.gateway.control.topics import NUMBER_MAX, Topic
 from cluster.services.asking import ask
 from cluster.services.messages.replicator import (
     GetDigests,
@@ -33,13 +34,7 @@ from cluster.services.node_context import NodeContext
 
 R = TypeVar("R")
 
-Topic: TypeAlias = tuple[Callable[[Arguments, float], Awaitable[Any]], *tuple[str, ...]]
-"""A control topic: its function, given the arguments and a timeout in seconds, and the argument
-names."""
-
 KEYS_LIMIT_DEFAULT: Final = 100
-EVICTIONS_MAX: Final = 1 << 53
-"""Largest eviction number in a request: beyond it, JSON numbers are not exact."""
 KEYS_AT_ONCE: Final = 20
 """Keys that are matched with a glob before other tasks run: a long glob takes some ms for a long
 key."""
@@ -77,10 +72,10 @@ class RecordTopics:
         self._partitions: Final = partitions
         self._shift: Final = partition_shift(partitions)
         self.topics: Final[Mapping[str, Topic]] = {
-            "record": (self._record, "key", "key_b64"),
-            "keys": (self._keys, "cursor", "limit", "prefix", "prefix_b64", "match", "match_b64"),
-            "evictions": (self._evictions, "after"),
-            "merkle": (self._merkle, "partition"),
+            "record": self._record,
+            "keys": self._keys,
+            "evictions": self._evictions,
+            "merkle": self._merkle,
         }
 
     async def own_copy(self, key: bytes, timeout_s: float) -> OwnCopy | None:
@@ -109,7 +104,7 @@ class RecordTopics:
 
     async def _evictions(self, given: Arguments, timeout_s: float) -> Any:
         """Recent evictions at this node, with numbers above `after`."""
-        after = given.whole("after", 0, 0, EVICTIONS_MAX)
+        after = given.whole("after", 0, 0, NUMBER_MAX)
         page = await self._ask(GetEvictions(after), timeout_s)
         seen = given.asker.key_prefixes
         rows = [

@@ -16,16 +16,13 @@ from cluster.core.ring.ring_spec import EPOCH_MAX
 from cluster.errors import InvalidValue, Unavailable
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.control.node_reports import reports_of
-from cluster.gateway.control.record_topics import Topic
 from cluster.gateway.control.ring_bodies import plan_body, ring_body
+from cluster.gateway.control.topics import Topic
 from cluster.services.asking import ask
 from cluster.services.background_work import run_in_slices
 from cluster.services.messages.peers import STATE_ALIVE, GetMembers
 from cluster.services.messages.ring_keeper import CancelChange, ChangeAnswer, ChangeRing, GetRing
 from cluster.services.node_context import NodeContext
-
-CHANGE_ARGUMENTS: Final = ("join", "leave", "remove", "replace", "weights")
-ACCEPTED: Final = ("accept_data_loss", "force")
 
 
 class RingTopics:
@@ -43,10 +40,10 @@ class RingTopics:
         self._node: Final = node
         self._status: Final = status
         self.topics: Final[dict[str, Topic]] = {
-            "ring": (self._ring, "key", "key_b64"),
-            "plan": (self._plan, *CHANGE_ARGUMENTS, *ACCEPTED),
-            "change": (self._change, *CHANGE_ARGUMENTS, *ACCEPTED, "epoch"),
-            "cancel": (self._cancel,),
+            "ring": self._ring,
+            "plan": self._plan,
+            "change": self._change,
+            "cancel": self._cancel,
         }
 
     async def _ring(self, given: Arguments, timeout_s: float) -> Any:

@@ -18,7 +18,7 @@ from cluster.diagnosis.answers import ALIVE
 from cluster.errors import ClusterError
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.control.forwarding import AnswerTopic, ask_member
-from cluster.gateway.control.record_topics import Topic
+from cluster.gateway.control.topics import Topic
 from cluster.services.node_context import NodeContext
 
 ANSWER_TIMEOUT_S: Final = 2.0
@@ -38,9 +38,7 @@ class SequenceTopic:
     def __init__(self, node: NodeContext, answer: AnswerTopic) -> None:
         self._node: Final = node
         self._answer: Final = answer
-        self.topics: Final[dict[str, Topic]] = {
-            "sequence": (self._sequence, "chain", "key", "key_b64")
-        }
+        self.topics: Final[dict[str, Topic]] = {"sequence": self._sequence}
 
     async def _sequence(self, given: Arguments, timeout_s: float) -> Any:
         """The diagram of a request as lines of Mermaid; none if no node remembers it.

@@ -1,41 +1,15 @@
 """The table of HTTP endpoints, from which the routes and `/openapi.json` are made."""
 
-from collections.abc import Mapping
-from typing import Any, Final, TypeAlias
+from typing import Final
 
 import attrs
 
+from cluster.gateway.control.topics import ARGUMENTS, Parameter
 from cluster.gateway.http.event_stream import CONTENT_TYPE
 
 JSON: Final = "application/json"
 ANY: Final = "*/*"
 """Content type of values: it depends on how a value is stored."""
-
-BASE64: Final = {
-    "type": "string",
-    "contentEncoding": "base64",
-    "pattern": "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$",
-}
-
-
-Schema: TypeAlias = Mapping[str, Any]
-
-
-@attrs.frozen
-class Parameter:
-    """A query parameter, a header, or a field of the JSON object in the body of a POST."""
-
-    name: str
-    help: str
-    type: str = "string"
-    required: bool = False
-    place: str = "query"
-    schema: Schema | None = None
-    """Replaces `type` where a type alone does not describe the values."""
-
-    def as_json(self) -> dict[str, Any]:
-        """Its JSON schema."""
-        return dict(self.schema or {"type": self.type})
 
 
 @attrs.frozen
@@ -70,25 +44,17 @@ class Endpoint:
         return self.path.endswith("{key}")
 
 
-_KEY_TEXT: Final = {"type": "string", "minLength": 1, "maxLength": 1024}
-_KEY_B64: Final = Parameter(
-    "key_b64", "the key in base64, in place of `key`", schema={**BASE64, "minLength": 4}
-)
+def _question(path: str, summary: str, topic: str) -> Endpoint:
+    """A GET that answers like a control topic, with its arguments in the query."""
+    return Endpoint(path, summary, topic, ARGUMENTS.get(topic, ()))
 
-_NUMBER: Final = {"type": "integer", "minimum": 0, "maximum": 1 << 53}
 
-_LIMIT: Final = Parameter(
-    "limit", "most rows", schema={"type": "integer", "minimum": 1, "maximum": 100}
-)
+def _order(path: str, summary: str, topic: str) -> Endpoint:
+    """A POST that answers like a control topic, with its arguments in the body."""
+    body = ARGUMENTS.get(topic, ())
+    return Endpoint(path, summary, topic, failures=(413,), method="POST", body=body)
 
-_LIST: Final = (
-    Parameter("cursor", "where to continue; from the page before"),
-    Parameter("limit", "most keys", schema={"type": "integer", "minimum": 1, "maximum": 1000}),
-    Parameter("prefix", "only keys that begin with this"),
-    Parameter("prefix_b64", "the prefix in base64", schema=BASE64),
-    Parameter("match", "only keys that match this glob: * ? [a-z]"),
-    Parameter("match_b64", "the glob in base64", schema=BASE64),
-)
+
 _CONSISTENCY: Final = Parameter(
     "consistency",
     "how many owners have to answer; without, or empty: as the node is configured",
@@ -101,7 +67,6 @@ _TTL: Final = Parameter(
 _TTL_OR_NULL: Final = Parameter(
     "ttl", "seconds until it expires; null: never", schema={"type": ["number", "null"], **_SECONDS}
 )
-_CHAIN: Final = Parameter("chain", "hexadecimal id of the request", required=True)
 _KEY: Final = {"$ref": "#/components/schemas/Key"}
 _KEYS: Final = Parameter(
     "keys", "the keys", required=True, schema={"type": "array", "items": _KEY, "maxItems": 1000}
@@ -115,17 +80,6 @@ _ITEMS: Final = Parameter(
         "items": {"$ref": "#/components/schemas/Item"},
         "maxItems": 1000,
     },
-)
-_FORCE: Final = Parameter("force", "accept the consequences", "boolean")
-_NAMES: Final = {"type": "array", "items": {"type": "string", "minLength": 1}}
-_CHANGE: Final = (
-    Parameter("join", "nodes that join the ring", schema=_NAMES),
-    Parameter("leave", "nodes that leave it", schema=_NAMES),
-    Parameter("remove", "dead nodes that it no longer names", schema=_NAMES),
-    Parameter("replace", "the node that takes the place of another one, by the other", "object"),
-    Parameter("weights", "weights by node; null: as it was started", "object"),
-    Parameter("accept_data_loss", "go on even if writes may be lost", "boolean"),
-    _FORCE,
 )
 _IF_MATCH: Final = Parameter(
     "If-Match",
@@ -142,15 +96,13 @@ ENDPOINTS: Final = (
     Endpoint("/healthz", "The process runs."),
     Endpoint("/readyz", "This node serves; 503 with the reason otherwise.", failures=(503, 504)),
     Endpoint("/metrics", "Metrics for Prometheus.", content="text/plain"),
-    Endpoint("/cluster/members", "Every member as this node sees it.", "members"),
-    Endpoint(
+    _question("/cluster/members", "Every member as this node sees it.", "members"),
+    _question(
         "/cluster/ring",
         "The share of the ring that each node owns; with a key also its partition and owners.",
         "ring",
-        (Parameter("key", "show the owners of this key", schema=_KEY_TEXT), _KEY_B64),
-        failures=(400,),
     ),
-    Endpoint(
+    _question(
         "/cluster/overview",
         "The whole cluster: what is wrong and what to do, the members, the last ten minutes.",
         "overview",
@@ -158,44 +110,32 @@ ENDPOINTS: Final = (
     Endpoint(
         "/cluster/events",
         "Events of this node as server-sent events, beginning with earlier ones.",
-        parameters=(Parameter("after", "only events with a greater number", "integer"),),
+        parameters=ARGUMENTS["events"],
         content=CONTENT_TYPE,
         failures=(400,),
     ),
-    Endpoint("/dist/status", "The status of this node.", "status"),
-    Endpoint("/dist/stats", "Every metric as JSON.", "stats"),
-    Endpoint("/dist/latency", "Latency histograms of operations.", "latency"),
-    Endpoint("/dist/hints", "The hints that this node keeps for unreachable peers.", "hints"),
-    Endpoint(
+    _question("/dist/status", "The status of this node.", "status"),
+    _question("/dist/stats", "Every metric as JSON.", "stats"),
+    _question("/dist/latency", "Latency histograms of operations.", "latency"),
+    _question("/dist/hints", "The hints that this node keeps for unreachable peers.", "hints"),
+    _question(
         "/dist/report",
         "All that a live view shows of this node: status, members, ring, hints, the last minutes.",
         "report",
-        (Parameter("after", "only samples with a greater number", schema=_NUMBER),),
-        failures=(400,),
     ),
-    Endpoint(
+    _question(
         "/dist/slow_requests",
         "The slowest requests of the last ten minutes that this node coordinated.",
         "slow_requests",
-        (_LIMIT,),
-        failures=(400,),
     ),
-    Endpoint(
+    _question(
         "/dist/hot_keys",
         "The keys that clients use most at this node, estimated from a sample.",
         "hot_keys",
-        (_LIMIT,),
-        failures=(400,),
     ),
-    Endpoint(
-        "/dist/large_keys",
-        "The largest records of this node.",
-        "large_keys",
-        (_LIMIT,),
-        failures=(400,),
-    ),
-    Endpoint("/dist/clients", "The clients that are connected to this node.", "clients"),
-    Endpoint("/dist/config", "Every option of this node.", "config"),
+    _question("/dist/large_keys", "The largest records of this node.", "large_keys"),
+    _question("/dist/clients", "The clients that are connected to this node.", "clients"),
+    _question("/dist/config", "Every option of this node.", "config"),
     Endpoint(
         "/dist/faults",
         "Injects faults into this node; only if it was started with --chaos.",
@@ -204,96 +144,53 @@ ENDPOINTS: Final = (
         method="POST",
         body=None,
     ),
-    Endpoint(
-        "/dist/sync",
-        "Compares copies with all peers now, and repairs what differs.",
-        "sync",
-        failures=(400, 413),
-        method="POST",
-    ),
-    Endpoint(
+    _order("/dist/sync", "Compares copies with all peers now, and repairs what differs.", "sync"),
+    _order(
         "/dist/drain",
         "Shuts this node down cleanly, as SIGTERM does, if the others can do without it or with "
         "`force`.",
         "drain",
-        body=(_FORCE,),
-        failures=(400, 403, 413, 503),
-        method="POST",
     ),
-    Endpoint(
+    _order(
         "/dist/acknowledge_loss",
         "Ends this node's report that writes may be lost, and answers with their span of time.",
         "acknowledge_loss",
-        failures=(400, 403, 413),
-        method="POST",
     ),
-    Endpoint(
+    _order(
         "/dist/plan",
         "The effects of a ring change: copies that move, and the load of each node.",
         "plan",
-        body=_CHANGE,
-        failures=(400, 413, 503),
-        method="POST",
     ),
-    Endpoint(
+    _order(
         "/dist/commit",
         "Begins a ring change. Arguments and answer are those of a plan, with the plan's `epoch`.",
         "change",
-        body=(*_CHANGE, Parameter("epoch", "only if the ring still has it", "integer")),
-        failures=(400, 403, 413, 503),
-        method="POST",
     ),
-    Endpoint(
-        "/dist/cancel",
-        "Cancels the current ring change; the ring stays as it was.",
-        "cancel",
-        failures=(400, 403, 413, 503),
-        method="POST",
-    ),
+    _order("/dist/cancel", "Cancels the current ring change; the ring stays as it was.", "cancel"),
     Endpoint(
         "/internal/get",
         "This node's own copy of a key: the raw value; for debugging.",
-        parameters=(Parameter("key", "the key, percent-encoded", schema=_KEY_TEXT), _KEY_B64),
+        parameters=ARGUMENTS["record"],
         content=ANY,
         failures=(400, 404),
     ),
-    Endpoint(
-        "/internal/keys",
-        "A page of this node's own keys.",
-        "keys",
-        _LIST,
-        failures=(400,),
-    ),
-    Endpoint(
+    _question("/internal/keys", "A page of this node's own keys.", "keys"),
+    _question(
         "/internal/merkle",
         "Digests of this node's own copies, by which owners compare them.",
         "merkle",
-        (Parameter("partition", "show the leaves of this partition", schema=_NUMBER),),
-        failures=(400,),
     ),
-    Endpoint("/actors", "The tree of actors: states, queues, times.", "actors"),
-    Endpoint(
-        "/actors/trace",
-        "The trace records in memory of one request.",
-        "trace",
-        (_CHAIN,),
-        failures=(400,),
-    ),
-    Endpoint(
+    _question("/actors", "The tree of actors: states, queues, times.", "actors"),
+    _question("/actors/trace", "The trace records in memory of one request.", "trace"),
+    _question(
         "/actors/sequence",
         "One request on its way through all nodes, as a sequence diagram.",
         "sequence",
-        (
-            Parameter("chain", "hexadecimal id of a request that a client has made"),
-            Parameter("key", "a key: the node reads it, and shows this request", schema=_KEY_TEXT),
-            _KEY_B64,
-        ),
-        failures=(400,),
     ),
     Endpoint(
         "/v1/cache",
         "A page of the keys of the cluster, and the nodes that have not answered.",
-        parameters=_LIST,
+        parameters=ARGUMENTS["keys"],
         failures=(400, 503),
     ),
     Endpoint(

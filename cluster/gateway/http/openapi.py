@@ -5,7 +5,8 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from cluster.gateway.control.forwarding import MEMBER
-from cluster.gateway.http.endpoints import BASE64, ENDPOINTS, JSON, Endpoint, Parameter, Schema
+from cluster.gateway.control.topics import BASE64, Parameter, Schema
+from cluster.gateway.http.endpoints import ENDPOINTS, JSON, Endpoint
 from cluster.parsing.option_table import release
 
 OPENAPI_VERSION: Final = "3.1.0"

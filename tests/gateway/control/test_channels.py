@@ -239,7 +239,13 @@ async def test_without_a_majority_listeners_are_cut_off_and_publishers_are_told(
 async def test_a_node_of_the_last_release_gets_single_messages():
     async with listening_at_n3() as (cluster, services, listener):
         topics = cluster["n3"].node.control._topics
-        topics["publish"] = (topics["publish"][0], "channel", "message")
+        publish = topics["publish"]
+
+        async def publish_one(given, timeout_s):
+            given.allow("channel", "message")
+            return await publish(given, timeout_s)
+
+        topics["publish"] = publish_one
         listener.connection._context.publisher.channels.lacks = lambda _: False
         await listener("SUBSCRIBE news")
         say = await talker(services)

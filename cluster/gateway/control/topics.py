@@ -1,0 +1,111 @@
+"""What a control topic is, and the arguments that each one takes.
+
+A request with any other argument is refused, and `/openapi.json` describes these.
+"""
+
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any, Final, TypeAlias
+
+import attrs
+
+from cluster.core.key_limits import LISTED_KEYS_MAX
+from cluster.gateway.arguments import Arguments
+
+Topic: TypeAlias = Callable[[Arguments, float], Awaitable[Any]]
+"""The function that answers a control topic, given the arguments and a timeout in seconds."""
+Schema: TypeAlias = Mapping[str, Any]
+
+NUMBER_MAX: Final = 1 << 53
+"""Largest number of a sample or eviction in a request: beyond it, JSON numbers are not exact."""
+ROWS_DEFAULT: Final = 20
+ROWS_MAX: Final = 100
+"""Rows about keys or requests in one answer: without `limit`, and at most."""
+BASE64: Final = {
+    "type": "string",
+    "contentEncoding": "base64",
+    "pattern": "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$",
+}
+
+
+@attrs.frozen
+class Parameter:
+    """A query parameter, a header, or a field of the JSON object in the body of a POST."""
+
+    name: str
+    help: str
+    type: str = "string"
+    required: bool = False
+    place: str = "query"
+    schema: Schema | None = None
+    """Replaces `type` where a type alone does not describe the values."""
+
+    def as_json(self) -> dict[str, Any]:
+        """Its JSON schema."""
+        return dict(self.schema or {"type": self.type})
+
+
+def _whole(name: str, text: str, low: int, high: int) -> Parameter:
+    return Parameter(name, text, schema={"type": "integer", "minimum": low, "maximum": high})
+
+
+def _key(text: str) -> tuple[Parameter, Parameter]:
+    """The two ways to give a key: `key`, which this text describes, and `key_b64`."""
+    encoded = {**BASE64, "minLength": 4}
+    return (
+        Parameter("key", text, schema={"type": "string", "minLength": 1, "maxLength": 1024}),
+        Parameter("key_b64", "the key in base64, in place of `key`", schema=encoded),
+    )
+
+
+_LIMIT: Final = _whole("limit", "most rows", 1, ROWS_MAX)
+_FORCE: Final = Parameter("force", "accept the consequences", "boolean")
+_NAMES: Final = {"type": "array", "items": {"type": "string", "minLength": 1}}
+_CHANGE: Final = (
+    Parameter("join", "nodes that join the ring", schema=_NAMES),
+    Parameter("leave", "nodes that leave it", schema=_NAMES),
+    Parameter("remove", "dead nodes that it no longer names", schema=_NAMES),
+    Parameter("replace", "the node that takes the place of another one, by the other", "object"),
+    Parameter("weights", "weights by node; null: as it was started", "object"),
+    Parameter("accept_data_loss", "go on even if writes may be lost", "boolean"),
+    _FORCE,
+)
+
+ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
+    "ring": _key("show the owners of this key"),
+    "plan": _CHANGE,
+    "change": (*_CHANGE, Parameter("epoch", "only if the ring still has it", "integer")),
+    "record": _key("the key, percent-encoded"),
+    "keys": (
+        Parameter("cursor", "where to continue; from the page before"),
+        _whole("limit", "most keys", 1, LISTED_KEYS_MAX),
+        Parameter("prefix", "only keys that begin with this"),
+        Parameter("prefix_b64", "the prefix in base64", schema=BASE64),
+        Parameter("match", "only keys that match this glob: * ? [a-z]"),
+        Parameter("match_b64", "the glob in base64", schema=BASE64),
+    ),
+    "evictions": (_whole("after", "only evictions with a greater number", 0, NUMBER_MAX),),
+    "merkle": (_whole("partition", "show the leaves of this partition", 0, NUMBER_MAX),),
+    "drain": (_FORCE,),
+    "hints_drained": (Parameter("node", "wait only for the hints for this peer"),),
+    "trace": (Parameter("chain", "hexadecimal id of the request", required=True),),
+    "events": (Parameter("after", "only events with a greater number", "integer"),),
+    "report": (_whole("after", "only samples with a greater number", 0, NUMBER_MAX),),
+    "slow_requests": (_LIMIT,),
+    "hot_keys": (_LIMIT,),
+    "large_keys": (_LIMIT,),
+    "sequence": (
+        Parameter("chain", "hexadecimal id of a request that a client has made"),
+        *_key("a key: the node reads it, and shows this request"),
+    ),
+    "publish": (
+        Parameter("channel", "the channel of a message without a number", schema=BASE64),
+        Parameter("message", "that message", schema=BASE64),
+        Parameter("origin", "the node and boot that numbered `messages`"),
+        Parameter("messages", "numbered messages, with semicolons between them"),
+    ),
+    "channels": (
+        Parameter("pattern_b64", "count the listeners of channels that match", schema=BASE64),
+        Parameter("names", "count the listeners of these channels: in base64, each after a comma"),
+    ),
+}
+"""By topic. One that is not here takes none, except `faults`, whose actions name their own."""
