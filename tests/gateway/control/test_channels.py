@@ -107,7 +107,7 @@ async def test_a_client_whose_token_is_removed_hears_nothing_more():
         await say("SUBSCRIBE news")
         async with trio.open_nursery() as nursery:
             nursery.start_soon(say.connection.pass_on)  # it returns: then the connection is closed
-            channel = say.connection._context.publisher.channels
+            channel = say.connection._services.publisher.channels
             channel.deliver(b"news", b"heard")
             await trio.sleep(1)
             identities.authority.put_in_force(rules("writer"))
@@ -246,7 +246,7 @@ async def test_a_node_of_the_last_release_gets_single_messages():
             return await publish(given, timeout_s)
 
         topics["publish"] = publish_one
-        listener.connection._context.publisher.channels.lacks = lambda _: False
+        listener.connection._services.publisher.channels.lacks = lambda _: False
         await listener("SUBSCRIBE news")
         say = await talker(services)
         assert [await say("PUBLISH news a"), await say("PUBLISH news b")] == [1, 1]
@@ -268,7 +268,7 @@ async def test_messages_come_before_the_end_of_their_subscription():
     async with memory_cluster(1) as cluster, cluster.client() as own:
         say = await talker(services_on(cluster, own))
         await say("SUBSCRIBE news")
-        say.connection._context.publisher.channels.deliver(b"news", b"a")
+        say.connection._services.publisher.channels.deliver(b"news", b"a")
         await say.connection.answer([[b"UNSUBSCRIBE"]])
         kinds = [each[0] for each in decoded(b"*2\r\n" + b"".join(say.sent))]
         assert kinds == [b"message", b"unsubscribe"]
