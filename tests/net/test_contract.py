@@ -21,10 +21,12 @@ from tests.net.worlds import (
     LIMITS,
     MemoryWorld,
     World,
+    connected,
     echo,
     hold,
     never,
     run_in,
+    serving,
     start,
 )
 
@@ -44,14 +46,14 @@ def contract(check):
 @contract
 async def test_frames_arrive_whole_and_in_order(world: World):
     frames = [bytes([n]) * size for n, size in enumerate((0, 1, 125, 126, 65_536, 1024 * 1024))]
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, world, echo)
-        async with world.client.dial(address, timeout_s=DIAL_S) as connection:
-            assert connection.remote == address
-            for frame in frames:
-                await connection.send(frame)
-            assert [await connection.receive() for _ in frames] == frames
-        nursery.cancel_scope.cancel()
+    async with (
+        serving(world, echo) as address,
+        world.client.dial(address, timeout_s=DIAL_S) as connection,
+    ):
+        assert connection.remote == address
+        for frame in frames:
+            await connection.send(frame)
+        assert [await connection.receive() for _ in frames] == frames
 
 
 @contract
@@ -69,8 +71,7 @@ async def test_frames_sent_before_closing_are_received(world: World):
             raise
 
     done = trio.Event()
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, world, collect)
+    async with serving(world, collect) as address:
         async with world.client.dial(address, timeout_s=DIAL_S) as connection:
             await connection.send(b"one")
             await connection.send(b"two")
@@ -81,7 +82,6 @@ async def test_frames_sent_before_closing_are_received(world: World):
                 await connection.send(b"three")
             await connection.aclose("again")
         await done.wait()
-        nursery.cancel_scope.cancel()
     ((frames, reason),) = endings
     assert frames == [b"one", b"two"]
     assert "had enough" in reason
@@ -93,15 +93,15 @@ async def test_a_handler_that_returns_closes(world: World):
     async def answer(connection):
         await connection.send(b"answer")
 
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, world, answer)
-        async with world.client.dial(address, timeout_s=DIAL_S) as connection:
-            assert await connection.receive() == b"answer"
-            with pytest.raises(ConnectionLost, match=address.split(":")[0]):
-                await connection.receive()
-            with pytest.raises(ConnectionLost):
-                await connection.send(b"late")
-        nursery.cancel_scope.cancel()
+    async with (
+        serving(world, answer) as address,
+        world.client.dial(address, timeout_s=DIAL_S) as connection,
+    ):
+        assert await connection.receive() == b"answer"
+        with pytest.raises(ConnectionLost, match=address.split(":")[0]):
+            await connection.receive()
+        with pytest.raises(ConnectionLost):
+            await connection.send(b"late")
 
 
 @contract
@@ -139,8 +139,7 @@ async def test_a_failing_handler_ends_only_its_connection(world: World):
                 raise ZeroDivisionError
             await connection.send(frame)
 
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, world, fragile)
+    async with serving(world, fragile) as address:
         dial = functools.partial(world.client.dial, address, timeout_s=DIAL_S)
         async with dial() as one, dial() as two, dial() as three:
             await one.send(b"bad")
@@ -151,7 +150,6 @@ async def test_a_failing_handler_ends_only_its_connection(world: World):
                 await two.receive()
             await three.send(b"fine")
             assert await three.receive() == b"fine"
-        nursery.cancel_scope.cancel()
     assert [type(error) for _, error in world.errors] == [ProtocolError, ZeroDivisionError]
 
 
@@ -170,8 +168,7 @@ async def test_a_dial_that_fails_says_why(world: World):
 
 @contract
 async def test_the_error_of_the_dialler_comes_through_unchanged(world: World):
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, world, never)
+    async with serving(world, never) as address:
         with pytest.raises(KeyError, match="mine"):
             async with world.client.dial(address, timeout_s=DIAL_S):
                 raise KeyError("mine")
@@ -180,16 +177,13 @@ async def test_the_error_of_the_dialler_comes_through_unchanged(world: World):
                 scope.cancel()
                 await trio.sleep_forever()
         assert scope.cancelled_caught
-        nursery.cancel_scope.cancel()
 
 
 @contract
 async def test_a_bound_address_is_refused_and_named(world: World):
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, world, echo)
+    async with serving(world, echo) as address:
         with pytest.raises(OSError, match=f"cannot listen on {address}: address already in use"):
             await world.server.serve(address, echo)
-        nursery.cancel_scope.cancel()
 
 
 @contract
@@ -222,19 +216,16 @@ async def test_a_sender_waits_and_an_interrupted_send_drops_the_connection(world
 
     go, done = trio.Event(), trio.Event()
     sent = 0
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, world, late)
-        async with world.client.dial(address, timeout_s=DIAL_S) as connection:
-            with trio.move_on_after(0.3) as scope:
-                while True:
-                    await connection.send(bytes(FRAME))
-                    sent += 1
-            assert scope.cancelled_caught
-            with pytest.raises(ConnectionLost, match="interrupted"):
-                await connection.send(b"more")
-            go.set()
-            await done.wait()
-        nursery.cancel_scope.cancel()
+    async with connected(world, late) as connection:
+        with trio.move_on_after(0.3) as scope:
+            while True:
+                await connection.send(bytes(FRAME))
+                sent += 1
+        assert scope.cancelled_caught
+        with pytest.raises(ConnectionLost, match="interrupted"):
+            await connection.send(b"more")
+        go.set()
+        await done.wait()
     assert sent * FRAME < 32 * 1024 * 1024, "nothing held the sender back"
     assert len(drained) <= sent
     assert {len(frame) for frame in drained} <= {FRAME}, "a frame arrived in part"
@@ -252,29 +243,23 @@ async def test_a_frame_over_the_limit_of_the_receiver_ends_the_connection(world:
             reasons.append(str(lost))
             raise
 
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, world, handler)
-        async with world.client.dial(address, timeout_s=DIAL_S) as connection:
-            with contextlib.suppress(ConnectionLost):  # the end may be reported early
-                await connection.send(bytes(500_000))
-            with pytest.raises(ConnectionLost, match=r"1009.*10000") as caught:
-                await connection.receive()
-            reasons.append(str(caught.value))
-        nursery.cancel_scope.cancel()
+    async with connected(world, handler) as connection:
+        with contextlib.suppress(ConnectionLost):  # the end may be reported early
+            await connection.send(bytes(500_000))
+        with pytest.raises(ConnectionLost, match=r"1009.*10000") as caught:
+            await connection.receive()
+        reasons.append(str(caught.value))
     assert len(reasons) == 2
     assert all("1009" in reason and "10000" in reason for reason in reasons)
 
 
 @contract
 async def test_a_frame_over_the_own_limit_is_our_mistake(world: World):
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, world, echo)
-        async with world.client.dial(address, timeout_s=DIAL_S) as connection:
-            with pytest.raises(ValueError, match="1048577 bytes"):
-                await connection.send(bytes(LIMITS.frame_bytes_max + 1))
-            await connection.send(b"still open")
-            assert await connection.receive() == b"still open"
-        nursery.cancel_scope.cancel()
+    async with connected(world, echo) as connection:
+        with pytest.raises(ValueError, match="1048577 bytes"):
+            await connection.send(bytes(LIMITS.frame_bytes_max + 1))
+        await connection.send(b"still open")
+        assert await connection.receive() == b"still open"
 
 
 @contract
@@ -292,18 +277,15 @@ async def test_connections_are_limited(world: World):
 
 @contract
 async def test_closing_is_bounded_and_survives_cancellation(world: World):
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, world, never)
-        async with world.client.dial(address, timeout_s=DIAL_S) as connection:
-            started = trio.current_time()
-            with trio.CancelScope() as scope:
-                scope.cancel()
-                await connection.aclose("bye")
-            busy_s = 0 if isinstance(world, MemoryWorld) else DIAL_S
-            assert trio.current_time() - started < CLOSE_TIMEOUT_S + 1 + busy_s
-            with pytest.raises(ConnectionLost, match="bye"):
-                await connection.receive()
-        nursery.cancel_scope.cancel()
+    async with connected(world, never) as connection:
+        started = trio.current_time()
+        with trio.CancelScope() as scope:
+            scope.cancel()
+            await connection.aclose("bye")
+        busy_s = 0 if isinstance(world, MemoryWorld) else DIAL_S
+        assert trio.current_time() - started < CLOSE_TIMEOUT_S + 1 + busy_s
+        with pytest.raises(ConnectionLost, match="bye"):
+            await connection.receive()
 
 
 # --------------------------------------------------------------------------- greeting
@@ -341,8 +323,7 @@ class Acceptor:
 @contract
 async def test_greeting(world: World):
     acceptor = Acceptor(node())
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, world, acceptor)
+    async with serving(world, acceptor) as address:
         for name, hello in (
             ("msgpack", node("n2").hello()),
             ("json", node("n2").hello()),
@@ -353,7 +334,6 @@ async def test_greeting(world: World):
             assert (given.node_id, given.boot, given.version) == ("n1", 7, 1)
             assert given.ring == [1, [["n1", "n1:7946"]]]
             assert acceptor.met.pop() == (hello, given, name)
-        nursery.cancel_scope.cancel()
 
 
 @contract
@@ -365,8 +345,7 @@ async def test_a_refusal_is_told_on_both_sides(world: World):
         (node("n1", boot=8).hello(), DuplicateNodeIdError, "taken"),
         (node("n2", version_min=9, version_max=9).hello(), HandshakeRefused, "version: 9 to 9"),
     )
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, world, Acceptor(node()))
+    async with serving(world, Acceptor(node())) as address:
         for hello, kind, reason in cases:
             async with world.client.dial(address, timeout_s=DIAL_S) as connection:
                 with pytest.raises(kind, match=reason) as caught:
@@ -377,15 +356,13 @@ async def test_a_refusal_is_told_on_both_sides(world: World):
             error = await world.next_error()
             assert isinstance(error, HandshakeRefused)
             assert reason in str(error)
-        nursery.cancel_scope.cancel()
 
 
 @contract
 async def test_a_connection_that_does_not_begin_with_hello_is_closed_with_a_reason(world: World):
     codec = Codec()
     request = codec.encode(FrameHeader(0, 0, 0), [RingRequest()], 0)
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, world, Acceptor(node()))
+    async with serving(world, Acceptor(node())) as address:
         for frame, reason in (
             (request, "RingRequest before Hello"),
             (b"\x95\x01", "ends early"),
@@ -400,7 +377,6 @@ async def test_a_connection_that_does_not_begin_with_hello_is_closed_with_a_reas
             error = await world.next_error()
             assert isinstance(error, ProtocolError)
             assert reason in str(error)
-        nursery.cancel_scope.cancel()
 
 
 @contract
@@ -408,8 +384,7 @@ async def test_frames_are_small_until_the_dialler_is_accepted(world: World):
     small, large = bytes(HELLO_BYTES_MAX), bytes(HELLO_BYTES_MAX + 1)
     cases = (small, "neither a msgpack nor a JSON frame"), (large, "16384 bytes")
     acceptor = Acceptor(node())
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, world, acceptor)
+    async with serving(world, acceptor) as address:
         for frame, reason in cases:
             async with world.client.dial(address, timeout_s=DIAL_S) as connection:
                 await connection.send(frame)
@@ -421,7 +396,6 @@ async def test_frames_are_small_until_the_dialler_is_accepted(world: World):
             with pytest.raises(ConnectionLost) as caught:
                 await connection.receive()
             assert "16384" not in str(caught.value), "the acceptor has taken it, and ended"
-        nursery.cancel_scope.cancel()
 
 
 async def hear(connection, codec, heard):
@@ -432,42 +406,30 @@ async def hear(connection, codec, heard):
 
 @contract
 async def test_silence_in_the_greeting_ends(world: World):
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, world, Acceptor(node(), timeout_s=0.1))
-        async with world.client.dial(address, timeout_s=DIAL_S) as connection:
-            with pytest.raises(ConnectionLost, match="Hello within"):
-                await connection.receive()
-        nursery.cancel_scope.cancel()
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, world, never)
-        async with world.client.dial(address, timeout_s=DIAL_S) as connection:
-            with pytest.raises(ConnectionLost, match="did not answer Hello"):
-                await dial_handshake(connection, client_hello(1), Codec(), 0.1)
-        nursery.cancel_scope.cancel()
+    async with connected(world, Acceptor(node(), timeout_s=0.1)) as connection:
+        with pytest.raises(ConnectionLost, match="Hello within"):
+            await connection.receive()
+    async with connected(world, never) as connection:
+        with pytest.raises(ConnectionLost, match="did not answer Hello"):
+            await dial_handshake(connection, client_hello(1), Codec(), 0.1)
 
 
 @contract
 async def test_frames_from_send_now_and_send_arrive_in_order(world: World):
     frames = [bytes([n]) * size for n, size in enumerate((0, 1, 126, 65_536, 900_000, 3))]
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, world, echo)
-        async with world.client.dial(address, timeout_s=DIAL_S) as connection:
-            for frame in frames:
-                if not connection.send_now(frame):
-                    await connection.send(frame)
-                elif connection.has_unsent:
-                    await connection.flush()
-                    assert not connection.has_unsent
-            assert [await connection.receive() for _ in frames] == frames
-        nursery.cancel_scope.cancel()
+    async with connected(world, echo) as connection:
+        for frame in frames:
+            if not connection.send_now(frame):
+                await connection.send(frame)
+            elif connection.has_unsent:
+                await connection.flush()
+                assert not connection.has_unsent
+        assert [await connection.receive() for _ in frames] == frames
 
 
 @contract
 async def test_nothing_is_sent_now_on_a_connection_that_has_ended_or_beyond_the_limit(world: World):
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, world, echo)
-        async with world.client.dial(address, timeout_s=DIAL_S) as connection:
-            assert not connection.send_now(bytes(LIMITS.frame_bytes_max + 1))
-            await connection.aclose("had enough")
-            assert not connection.send_now(b"late")
-        nursery.cancel_scope.cancel()
+    async with connected(world, echo) as connection:
+        assert not connection.send_now(bytes(LIMITS.frame_bytes_max + 1))
+        await connection.aclose("had enough")
+        assert not connection.send_now(b"late")

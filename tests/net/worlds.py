@@ -5,6 +5,7 @@ ones.
 import functools
 import random
 from collections.abc import Awaitable, Callable
+from contextlib import asynccontextmanager
 
 import trio
 
@@ -144,6 +145,24 @@ async def start(nursery: trio.Nursery, world: World, handler: object) -> str:
     """Serve `handler` and return the bound address."""
     address: str = await nursery.start(functools.partial(world.server.serve, world.bind, handler))
     return address
+
+
+@asynccontextmanager
+async def serving(world: World, handler: object):
+    """Serve `handler` for the length of a block, which gets the bound address."""
+    async with trio.open_nursery() as nursery:
+        yield await start(nursery, world, handler)
+        nursery.cancel_scope.cancel()
+
+
+@asynccontextmanager
+async def connected(world: World, handler: object):
+    """Serve `handler` for the length of a block, which gets the client's connection to it."""
+    async with (
+        serving(world, handler) as address,
+        world.client.dial(address, timeout_s=DIAL_S) as connection,
+    ):
+        yield connection
 
 
 async def echo(connection: object) -> None:

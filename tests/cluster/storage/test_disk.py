@@ -1,6 +1,7 @@
 """Nodes that keep their records on a disk: what is left after all of them have stopped."""
 
 import errno
+from contextlib import asynccontextmanager
 from unittest.mock import patch
 
 import pytest
@@ -11,6 +12,7 @@ from cluster.client import Consistency
 from cluster.core.journal import upkeep
 from tests.cluster.kit.memory_cluster import ALL, QUORUM, empty_cluster
 from tests.cluster.kit.ring_changes import begin, finish, ring_of
+from tests.cluster.storage.test_disk_majority import cut
 
 LOSSES = "hypercache_dist_possible_data_loss_total"
 BEHIND = "hypercache_dist_journal_behind_seconds"
@@ -29,6 +31,13 @@ async def start(cluster, *names, **options):
     await cluster.serving()
 
 
+@asynccontextmanager
+async def running(**options):
+    async with empty_cluster() as cluster:
+        await start(cluster, **options)
+        yield cluster
+
+
 async def found(cluster, *names):
     async with cluster.client(*names) as cache:
         return await cache.get_many(KEYS, consistency=QUORUM)
@@ -36,15 +45,13 @@ async def found(cluster, *names):
 
 @virtual()
 async def test_all_nodes_crash_together_and_what_was_saved_is_there():
-    async with empty_cluster() as cluster:
-        await start(cluster)
+    async with running() as cluster:
         async with cluster.client() as cache:
             await cache.set_many(dict.fromkeys(KEYS, "value"), consistency=QUORUM)
             await cache.delete(KEYS[0])
             await cache.incr("counter", 5)
             await trio.sleep(SAVED_S)
-        for name in NAMES:
-            cluster.kill(name)
+        cut(cluster)
         began = trio.current_time()
         await start(cluster, bootstrap_expect=2)
         assert trio.current_time() - began < 7, "the ceilings are 5 s ahead"
@@ -56,8 +63,7 @@ async def test_all_nodes_crash_together_and_what_was_saved_is_there():
 
 @virtual()
 async def test_nothing_is_missing_after_a_clean_shutdown_of_all_nodes():
-    async with empty_cluster() as cluster:
-        await start(cluster)
+    async with running() as cluster:
         async with cluster.client() as cache:
             await cache.set_many(dict.fromkeys(KEYS, "value"), consistency=QUORUM)
         for name in NAMES:
@@ -82,8 +88,7 @@ async def test_a_node_alone_finds_its_records():
 
 @virtual()
 async def test_a_restarted_node_pulls_only_what_it_has_missed():
-    async with empty_cluster() as cluster:
-        await start(cluster)
+    async with running() as cluster:
         async with cluster.client("n1", "n2") as cache:
             await cache.set_many(dict.fromkeys(KEYS, "value"), consistency=ALL)
             await trio.sleep(SAVED_S)
@@ -98,8 +103,7 @@ async def test_a_restarted_node_pulls_only_what_it_has_missed():
 @pytest.mark.swarm
 @virtual()
 async def test_a_cluster_that_has_grown_comes_back_as_it_was():
-    async with empty_cluster() as cluster:
-        await start(cluster)
+    async with running() as cluster:
         async with cluster.client() as cache:
             await cache.set_many(dict.fromkeys(KEYS, "value"), consistency=ALL)
         await start(cluster, "n4", bootstrap_expect=None)
@@ -110,8 +114,7 @@ async def test_a_cluster_that_has_grown_comes_back_as_it_was():
                 await trio.sleep(0.5)
         await trio.sleep(SAVED_S)
         names = [*NAMES, "n4"]
-        for name in names:
-            cluster.kill(name)
+        cut(cluster)
         await start(cluster, *names)
         assert [len((await ring_of(cluster, name)).members) for name in names] == [4] * 4
         assert await found(cluster) == dict.fromkeys(KEYS, "value")
@@ -119,14 +122,12 @@ async def test_a_cluster_that_has_grown_comes_back_as_it_was():
 
 @virtual()
 async def test_a_ring_that_moves_no_record_is_kept_too():
-    async with empty_cluster() as cluster:
-        await start(cluster)
+    async with running() as cluster:
         await trio.sleep(SAVED_S)
         await begin(cluster, "n1", "n2")
         await finish(cluster)
         await trio.sleep(SAVED_S)
-        for name in NAMES:
-            cluster.kill(name)
+        cut(cluster)
         await cluster.start("n1", data_dir="disk")
         assert (await ring_of(cluster, "n1")).epoch == 3
 
@@ -148,16 +149,14 @@ async def test_a_journal_stays_small_and_its_oldest_segments_go_first():
                 assert len(disk.deleted) > 10
                 assert disk.deleted == sorted(disk.deleted)
             await trio.sleep(SAVED_S)
-            for name in NAMES:
-                cluster.kill(name)
+            cut(cluster)
             await start(cluster)
         assert await found(cluster) == dict.fromkeys(KEYS, f"{59:0100}")
 
 
 @virtual()
 async def test_a_full_disk_stops_nobody_and_is_caught_up_with():
-    async with empty_cluster() as cluster:
-        await start(cluster)
+    async with running() as cluster:
         disk = cluster.disks["n1"]
         disk.failure = errno.ENOSPC
         async with cluster.client() as cache:
@@ -168,24 +167,21 @@ async def test_a_full_disk_stops_nobody_and_is_caught_up_with():
             disk.failure = 0
             await trio.sleep(12)
             assert cluster["n1"].counter(BEHIND) < 2
-        for name in NAMES:
-            cluster.kill(name)
+        cut(cluster)
         await start(cluster)
         assert await found(cluster) == dict.fromkeys(KEYS, "value")
 
 
 @virtual()
 async def test_a_disk_that_was_replaced_gets_everything_again():
-    async with empty_cluster() as cluster:
-        await start(cluster)
+    async with running() as cluster:
         async with cluster.client() as cache:
             await cache.set_many(dict.fromkeys(KEYS, "value"), consistency=ALL)
             await trio.sleep(SAVED_S)
             cluster.disks["n1"].lose()
             await cache.set("other", "value")
             await trio.sleep(3)
-        for name in NAMES:
-            cluster.kill(name)
+        cut(cluster)
         for name in NAMES[1:]:
             del cluster.disks[name]
         await start(cluster)
@@ -195,8 +191,7 @@ async def test_a_disk_that_was_replaced_gets_everything_again():
 @virtual()
 async def test_a_journal_without_its_first_files_does_not_claim_to_be_whole():
     """Otherwise, after a clean shutdown, keys in these files would count as never written."""
-    async with empty_cluster() as cluster:
-        await start(cluster)
+    async with running() as cluster:
         async with cluster.client() as cache:
             await cache.set_many(dict.fromkeys(KEYS, "value"), consistency=ALL)
         for turn in range(2):
@@ -227,16 +222,14 @@ async def test_with_an_interval_of_0_nothing_is_acknowledged_before_it_is_saved(
             counted.append(await cache.incr(f"count-{level}"))
 
     counted = []
-    async with empty_cluster() as cluster:
-        await start(cluster, fsync_interval_s=0.0)
+    async with running(fsync_interval_s=0.0) as cluster:
         for disk in cluster.disks.values():
             disk.delay_s = 0.003
         async with cluster.client() as cache, trio.open_nursery() as writers:
             for level in (QUORUM, ALL, LINEARIZABLE):
                 writers.start_soon(write, cache, level)
             await trio.sleep(3)
-            for name in NAMES:
-                cluster.kill(name)
+            cut(cluster)
             writers.cancel_scope.cancel()
         assert len(counted) > 200
         await start(cluster, fsync_interval_s=0.0)
@@ -250,8 +243,7 @@ async def test_with_an_interval_of_0_nothing_is_acknowledged_before_it_is_saved(
 
 @virtual()
 async def test_with_an_interval_of_0_a_node_ends_when_its_disk_fails():
-    async with empty_cluster() as cluster:
-        await start(cluster, fsync_interval_s=0.0)
+    async with running(fsync_interval_s=0.0) as cluster:
         life = cluster["n1"]
         cluster.disks["n1"].failure = errno.ENOSPC
         async with cluster.client("n2", "n3") as cache:
@@ -263,8 +255,7 @@ async def test_with_an_interval_of_0_a_node_ends_when_its_disk_fails():
 
 @virtual()
 async def test_status_tells_size_lag_and_failure():
-    async with empty_cluster() as cluster:
-        await start(cluster)
+    async with running() as cluster:
         await trio.sleep(SAVED_S)
         disk = (await cluster.ask("n1", "status"))["disk"]
         assert disk["bytes"] == sum(size for _, size in await cluster.disks["n1"].sizes())

@@ -1,6 +1,7 @@
 """Faults of dialled connections, as real nodes have them, here on the simulated network."""
 
 import random
+from contextlib import asynccontextmanager
 
 import pytest
 import trio
@@ -12,7 +13,7 @@ from cluster.net.simulation.fault_rules import FaultTable
 from cluster.net.simulation.faulty_transport import FaultyTransport
 from tests.net.simulation.test_frame_delivery import SLACK_S, frames, numbered
 from tests.net.simulation.test_network import Sink
-from tests.net.worlds import LIMITS, MemoryWorld, echo, never, start
+from tests.net.worlds import LIMITS, MemoryWorld, echo, never, serving
 
 
 class FaultyWorld(MemoryWorld):
@@ -33,27 +34,33 @@ class FaultyWorld(MemoryWorld):
         )
 
 
-async def started(nursery, world, handler, name="n1"):
-    address = await start(nursery, world, handler)
-    if name:
-        world.names[address] = name
-    return address
+@asynccontextmanager
+async def serving_as_n1(world, handler):
+    async with serving(world, handler) as address:
+        world.names[address] = "n1"
+        yield address
+
+
+@asynccontextmanager
+async def connected_to_n1(world, handler):
+    async with (
+        serving_as_n1(world, handler) as address,
+        world.client.dial(address, timeout_s=5) as connection,
+    ):
+        yield connection
 
 
 @virtual()
 async def test_frames_are_lost_in_either_direction():
     world = FaultyWorld()
-    async with trio.open_nursery() as nursery:
-        address = await started(nursery, world, echo)
-        async with world.client.dial(address, timeout_s=5) as connection:
-            for ways in (("c1", "n1"), ("n1", "c1")):
-                fault = world.faults.drop(*ways, 1.0)
-                await connection.send(b"lost")
-                await trio.sleep(1)
-                fault.stop()
-                await connection.send(b"answered")
-                assert await connection.receive() == b"answered"
-        nursery.cancel_scope.cancel()
+    async with connected_to_n1(world, echo) as connection:
+        for ways in (("c1", "n1"), ("n1", "c1")):
+            fault = world.faults.drop(*ways, 1.0)
+            await connection.send(b"lost")
+            await trio.sleep(1)
+            fault.stop()
+            await connection.send(b"answered")
+            assert await connection.receive() == b"answered"
     assert world.faults.counters["lost"] == 2
     assert world.network.frames_carried == 6
 
@@ -61,8 +68,7 @@ async def test_frames_are_lost_in_either_direction():
 @virtual()
 async def test_rules_may_name_the_address_also_before_the_name_is_known():
     world = FaultyWorld()
-    async with trio.open_nursery() as nursery:
-        address = await started(nursery, world, echo, name="")
+    async with serving(world, echo) as address:
         by_name = world.faults.drop("c1", "n1", 1.0)
         async with world.client.dial(address, timeout_s=5) as connection:
             await connection.send(b"not yet known")
@@ -75,14 +81,12 @@ async def test_rules_may_name_the_address_also_before_the_name_is_known():
             await connection.send(b"lost too")
             await trio.sleep(1)
             assert world.faults.counters["lost"] == 2
-        nursery.cancel_scope.cancel()
 
 
 @virtual()
 async def test_a_cut_fails_dials_by_their_time_limit():
     world = FaultyWorld()
-    async with trio.open_nursery() as nursery:
-        address = await started(nursery, world, Sink())
+    async with serving_as_n1(world, Sink()) as address:
         for ways in (("c1", "n1"), ("n1", "c1")):
             fault = world.faults.cut(*ways)
             began = trio.current_time()
@@ -93,14 +97,12 @@ async def test_a_cut_fails_dials_by_their_time_limit():
             fault.stop()
         await trio.sleep(1)
         assert world.server._open == 0, "the one that got there was given up"
-        nursery.cancel_scope.cancel()
 
 
 @virtual()
 async def test_delays_hold_for_dials_and_frames():
     world, sink = FaultyWorld(), Sink()
-    async with trio.open_nursery() as nursery:
-        address = await started(nursery, world, sink)
+    async with serving_as_n1(world, sink) as address:
         world.faults.delay("c1", "n1", 0.2, 0.3)
         world.faults.delay("n1", "c1", 0.5, 0.5)
         began = trio.current_time()
@@ -109,7 +111,6 @@ async def test_delays_hold_for_dials_and_frames():
             sent_at = trio.current_time()
             await numbered(connection)
             await trio.sleep(1)
-        nursery.cancel_scope.cancel()
     assert frames(sink) == [bytes([n]) for n in range(100)]
     assert all(0.2 <= at - sent_at <= 0.3 + SLACK_S for at, _ in sink.frames)
 
@@ -117,15 +118,12 @@ async def test_delays_hold_for_dials_and_frames():
 @virtual()
 async def test_duplicates_reordering_and_damage():
     world, sink = FaultyWorld(), Sink()
-    async with trio.open_nursery() as nursery:
-        address = await started(nursery, world, sink)
-        async with world.client.dial(address, timeout_s=5) as connection:
-            world.faults.duplicate("c1", "n1", 0.2)
-            world.faults.reorder("c1", "n1", 0.2, 0.5)
-            world.faults.corrupt("c1", "n1", 0.2)
-            await numbered(connection)
-            await trio.sleep(1)
-        nursery.cancel_scope.cancel()
+    async with connected_to_n1(world, sink) as connection:
+        world.faults.duplicate("c1", "n1", 0.2)
+        world.faults.reorder("c1", "n1", 0.2, 0.5)
+        world.faults.corrupt("c1", "n1", 0.2)
+        await numbered(connection)
+        await trio.sleep(1)
     counters = world.faults.counters
     assert min(counters[word] for word in ("duplicated", "reordered", "corrupted")) > 5
     assert len(sink.frames) == 100 + counters["duplicated"]
@@ -136,56 +134,45 @@ async def test_duplicates_reordering_and_damage():
 @virtual()
 async def test_a_clog_holds_and_its_end_lets_go_in_order():
     world = FaultyWorld()
-    async with trio.open_nursery() as nursery:
-        address = await started(nursery, world, echo)
-        async with world.client.dial(address, timeout_s=5) as connection:
-            clog = world.faults.clog("n1", "c1")
-            await numbered(connection, 10)
-            with trio.move_on_after(60) as scope:
-                await connection.receive()
-            assert scope.cancelled_caught
-            clog.stop()
-            assert [await connection.receive() for _ in range(10)] == [
-                bytes([n]) for n in range(10)
-            ]
-        nursery.cancel_scope.cancel()
+    async with connected_to_n1(world, echo) as connection:
+        clog = world.faults.clog("n1", "c1")
+        await numbered(connection, 10)
+        with trio.move_on_after(60) as scope:
+            await connection.receive()
+        assert scope.cancelled_caught
+        clog.stop()
+        assert [await connection.receive() for _ in range(10)] == [bytes([n]) for n in range(10)]
 
 
 @virtual()
 async def test_a_slow_link_takes_its_time():
     world, sink = FaultyWorld(), Sink()
-    async with trio.open_nursery() as nursery:
-        address = await started(nursery, world, sink)
-        async with world.client.dial(address, timeout_s=5) as connection:
-            world.faults.slow_link("c1", "n1", 1000)
-            sent_at = trio.current_time()
-            for _ in range(4):
-                await connection.send(bytes(500))
-            await trio.sleep(3)
-            assert [at - sent_at for at, _ in sink.frames] == pytest.approx(
-                [0.5, 1.0, 1.5, 2.0], abs=SLACK_S
-            )
-        nursery.cancel_scope.cancel()
+    async with connected_to_n1(world, sink) as connection:
+        world.faults.slow_link("c1", "n1", 1000)
+        sent_at = trio.current_time()
+        for _ in range(4):
+            await connection.send(bytes(500))
+        await trio.sleep(3)
+        assert [at - sent_at for at, _ in sink.frames] == pytest.approx(
+            [0.5, 1.0, 1.5, 2.0], abs=SLACK_S
+        )
 
 
 @virtual()
 async def test_a_full_window_holds_senders_back_and_then_ends_the_connection():
     world = FaultyWorld()
-    async with trio.open_nursery() as nursery:
-        address = await started(nursery, world, never)
-        async with world.client.dial(address, timeout_s=5) as connection:
-            world.faults.clog("c1", "n1")
-            sent = 0
-            while connection.send_now(bytes(64 * 1024)):
-                sent += 1
-            assert sent * 64 * 1024 <= WINDOW_BYTES
-            assert not connection.has_unsent
-            began = trio.current_time()
-            with pytest.raises(ConnectionLost, match="accepted no bytes for 5 s"):
-                await connection.send(b"one too many")
-            assert trio.current_time() - began == pytest.approx(5)
-            assert not connection.send_now(b"")
-        nursery.cancel_scope.cancel()
+    async with connected_to_n1(world, never) as connection:
+        world.faults.clog("c1", "n1")
+        sent = 0
+        while connection.send_now(bytes(64 * 1024)):
+            sent += 1
+        assert sent * 64 * 1024 <= WINDOW_BYTES
+        assert not connection.has_unsent
+        began = trio.current_time()
+        with pytest.raises(ConnectionLost, match="accepted no bytes for 5 s"):
+            await connection.send(b"one too many")
+        assert trio.current_time() - began == pytest.approx(5)
+        assert not connection.send_now(b"")
 
 
 @virtual()
@@ -198,34 +185,28 @@ async def test_a_receiver_that_does_not_read_blocks_the_sender():
             await connection.send(bytes(64 * 1024))
             sent.append(1)
 
-    async with trio.open_nursery() as nursery:
-        address = await started(nursery, world, flood)
-        async with world.client.dial(address, timeout_s=5) as connection:
-            await trio.sleep(2)
-            assert len(sent) * 64 * 1024 < 4 * WINDOW_BYTES
-            assert len(await connection.receive()) == 64 * 1024
-        nursery.cancel_scope.cancel()
+    async with connected_to_n1(world, flood) as connection:
+        await trio.sleep(2)
+        assert len(sent) * 64 * 1024 < 4 * WINDOW_BYTES
+        assert len(await connection.receive()) == 64 * 1024
 
 
 @virtual()
 async def test_a_host_that_ends_behind_a_cut_is_noticed_by_the_next_frame_after_it():
     world = FaultyWorld()
-    async with trio.open_nursery() as nursery:
-        address = await started(nursery, world, never)
-        async with world.client.dial(address, timeout_s=5) as connection:
-            world.faults.partition("c1", "n1")
-            world.network.kill("server")
-            with trio.move_on_after(60) as scope:
-                await connection.receive()
-            assert scope.cancelled_caught, "half open: nothing tells the client"
-            await connection.send(b"lost")
-            world.faults.clear()
-            await connection.send(b"anybody there?")
-            with pytest.raises(ConnectionLost, match="gone"):
-                await connection.receive()
-            with pytest.raises(ConnectionLost, match="gone"):
-                await connection.send(b"more")
-        nursery.cancel_scope.cancel()
+    async with connected_to_n1(world, never) as connection:
+        world.faults.partition("c1", "n1")
+        world.network.kill("server")
+        with trio.move_on_after(60) as scope:
+            await connection.receive()
+        assert scope.cancelled_caught, "half open: nothing tells the client"
+        await connection.send(b"lost")
+        world.faults.clear()
+        await connection.send(b"anybody there?")
+        with pytest.raises(ConnectionLost, match="gone"):
+            await connection.receive()
+        with pytest.raises(ConnectionLost, match="gone"):
+            await connection.send(b"more")
 
 
 @virtual()
@@ -236,8 +217,7 @@ async def test_the_end_comes_after_the_frames_before_it():
         await connection.send(b"one")
         await connection.send(b"two")
 
-    async with trio.open_nursery() as nursery:
-        address = await started(nursery, world, transcript)
+    async with serving_as_n1(world, transcript) as address:
         world.faults.delay("n1", "c1", 1, 1)
         async with world.client.dial(address, timeout_s=5) as connection:
             assert await connection.receive() == b"one"
@@ -245,14 +225,12 @@ async def test_the_end_comes_after_the_frames_before_it():
             assert await connection.receive() == b"two"
             with pytest.raises(ConnectionLost, match="closed by the other side"):
                 await connection.receive()
-        nursery.cancel_scope.cancel()
 
 
 @virtual()
 async def test_closing_waits_a_little_for_what_is_under_way():
     world, sink = FaultyWorld(), Sink()
-    async with trio.open_nursery() as nursery:
-        address = await started(nursery, world, sink)
+    async with serving_as_n1(world, sink) as address:
         world.faults.delay("c1", "n1", 0.1, 0.1)
         async with world.client.dial(address, timeout_s=5) as connection:
             await connection.send(b"in time")
@@ -268,7 +246,6 @@ async def test_closing_waits_a_little_for_what_is_under_way():
                 await connection.receive()
         fault.stop()
         await trio.sleep(5)
-        nursery.cancel_scope.cancel()
     assert frames(sink) == [b"in time"]
     assert len(sink.reasons) == 2
 
@@ -276,8 +253,7 @@ async def test_closing_waits_a_little_for_what_is_under_way():
 @virtual()
 async def test_errors_and_cancellation_come_through_unchanged_with_frames_under_way():
     world = FaultyWorld()
-    async with trio.open_nursery() as nursery:
-        address = await started(nursery, world, never)
+    async with serving_as_n1(world, never) as address:
         world.faults.delay("c1", "n1", 0.3, 0.4)
         with pytest.raises(KeyError, match="mine"):
             await fail_with_frames_under_way(world, address)
@@ -290,7 +266,6 @@ async def test_errors_and_cancellation_come_through_unchanged_with_frames_under_
             async with world.client.dial(address, timeout_s=5):
                 raise AssertionError("that fast")
         assert scope.cancelled_caught
-        nursery.cancel_scope.cancel()
     assert not world.faults._watchers, "every connection has left the table"
 
 

@@ -10,7 +10,7 @@ from cluster.errors import ConnectionLost
 from cluster.net.simulation.connection import WINDOW_BYTES
 from cluster.net.simulation.network import MemoryNetwork
 from tests.net.simulation.test_network import Sink, clock
-from tests.net.worlds import LIMITS, echo, start
+from tests.net.worlds import LIMITS, connected, echo, serving
 
 SLACK_S = 0.01
 
@@ -47,13 +47,10 @@ def frames(sink):
 @virtual()
 async def test_duplicates_come_in_order():
     net, sink = FaultyNet(), Sink()
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, net, sink)
-        async with net.dial(address) as connection:
-            net.faults.duplicate("client", "server", 0.5)
-            await numbered(connection)
-            await trio.sleep(1)
-        nursery.cancel_scope.cancel()
+    async with connected(net, sink) as connection:
+        net.faults.duplicate("client", "server", 0.5)
+        await numbered(connection)
+        await trio.sleep(1)
     got = [frame[0] for frame in frames(sink)]
     assert got == sorted(got)
     assert len(set(got)) == 100
@@ -64,14 +61,11 @@ async def test_duplicates_come_in_order():
 @virtual()
 async def test_reordered_frames_are_overtaken_within_the_window():
     net, sink = FaultyNet(), Sink()
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, net, sink)
-        async with net.dial(address) as connection:
-            net.faults.reorder("client", "server", 0.3, 0.5)
-            sent_at = trio.current_time()
-            await numbered(connection)
-            await trio.sleep(1)
-        nursery.cancel_scope.cancel()
+    async with connected(net, sink) as connection:
+        net.faults.reorder("client", "server", 0.3, 0.5)
+        sent_at = trio.current_time()
+        await numbered(connection)
+        await trio.sleep(1)
     got = [frame[0] for frame in frames(sink)]
     assert sorted(got) == list(range(100))
     assert got != sorted(got)
@@ -82,24 +76,21 @@ async def test_reordered_frames_are_overtaken_within_the_window():
 @virtual()
 async def test_a_clog_holds_frames_openings_and_ends_and_lets_them_go_in_order():
     net, sink = FaultyNet(), Sink()
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, net, sink)
-        async with net.dial(address) as connection:
-            await connection.send(b"on its way")
-            clog = net.faults.clog("client", "server")
-            await numbered(connection, 10)
-            await connection.aclose("done")
-            with pytest.raises(ConnectionLost, match="no answer within 1 s"):
-                async with net.dial(address, 1):
-                    raise AssertionError("connected through a clog")
-            await trio.sleep(60)
-            assert (sink.frames, sink.reasons) == ([], [])
-            clog.stop()
-            freed_at = trio.current_time()
-            async with net.dial(address) as again:
-                await again.send(b"after")
-                await trio.sleep(1)
-        nursery.cancel_scope.cancel()
+    async with serving(net, sink) as address, net.dial(address) as connection:
+        await connection.send(b"on its way")
+        clog = net.faults.clog("client", "server")
+        await numbered(connection, 10)
+        await connection.aclose("done")
+        with pytest.raises(ConnectionLost, match="no answer within 1 s"):
+            async with net.dial(address, 1):
+                raise AssertionError("connected through a clog")
+        await trio.sleep(60)
+        assert (sink.frames, sink.reasons) == ([], [])
+        clog.stop()
+        freed_at = trio.current_time()
+        async with net.dial(address) as again:
+            await again.send(b"after")
+            await trio.sleep(1)
     assert frames(sink) == [b"on its way", *[bytes([n]) for n in range(10)], b"after"]
     assert sink.frames[-2][0] <= freed_at + SLACK_S
     assert "done" in sink.reasons[0]
@@ -110,19 +101,16 @@ async def test_a_clog_holds_frames_openings_and_ends_and_lets_them_go_in_order()
 @virtual()
 async def test_a_cut_behind_a_clog_loses_what_was_held():
     net, sink = FaultyNet(), Sink()
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, net, sink)
-        async with net.dial(address) as connection:
-            clog = net.faults.clog("client", "server")
-            await connection.send(b"held")
-            await trio.sleep(1)
-            cut = net.faults.cut("client", "server")
-            clog.stop()
-            await trio.sleep(1)
-            cut.stop()
-            await connection.send(b"later")
-            await trio.sleep(1)
-        nursery.cancel_scope.cancel()
+    async with connected(net, sink) as connection:
+        clog = net.faults.clog("client", "server")
+        await connection.send(b"held")
+        await trio.sleep(1)
+        cut = net.faults.cut("client", "server")
+        clog.stop()
+        await trio.sleep(1)
+        cut.stop()
+        await connection.send(b"later")
+        await trio.sleep(1)
     assert frames(sink) == [b"later"]
     assert net.lost == [("client", "server", b"held", "cut")]
     assert net.faults.counters["lost"] == 1
@@ -131,61 +119,52 @@ async def test_a_cut_behind_a_clog_loses_what_was_held():
 @virtual()
 async def test_a_slow_link_queues_and_is_fast_again_when_it_ends():
     net, sink = FaultyNet(), Sink()
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, net, sink)
-        async with net.dial(address) as connection:
-            slow = net.faults.slow_link("client", "server", 1000)
-            net.faults.slow_link("client", "server", 5000)
-            sent_at = trio.current_time()
-            for _ in range(10):
-                await connection.send(bytes(500))
-            await trio.sleep(2.1)
-            assert [at - sent_at for at, _ in sink.frames] == pytest.approx(
-                [0.5, 1.0, 1.5, 2.0], abs=SLACK_S
-            )
-            other = net.faults.drop("nobody", "server", 1.0)  # no reason to start again
-            await trio.sleep(0.5)
-            assert len(sink.frames) == 5
-            other.stop()
-            slow.stop()
-            await trio.sleep(0.5)
-            assert len(sink.frames) == 9, "the other slow link carries ten a second"
-            net.faults.clear()
-            await trio.sleep(SLACK_S)
-            assert len(sink.frames) == 10
-        nursery.cancel_scope.cancel()
+    async with connected(net, sink) as connection:
+        slow = net.faults.slow_link("client", "server", 1000)
+        net.faults.slow_link("client", "server", 5000)
+        sent_at = trio.current_time()
+        for _ in range(10):
+            await connection.send(bytes(500))
+        await trio.sleep(2.1)
+        assert [at - sent_at for at, _ in sink.frames] == pytest.approx(
+            [0.5, 1.0, 1.5, 2.0], abs=SLACK_S
+        )
+        other = net.faults.drop("nobody", "server", 1.0)  # no reason to start again
+        await trio.sleep(0.5)
+        assert len(sink.frames) == 5
+        other.stop()
+        slow.stop()
+        await trio.sleep(0.5)
+        assert len(sink.frames) == 9, "the other slow link carries ten a second"
+        net.faults.clear()
+        await trio.sleep(SLACK_S)
+        assert len(sink.frames) == 10
 
 
 @virtual()
 async def test_a_sender_behind_a_clog_is_held_back_and_gives_up():
     net, sink = FaultyNet(), Sink()
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, net, sink)
-        async with net.dial(address) as connection:
-            net.faults.clog("client", "server")
-            for _ in range(WINDOW_BYTES // 2**16):
-                await connection.send(bytes(2**16))
-            with pytest.raises(ConnectionLost, match="accepted no bytes for 5 s"):
-                await connection.send(b"one too many")
-        nursery.cancel_scope.cancel()
+    async with connected(net, sink) as connection:
+        net.faults.clog("client", "server")
+        for _ in range(WINDOW_BYTES // 2**16):
+            await connection.send(bytes(2**16))
+        with pytest.raises(ConnectionLost, match="accepted no bytes for 5 s"):
+            await connection.send(b"one too many")
 
 
 @virtual()
 async def test_losses_are_told_with_their_reason():
     net, sink = FaultyNet(), Sink()
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, net, sink)
-        async with net.dial(address) as connection:
-            net.faults.drop("client", "server", 1.0)
-            await connection.send(b"a")
-            net.faults.clear()
-            await connection.send(b"b")
-            net.faults.cut("client", "server")
-            await trio.sleep(1)
-            net.faults.clear()
-            await connection.send(b"c")
-            await trio.sleep(1)
-        nursery.cancel_scope.cancel()
+    async with connected(net, sink) as connection:
+        net.faults.drop("client", "server", 1.0)
+        await connection.send(b"a")
+        net.faults.clear()
+        await connection.send(b"b")
+        net.faults.cut("client", "server")
+        await trio.sleep(1)
+        net.faults.clear()
+        await connection.send(b"c")
+        await trio.sleep(1)
     assert net.lost == [
         ("client", "server", b"a", "dropped"),
         ("client", "server", b"b", "cut"),
@@ -198,13 +177,10 @@ async def test_losses_are_told_with_their_reason():
 @virtual()
 async def test_lost_frames_do_not_fill_the_window():
     net = FaultyNet()
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, net, echo)
-        async with net.dial(address) as connection:
-            net.faults.drop("client", "server", 1.0)
-            for _ in range(100):
-                await connection.send(bytes(64 * 1024))
-            net.faults.clear()
-            await connection.send(b"still there")
-            assert await connection.receive() == b"still there"
-        nursery.cancel_scope.cancel()
+    async with connected(net, echo) as connection:
+        net.faults.drop("client", "server", 1.0)
+        for _ in range(100):
+            await connection.send(bytes(64 * 1024))
+        net.faults.clear()
+        await connection.send(b"still there")
+        assert await connection.receive() == b"still there"

@@ -9,7 +9,7 @@ import trio
 from actors.testing import run_virtual, virtual
 from cluster.errors import ConnectionLost
 from cluster.net.simulation.network import MemoryNetwork
-from tests.net.worlds import LIMITS, MemoryWorld, echo, hold, never, start
+from tests.net.worlds import LIMITS, MemoryWorld, connected, echo, hold, never, serving, start
 
 
 def clock():
@@ -70,14 +70,11 @@ def test_equal_seeds_give_equal_runs():
 async def test_frames_keep_their_order_and_their_latency():
     world, sink = MemoryWorld(), Sink()
     world.network.faults.delay("client", "server", 0.0, 0.5)
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, world, sink)
-        async with world.client.dial(address, timeout_s=5) as connection:
-            sent_at = trio.current_time()
-            for n in range(100):
-                await connection.send(bytes([n]))
-            await trio.sleep(1)
-        nursery.cancel_scope.cancel()
+    async with connected(world, sink) as connection:
+        sent_at = trio.current_time()
+        for n in range(100):
+            await connection.send(bytes([n]))
+        await trio.sleep(1)
     assert [frame for _, frame in sink.frames] == [bytes([n]) for n in range(100)]
     assert sent_at + 0.0002 <= sink.frames[0][0] <= sink.frames[-1][0] <= sent_at + 0.501
 
@@ -85,43 +82,41 @@ async def test_frames_keep_their_order_and_their_latency():
 @virtual()
 async def test_a_cut_loses_what_is_on_its_way_and_healing_restores():
     world, sink = MemoryWorld(), Sink()
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, world, sink)
-        async with world.client.dial(address, timeout_s=5) as connection:
-            await connection.send(b"on its way")
-            one, other = world.network.faults.partition("client", {"server"})
-            await connection.send(b"lost")
-            await trio.sleep(1)
-            with pytest.raises(ConnectionLost, match="no answer within 2 s"):
-                async with world.client.dial(address, timeout_s=2):
-                    raise AssertionError("connected through a cut")
-            other.stop()
-            with pytest.raises(ConnectionLost, match="no answer within 2 s"):
-                async with world.client.dial(address, timeout_s=2):
-                    raise AssertionError("connected through a one-way cut")
-            one.stop()
-            await connection.send(b"healed")
-            world.network.faults.cut("server", "client")
-            await connection.send(b"the other way is cut")
-            await trio.sleep(1)
-            assert world.network.frames_lost == 2
-            world.network.faults.clear()
-        nursery.cancel_scope.cancel()
+    async with (
+        serving(world, sink) as address,
+        world.client.dial(address, timeout_s=5) as connection,
+    ):
+        await connection.send(b"on its way")
+        one, other = world.network.faults.partition("client", {"server"})
+        await connection.send(b"lost")
+        await trio.sleep(1)
+        with pytest.raises(ConnectionLost, match="no answer within 2 s"):
+            async with world.client.dial(address, timeout_s=2):
+                raise AssertionError("connected through a cut")
+        other.stop()
+        with pytest.raises(ConnectionLost, match="no answer within 2 s"):
+            async with world.client.dial(address, timeout_s=2):
+                raise AssertionError("connected through a one-way cut")
+        one.stop()
+        await connection.send(b"healed")
+        world.network.faults.cut("server", "client")
+        await connection.send(b"the other way is cut")
+        await trio.sleep(1)
+        assert world.network.frames_lost == 2
+        world.network.faults.clear()
     assert [frame for _, frame in sink.frames] == [b"healed", b"the other way is cut"]
 
 
 @virtual()
 async def test_a_dial_whose_answer_is_lost_leaves_no_ghost():
     world, sink = MemoryWorld(), Sink()
-    async with trio.open_nursery() as nursery:
-        address = await start(nursery, world, sink)
+    async with serving(world, sink) as address:
         world.network.faults.cut("server", "client")
         with pytest.raises(ConnectionLost, match="no answer"):
             async with world.client.dial(address, timeout_s=1):
                 raise AssertionError("connected")
         await trio.sleep(1)
         assert sink.reasons, "the server still holds the connection that the dialler gave up"
-        nursery.cancel_scope.cancel()
 
 
 @virtual()

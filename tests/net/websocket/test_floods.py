@@ -12,7 +12,7 @@ from cluster.net.websocket.connection import CONTROL_FRAMES_MAX
 from cluster.net.websocket.frames import BINARY, frame_of
 from cluster.net.websocket.protocol import FRAMES_AT_ONCE, ServerWebSocket
 from cluster.net.websocket.transport import WebSocketTransport
-from tests.net.websocket.test_transport import Witness, serve, upgraded
+from tests.net.websocket.test_transport import Witness, listening, serve, upgraded
 from tests.net.worlds import LIMITS, TEST_TIMEOUT_S, never
 
 MASK = bytes(4)
@@ -105,18 +105,15 @@ async def test_a_client_that_goes_on_sending_does_not_spoil_the_end(monkeypatch)
     async def leave(_connection):
         await go.wait()
 
-    with trio.fail_after(TEST_TIMEOUT_S):
-        async with trio.open_nursery() as nursery:
-            address = await serve(nursery, transport, leave)
-            stream = await upgraded(address)
-            go.set()
-            farewell = await stream.receive_some(100)
-            assert farewell[0] == CLOSE
-            await stream.send_all((frame(PING, b"?") + frame(0x82, b"late")) * 100)
-            await stream.send_all(frame(CLOSE, struct.pack("!H", 1000)))
-            assert await stream.receive_some(100) == b"", "closed in order, not reset"
-            await stream.aclose()
-            nursery.cancel_scope.cancel()
+    async with listening(transport, leave) as address:
+        stream = await upgraded(address)
+        go.set()
+        farewell = await stream.receive_some(100)
+        assert farewell[0] == CLOSE
+        await stream.send_all((frame(PING, b"?") + frame(0x82, b"late")) * 100)
+        await stream.send_all(frame(CLOSE, struct.pack("!H", 1000)))
+        assert await stream.receive_some(100) == b"", "closed in order, not reset"
+        await stream.aclose()
 
 
 async def test_a_stream_without_end_does_not_keep_a_node_from_closing():
@@ -147,17 +144,14 @@ async def send_for_ever(stream):
 async def test_half_a_message_is_not_waited_for_for_ever(monkeypatch):
     monkeypatch.setattr("cluster.net.websocket.connection.REST_WITHIN_S", 0.2)
     transport, witness = WebSocketTransport(LIMITS), Witness()
-    with trio.fail_after(TEST_TIMEOUT_S):
-        async with trio.open_nursery() as nursery:
-            address = await serve(nursery, transport, witness)
-            stream = await upgraded(address)
-            await stream.send_all(frame(0x82, b"whole") + frame(PIECE, b"half"))
-            heard = b""
-            while data := await stream.receive_some(1000):
-                heard += data
-            await witness.ended.wait()
-            await stream.aclose()
-            nursery.cancel_scope.cancel()
+    async with listening(transport, witness) as address:
+        stream = await upgraded(address)
+        await stream.send_all(frame(0x82, b"whole") + frame(PIECE, b"half"))
+        heard = b""
+        while data := await stream.receive_some(1000):
+            heard += data
+        await witness.ended.wait()
+        await stream.aclose()
     assert witness.frames == [b"whole"]
     assert "the rest of a message did not come" in witness.reasons[0]
     assert b"the rest of a message did not come" in heard

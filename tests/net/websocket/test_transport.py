@@ -5,6 +5,7 @@ import math
 import socket
 import struct
 import tracemalloc
+from contextlib import asynccontextmanager
 
 import attrs
 import pytest
@@ -39,6 +40,21 @@ async def serve(nursery, transport, handler, bind="127.0.0.1:0"):
     return await nursery.start(functools.partial(transport.serve, bind, handler))
 
 
+@asynccontextmanager
+async def listening(transport, handler, bind="127.0.0.1:0"):
+    """Serve `handler` for the length of a block, which gets the address and a time limit."""
+    with trio.fail_after(TEST_TIMEOUT_S):
+        async with trio.open_nursery() as nursery:
+            yield await serve(nursery, transport, handler, bind)
+            nursery.cancel_scope.cancel()
+
+
+async def assert_echoes(transport, address):
+    async with transport.dial(address, timeout_s=DIAL_S) as connection:
+        await connection.send(b"hello")
+        assert await connection.receive() == b"hello"
+
+
 async def upgraded(address):
     """Return a raw TCP stream after a websocket handshake."""
     host, port = address.rsplit(":", 1)
@@ -71,22 +87,21 @@ class Witness:
 
 async def test_a_client_killed_in_the_middle_of_a_frame_leaves_nothing(transport, errors):
     witness = Witness()
-    with trio.fail_after(TEST_TIMEOUT_S):
-        async with trio.open_nursery() as nursery:
-            address = await serve(nursery, transport, witness)
-            async with transport.dial(address, timeout_s=DIAL_S) as other:
-                stream = await upgraded(address)
-                head = bytes((BINARY, MASKED | LENGTH16)) + struct.pack("!H", 5000) + MASK
-                await stream.send_all(head + bytes(1234))
-                linger = struct.pack("ii", 1, 0)  # a reset instead of an orderly end
-                stream.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
-                stream.socket.close()
-                await witness.ended.wait()
-                await other.send(b"untouched")
-                assert await other.receive() == b"untouched"
-                while transport._listener._open > 1:  # noqa: ASYNC110 - it tells nobody
-                    await trio.sleep(0.01)
-            nursery.cancel_scope.cancel()
+    async with (
+        listening(transport, witness) as address,
+        transport.dial(address, timeout_s=DIAL_S) as other,
+    ):
+        stream = await upgraded(address)
+        head = bytes((BINARY, MASKED | LENGTH16)) + struct.pack("!H", 5000) + MASK
+        await stream.send_all(head + bytes(1234))
+        linger = struct.pack("ii", 1, 0)  # a reset instead of an orderly end
+        stream.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
+        stream.socket.close()
+        await witness.ended.wait()
+        await other.send(b"untouched")
+        assert await other.receive() == b"untouched"
+        while transport._listener._open > 1:  # noqa: ASYNC110 - it tells nobody
+            await trio.sleep(0.01)
     assert witness.frames == [b"untouched"]
     assert "dropped by the other side" in witness.reasons[0]
     assert errors == []
@@ -94,19 +109,16 @@ async def test_a_client_killed_in_the_middle_of_a_frame_leaves_nothing(transport
 
 async def test_an_announced_huge_message_allocates_nothing(transport):
     witness = Witness()
-    with trio.fail_after(TEST_TIMEOUT_S):
-        async with trio.open_nursery() as nursery:
-            address = await serve(nursery, transport, witness)
-            stream = await upgraded(address)
-            tracemalloc.start()
-            head = bytes((BINARY, MASKED | LENGTH64)) + struct.pack("!Q", 1 << 40) + MASK
-            await stream.send_all(head + bytes(LIMITS.frame_bytes_max + 1))
-            await witness.ended.wait()
-            _, peak = tracemalloc.get_traced_memory()
-            tracemalloc.stop()
-            farewell = await stream.receive_some(1000)
-            await stream.aclose()
-            nursery.cancel_scope.cancel()
+    async with listening(transport, witness) as address:
+        stream = await upgraded(address)
+        tracemalloc.start()
+        head = bytes((BINARY, MASKED | LENGTH64)) + struct.pack("!Q", 1 << 40) + MASK
+        await stream.send_all(head + bytes(LIMITS.frame_bytes_max + 1))
+        await witness.ended.wait()
+        _, peak = tracemalloc.get_traced_memory()
+        tracemalloc.stop()
+        farewell = await stream.receive_some(1000)
+        await stream.aclose()
     assert peak < 8 * LIMITS.frame_bytes_max
     assert farewell[:1] == b"\x88"
     assert struct.unpack("!H", farewell[2:4]) == (1009,)
@@ -123,26 +135,19 @@ async def half_open(address):
 
 
 async def test_half_open_handshakes_hold_up_nobody(transport):
-    with trio.fail_after(TEST_TIMEOUT_S):
-        async with trio.open_nursery() as nursery:
-            address = await serve(nursery, transport, echo)
-            silent = await half_open(address)
-            async with transport.dial(address, timeout_s=DIAL_S) as connection:
-                await connection.send(b"quick")
-                assert await connection.receive() == b"quick"
-            for stream in silent:
-                await stream.aclose()
-            nursery.cancel_scope.cancel()
+    async with listening(transport, echo) as address:
+        silent = await half_open(address)
+        await assert_echoes(transport, address)
+        for stream in silent:
+            await stream.aclose()
 
 
 async def test_half_open_handshakes_end():
     transport = WebSocketTransport(attrs.evolve(LIMITS, handshake_timeout_s=0.2))
-    with trio.fail_after(TEST_TIMEOUT_S):
-        async with trio.open_nursery() as nursery:
-            for stream in await half_open(await serve(nursery, transport, echo)):
-                assert await stream.receive_some(100) == b""
-                await stream.aclose()
-            nursery.cancel_scope.cancel()
+    async with listening(transport, echo) as address:
+        for stream in await half_open(address):
+            assert await stream.receive_some(100) == b""
+            await stream.aclose()
     assert len(transport._listener._pending_handshakes) == 0
     assert transport.turned_away["silent"].value == 3
 
@@ -153,47 +158,35 @@ def patient():
     return WebSocketTransport(attrs.evolve(LIMITS, handshake_timeout_s=60.0))
 
 
-async def until_opening(transport, count):
-    while len(transport._listener._pending_handshakes) < count:  # noqa: ASYNC110 - it tells nobody
+async def fill_with_handshakes(transport, address):
+    """Return silent streams that take all places for handshakes."""
+    host, port = address.split(":")
+    silent = [await trio.open_tcp_stream(host, int(port)) for _ in range(LIMITS.handshakes_max)]
+    while len(transport._listener._pending_handshakes) < len(silent):  # noqa: ASYNC110 - it tells nobody
         await trio.sleep(0.01)
+    return silent
 
 
 async def test_slow_openings_make_room_for_others(patient, monkeypatch):
     monkeypatch.setattr(pending_handshakes, "SLOW_S", 0.0)
-    with trio.fail_after(TEST_TIMEOUT_S):
-        async with trio.open_nursery() as nursery:
-            address = await serve(nursery, patient, echo)
-            host, port = address.split(":")
-            silent = [
-                await trio.open_tcp_stream(host, int(port)) for _ in range(LIMITS.handshakes_max)
-            ]
-            await until_opening(patient, LIMITS.handshakes_max)
-            async with patient.dial(address, timeout_s=DIAL_S) as connection:
-                await connection.send(b"let in")
-                assert await connection.receive() == b"let in"
-            assert patient.turned_away["silent"].value == 1
-            for stream in silent:
-                await stream.aclose()
-            nursery.cancel_scope.cancel()
+    async with listening(patient, echo) as address:
+        silent = await fill_with_handshakes(patient, address)
+        await assert_echoes(patient, address)
+        assert patient.turned_away["silent"].value == 1
+        for stream in silent:
+            await stream.aclose()
 
 
 async def test_connections_that_wait_for_the_handshake_are_limited(patient, monkeypatch):
     monkeypatch.setattr(pending_handshakes, "SLOW_S", math.inf)
-    with trio.fail_after(TEST_TIMEOUT_S):
-        async with trio.open_nursery() as nursery:
-            address = await serve(nursery, patient, echo)
-            host, port = address.split(":")
-            silent = [
-                await trio.open_tcp_stream(host, int(port)) for _ in range(LIMITS.handshakes_max)
-            ]
-            await until_opening(patient, LIMITS.handshakes_max)
-            with pytest.raises(ConnectionLost):
-                async with patient.dial(address, timeout_s=DIAL_S):
-                    raise AssertionError("one too many")
-            assert patient.turned_away["full"].value == 1
-            for stream in silent:
-                await stream.aclose()
-            nursery.cancel_scope.cancel()
+    async with listening(patient, echo) as address:
+        silent = await fill_with_handshakes(patient, address)
+        with pytest.raises(ConnectionLost):
+            async with patient.dial(address, timeout_s=DIAL_S):
+                raise AssertionError("one too many")
+        assert patient.turned_away["full"].value == 1
+        for stream in silent:
+            await stream.aclose()
 
 
 STRANGERS = {
@@ -233,22 +226,17 @@ async def test_any_valid_name_of_a_node_opens_a_websocket(transport):
 async def test_a_non_websocket_client_is_refused_and_counted(transport, errors, name):
     sent, answer, reason = STRANGERS[name]
     heard = b""
-    with trio.fail_after(TEST_TIMEOUT_S):
-        async with trio.open_nursery() as nursery:
-            address = await serve(nursery, transport, echo)
-            host, port = address.split(":")
-            stream = await trio.open_tcp_stream(host, int(port))
-            try:
-                await stream.send_all(sent)
-                while data := await stream.receive_some(1000):
-                    heard += data
-            except trio.BrokenResourceError:
-                assert not answer, "who gets an answer can read it to its end"
-            await stream.aclose()
-            async with transport.dial(address, timeout_s=DIAL_S) as connection:
-                await connection.send(b"fine")
-                assert await connection.receive() == b"fine"
-            nursery.cancel_scope.cancel()
+    async with listening(transport, echo) as address:
+        host, port = address.split(":")
+        stream = await trio.open_tcp_stream(host, int(port))
+        try:
+            await stream.send_all(sent)
+            while data := await stream.receive_some(1000):
+                heard += data
+        except trio.BrokenResourceError:
+            assert not answer, "who gets an answer can read it to its end"
+        await stream.aclose()
+        await assert_echoes(transport, address)
     assert heard.startswith(answer)
     if "HTTP is at" in reason:
         assert b"HTTP is at the port of --http" in heard
@@ -270,17 +258,16 @@ async def test_a_non_websocket_client_is_refused_and_counted(transport, errors, 
 )
 async def test_broken_framing_ends_only_that_connection(transport, errors, junk):
     witness = Witness()
-    with trio.fail_after(TEST_TIMEOUT_S):
-        async with trio.open_nursery() as nursery:
-            address = await serve(nursery, transport, witness)
-            async with transport.dial(address, timeout_s=DIAL_S) as other:
-                stream = await upgraded(address)
-                await stream.send_all(junk)
-                await witness.ended.wait()
-                await stream.aclose()
-                await other.send(b"untouched")
-                assert await other.receive() == b"untouched"
-            nursery.cancel_scope.cancel()
+    async with (
+        listening(transport, witness) as address,
+        transport.dial(address, timeout_s=DIAL_S) as other,
+    ):
+        stream = await upgraded(address)
+        await stream.send_all(junk)
+        await witness.ended.wait()
+        await stream.aclose()
+        await other.send(b"untouched")
+        assert await other.receive() == b"untouched"
     assert [type(error) for error in errors] == [BadFrame]
 
 
@@ -293,30 +280,22 @@ async def test_closing_connections_do_not_count_against_the_connection_limit(tra
         if len(served) > LIMITS.connections_max:
             await echo(connection)
 
-    with trio.fail_after(TEST_TIMEOUT_S):
-        async with trio.open_nursery() as nursery:
-            address = await serve(nursery, transport, serve_the_last)
-            leaving = [await upgraded(address) for _ in range(LIMITS.connections_max)]
-            async with transport.dial(address, timeout_s=DIAL_S) as connection:
-                await connection.send(b"in")
-                assert await connection.receive() == b"in"
-            for stream in leaving:
-                await stream.aclose()
-            nursery.cancel_scope.cancel()
+    async with listening(transport, serve_the_last) as address:
+        leaving = [await upgraded(address) for _ in range(LIMITS.connections_max)]
+        await assert_echoes(transport, address)
+        for stream in leaving:
+            await stream.aclose()
     assert transport.turned_away["full"].value == 0
     assert transport._listener._open == 0
 
 
 async def test_text_messages_are_refused(transport):
     witness = Witness()
-    with trio.fail_after(TEST_TIMEOUT_S):
-        async with trio.open_nursery() as nursery:
-            address = await serve(nursery, transport, witness)
-            stream = await upgraded(address)
-            await stream.send_all(bytes((TEXT, MASKED | 4)) + MASK + b"text")
-            farewell = await stream.receive_some(1000)
-            await stream.aclose()
-            nursery.cancel_scope.cancel()
+    async with listening(transport, witness) as address:
+        stream = await upgraded(address)
+        await stream.send_all(bytes((TEXT, MASKED | 4)) + MASK + b"text")
+        farewell = await stream.receive_some(1000)
+        await stream.aclose()
     assert struct.unpack("!H", farewell[2:4]) == (1003,)
     assert b"binary" in farewell
 
@@ -351,14 +330,13 @@ async def answer_404(stream):
 
 
 async def test_a_handler_that_stopped_reading_does_not_hold_up_the_end(transport):
-    with trio.fail_after(TEST_TIMEOUT_S):
-        async with trio.open_nursery() as nursery:
-            address = await serve(nursery, transport, never)
-            async with transport.dial(address, timeout_s=DIAL_S) as connection:
-                with trio.move_on_after(0.1):
-                    while True:
-                        await connection.send(bytes(100_000))
-            nursery.cancel_scope.cancel()
+    async with (
+        listening(transport, never) as address,
+        transport.dial(address, timeout_s=DIAL_S) as connection,
+    ):
+        with trio.move_on_after(0.1):
+            while True:
+                await connection.send(bytes(100_000))
 
 
 def has_ipv6():
@@ -372,24 +350,14 @@ def has_ipv6():
 
 @pytest.mark.skipif(not has_ipv6(), reason="this machine has no IPv6 loopback")
 async def test_ipv6(transport):
-    with trio.fail_after(TEST_TIMEOUT_S):
-        async with trio.open_nursery() as nursery:
-            address = await serve(nursery, transport, echo, "[::1]:0")
-            assert address.startswith("[::1]:")
-            async with transport.dial(address, timeout_s=DIAL_S) as connection:
-                await connection.send(b"six")
-                assert await connection.receive() == b"six"
-            nursery.cancel_scope.cancel()
+    async with listening(transport, echo, "[::1]:0") as address:
+        assert address.startswith("[::1]:")
+        await assert_echoes(transport, address)
 
 
 async def test_a_name_with_several_addresses_is_served_on_one_free_port(transport):
-    with trio.fail_after(TEST_TIMEOUT_S):
-        async with trio.open_nursery() as nursery:
-            address = await serve(nursery, transport, echo, "localhost:0")
-            async with transport.dial(address, timeout_s=DIAL_S) as connection:
-                await connection.send(b"here")
-                assert await connection.receive() == b"here"
-            nursery.cancel_scope.cancel()
+    async with listening(transport, echo, "localhost:0") as address:
+        await assert_echoes(transport, address)
 
 
 class MovingName(trio.abc.HostnameResolver):
@@ -408,17 +376,13 @@ class MovingName(trio.abc.HostnameResolver):
 
 
 async def test_a_name_is_resolved_anew_at_every_dial(transport):
-    with trio.fail_after(TEST_TIMEOUT_S):
-        async with trio.open_nursery() as nursery:
-            port = (await serve(nursery, transport, echo)).rpartition(":")[2]
-            trio.socket.set_custom_hostname_resolver(MovingName("127.0.0.2", "127.0.0.1"))
-            with pytest.raises(ConnectionLost, match="connection refused"):
-                async with transport.dial(f"moving.example:{port}", timeout_s=DIAL_S):
-                    pass
-            async with transport.dial(f"moving.example:{port}", timeout_s=DIAL_S) as connection:
-                await connection.send(b"found")
-                assert await connection.receive() == b"found"
-            nursery.cancel_scope.cancel()
+    async with listening(transport, echo) as address:
+        port = address.rpartition(":")[2]
+        trio.socket.set_custom_hostname_resolver(MovingName("127.0.0.2", "127.0.0.1"))
+        with pytest.raises(ConnectionLost, match="connection refused"):
+            async with transport.dial(f"moving.example:{port}", timeout_s=DIAL_S):
+                pass
+        await assert_echoes(transport, f"moving.example:{port}")
 
 
 async def test_ctrl_c_is_not_for_the_task_that_reads():
