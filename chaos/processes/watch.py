@@ -4,9 +4,10 @@ The bodies are those of the topics `actors` and `stats`; the caller asks for the
 """
 
 from collections.abc import Iterator, Mapping, Sequence
+from operator import getitem
 from typing import Any, Final
 
-from chaos.world.gauges import FRAMES, REPAIR_COUNTERS, REPAIRED
+from chaos.world.gauges import FRAMES, REPAIR_COUNTERS, REPAIRED, gauges_of
 
 Body = Mapping[str, Any]
 
@@ -22,23 +23,10 @@ def gauges(actors: Body, stats: Body | None) -> dict[str, float]:
             frozen: its gauges are left out.
     """
     tree = list(_cells(actors))
-    waiting: dict[str, float] = {
-        "mailbox messages": max(each["queue_len"] for each in tree),
-        "mailbox bytes": max(each["queue_weight"] for each in tree),
-        "control messages": max(each["control_len"] for each in tree),
-        "helpers": sum(each["helpers"] for each in tree),
-        "timers": sum(each["timers"] for each in tree),
-        "actors": len(tree),
-    }
     if stats is None:
-        return waiting
-    held = stats["replicator"]
-    return waiting | {
-        "requests pending": held["requests_pending"],
-        "rounds": held["rounds_write"] + held["rounds_read"],
-        "sessions": held["sessions"],
-        "connections": _sum(stats, "connections"),
-    }
+        return gauges_of(tree, getitem, None)
+    connections = _sum(stats, "connections")
+    return gauges_of(tree, getitem, stats["replicator"]) | {"connections": connections}
 
 
 def lasting(looks: Sequence[Mapping[str, float]]) -> dict[str, float]:

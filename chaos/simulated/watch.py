@@ -17,6 +17,7 @@ from actors import AskError, NoSuchActor, introspection
 from actors.testing import describe_tasks
 from chaos.checkers.nodes.bounds import GaugeSample
 from chaos.simulated.cluster import Life, SimulatedCluster
+from chaos.world.gauges import gauges_of
 from cluster.services.messages.peers import GetMembers
 from cluster.services.messages.replicator import GetReplicatorStatistics
 from cluster.services.replicator.replicator import Replicator
@@ -84,7 +85,8 @@ def sample_of(cluster: SimulatedCluster, name: str, *, quiet: bool = False) -> G
         quiet: whether the cluster has been left alone for a while.
     """
     life = cluster[name]
-    gauges = _waiting(life) | _held(life)
+    gauges = _gauges(life)
+    gauges["connections"] = life.counter("hypercache_dist_connections")
     disk = cluster.disks.get(name)
     gauges["bytes of failed writes"] = 0 if disk is None else disk.wasted_bytes
     return GaugeSample(at_s=cluster.clock.current_time(), node=name, gauges=gauges, quiet=quiet)
@@ -101,32 +103,16 @@ async def replicator_counters(life: Life) -> dict[str, float] | None:
     return life.counters
 
 
-def _waiting(life: Life) -> dict[str, float]:
+def _gauges(life: Life) -> dict[str, float]:
+    """Return the gauges of the actors, and those of the replicator if it runs at the moment."""
     tree = list(introspection.actors(life.node.system.introspect()))
-    return {
-        "mailbox messages": max(each.queue_len for each in tree),
-        "mailbox bytes": max(each.queue_weight for each in tree),
-        "control messages": max(each.control_len for each in tree),
-        "helpers": sum(each.helpers for each in tree),
-        "timers": sum(each.timers for each in tree),
-        "actors": len(tree),
-        "connections": life.counter("hypercache_dist_connections"),
-    }
-
-
-def _held(life: Life) -> dict[str, float]:
-    """Return the gauges of the replicator; empty if it does not run at the moment."""
     replicator = _replicator(life)
     if replicator is None:
-        return {}
+        return gauges_of(tree, getattr, None)
     coordinator = replicator._coordinator  # noqa: SLF001 - an answer would come too late, see above
-    held = coordinator.gauges()
     sessions = coordinator._reply_cache._sessions.values()  # noqa: SLF001 - as above
-    return {
-        "requests pending": held["requests_pending"],
-        "rounds": held["rounds_write"] + held["rounds_read"],
+    return gauges_of(tree, getattr, coordinator.gauges()) | {
         "rounds to deliver": len(coordinator._writes._delivery),  # noqa: SLF001 - as above
-        "sessions": held["sessions"],
         "outcomes of a session": max((len(each.outcomes) for each in sessions), default=0),
     }
 

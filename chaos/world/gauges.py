@@ -6,8 +6,8 @@ is used. Mailbox gauges show the fullest mailbox of the node: those of the repli
 a peer, and of replies for a client count.
 """
 
-from collections.abc import Mapping
-from typing import Final
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final
 
 LIMITS: Final[Mapping[str, float]] = {
     "mailbox messages": 4096,
@@ -62,6 +62,25 @@ FRAMES_OF_COMPARISON: Final = 3
 """Request, reply and report: the frames of two owners that find no difference."""
 SOONER: Final = 6
 """Extra comparisons after the last difference, while their interval grows back to its maximum."""
+
+
+def gauges_of(
+    actors: Sequence[Any], read: Callable[[Any, str], float], held: Mapping[str, float] | None
+) -> dict[str, float]:
+    """Return the gauges of a node's actors, whose fields `read` gives, and of its replicator."""
+    gauges = {
+        "mailbox messages": max(read(each, "queue_len") for each in actors),
+        "mailbox bytes": max(read(each, "queue_weight") for each in actors),
+        "control messages": max(read(each, "control_len") for each in actors),
+        "helpers": sum(read(each, "helpers") for each in actors),
+        "timers": sum(read(each, "timers") for each in actors),
+        "actors": len(actors),
+    }
+    if held is not None:
+        gauges["requests pending"] = held["requests_pending"]
+        gauges["rounds"] = held["rounds_write"] + held["rounds_read"]
+        gauges["sessions"] = held["sessions"]
+    return gauges
 
 
 def frames_of_comparisons(nodes: int, idle_s: float, interval_s: float) -> float:
