@@ -95,7 +95,7 @@ def _run(arguments: argparse.Namespace) -> int:
     else:
         show(run, arguments.report)
     if arguments.report is not None:
-        from chaos.report import write  # noqa: PLC0415 - only where there is a report to write
+        from chaos.report.page import write  # noqa: PLC0415 - only where there is a report to write
 
         write(run, arguments.report)
     return run.verdict.exit_code
@@ -135,26 +135,13 @@ def _play(scenario: Scenario, arguments: argparse.Namespace, folder: Path) -> Ru
     options = dict(arguments.option)
     if arguments.replication_factor is not None:
         options["replication_factor"] = arguments.replication_factor
+    how = {"seed": arguments.seed, "nodes": arguments.nodes, "trace": arguments.trace is not None}
     if arguments.processes:
         from chaos.runner.on_processes import run_processes  # noqa: PLC0415 - needs what simulations do not
 
-        return run_processes(
-            scenario,
-            seed=arguments.seed,
-            nodes=arguments.nodes,
-            options=options,
-            trace_dir=folder,
-            trace=arguments.trace is not None,
-        )
+        return run_processes(scenario, options=options, trace_dir=folder, **how)
     with _ending_at_once():
-        return run_simulated(
-            scenario,
-            seed=arguments.seed,
-            nodes=arguments.nodes,
-            options=options,
-            trace_dir=folder,
-            trace=arguments.trace is not None,
-        )
+        return run_simulated(scenario, options=options, trace_dir=folder, **how)
 
 
 @contextmanager

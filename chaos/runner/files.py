@@ -12,7 +12,7 @@ from pathlib import Path
 import attrs
 
 from actors.tracing import TraceLog, write_ring
-from chaos.history.result import Run, Verdict
+from chaos.history.result import Run
 from chaos.simulated.cluster import RECORDS_KEPT, Life
 
 
@@ -51,11 +51,6 @@ def _why_not_in(folder: Path, path: Path) -> str:
             return ""
     except OSError as error:
         return f"cannot write {path}: {error.strerror}"
-
-
-def is_worth_keeping(run: Run, *, begun: bool) -> bool:
-    """Whether the run left something to look at; after a usage error, only if nodes had started."""
-    return begun if run.verdict is Verdict.USAGE else run.verdict is not Verdict.HELD
 
 
 def keep(run: Run, folder: Path, lives: Iterable[Life], log: Sequence[str]) -> Run:

@@ -19,7 +19,6 @@ import trio
 from chaos.errors import ScenarioError
 from chaos.history.result import Run, Verdict
 from chaos.processes.world import TRACE_SUFFIX, ProcessWorld
-from chaos.runner.files import is_worth_keeping
 from chaos.runner.scenario import Scenario, ScenarioStage, awaited, judged
 from chaos.simulated.watch import Stuck
 from chaos.simulated.world import with_unit
@@ -61,26 +60,11 @@ def run_processes(
     Raises:
         KeyboardInterrupt: the run was interrupted; all its processes have ended.
     """
-    count = scenario.nodes if nodes is None else nodes
-    wanted = {**scenario.options, **(options or {})}
-    stage = _ProcessStage(scenario, seed, count, wanted, horizon_s)
+    stage = _ProcessStage(scenario, seed, nodes, options)
     with _folder(trace_dir) as folder:
-        try:
-            flags = flags_of(wanted)
-            with awaited(scenario.path):
-                trio.run(stage.run, flags, folder)
-        except LaunchError as error:
-            stage.fail(Verdict.CRASHED, str(error))
-        except Exception as error:  # noqa: BLE001 - whatever it is, it is told as the end of this run
-            stage.fail(*judged(error, scenario.path))
-        except BaseExceptionGroup as group:
-            if group.subgroup(KeyboardInterrupt) is None:
-                raise
-            raise KeyboardInterrupt from None
+        stage.play(folder, horizon_s)
         run = stage.result()
-        if trace_dir is not None and (
-            trace or is_worth_keeping(run, begun=stage.world is not None)
-        ):
+        if trace_dir is not None and (trace or stage.is_worth_keeping(run)):
             run = _keep(run, folder, Path(trace_dir))
     return run
 
@@ -110,20 +94,25 @@ def _flag(option: Option, value: Any) -> list[str]:
 class _ProcessStage(ScenarioStage):
     """One run on real processes."""
 
-    def __init__(
-        self,
-        scenario: Scenario,
-        seed: int,
-        nodes: int,
-        options: Mapping[str, Any],
-        horizon_s: float,
-    ) -> None:
-        super().__init__(scenario, seed, nodes, options)
-        self._horizon_s = horizon_s
-        self.world: ProcessWorld | None = None
-        self._counters: dict[str, float] = {}
+    world: ProcessWorld | None = None
+    _counters: Mapping[str, float] = {}
 
-    async def run(self, flags: list[str], folder: Path) -> None:
+    def play(self, folder: Path, horizon_s: float) -> None:
+        """Play the whole run; errors become its verdict."""
+        try:
+            flags = flags_of(self._options)
+            with awaited(self._scenario.path):
+                trio.run(self._run, flags, folder, horizon_s)
+        except LaunchError as error:
+            self.fail(Verdict.CRASHED, str(error))
+        except Exception as error:  # noqa: BLE001 - told as the end of this run, whatever it is
+            self.fail(*judged(error, self._scenario.path))
+        except BaseExceptionGroup as group:
+            if group.subgroup(KeyboardInterrupt) is None:
+                raise
+            raise KeyboardInterrupt from None
+
+    async def _run(self, flags: list[str], folder: Path, horizon_s: float) -> None:
         """Start the nodes, play the scenario, and end the nodes."""
         if not 1 <= self._nodes <= NODES_MAX:
             raise ScenarioError(f"a run on processes has 1 to {NODES_MAX} nodes: {self._nodes}")
@@ -138,10 +127,10 @@ class _ProcessStage(ScenarioStage):
             world.may_evict = bool(self._options.get("memory_max_bytes"))
             world.sync_interval_s = self._options.get("sync_interval_s", world.sync_interval_s)
             try:
-                with trio.move_on_after(self._horizon_s) as scope:
+                with trio.move_on_after(horizon_s) as scope:
                     await self._play(world)
                 if scope.cancelled_caught:
-                    failure = Stuck(f"the run has not ended within {self._horizon_s:g} s")
+                    failure = Stuck(f"the run has not ended within {horizon_s:g} s")
             except BaseException as error:  # noqa: BLE001 - raised below, without the nursery's group
                 failure = error
             world.close()
@@ -169,7 +158,7 @@ class _ProcessStage(ScenarioStage):
     def result(self) -> Run:
         """Return the run with its outcome and all that was recorded."""
         ended_s = self.world.ended_s if self.world else 0.0
-        run = self.told(self.world, ended_s, simulated=False, counters=self._counters)
+        run = self.told(ended_s, simulated=False, counters=dict(self._counters))
         return attrs.evolve(run, command=f"{run.command} --processes")
 
 

@@ -28,7 +28,7 @@ from actors.testing import Deadlock, HorizonPassed, Spinning, run_virtual
 from chaos.errors import ScenarioError
 from chaos.history.result import Run, Verdict, verdict_of
 from chaos.history.violation import NO_CRASH, Violation
-from chaos.runner.files import is_worth_keeping, keep
+from chaos.runner.files import keep
 from chaos.runner.flows import flows_of
 from chaos.simulated.cluster import SimulatedCluster
 from chaos.simulated.watch import Stuck, counters_of, replicator_counters
@@ -143,14 +143,12 @@ def run_simulated(
         buggify_sites: buggify sites of the product that are on.
         horizon_s: most virtual seconds that the run may take.
     """
-    count = scenario.nodes if nodes is None else nodes
     stage = _SimulatedStage(
-        scenario, seed, count, dict(scenario.options) | dict(options or {}), buggify_sites,
-        keep_frames=flows, keep_records=trace,
-    )  # fmt: skip
+        scenario, seed, nodes, options, buggify_sites, keep_frames=flows, keep_records=trace
+    )
     stage.play(horizon_s)
     run = stage.result()
-    if trace_dir is not None and (trace or is_worth_keeping(run, begun=stage.world is not None)):
+    if trace_dir is not None and (trace or stage.is_worth_keeping(run)):
         cluster = stage.cluster
         lives = [] if cluster is None else [*cluster.past, *cluster.lives.values()]
         run = keep(run, Path(trace_dir), lives, stage.lines)
@@ -198,13 +196,16 @@ def awaited(path: str) -> Iterator[None]:
 class ScenarioStage:
     """One run, during it and afterwards, in either kind of world."""
 
+    world: World | None = None
+    """None until the nodes have started."""
+
     def __init__(
-        self, scenario: Scenario, seed: int, nodes: int, options: Mapping[str, Any]
+        self, scenario: Scenario, seed: int, nodes: int | None, options: Mapping[str, Any] | None
     ) -> None:
         self._scenario = scenario
         self._seed = seed
-        self._nodes = nodes
-        self._options = options
+        self._nodes = scenario.nodes if nodes is None else nodes
+        self._options = {**scenario.options, **(options or {})}
         self._verdict: Verdict | None = None
         self._error = ""
 
@@ -212,7 +213,12 @@ class ScenarioStage:
         """Record that the run ended early."""
         self._verdict, self._error = verdict, error
 
-    def told(self, world: World | None, ended_s: float, **more: Any) -> Run:
+    def is_worth_keeping(self, run: Run) -> bool:
+        """Whether the run left something to look at; after a usage error, only if nodes ran."""
+        begun = self.world is not None
+        return begun if run.verdict is Verdict.USAGE else run.verdict is not Verdict.HELD
+
+    def told(self, ended_s: float, **more: Any) -> Run:
         """Build the `Run`: how it ended and, if there was a world, what it recorded."""
         run = Run(
             scenario=self._scenario.name,
@@ -223,7 +229,7 @@ class ScenarioStage:
             command=command_of(self._scenario, self._seed, self._nodes, self._options),
             **more,
         )
-        if world is None:
+        if (world := self.world) is None:
             return run
         world.history.close(ended_s)
         violations = tuple(world.violations)
@@ -246,8 +252,8 @@ class _SimulatedStage(ScenarioStage):
         self,
         scenario: Scenario,
         seed: int,
-        nodes: int,
-        options: Mapping[str, Any],
+        nodes: int | None,
+        options: Mapping[str, Any] | None,
         buggify_sites: BuggifySites | None,
         *,
         keep_frames: bool,
@@ -344,7 +350,7 @@ class _SimulatedStage(ScenarioStage):
     def result(self) -> Run:
         """Return the run with its outcome and all that was recorded."""
         cluster, world = self.cluster, self.world
-        run = self.told(world, world.now_s() if world else 0.0, simulated=True)
+        run = self.told(world.now_s() if world else 0.0, simulated=True)
         if cluster is not None and world is not None:
             flows = flows_of(cluster.frames, run.violations, world.history, world.sessions)
             digest = _digest(cluster, world)

@@ -145,7 +145,7 @@ async def test_a_crash_in_the_last_second_is_seen(fails, nursery, tmp_path, auto
         if fails:
             raise ValueError("it ends early")
 
-    stage = _ProcessStage(Scenario("short", scenario), 1, 1, {}, 10.0)
+    stage = _ProcessStage(Scenario("short", scenario), 1, 1, {})
     if fails:
         with pytest.raises(ValueError, match="it ends early"):
             await stage._played(world)

@@ -137,7 +137,7 @@ def test_text_of_users_stays_on_its_line_and_steers_no_terminal(written, capsys)
 
 def test_a_report_that_fails_after_the_run_does_not_take_its_verdict_along(written, capsys):
     full = OSError(28, "No space left on device", "report.html")
-    with patch("chaos.report.write", side_effect=full):
+    with patch("chaos.report.page.write", side_effect=full):
         assert main(["run", written(HOLDS), "--report", "report.html"]) == 2
     told = capsys.readouterr()
     assert "mine: HELD" in told.out
