@@ -4,7 +4,7 @@ A figure that could not be measured, since the nodes lack the feature or have it
 listed without a value; its note gives the reason.
 """
 
-from collections.abc import Sized
+from collections.abc import Callable, Sized
 from typing import Any, Final
 
 import attrs
@@ -18,6 +18,10 @@ DRAIN_S_MAX: Final = 20.0
 IDLE_SHARE_MAX: Final = 0.01
 STEP_MS_MAX: Final = 5.0
 """Most CPU time of one step of a node's event loop, during which nothing else runs."""
+MS_PER_S: Final = 1_000
+
+Begin = Callable[[str], None]
+"""Called with the name of the next step of a measurement, for the progress bar."""
 
 
 @attrs.frozen(kw_only=True)

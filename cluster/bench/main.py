@@ -6,6 +6,7 @@ with Ctrl-C. Also `hypercache bench`.
 """
 
 import argparse
+import itertools
 import json
 import sys
 from collections.abc import Awaitable, Callable, Sequence
@@ -312,9 +313,10 @@ def _measure(do: Callable[..., Awaitable[Results | Findings]], plan: Any) -> Res
     console = Console(stderr=True)
     with Progress(*columns, console=console, refresh_per_second=REFRESH_HZ, transient=True) as bar:
         task = bar.add_task("starting", total=plan.steps)
+        done = itertools.count()
 
-        def begin(what: str, done: int) -> None:
-            bar.update(task, description=what, completed=done)
+        def begin(what: str) -> None:
+            bar.update(task, description=what, completed=next(done))
 
         return trio.run(do, plan, begin)
 

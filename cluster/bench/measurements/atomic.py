@@ -10,7 +10,7 @@ with its own connections, increment one counter.
 """
 
 import itertools
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any, Final
@@ -19,7 +19,7 @@ import attrs
 import trio
 
 from cluster.bench.accounting import machine
-from cluster.bench.findings import Figure, Findings
+from cluster.bench.findings import MS_PER_S, Begin, Figure, Findings
 from cluster.bench.load.counts import percentile
 from cluster.bench.measurements.throughput import IN_FLIGHT, LEVELS, compare_throughput
 from cluster.client import Cache, Consistency, connect
@@ -40,7 +40,6 @@ VALUE: Final = b"v" * 100
 TIMEOUT_S: Final = 10.0
 COUNTER: Final = "counter"
 P50: Final = 0.5
-MS_PER_S: Final = 1_000
 
 
 @attrs.frozen(kw_only=True)
@@ -74,7 +73,7 @@ class _Took:
     reads: list[float] = attrs.field(factory=list)
 
 
-async def run_atomic(plan: AtomicPlan, progress: Callable[[str, int], None]) -> Findings:
+async def run_atomic(plan: AtomicPlan, begin: Begin) -> Findings:
     """Measure both levels, and a counter.
 
     Raises:
@@ -87,11 +86,6 @@ async def run_atomic(plan: AtomicPlan, progress: Callable[[str, int], None]) -> 
         connect(*cluster.addresses, timeout=TIMEOUT_S, direct=False) as cache,
         connect(*cluster.addresses, timeout=TIMEOUT_S, direct=True) as asking,
     ):
-        steps = itertools.count()
-
-        def begin(what: str) -> None:
-            progress(what, next(steps))
-
         begin("one key after the other, at QUORUM and at LINEARIZABLE")
         findings.figures.extend(await _compare(cache, plan.seconds))
         nodes = [node.id for node in cluster.nodes]

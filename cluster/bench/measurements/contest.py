@@ -4,7 +4,7 @@ Slices go A B B A ..., so that a machine that gets slower, or noisier, affects b
 """
 
 import sys
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any, Final
@@ -13,6 +13,7 @@ import attrs
 import trio
 
 from cluster.bench.accounting import machine, resident_bytes
+from cluster.bench.findings import Begin
 from cluster.bench.load.counts import SliceCounts
 from cluster.bench.load.generator import DataShape, Generator, SideName, open_generator
 from cluster.bench.load.workload import Measurement
@@ -89,11 +90,7 @@ class Side:
         return await read_counters(self.cache, self.nodes) if self.cache else NodeCounters.add(())
 
 
-Progress = Callable[[str, int], None]
-"""Called with the next step, in words, and the number of steps done."""
-
-
-async def run(plan: ContestPlan, progress: Progress) -> Results:
+async def run(plan: ContestPlan, begin: Begin) -> Results:
     """Perform all measurements of a plan.
 
     Raises:
@@ -103,26 +100,15 @@ async def run(plan: ContestPlan, progress: Progress) -> Results:
     """
     results = Results(setup=_setup(plan), cells=[])
     async with AsyncExitStack() as stack:
-        steps = _ContestSteps(progress)
         sides = [await stack.enter_async_context(side) for side in _sides(plan)]
-        results = attrs.evolve(results, **await _preload(plan, sides, steps))
+        results = attrs.evolve(results, **await _preload(plan, sides, begin))
         for cell in plan.cells:
-            results.cells.append(await _measure(plan, cell, sides, steps))
+            results.cells.append(await _measure(plan, cell, sides, begin))
     if plan.memory_records:
-        steps.begin(f"memory: {plan.memory_records:,} records on one node")
+        begin(f"memory: {plan.memory_records:,} records on one node")
         memory = await measure_memory(plan.memory_records, plan.node_options, plan.log_dir)
         results = attrs.evolve(results, memory=memory)
     return results
-
-
-class _ContestSteps:
-    def __init__(self, progress: Progress) -> None:
-        self._progress = progress
-        self._done = 0
-
-    def begin(self, what: str) -> None:
-        self._progress(what, self._done)
-        self._done += 1
 
 
 def _sides(plan: ContestPlan) -> list[Any]:
@@ -162,33 +148,31 @@ async def _bare_side(plan: ContestPlan) -> AsyncIterator[Side]:
         yield Side(SideName.BARE, generator, cluster)
 
 
-async def _preload(
-    plan: ContestPlan, sides: Sequence[Side], steps: _ContestSteps
-) -> dict[str, Any]:
+async def _preload(plan: ContestPlan, sides: Sequence[Side], begin: Begin) -> dict[str, Any]:
     """Write all keys once; return the memory per record, and the CPU use of the idle cluster."""
     found: dict[str, Any] = {}
     for side in sides:
-        steps.begin(f"{side.name.value}: writing {plan.keys:,} keys")
+        begin(f"{side.name.value}: writing {plan.keys:,} keys")
         pids = side.cluster.pids if side.cluster else []
         before = sum(map(resident_bytes, pids))
         await side.generator.fill(plan.shape)
         if side.name is SideName.PRODUCT and pids:
             grown = sum(map(resident_bytes, pids)) - before
             found["bytes_per_record"] = grown / (plan.keys * NODES)
-            steps.begin(f"{side.name.value}: idle")
+            begin(f"{side.name.value}: idle")
             await trio.sleep(IDLE_SETTLE_S)
             found["idle_share"] = await cpu_share(pids, IDLE_S)
     return found
 
 
 async def _measure(
-    plan: ContestPlan, cell: Measurement, sides: Sequence[Side], steps: _ContestSteps
+    plan: ContestPlan, cell: Measurement, sides: Sequence[Side], begin: Begin
 ) -> CellResult:
     samples: dict[SideName, list[SliceCounts]] = {name: [] for name in SideName}
     counted: list[NodeCounters] = []
     for number in range(SLICES):
         for side in sides if number % 2 == 0 else reversed(sides):
-            steps.begin(f"{side.name.value}: {cell.title}")
+            begin(f"{side.name.value}: {cell.title}")
             before = await side.counters()
             sample = await side.generator.measure(cell, plan.shape, WARM_S, plan.seconds / SLICES)
             samples[side.name].append(sample)

@@ -8,19 +8,17 @@
 
 import shutil
 import tempfile
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any, ClassVar, Final
 
 import attrs
 import trio
 
-from cluster.bench.findings import STEP_MS_MAX, Figure, Findings
+from cluster.bench.findings import MS_PER_S, STEP_MS_MAX, Begin, Figure, Findings
 from cluster.bench.load.generator import DataShape, open_generator
 from cluster.bench.load.workload import Access, Data, Measurement, fill
 from cluster.bench.measurements.option_costs import (
     KEYS,
-    MS_PER_S,
     NODES,
     SEED,
     TIMEOUT_S,
@@ -61,7 +59,7 @@ class DiskPlan(CostPlan):
     records: int = 1_000_000
 
 
-async def run_disk(plan: DiskPlan, progress: Callable[[str, int], None]) -> Findings:
+async def run_disk(plan: DiskPlan, begin: Begin) -> Findings:
     """Measure a cluster with disks next to one without, and the restart of a node.
 
     Raises:
@@ -73,33 +71,31 @@ async def run_disk(plan: DiskPlan, progress: Callable[[str, int], None]) -> Find
     with tempfile.TemporaryDirectory(prefix="hypercache-") as directory:
         options = ("--data-dir", f"{directory}/{{node}}")
         async with open_pair(plan, options, common=("--watch-steps",)) as sides:
-            found.figures.extend(await _writes(plan, sides, progress))
+            found.figures.extend(await _writes(plan, sides, begin))
         shutil.rmtree(directory)
         log_dir = None if plan.log_dir is None else plan.log_dir / "restart"
         async with launch_cluster(NODES, options=options, log_dir=log_dir) as cluster:
-            progress(f"{plan.records:,} records", 2)
+            begin(f"{plan.records:,} records")
             async with open_generator(cluster.addresses, ()) as generator:
                 await generator.fill(DataShape(plan.records, plan.value_bytes, plan.value_bytes))
             await trio.sleep(SAVED_S)
             found.figures.append(await _size(cluster, Path(directory)))
-            progress("a restart with its disk", 3)
+            begin("a restart with its disk")
             found.figures.extend(await _restart(cluster, "with its disk"))
-            progress("a restart without it", 4)
+            begin("a restart without it")
             await cluster.nodes[-1].kill()
             shutil.rmtree(Path(directory) / cluster.nodes[-1].id)
             found.figures.extend(await _restart(cluster, "without it"))
     return found
 
 
-async def _writes(
-    plan: DiskPlan, sides: tuple[PairSide, PairSide], progress: Callable[[str, int], None]
-) -> list[Figure]:
+async def _writes(plan: DiskPlan, sides: tuple[PairSide, PairSide], begin: Begin) -> list[Figure]:
     """Compare writes of both clusters, and find the longest step of a node with a disk."""
     data = Data.make(KEYS, plan.value_bytes, plan.value_bytes, SEED)
     for side in sides:
         await fill(side.cache, data)
     before = await _all_metrics(sides[1])
-    progress("writes, without disks and with them", 0)
+    begin("writes, without disks and with them")
     plain, kept = await alternate(sides, data, PARALLEL, plan.seconds, SLICES)
     figures = [
         Figure(
@@ -110,7 +106,7 @@ async def _writes(
             note=f"{kept.operations_per_s:,.0f} by {plain.operations_per_s:,.0f} a second",
         )
     ]
-    progress("one write after the other", 1)
+    begin("one write after the other")
     plain, kept = await alternate(sides, data, SEQUENTIAL, plan.seconds, SLICES)
     figures.append(
         Figure(

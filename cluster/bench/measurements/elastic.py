@@ -20,7 +20,7 @@ import attrs
 import trio
 
 from cluster.bench.accounting import cpu_seconds, machine
-from cluster.bench.findings import CALM_FACTOR_MAX, Figure, Findings
+from cluster.bench.findings import CALM_FACTOR_MAX, MS_PER_S, Begin, Figure, Findings
 from cluster.bench.load.generator import LoadError
 from cluster.bench.load.steady import failures, p95_ms
 from cluster.bench.nodes.noticed import check_calm, factor, longest_step, stale
@@ -50,7 +50,6 @@ NEVER: Final = 1 << 62
 """An epoch that no ring reaches."""
 TAIL_S: Final = 1.0
 """Seconds after a change in which its effects on clients still count."""
-MS_PER_S: Final = 1_000
 
 MOVED_MAX: Final = 1.1
 SHARE_OFF_MAX: Final = 10.0
@@ -88,7 +87,7 @@ class ElasticPlan:
         return 3 + len(CHANGES) + len(EAGER_CHANGES)
 
 
-async def run_elastic(plan: ElasticPlan, progress: Callable[[str, int], None]) -> Findings:
+async def run_elastic(plan: ElasticPlan, begin: Begin) -> Findings:
     """Change the ring and measure.
 
     Raises:
@@ -98,29 +97,26 @@ async def run_elastic(plan: ElasticPlan, progress: Callable[[str, int], None]) -
     """
     setup = {"records": plan.records, "rate": plan.rate, "node_options": [*plan.node_options]}
     found = Findings("A ring that changes", setup | machine(), [])
-    progress("tables of large rings", 0)
+    begin("tables of large rings")
     for members, partitions, bound_ms in TABLES:
         found.figures.extend(measure_table(members, partitions, bound_ms))
-    found.figures.extend(await _change(plan, CHANGES, progress, 1))
+    found.figures.extend(await _change(plan, CHANGES, begin))
     eager = attrs.evolve(plan, node_options=(*plan.node_options, *EAGER))
-    found.figures.extend(await _change(eager, EAGER_CHANGES, progress, 2 + len(CHANGES)))
+    found.figures.extend(await _change(eager, EAGER_CHANGES, begin))
     return found
 
 
 async def _change(
-    plan: ElasticPlan,
-    changes: Sequence[tuple[str, str]],
-    progress: Callable[[str, int], None],
-    begun: int,
+    plan: ElasticPlan, changes: Sequence[tuple[str, str]], begin: Begin
 ) -> list[Figure]:
-    """Measure these changes in a new cluster; `begun` steps are done."""
+    """Measure these changes in a new cluster."""
     figures: list[Figure] = []
-    progress(f"writing {plan.records:,} records", begun)
+    begin(f"writing {plan.records:,} records")
     async with open_stage((*plan.node_options, WATCHED), plan.log_dir, rate=plan.rate) as stage:
         records = Records(stage, plan.records)
         await records.write()
-        for number, (kind, node) in enumerate(changes, begun + 1):
-            progress(f"{node} is to {kind}", number)
+        for kind, node in changes:
+            begin(f"{node} is to {kind}")
             if kind == "join":
                 await stage.cluster.add(node)
             figures.extend(await measure_change(plan, stage, records, kind, node))

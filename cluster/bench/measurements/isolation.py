@@ -9,7 +9,7 @@ system.
 import subprocess
 import sys
 import tempfile
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
 from statistics import median
@@ -19,7 +19,7 @@ import attrs
 import trio
 
 from cluster.bench.accounting import cpu_seconds, machine, resident_bytes
-from cluster.bench.findings import Figure, Findings
+from cluster.bench.findings import Begin, Figure, Findings
 from cluster.bench.load.generator import Generator
 from cluster.bench.load.rude_clients import KEYS, key_of
 from cluster.bench.load.steady import Done, SteadyLoad, failures, p95_ms
@@ -79,7 +79,7 @@ class IsolationPlan:
         return len(CROWDS) + 3
 
 
-async def run_isolation(plan: IsolationPlan, progress: Callable[[str, int], None]) -> Findings:
+async def run_isolation(plan: IsolationPlan, begin: Begin) -> Findings:
     """Measure every kind of bad clients, and the memory of idle ones.
 
     Raises:
@@ -89,14 +89,14 @@ async def run_isolation(plan: IsolationPlan, progress: Callable[[str, int], None
     """
     findings = Findings("isolation", {"nodes": 1, "seconds": plan.seconds, **machine()}, [])
     with tempfile.TemporaryDirectory(prefix="hypercache-") as directory:
-        progress("idle clients with TLS", 0)
+        begin("idle clients with TLS")
         files = await make_certificate(Path(directory))
         options = ("--tls-cert", files.cert, "--tls-key", files.key, "--tls-ca", files.ca)
         async with launch_cluster(1, options=options, log_dir=_logs(plan, "tls")) as nodes:
             encrypted = await _idle(nodes.nodes[0], "with TLS", tls=files.ca)
     async with launch_cluster(1, log_dir=_logs(plan, "plain")) as nodes:
         [node] = nodes.nodes
-        progress("idle clients", 1)  # first: later it could reuse freed memory
+        begin("idle clients")  # first: later it could reuse freed memory
         findings.figures.append(await _idle(node, "without TLS", bound=IDLE_BYTES_MAX))
         findings.figures.append(encrypted)
         with alone(node.pid):
@@ -106,11 +106,11 @@ async def run_isolation(plan: IsolationPlan, progress: Callable[[str, int], None
                 load = SteadyLoad(cache, rate=RATE)
                 await load.fill()
                 async with load.running():
-                    for step, (kind, count, words) in enumerate(CROWDS, 2):
-                        progress(words, step)
+                    for kind, count, words in CROWDS:
+                        begin(words)
                         found = await _beside(node, load, kind, count, words, plan.seconds)
                         findings.figures.extend(found)
-                progress("several that are busy", len(CROWDS) + 2)
+                begin("several that are busy")
                 light = SteadyLoad(cache, rate=LITTLE_RATE)
                 await light.fill()
                 findings.figures.append(await _busy_together(node, light, 2 * plan.seconds))

@@ -4,7 +4,6 @@ All are measured on private clusters of real node processes, except the in-proce
 latencies (see `in_process`). The note of each figure tells how it was measured.
 """
 
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
@@ -12,11 +11,11 @@ import attrs
 import trio
 
 from cluster.bench.accounting import machine
-from cluster.bench.findings import DETECTION_S, Figure, Findings, failed_writes, left_out
+from cluster.bench.findings import DETECTION_S, Begin, Figure, Findings, failed_writes, left_out
 from cluster.bench.measurements.elastic import begin_change, farthest_share, until_stable
 from cluster.bench.measurements.kpi_latency import STEPS as LATENCY_STEPS
 from cluster.bench.measurements.kpi_latency import measure_latencies
-from cluster.bench.measurements.resilience import DEAD, DETECTOR, NO_HINTS, Begin
+from cluster.bench.measurements.resilience import DEAD, DETECTOR, NO_HINTS
 from cluster.bench.nodes.noticed import check_calm, failure_rate
 from cluster.bench.nodes.stage import NODES, VALUE_BYTES, Stage, open_stage
 from cluster.client import connect
@@ -76,7 +75,7 @@ class KpiPlan:
         return LATENCY_STEPS + 7
 
 
-async def run_kpi(plan: KpiPlan, progress: Callable[[str, int], None]) -> Findings:
+async def run_kpi(plan: KpiPlan, begin: Begin) -> Findings:
     """Measure all key figures.
 
     Raises:
@@ -84,13 +83,6 @@ async def run_kpi(plan: KpiPlan, progress: Callable[[str, int], None]) -> Findin
         LoadError: an operation failed before the first fault, or a change took too long.
         ClusterError: a cluster could not be filled or asked.
     """
-    done = 0
-
-    def begin(what: str) -> None:
-        nonlocal done
-        progress(what, done)
-        done += 1
-
     found = Findings("Key figures", _setup(plan), [])
     found.figures.extend(
         await measure_latencies(plan.seconds, plan.node_options, plan.log_dir, begin)

@@ -1,10 +1,10 @@
 """Latencies of a cluster next to the in-process baseline, in alternating slices."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from cluster.bench.findings import Figure
+from cluster.bench.findings import Begin, Figure
 from cluster.bench.load.counts import SliceCounts
 from cluster.bench.load.generator import DataShape, Generator, SideName, open_generator
 from cluster.bench.load.workload import Access, Measurement
@@ -35,7 +35,7 @@ DIRECT_MIN: Final = 15.0
 
 
 async def measure_latencies(
-    seconds: float, options: Sequence[str], log_dir: Path | None, begin: Callable[[str], None]
+    seconds: float, options: Sequence[str], log_dir: Path | None, begin: Begin
 ) -> list[Figure]:
     """Measure the 95th percentile of sets and gets, relative to the in-process baseline.
 

@@ -12,7 +12,7 @@ that a change in the machine's load affects both alike.
 
 import random
 import tempfile
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import ClassVar, Final
@@ -21,7 +21,7 @@ import attrs
 import trio
 
 from cluster.bench.accounting import cpu_seconds, machine
-from cluster.bench.findings import Figure, Findings
+from cluster.bench.findings import MS_PER_S, Begin, Figure, Findings
 from cluster.bench.load.counts import Figures, SliceCounts
 from cluster.bench.load.workload import Access, Data, Measurement, fill, measure
 from cluster.client import Cache, connect
@@ -37,7 +37,6 @@ SEED: Final = 1
 SLICES: Final = 8
 WARM_S: Final = 0.2
 TIMEOUT_S: Final = 10.0
-MS_PER_S: Final = 1_000
 
 TLS_CPU_FACTOR_MAX: Final = 1.3
 TLS_CELLS: Final = (Measurement(Access.MIXED, 32, batch=0), Measurement(Access.MIXED, 1, batch=0))
@@ -90,7 +89,7 @@ class CompressionPlan(CostPlan):
     value_bytes: int = 10_000
 
 
-async def run_tls(plan: TlsPlan, progress: Callable[[str, int], None]) -> Findings:
+async def run_tls(plan: TlsPlan, begin: Begin) -> Findings:
     """Measure a cluster with TLS next to one without.
 
     Raises:
@@ -106,17 +105,17 @@ async def run_tls(plan: TlsPlan, progress: Callable[[str, int], None]) -> Findin
             data = Data.make(KEYS, plan.value_bytes, plan.value_bytes, SEED)
             await _fill(sides, data)
             for step, cell in enumerate(TLS_CELLS):
-                progress(f"{cell.title}, without TLS and with it", step)
+                begin(f"{cell.title}, without TLS and with it")
                 name = f"{cell.title}: CPU time of the nodes, with TLS by without"
                 figure = await _compare(sides, data, cell, plan.seconds, name)
                 bound = None if step else TLS_CPU_FACTOR_MAX
                 found.figures.append(attrs.evolve(figure, bound=bound))
-            progress("connections", len(TLS_CELLS))
+            begin("connections")
             found.figures.extend([await _open_many(side) for side in sides])
     return found
 
 
-async def run_compression(plan: CompressionPlan, progress: Callable[[str, int], None]) -> Findings:
+async def run_compression(plan: CompressionPlan, begin: Begin) -> Findings:
     """Measure a cluster that compresses frames next to one that does not.
 
     Raises:
@@ -130,8 +129,8 @@ async def run_compression(plan: CompressionPlan, progress: Callable[[str, int], 
     chance = Data.make(KEYS, plan.value_bytes, plan.value_bytes, SEED)
     text = attrs.evolve(chance, values=[_text(number, plan.value_bytes) for number in range(KEYS)])
     async with open_pair(plan, ("--compression", "zstd")) as sides:
-        for step, (kind, data) in enumerate({"text": text, "random": chance}.items()):
-            progress(f"{kind} values, without compression and with it", step)
+        for kind, data in {"text": text, "random": chance}.items():
+            begin(f"{kind} values, without compression and with it")
             await _fill(sides, data)
             name = f"{kind} values: CPU time of the nodes"
             figure = await _compare(sides, data, PACKED_CELL, plan.seconds, name)

@@ -27,6 +27,7 @@ from cluster.bench.findings import (
     DETECTION_S,
     DRAIN_S_MAX,
     IDLE_SHARE_MAX,
+    Begin,
     Figure,
     Findings,
     failed_writes,
@@ -53,12 +54,8 @@ DRAIN_TAIL_S: Final = 1.0
 HINT_BATCH: Final = 500
 SAMPLE: Final = 200
 IDLE_SETTLE_S: Final = 15.0
-MS_PER_S: Final = 1_000
 NO_HINTS: Final = "no hints: --no-hints, or not built"
 NO_DETECTOR: Final = "no failure detector: --membership static, or not built"
-
-Begin = Callable[[str], None]
-"""Called with the name of the next measurement."""
 
 
 @attrs.frozen(kw_only=True)
@@ -103,7 +100,7 @@ class ResiliencePlan:
         return sum(STEPS[part] for part in self.parts)
 
 
-async def run_resilience(plan: ResiliencePlan, progress: Callable[[str, int], None]) -> Findings:
+async def run_resilience(plan: ResiliencePlan, begin: Begin) -> Findings:
     """Inject faults and measure, part by part.
 
     Raises:
@@ -112,13 +109,6 @@ async def run_resilience(plan: ResiliencePlan, progress: Callable[[str, int], No
         ClusterError: a cluster could not be filled or asked.
     """
     results = Findings("Broken on purpose", _setup(plan), [])
-    done = 0
-
-    def begin(what: str) -> None:
-        nonlocal done
-        progress(what, done)
-        done += 1
-
     for part in plan.parts:
         results.figures.extend(await PARTS[part](plan, begin))
     return results

@@ -5,13 +5,13 @@ takes one round of messages. The levels differ in how many of them share a frame
 counted, too.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
 import attrs
 
-from cluster.bench.findings import Figure
+from cluster.bench.findings import Begin, Figure
 from cluster.bench.load.counts import SliceCounts
 from cluster.bench.load.workload import Access, Data, Measurement, fill, measure
 from cluster.bench.nodes.statistics import NodeCounters, read_counters
@@ -84,7 +84,7 @@ async def compare_throughput(
     nodes: Sequence[str],
     pids: Sequence[int],
     seconds: float,
-    begin: Callable[[str], None],
+    begin: Begin,
 ) -> list[Figure]:
     """Write at both levels in alternating slices; return figures for each number in flight.
 

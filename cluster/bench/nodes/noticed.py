@@ -1,15 +1,13 @@
 """Figures about the effects on clients, and about long steps of the nodes' event loops."""
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Any
 
-from cluster.bench.findings import CALM_FACTOR_MAX, FAILURE_RATE_MAX, STEP_MS_MAX, Figure
+from cluster.bench.findings import CALM_FACTOR_MAX, FAILURE_RATE_MAX, MS_PER_S, STEP_MS_MAX, Figure
 from cluster.bench.load.generator import LoadError
 from cluster.bench.load.steady import Done, failures, p95_ms
 from cluster.bench.nodes.stage import Stage
 from cluster.bench.nodes.statistics import pauses_of
-
-MS_PER_S: Final = 1_000
 
 
 def failure_rate(name: str, done: list[Done]) -> Figure:

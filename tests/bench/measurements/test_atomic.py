@@ -30,8 +30,8 @@ def test_the_time_is_for_both_levels():
 async def test_every_increment_is_counted_once():
     steps = []
     plan = AtomicPlan(seconds=1.0, clients=8, node_options=UNHURRIED)
-    findings = await run_atomic(plan, lambda _, done: steps.append(done))
-    assert steps == list(range(plan.steps))
+    findings = await run_atomic(plan, steps.append)
+    assert len(steps) == plan.steps
     figures = {each.name: each for each in findings.figures}
     assert figures["increments lost or counted twice"].value == 0
     assert len(figures) == 9

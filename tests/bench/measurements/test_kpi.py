@@ -42,7 +42,7 @@ def test_a_bad_option_ends_with_one_line_that_names_it(arguments, part, capsys):
 
 @pytest.mark.parametrize(("value", "code"), [(1.0, 0), (3.0, 1)])
 def test_a_missed_target_is_an_exit_code(value, code, monkeypatch, capsys):
-    async def run(_plan, _progress):
+    async def run(_plan, _begin):
         return Findings("Key figures", {}, [Figure(name="one", value=value, bound=2.0)])
 
     monkeypatch.setattr(command, "run_kpi", run)
@@ -65,8 +65,8 @@ async def test_all_key_figures_are_measured_on_real_nodes(tmp_path):
         log_dir=tmp_path,
     )
     told = []
-    found = await run_kpi(small, lambda _, done: told.append(done))
-    assert told == list(range(small.steps))
+    found = await run_kpi(small, told.append)
+    assert len(told) == small.steps
     by_name = {each.name: each for each in found.figures}
     assert len(by_name) == 6 + 2 + 4
     bounds = {each.bound for each in found.figures}

@@ -48,8 +48,8 @@ async def test_both_clusters_are_measured(run, plan, figures, monkeypatch):
     monkeypatch.setattr(option_costs, "launch_cluster", launch)
     monkeypatch.setattr(disk, "launch_cluster", launch)
     steps = []
-    findings = await run(plan, lambda _, done: steps.append(done))
-    assert steps == list(range(plan.steps))
+    findings = await run(plan, steps.append)
+    assert len(steps) == plan.steps
     assert len(findings.figures) == figures
     assert all(each.value > 0 for each in findings.figures[:2])
     assert None not in [each.value for each in findings.figures]

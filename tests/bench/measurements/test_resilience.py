@@ -68,8 +68,8 @@ def test_the_table_names_what_was_missed_and_what_was_left_out():
 
 @pytest.mark.parametrize(("figures", "code"), [(FIGURES, 1), (FIGURES[:1], 0)])
 def test_a_missed_bound_is_an_exit_code(figures, code, monkeypatch, capsys):
-    async def run(_plan, progress):
-        progress("breaking", 0)
+    async def run(_plan, begin):
+        begin("breaking")
         return Findings("broken", {"nodes": 3}, figures)
 
     monkeypatch.setattr(command, "run_resilience", run)
@@ -103,11 +103,8 @@ async def figures_of_a_kill(log_dir, rate):
         parts=["loss", "kill"], rate=rate, calm_s=1.0, loss_s=2.0, down_s=4.0, log_dir=log_dir
     )
     told = []
-    results = await run_resilience(small, lambda what, done: told.append((what, done)))
-    assert told == [
-        ("loss of 10% of all frames between nodes", 0),
-        ("one of three nodes is killed", 1),
-    ]
+    results = await run_resilience(small, told.append)
+    assert told == ["loss of 10% of all frames between nodes", "one of three nodes is killed"]
     return {each.name: each for each in results.figures}
 
 
