@@ -8,6 +8,8 @@ from typing import TypeAlias
 
 import attrs
 
+__all__ = ["ActorTree", "GroupTree", "actors", "render"]
+
 
 @attrs.frozen(kw_only=True)
 class ActorTree:

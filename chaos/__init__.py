@@ -6,4 +6,5 @@
 * `runner` plays one scenario from a seed, `swarm` many random ones, and `report` draws a run.
 
 `docs/chaos/writing-scenarios.md` says how to write one. On the command line: `python -m chaos`.
+Only `chaos.world` and the names of the scenarios are public.
 """

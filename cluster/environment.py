@@ -17,6 +17,8 @@ import trio
 
 from cluster.net.interface import Transport
 
+__all__ = ["random_stream"]
+
 _SEED_BYTES: Final = 8
 
 BUGGIFY_RATE: Final = 0.25

@@ -24,8 +24,6 @@ from cluster.core.values import Level
 from cluster.environment import random_stream
 from cluster.errors import ClusterError
 
-__all__ = ["Client", "Workload", "WorkloadPlan"]
-
 AnyClient = Client | RedisClient
 
 DEFAULT_MIX: Final[Mapping[str, float]] = {"get": 5, "set": 4, "delete": 1}

@@ -7,7 +7,3 @@ the suspicious moments, and the counters.
 Python chooses and shapes the data (`data.py`, `selection.py`, `summary.py`) and assembles the page
 (`page.py`). The plain JavaScript beside it draws, and judges nothing.
 """
-
-from chaos.report.page import render, write
-
-__all__ = ["render", "write"]

@@ -23,7 +23,7 @@ from typing import Final
 import attrs
 import trio
 
-from chaos.clients.workload import Client
+from chaos.clients.hypercache import Client
 from chaos.errors import NotPossible, UnknownName
 from chaos.history.violation import LIVENESS, Violation
 from chaos.runner.scenario import Scenario

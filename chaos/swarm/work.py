@@ -6,7 +6,7 @@ from typing import Final
 import attrs
 from loguru import logger
 
-from chaos.report import write
+from chaos.report.page import write
 from chaos.swarm.draw import draw
 from chaos.swarm.judge import RunResult, judge, play_plan
 from chaos.swarm.kinds import DEFAULT_KINDS

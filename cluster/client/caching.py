@@ -29,6 +29,8 @@ from cluster.client.methods.load_request import Loading
 from cluster.client.values import TIMEOUT_S_MAX, Key, check_timeout
 from cluster.errors import ClusterError, Contended, InvalidKey, InvalidValue, WrongContext
 
+__all__ = ["CachedFunction", "cached"]
+
 P = ParamSpec("P")
 R_co = TypeVar("R_co", covariant=True)
 

@@ -38,6 +38,8 @@ from cluster.client.values import Serializer
 from cluster.core.values import Level
 from cluster.errors import BatchError, ClusterError
 
+__all__ = ["Cache"]
+
 R = TypeVar("R")
 
 _ABSENT: Final = object()

@@ -15,6 +15,8 @@ from cluster.core.storage.clock import STAMP_BYTES, hlc_of
 from cluster.core.values import COUNTER_BITS, Level
 from cluster.errors import InvalidValue
 
+__all__ = ["Consistency", "Entry", "Stamp"]
+
 Consistency = Level
 """How many owners of a key must answer: ONE, QUORUM (a majority) or ALL.
 

@@ -19,6 +19,8 @@ from cluster.client.adapters.objects import Objects
 from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT
 from cluster.errors import ConfigError
 
+__all__ = ["Cache", "caching"]
+
 _ABSENT: Final = object()
 
 Timeout = int | dt.timedelta | None

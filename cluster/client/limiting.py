@@ -29,6 +29,8 @@ from cluster.client.methods.retry_pauses import PASSING
 from cluster.client.values import Key, check_timeout, encode_key, ttl_to_ms
 from cluster.errors import ClusterError, InvalidValue, StoreFull
 
+__all__ = ["Hit", "RateLimit"]
+
 if TYPE_CHECKING:
     from cluster.client import blocking
 

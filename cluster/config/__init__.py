@@ -41,8 +41,6 @@ from cluster.parsing.option_table import (
 from cluster.parsing.text_file import read_text
 from cluster.parsing.values import host_of, is_local, is_wildcard, path, port_of
 
-__all__ = ["CLIENT_VARIABLES", "Config", "load", "node_parser", "refuse_unknown_variables"]
-
 FRAME_VALUES_MIN: Final = 2
 """A frame must hold this many values of the largest size: room for the value itself, base64 under
 the JSON codec, and envelope."""

@@ -14,7 +14,7 @@ from starlette.applications import Starlette
 
 from actors import Behaviour, Context
 from cluster.core.telemetry.metrics import Registry
-from cluster.gateway.http.server import BACKLOG, CONNECTIONS_MAX, HttpServer
+from cluster.gateway.http.server.server import BACKLOG, CONNECTIONS_MAX, HttpServer
 from cluster.gateway.own_client import HttpDataClient
 from cluster.net.tcp.bind import open_port
 from cluster.net.tls.certificates import Certificates

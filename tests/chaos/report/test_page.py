@@ -11,8 +11,7 @@ import pytest
 from chaos.history.operations import Action, History, OperationOutcome
 from chaos.history.result import RunEvent
 from chaos.history.violation import Violation
-from chaos.report import render, write
-from chaos.report.page import SCRIPTS, embedded
+from chaos.report.page import SCRIPTS, embedded, render, write
 from tests.chaos.report.sample import sample_run
 
 HOSTILE = "</script><script>alert(1)</script><!-- {{data}} {{script}} ' \" & \u2028 \ud800 \\u003c"

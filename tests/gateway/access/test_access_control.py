@@ -488,6 +488,23 @@ async def test_a_topic_that_somebody_makes_up_is_not_written_down(log):
     assert "ops" not in str(log)
 
 
+async def test_audit_lines_have_the_module_name_of_the_manual():
+    names = []
+    handler = logger.add(lambda line: names.append(line.record["name"]), filter=is_audit)
+    try:
+        async with served(identities=known()) as (node, _):
+            principal = await node.control.access_control.principal_of("reader", (), "127.0.0.1:1")
+            with pytest.raises(Forbidden):
+                await node.control.answer_to(principal, "drain", {}, 1.0)
+    finally:
+        logger.remove(handler)
+    assert names == ["cluster.gateway.access_control"]
+
+
+def is_audit(record):
+    return "audit" in record["extra"]
+
+
 class Vouches:
     """A verifier that accepts tokens with these names."""
 

@@ -11,7 +11,3 @@ stop never exceeds its time limits.
     goaway.py    handles clients that close an HTTP/2 connection
     http_exchange.py  one request and its answer, as the application sees them
 """
-
-from cluster.gateway.http.server.server import BACKLOG, CONNECTIONS_MAX, HttpServer
-
-__all__ = ["BACKLOG", "CONNECTIONS_MAX", "HttpServer"]

@@ -23,16 +23,9 @@ from starlette.routing import Route
 from cluster.core.telemetry.metrics import Registry
 from cluster.gateway.access import buffer_limit
 from cluster.gateway.http import app as http_app
-from cluster.gateway.http.server import (
-    HttpServer,
-    goaway,
-    http1,
-    http2,
-    http_connection,
-    http_exchange,
-    server,
-)
+from cluster.gateway.http.server import goaway, http1, http2, http_connection, http_exchange, server
 from cluster.gateway.http.server.goaway import LAST_CALL
+from cluster.gateway.http.server.server import HttpServer
 from cluster.net.tcp.keep_alive import UNREACHABLE_AFTER_S
 from cluster.net.tls.certificates import Certificates
 from tests.gateway.kit.h2_client import h2_client
