@@ -13,7 +13,7 @@ import trio
 from cluster.cli.backups.retrying import Retry
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.progress import Show
-from cluster.client.control.key_listing import Control, ListedPage, list_page
+from cluster.client.control.key_listing import Control, KeyListing, ListedPage
 from cluster.client.control.owner_poll import OwnerPoll
 from cluster.client.methods.loads import LOADING_SUFFIX
 from cluster.client.methods.lock import LOCK_SUFFIX
@@ -102,8 +102,7 @@ class Exporter:
         prefix: bytes = b"",
     ) -> None:
         self._shell: Final = shell
-        self._control: Final = control
-        self._poll: Final = OwnerPoll()
+        self._listing: Final = KeyListing(control, OwnerPoll(), prefix)
         self._store: Final = store
         self._write: Final = write
         self._prefix: Final = prefix
@@ -135,9 +134,7 @@ class Exporter:
         self._put(frame_of(place.end, total=place.keys))
 
     async def _list(self, cursor: str) -> ListedPage:
-        page = await list_page(
-            self._control, self._poll, cursor, self._prefix, limit=LISTED_KEYS_MAX
-        )
+        page = await self._listing.page(cursor, LISTED_KEYS_MAX)
         self.silent.update(page.silent)
         return page
 

@@ -3,8 +3,8 @@
 Every node lists its own keys in the same order: by partition, then by key. So the owners are asked
 for the keys after one cursor, and the page ends where the first of them has stopped.
 
-* An owner may have missed writes. So a majority of the owners of each key has to answer. A node
-  that is recovering its copies counts as silent.
+* An owner may have missed writes. So a majority of the owners of each key has to answer. Copies
+  that are being recovered, or pulled for a ring change, do not count.
 * Owners drop their copies when the ring changes. So if one of them knows a newer ring, the page is
   listed again by the owners of that ring.
 * An owner may have missed a delete. So a key that few owners list may not exist any more.
@@ -18,6 +18,7 @@ from bisect import bisect_right
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
+from itertools import pairwise
 from typing import Any, Final, TypeAlias
 
 import attrs
@@ -25,16 +26,16 @@ import attrs
 from cluster.client.control.answers import bytes_of, copies_per_key, partitions_of
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.values import partition_of, partition_shift, quorum
-from cluster.errors import ClusterError, InvalidValue, Unavailable
+from cluster.errors import ClusterError, Forbidden, InvalidValue, Unauthorized, Unavailable
 
 Control: TypeAlias = Callable[..., Awaitable[Any]]
 """Asks a node a control topic, as `Cache.control` does."""
 
-AskOwner: TypeAlias = Callable[[str], Awaitable[Any]]
+AskOwner: TypeAlias = Callable[[str], Awaitable[None]]
 Poll: TypeAlias = Callable[
-    [Sequence[str], int, AskOwner], Awaitable[tuple[dict[str, Any], dict[str, str]]]
+    [Sequence[str], int, AskOwner], Awaitable[tuple[list[str], dict[str, ClusterError]]]
 ]
-"""Asks owners, of which so many may be silent; returns the answers, and why others gave none."""
+"""Asks owners, of which so many may be silent; returns those that answered, and errors."""
 
 Place: TypeAlias = tuple[float, int, bytes]
 """What a cursor names: one of the prefixes that an identity may see, a partition and a key."""
@@ -50,7 +51,8 @@ class ListedPage:
         after: the cursor of the next page; None: this is the last one.
         partitions: in the ring.
         witnesses: a key that so many owners list has not been deleted.
-        silent: the owners that have not answered, with the reason.
+        silent: the owners that have not answered or are recovering, with the reason.
+        gap: why keys may be missing; empty: none is.
     """
 
     lists: Sequence[Sequence[bytes]]
@@ -58,6 +60,7 @@ class ListedPage:
     partitions: int
     witnesses: int
     silent: Mapping[str, str]
+    gap: str
 
     @property
     def keys(self) -> list[bytes]:
@@ -81,80 +84,107 @@ class ListedPage:
         return counts
 
 
-async def list_page(
-    control: Control,
-    poll: Poll,
-    cursor: str,
-    prefix: bytes = b"",
-    match: bytes = b"",
-    limit: int = LISTED_KEYS_MAX,
-) -> ListedPage:
-    """Return the page after a cursor. It may have no keys, although more follow.
+class KeyListing:
+    """One listing, which keeps the ring from page to page.
 
     Args:
         control: reaches every node.
         poll: asks the owners.
-        cursor: `after` of the page before; empty for the first page.
         prefix: of the wanted keys.
         match: a glob that they match; empty for all.
-        limit: most keys that each owner lists.
-
-    Raises:
-        InvalidValue: the cursor is of no such listing.
-        Unavailable: too few owners answer.
     """
-    wanted = {"prefix_b64": prefix, "match_b64": match}
-    given = {name: b64encode(value).decode() for name, value in wanted.items() if value}
-    ask = partial(_keys_of, partial(control, "keys", cursor=cursor, limit=limit, **given))
-    ring = await control("ring")
-    while True:
-        owners, copies = [each["id"] for each in ring["nodes"]], copies_per_key(ring)
-        if not owners:
-            raise Unavailable("the cluster has no ring yet; hypercache status says why")
-        if not 0 <= place_of(cursor)[1] < partitions_of(ring):
-            raise InvalidValue(f"no cursor of a list of keys: {cursor!r:.80}")
-        spared = copies - quorum(copies)
-        answers, silent = await poll(owners, spared, ask)
-        newer = await _newer_ring(control, ring["epoch"], answers, has_gaps=len(silent) > spared)
-        if newer is None:
-            break
-        ring = newer
-    if len(silent) > spared:
-        reasons = "; ".join(f"{owner}: {reason}" for owner, reason in sorted(silent.items()))
-        raise Unavailable(f"too few nodes list their keys: {reasons}")
-    return ListedPage(
-        lists=[each["keys"] for each in answers.values()],
-        after=min((each["cursor"] for each in answers.values()), key=place_of),
-        partitions=partitions_of(ring),
-        # During a change, a minority of the new owners may have missed a delete, too.
-        witnesses=quorum(copies) + (spared if ring.get("change") else 0),
-        silent=silent,
-    )
+
+    def __init__(
+        self, control: Control, poll: Poll, prefix: bytes = b"", match: bytes = b""
+    ) -> None:
+        self._control: Final = control
+        self._poll: Final = poll
+        wanted = {"prefix_b64": prefix, "match_b64": match}
+        self._wanted: Final = {name: b64encode(v).decode() for name, v in wanted.items() if v}
+        self._ring: Any = None
+
+    async def page(
+        self, cursor: str, limit: int = LISTED_KEYS_MAX, *, allows_gap: bool = False
+    ) -> ListedPage:
+        """Return the page after a cursor. It may have no keys, although more follow.
+
+        Args:
+            cursor: `after` of the page before; empty for the first page.
+            limit: most keys that each owner lists.
+            allows_gap: whether a page is wanted even if keys may be missing.
+
+        Raises:
+            InvalidValue: the cursor is of no such listing.
+            Unavailable: too few owners answer.
+        """
+        ring = self._ring or await self._control("ring")
+        while ring is not None:
+            owners, copies = [each["id"] for each in ring["nodes"]], copies_per_key(ring)
+            if not owners:
+                raise Unavailable("the cluster has no ring yet; hypercache status says why")
+            if not 0 <= place_of(cursor)[1] < partitions_of(ring):
+                raise InvalidValue(f"no cursor of a list of keys: {cursor!r:.80}")
+            self._ring, answers = ring, dict[str, Any]()
+            spared, ask = copies - quorum(copies), partial(self._ask, answers, cursor, limit)
+            whole, errors = await self._poll(owners, spared, ask)
+            has_gap = len(whole) < len(owners) - spared and not _is_covered(ring, answers)
+            ring = await self._newer_ring(answers, has_gap=has_gap)
+        silent = {owner: str(errors[owner]) for owner in sorted(errors)}
+        reasons = "; ".join(f"{owner}: {reason}" for owner, reason in silent.items())
+        gap = f"too few nodes list their keys: {reasons}" if has_gap else ""
+        if has_gap and not (allows_gap and answers):
+            refusals = (e for e in errors.values() if isinstance(e, Unauthorized | Forbidden))
+            raise next(refusals, Unavailable(gap))
+        # An owner that is behind by a ring may list copies that miss a delete, too.
+        is_behind = any(a.get("epoch", math.inf) < self._ring["epoch"] for a in answers.values())
+        return ListedPage(
+            lists=[_counting_keys(self._ring, each) for each in answers.values()],
+            after=min((each["cursor"] for each in answers.values()), key=place_of),
+            partitions=partitions_of(self._ring),
+            witnesses=quorum(copies) + spared * is_behind,
+            silent=silent,
+            gap=gap,
+        )
+
+    async def _ask(self, answers: dict[str, Any], cursor: str, limit: int, owner: str) -> None:
+        """Note the answer of an owner; for the poll it is none while the owner is recovering."""
+        asked = {"cursor": cursor, "limit": limit, **self._wanted}
+        answers[owner] = await self._control("keys", node=owner, **asked)
+        if answers[owner].get("recovering"):
+            raise Unavailable("it is recovering its copies")
+
+    async def _newer_ring(self, answers: Mapping[str, Any], *, has_gap: bool) -> Any:
+        """Look for a later ring if an answer names one or none (0.1.0), or owners may have left."""
+        epoch, failure = self._ring["epoch"], None
+        ahead = [node for node, each in answers.items() if each.get("epoch", math.inf) > epoch]
+        for node in (None, *ahead) if ahead or has_gap else ():
+            try:
+                if (ring := await self._control("ring", node=node))["epoch"] > epoch:
+                    return ring
+            except ClusterError as error:
+                failure = error
+        if any("epoch" in answers[node] for node in ahead):
+            raise Unavailable(f"the ring has changed, and the new one is not known: {failure}")
+        return None
 
 
-async def _newer_ring(
-    control: Control, epoch: int, answers: Mapping[str, Any], *, has_gaps: bool
-) -> Any:
-    """Look for a later ring if an answer names one or no epoch (0.1.0), or owners may have left."""
-    ahead = [node for node, each in answers.items() if each.get("epoch", math.inf) > epoch]
-    failure = None
-    for node in (None, *ahead) if ahead or has_gaps else ():
-        try:
-            if (ring := await control("ring", node=node))["epoch"] > epoch:
-                return ring
-        except ClusterError as error:
-            failure = error
-    if any("epoch" in answers[node] for node in ahead):
-        raise Unavailable(f"the ring has changed, and the new one is not known: {failure}")
-    return None
+def _is_covered(ring: Any, answers: Mapping[str, Any]) -> bool:
+    """Whether a majority of the copies of each partition votes, at the owners that answered."""
+    every = (1 << partitions_of(ring)) - 1
+    at_least = [every] + [0] * quorum(copies_per_key(ring))  # partitions with 0, 1, ... votes
+    for each in answers.values():
+        votes = int(each["voting"], 16) if each.get("epoch") == ring["epoch"] else 0
+        at_least[1:] = [more | fewer & votes for fewer, more in pairwise(at_least)]
+    return at_least[-1] == every
 
 
-async def _keys_of(ask: Control, owner: str) -> dict[str, Any]:
-    answer = await ask(node=owner)
-    if answer.get("recovering"):
-        raise Unavailable("it is recovering its copies")
+def _counting_keys(ring: Any, answer: Mapping[str, Any]) -> list[bytes]:
+    """Return the keys of an answer, without those of copies that do not vote."""
     keys = [key if type(key) is bytes else bytes_of(key) for key in answer["keys"]]
-    return {**answer, "keys": keys}
+    if answer.get("epoch") != ring["epoch"] or not (answer["recovering"] or ring.get("change")):
+        return keys
+    votes, shift = int(answer["voting"], 16), partition_shift(partitions_of(ring))
+    return [key for key in keys if votes >> partition_of(key, shift) & 1]
 
 
 def place_of(cursor: str | None) -> Place:
@@ -166,8 +196,8 @@ def place_of(cursor: str | None) -> Place:
     if cursor is None:
         return END
     turn, _, position = cursor.rpartition("/")
-    partition, _, key = (position or "0.").partition(".")
     try:
+        partition, key = (position or "0.").split(".")
         return int(turn or "0"), int(partition, 16), bytes.fromhex(key)
     except ValueError:
         raise InvalidValue(f"no cursor of a list of keys: {cursor!r:.80}") from None

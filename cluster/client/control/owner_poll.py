@@ -3,12 +3,12 @@
 import math
 from collections import deque
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Final
 
 import trio
 
 from cluster.client.control.key_listing import AskOwner
-from cluster.errors import ClusterError, Forbidden, Unauthorized
+from cluster.errors import ClusterError, Timeout
 
 HEDGE_S: Final = 0.25
 """How long the first owners may take before the spare ones are asked as well."""
@@ -33,11 +33,11 @@ class OwnerPoll:
 
     async def __call__(
         self, owners: Sequence[str], spared: int, ask: AskOwner
-    ) -> tuple[dict[str, Any], dict[str, str]]:
-        """Return the answers, and why other owners that were asked gave none."""
+    ) -> tuple[list[str], dict[str, ClusterError]]:
+        """Return the owners that have answered, and why others that were asked have not."""
         late, asks_all = self._late, self._first is None
         left = deque(sorted(owners, key=lambda n: (n != self._first, late.get(n, -math.inf))))
-        answers, errors, awaited = dict[str, Any](), dict[str, ClusterError](), set[str]()
+        answers, errors, awaited = list[str](), dict[str, ClusterError](), set[str]()
         hung = {n for n, at in late.items() if trio.current_time() < at + HUNG_S}
 
         def ask_next(count: int) -> None:
@@ -47,12 +47,13 @@ class OwnerPoll:
 
         async def ask_one(owner: str) -> None:
             try:
-                answers[owner] = await ask(owner)
+                await ask(owner)
+                answers.append(owner)
             except ClusterError as error:
                 errors[owner] = error
                 ask_next(1)
             awaited.remove(owner)
-            if len(answers) >= len(owners) - spared or len(errors) > spared:
+            if len(answers) >= len(owners) - spared:
                 wait_s = PATIENCE_S if asks_all and awaited - hung else 0.0
                 scope = nursery.cancel_scope
                 scope.deadline = min(scope.deadline, trio.current_time() + wait_s)
@@ -66,8 +67,4 @@ class OwnerPoll:
         late.update(dict.fromkeys(awaited - hung if asks_all else errors, trio.current_time()))
         for owner in answers:
             late.pop(owner, None)
-        for error in errors.values():
-            if isinstance(error, Unauthorized | Forbidden):
-                raise error
-        silent = dict.fromkeys(sorted(awaited), "no answer in time")
-        return answers, silent | {owner: str(error) for owner, error in errors.items()}
+        return answers, errors | {owner: Timeout("no answer in time") for owner in awaited}

@@ -3,7 +3,9 @@
 import base64
 import fnmatch
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from functools import reduce
+from operator import and_
 from typing import Any, Final, TypeVar
 
 import attrs
@@ -123,15 +125,14 @@ class RecordTopics:
         # other. So not even a cursor reveals another key.
         prefixes = given.asker.within(prefix)
         turn, cursor = turn_of(given, len(prefixes))
-        keys, epoch, is_recovering = list[bytes](), 0, False
+        keys, pages = list[bytes](), list[RecordPage]()
         until = trio.current_time() + SEARCH_SHARE * timeout_s
         for _ in range(KEYS_ASKS_MAX if prefixes else 0):
             room = limit - len(keys)
             # Few keys may match a glob, so its slices are as large as possible.
             request = ScanKeys(cursor, SLICE_KEYS if match else room, prefixes[turn], part)
-            page = await self._ask(request, timeout_s)
-            epoch, is_recovering = page.epoch, is_recovering or page.is_recovering
-            found, cursor = await self._matching(page, like, room, until)
+            pages.append(await self._ask(request, timeout_s))
+            found, cursor = await self._matching(pages[-1], like, room, until)
             keys += found
             if not cursor and turn + 1 < len(prefixes):
                 turn += 1
@@ -139,12 +140,7 @@ class RecordTopics:
             if not cursor or len(keys) >= limit or trio.current_time() >= until:
                 break
         cursor = f"{turn}{TURN}{cursor}" if turn and cursor else cursor
-        return {
-            "keys": [text_or_b64(key) for key in keys],
-            "cursor": cursor or None,
-            "epoch": epoch,
-            "recovering": is_recovering,
-        }
+        return {"keys": [*map(text_or_b64, keys)], "cursor": cursor or None, **state_of(pages)}
 
     async def _matching(
         self, page: RecordPage, like: Callable[[bytes], bool], room: int, until: float
@@ -176,6 +172,15 @@ class RecordTopics:
 
     async def _ask(self, request: Request[R], timeout_s: float) -> R:
         return await ask(self._node, "replicator", request, timeout_s)
+
+
+def state_of(pages: Sequence[RecordPage]) -> dict[str, Any]:
+    """Return what a listing has to know about the copies from which these slices were read."""
+    return {
+        "epoch": max((page.epoch for page in pages), default=0),
+        "recovering": any(page.is_recovering for page in pages),
+        "voting": f"{reduce(and_, [page.voting for page in pages] or [0]):x}",
+    }
 
 
 def turn_of(given: Arguments, prefixes: int) -> tuple[int, str]:

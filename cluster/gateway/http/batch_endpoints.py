@@ -17,7 +17,7 @@ from starlette.responses import JSONResponse, Response
 
 from cluster.client import Consistency
 from cluster.client.control.answers import bytes_of
-from cluster.client.control.key_listing import list_page
+from cluster.client.control.key_listing import KeyListing
 from cluster.client.control.owner_poll import OwnerPoll
 from cluster.client.values import Packed
 from cluster.core.identity.identity import Scope
@@ -91,8 +91,8 @@ class BatchEndpoints:
         turn, cursor = turn_of(given, len(prefixes))
         keys, after, silent = list[bytes](), None, dict[str, str]()
         if prefixes:
-            match = given.raw("match")
-            page = await list_page(self._ask, self._poll, cursor, prefixes[turn], match, limit)
+            listing = KeyListing(self._ask, self._poll, prefixes[turn], given.raw("match"))
+            page = await listing.page(cursor, limit)
             counts, silent = page.counts(), dict(page.silent)
             keys, after = sorted(counts, key=page.place), page.after
             if len(keys) > limit:

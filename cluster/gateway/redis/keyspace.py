@@ -22,7 +22,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 import attrs
 import trio
 
-from cluster.client.control.key_listing import list_page
+from cluster.client.control.key_listing import KeyListing
 from cluster.client.control.owner_poll import OwnerPoll
 from cluster.core.identity.identity import Identity
 from cluster.core.key_limits import LISTED_KEYS_MAX
@@ -32,7 +32,7 @@ from cluster.core.redis.patterns import glob
 from cluster.core.storage import record as rec
 from cluster.core.values import partition_of, partition_shift
 from cluster.errors import ClusterError, Timeout
-from cluster.gateway.control.record_topics import FIRST_CURSOR
+from cluster.gateway.control.record_topics import FIRST_CURSOR, KEYS_ASKS_MAX, state_of
 from cluster.gateway.redis.local_requests import LocalCall
 from cluster.gateway.redis.store import RecordStore
 from cluster.services.messages.replicator import RecordPage, ScanKeys
@@ -146,8 +146,9 @@ class Keyspace:
         wanted = limit = min(LISTED_KEYS_MAX, max(count, PAGE_KEYS_MIN))
         cursor: str | None = f"{start:x}."
         keys, doubtful, listed, after = list[bytes](), set[bytes](), 0, start
+        listing = KeyListing(self._ask, self._poll, prefix)
         while cursor is not None and (after == start or listed < wanted):
-            page = await list_page(self._ask, self._poll, cursor, prefix, limit=limit)
+            page = await listing.page(cursor, limit)
             counts = page.counts()
             for some in slices(list(counts)):
                 await trio.lowlevel.checkpoint()
@@ -169,13 +170,12 @@ class Keyspace:
         if topic != "keys" or node != self._node_id:
             return await self._store.ask(topic, node, **arguments)
         prefix = base64.b64decode(arguments.get("prefix_b64", ""))
-        own = await self._scan_own(ScanKeys(arguments["cursor"], arguments["limit"], prefix))
-        return {
-            "keys": own.keys,
-            "cursor": own.cursor or None,
-            "epoch": own.epoch,
-            "recovering": own.is_recovering,
-        }
+        keys, cursor, pages = list[bytes](), arguments["cursor"], list[RecordPage]()
+        while cursor and (room := arguments["limit"] - len(keys)) and len(pages) < KEYS_ASKS_MAX:
+            pages.append(await self._scan_own(ScanKeys(cursor, room, prefix)))
+            keys += pages[-1].keys
+            cursor = pages[-1].cursor
+        return {"keys": keys, "cursor": cursor or None, **state_of(pages)}
 
     async def _existing(self, keys: Sequence[bytes]) -> list[bytes]:
         """Read keys; returns those that exist."""

@@ -249,6 +249,8 @@ class RecordPage:
     """Of the ring by which this node holds them; 0: none."""
     is_recovering: bool = False
     """Whether some of its copies may still lack keys."""
+    voting: int = 0
+    """The partitions whose copies vote, as a bitmap."""
 
 
 @attrs.frozen

@@ -69,7 +69,9 @@ class RecordQueries:
             return
         keys, view = [key for key, _ in page.records], context.routes.view
         epoch = 0 if view is None else view.epoch
-        ctx.reply(RecordPage(keys, page.cursor, epoch, bool(self._voting.recovering_bits)))
+        recovering = self._voting.recovering_bits
+        voting = self._voting.copies.current & ~recovering
+        ctx.reply(RecordPage(keys, page.cursor, epoch, bool(recovering), voting))
 
     def _on_find_large(self, ctx: Context[Any], message: FindLargeKeys) -> None:
         limits = message.limit, self._context.wall_ms, message.over

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.client.adapters.clearing import delete_prefixed
 from cluster.core.identity.identity import Scope
-from cluster.errors import Forbidden, Unavailable
+from cluster.errors import BatchError, Forbidden, Unavailable
 from cluster.gateway.access.permissions import permission_of_topic
 
 RING = {"epoch": 1, "nodes": [{"id": f"n{n}", "copies": 513, "primaries": 171} for n in (1, 2, 3)]}
@@ -43,8 +43,20 @@ def test_read_and_write_scopes_suffice_to_clear_a_prefix():
 
 
 def test_keys_may_be_left_if_a_majority_of_their_owners_is_silent():
+    cache = Cache({Scope.READ, Scope.WRITE}, silent=["n1", "n2"])
     with pytest.raises(Unavailable, match="may be left"):
-        delete_prefixed(Cache({Scope.READ, Scope.WRITE}, silent=["n1", "n2"]), "pages:")
+        delete_prefixed(cache, "pages:")
+    assert cache.keys == {b"other"}, "the keys that were found are deleted"
+
+
+def test_a_failed_delete_is_reported_as_keys_that_may_be_left():
+    def fail(keys):
+        raise BatchError("n3 is down", {}, dict.fromkeys(keys, Unavailable("n3")))
+
+    cache = Cache({Scope.READ, Scope.WRITE})
+    cache.delete_many = fail
+    with pytest.raises(Unavailable, match=r"may be left.*n3 is down"):
+        delete_prefixed(cache, "pages:")
 
 
 def test_clearing_without_the_read_scope_raises_forbidden():

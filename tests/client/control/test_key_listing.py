@@ -8,16 +8,16 @@ from hypothesis import strategies as st
 
 from actors.testing import run_virtual, virtual
 from cluster.client.adapters.clearing import _ask_in_turn
-from cluster.client.control.key_listing import list_page, place_of
+from cluster.client.control.key_listing import KeyListing, place_of
 from cluster.client.control.owner_poll import OwnerPoll
 from cluster.core.values import partition_of, partition_shift
-from cluster.errors import Forbidden, Unavailable
+from cluster.errors import Forbidden, InvalidValue, Unavailable
 
 PARTITIONS = 8
 KEYS = {b"%d" % number for number in range(30)}
 POLLS = pytest.mark.parametrize(
     "poll",
-    [OwnerPoll, lambda: OwnerPoll(first="a"), lambda: partial(_ask_in_turn, {})],
+    [OwnerPoll, lambda: OwnerPoll(first="a"), lambda: partial(_ask_in_turn, set())],
     ids=["all at once", "as few as needed", "in turn"],
 )
 
@@ -35,7 +35,7 @@ class Nodes:
         self.held, self.fails, self.has_epochs = held, fails or {}, has_epochs
         self.first = ring(1, "abc")
         self.ring = later or self.first
-        self.recovering = set()
+        self.voting = {}
 
     async def control(self, topic, node=None, cursor="", limit=0):
         if node in self.fails:
@@ -48,14 +48,15 @@ class Nodes:
         after = f"{page[-1][1]:x}.{page[-1][2].hex()}" if len(page) == limit else None
         body = {"keys": [key for *_, key in page], "cursor": after}
         if self.has_epochs:
-            body |= {"epoch": self.ring["epoch"], "recovering": node in self.recovering}
+            body |= {"epoch": self.ring["epoch"], "recovering": node in self.voting}
+            body["voting"] = self.voting.get(node, "ff")
         return body
 
     async def listed(self, poll, limit=4):
         """Return each key with the number of owners that list it; no key may come twice."""
-        found, cursor = {}, ""
+        found, cursor, listing = {}, "", KeyListing(self.control, poll)
         while cursor is not None:
-            page = await list_page(self.control, poll, cursor, limit=limit)
+            page = await listing.page(cursor, limit)
             assert not page.counts().keys() & found.keys()
             assert place_of(page.after) > place_of(cursor)
             found |= page.counts()
@@ -92,7 +93,7 @@ async def test_a_page_is_listed_again_by_the_owners_of_a_newer_ring(poll, has_ep
 @virtual()
 async def test_a_recovering_owner_counts_as_silent(poll):
     nodes = Nodes({"c": KEYS})
-    nodes.recovering = {"a"}
+    nodes.voting = {"a": "0"}
     assert (await nodes.listed(poll())).keys() == KEYS
     nodes.fails = {"c": Unavailable("down")}
     with pytest.raises(Unavailable, match=r"a: it is recovering.*c: down"):
@@ -103,4 +104,31 @@ async def test_a_recovering_owner_counts_as_silent(poll):
 @virtual()
 async def test_a_refused_permission_is_not_taken_for_silence(poll):
     with pytest.raises(Forbidden):
-        await Nodes({}, {"a": Forbidden("keys")}).listed(poll())
+        await Nodes({}, dict.fromkeys("abc", Forbidden("keys"))).listed(poll())
+
+
+@POLLS
+@virtual()
+async def test_recovering_owners_are_enough_if_a_majority_of_each_partition_votes(poll):
+    nodes = Nodes(dict.fromkeys("abc", KEYS))
+    nodes.voting = {"a": "0f", "b": "f0"}
+    assert await nodes.listed(poll()) == dict.fromkeys(KEYS, 2)
+    nodes.voting["b"] = "70"
+    with pytest.raises(Unavailable, match="recovering"):
+        await nodes.listed(poll())
+
+
+@POLLS
+@virtual()
+async def test_the_ring_is_asked_for_once_while_it_stays(poll):
+    nodes, topics = Nodes(dict.fromkeys("abc", KEYS)), []
+    control = nodes.control
+    nodes.control = lambda topic, **asked: topics.append(topic) or control(topic, **asked)
+    await nodes.listed(poll())
+    assert topics.count("ring") == 1 < topics.count("keys") / 3
+
+
+@pytest.mark.parametrize("cursor", ["5", "x.", "0.z", "0.0.0", "a/0."])
+def test_a_text_that_no_node_would_take_is_no_cursor(cursor):
+    with pytest.raises(InvalidValue):
+        place_of(cursor)

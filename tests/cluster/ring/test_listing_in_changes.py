@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.client.control import key_listing
+from cluster.client.control.key_listing import KeyListing
 from tests.cli.backups.test_backup import run
 from tests.cluster.kit.memory_cluster import ALL
 from tests.cluster.kit.ring_changes import add_guest
@@ -37,7 +37,7 @@ async def test_all_keys_are_listed_though_their_owners_leave_meanwhile(way, tmp_
         for name in ("n4", "n5"):
             await add_guest(cluster, name)
         changes = [{"join": "n4,n5", "leave": "n1,n2"}]
-        of_owner = key_listing._keys_of
+        of_owner = KeyListing._ask
 
         async def changed_first(*arguments):
             with trio.CancelScope(shield=True):
@@ -51,6 +51,6 @@ async def test_all_keys_are_listed_though_their_owners_leave_meanwhile(way, tmp_
             return await of_owner(*arguments)
 
         once = trio.Lock()
-        monkeypatch.setattr(key_listing, "_keys_of", changed_first)
+        monkeypatch.setattr(KeyListing, "_ask", changed_first)
         assert sorted(await way(cluster, cache, ask, tmp_path)) == NAMES
         assert not changes

@@ -3,6 +3,7 @@
 import trio
 
 from actors.testing import virtual
+from cluster.client.control.key_listing import KeyListing
 from cluster.config import Config
 from cluster.core.redis.answers import NO_LIST
 from cluster.gateway.redis import reports
@@ -102,3 +103,14 @@ async def test_a_node_names_itself_as_the_master_while_it_is_ready():
     store["ready"] = False
     assert await ask(where) is NO_LIST
     assert (await ask([b"master", b"web"]))[b"flags"] == b"s_down,master"
+
+
+@virtual()
+async def test_an_empty_database_beside_a_large_one_takes_one_page(monkeypatch):
+    pages, page = [], KeyListing.page
+    monkeypatch.setattr(KeyListing, "page", lambda *given: pages.append(given) or page(*given))
+    async with memory_cluster(3) as cluster, cluster.client("n1") as own:
+        say = await talker(services_on(cluster, own))
+        await own.set_many({f"k{number}": 1 for number in range(12_000)})
+        await say("SELECT 1")
+        assert (await say("DBSIZE"), len(pages)) == (0, 1)
