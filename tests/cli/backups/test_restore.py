@@ -73,7 +73,7 @@ async def looked_at(tmp_path, *arguments):
 
 @virtual()
 async def test_journals_of_nodes_fill_the_gaps_of_a_running_cluster(tmp_path, monkeypatch):
-    monkeypatch.setattr(restoring, "KEYS_PAGE", 2)
+    monkeypatch.setattr(restoring, "LISTED_KEYS_MAX", 2)
     async with empty_cluster() as cluster:
         await start(cluster)
         async with cluster.client() as cache:
