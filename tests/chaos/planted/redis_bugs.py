@@ -53,7 +53,7 @@ def messages_go_first():
         entries = plan.parts[0].entries
         for at, entry in enumerate(entries):
             if isinstance(entry, Keyless):
-                entries[at] = commands.Answered(await self._answer(entry, self._context, room))
+                entries[at] = commands.Answered(await self._answer(entry, self._services, room))
         return await run(self, plan, watched, room)
 
     return patch.object(TransactionCommands, "_run", early)
