@@ -1,6 +1,6 @@
-"""The coordinator of operations at level LINEARIZABLE: a line of steps for each key.
+"""The coordinator of operations at level LINEARIZABLE: a queue of steps for each key.
 
-Steps on a key wait in its line, and one proposal is under way at a time. The steps that arrive
+Steps on a key wait in its queue, and one proposal is under way at a time. The steps that arrive
 meanwhile share the next proposal. So a key that many clients change costs one round of messages for
 all of them, not one for each. `proposal` describes how a record is chosen, and `rounds` which
 owners are asked.
@@ -11,7 +11,7 @@ ballot is used while it is at most `SUCCESSOR_MAX_MS` behind the clock. If anoth
 still have used its own ballot for the key, this one tells the client so (`contended`). The client
 may then send its requests for the key where other clients send theirs.
 
-Many such writes of one request share a round, without a line (`one_round_writes`).
+Many such writes of one request share a round, without a queue (`one_round_writes`).
 
 **Other levels.** If a write or read of another level meets a register at an owner, or the promise
 of one, it continues here (`continue_as_register`), unnoticed by the client. At level ONE the
@@ -80,7 +80,7 @@ class _KeyQueue:
 
 
 class Proposer:
-    """The lines of one node. Times are seconds on the node's clock."""
+    """The queues of one node. Times are seconds on the node's clock."""
 
     def __init__(
         self,
@@ -137,7 +137,7 @@ class Proposer:
     def submit(
         self, request: PendingRequest, groups: Mapping[int, Sequence[int]], asked: ClientRequest
     ) -> None:
-        """Add the steps of a request to the lines of its keys, to be proposed at the next `flush`.
+        """Add the steps of a request to the queues of its keys; the next `flush` proposes them.
 
         Args:
             request: gets open parts, unless all of its keys fail at once.
