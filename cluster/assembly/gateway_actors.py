@@ -20,12 +20,12 @@ from cluster.gateway.own_client import HttpDataClient, OwnDriver
 from cluster.gateway.redis.actor import RedisActor
 from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.keyspace import Keyspace
-from cluster.gateway.redis.local_requests import LocalRequests
 from cluster.gateway.redis.port import RespPort
 from cluster.gateway.redis.publisher import Publisher
+from cluster.gateway.redis.records.local_requests import LocalRequests
+from cluster.gateway.redis.records.store import RecordStore
 from cluster.gateway.redis.reports import Reports, settings_of
 from cluster.gateway.redis.scripts import Scripts
-from cluster.gateway.redis.store import RecordStore
 from cluster.gateway.redis.transactions.execution import Transactions
 from cluster.gateway.websocket.front_door import FrontDoor, FrontDoorOptions
 from cluster.net.tls.certificates import Certificates

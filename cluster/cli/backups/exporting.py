@@ -21,7 +21,7 @@ from cluster.core.journal.frames import Damage, Stored
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.storage.record import is_lease, is_visible
 from cluster.errors import ClusterError, ConfigError
-from cluster.gateway.redis.store import RecordStore
+from cluster.gateway.redis.records.store import RecordStore
 from cluster.services.journal.exports import START, check_start, frame_of, parts_of
 
 KEYS_FIRST: Final = 16

@@ -31,7 +31,7 @@ from cluster.cli.terminal.quoting import unquoted
 from cluster.core.journal.frames import Stored
 from cluster.core.values import CoreError
 from cluster.errors import ClusterError, ConfigError, Unavailable
-from cluster.gateway.redis.store import RecordStore
+from cluster.gateway.redis.records.store import RecordStore
 from cluster.parsing.values import between, path, whole
 from cluster.services.journal.exports import START, check_start
 from cluster.services.journal.syncing import sync_directory, sync_file

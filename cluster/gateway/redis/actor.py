@@ -24,7 +24,6 @@ from cluster.gateway.own_client import OwnDriver
 from cluster.gateway.redis.client import RespClient
 from cluster.gateway.redis.connection import RespConnection
 from cluster.gateway.redis.handlers import Services
-from cluster.gateway.redis.local_requests import LocalRequests
 from cluster.gateway.redis.parsing import RequestParser, bytes_max
 from cluster.gateway.redis.pipelines import (
     RECEIVE_BYTES,
@@ -34,6 +33,7 @@ from cluster.gateway.redis.pipelines import (
     PipelineStream,
 )
 from cluster.gateway.redis.port import RespPort, RespStream
+from cluster.gateway.redis.records.local_requests import LocalRequests
 from cluster.gateway.redis.transactions.execution import Transactions
 from cluster.net.tcp.stream import TcpStream
 from cluster.net.throttled_log import ThrottledLog

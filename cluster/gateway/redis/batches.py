@@ -29,8 +29,8 @@ from cluster.core.redis.table import COMMANDS, Join, RedisCommand
 from cluster.core.replication.admission import TTL_MS_MAX
 from cluster.core.storage.record import BYTES, FLAGS_AT, HEADER_BYTES, STR
 from cluster.errors import ClusterError
-from cluster.gateway.redis.local_requests import LEFT_OUT, LocalCall
-from cluster.gateway.redis.store import RecordStore, problem_of
+from cluster.gateway.redis.records.local_requests import LEFT_OUT, LocalCall
+from cluster.gateway.redis.records.store import RecordStore, problem_of
 
 BATCH_COMMANDS_MAX: Final = 64
 

@@ -45,11 +45,11 @@ from cluster.gateway.redis.batches import (
 from cluster.gateway.redis.client import RespClient
 from cluster.gateway.redis.handlers import HANDLERS, TEXT_CHARS_MAX, Services, wrong_number
 from cluster.gateway.redis.keyspace import prefix_of
-from cluster.gateway.redis.local_requests import ELSEWHERE, LEFT_OUT
 from cluster.gateway.redis.parsing import bytes_max
 from cluster.gateway.redis.port import SendingStream
+from cluster.gateway.redis.records.local_requests import ELSEWHERE, LEFT_OUT
+from cluster.gateway.redis.records.store import problem_of
 from cluster.gateway.redis.scripts import keys_of_script
-from cluster.gateway.redis.store import problem_of
 from cluster.gateway.redis.transactions.commands import UNQUEUED, TransactionCommands
 from cluster.gateway.redis.transactions.execution import Transactions
 

@@ -21,9 +21,9 @@ from cluster.gateway.access.permissions import Keys, Permission
 from cluster.gateway.redis.client import DEFAULT_USER, RespClient
 from cluster.gateway.redis.keyspace import DATABASES, Keyspace, matching, prefix_of, slices
 from cluster.gateway.redis.publisher import Publisher
+from cluster.gateway.redis.records.store import RecordStore, problem_of
 from cluster.gateway.redis.reports import Reports
 from cluster.gateway.redis.scripts import Script, ScriptChannels, Scripts, keys_of_script
-from cluster.gateway.redis.store import RecordStore, problem_of
 
 VERSION: Final = b"7.2.0"
 """The release of Redis that this port reports; from 7.4 on, clients expect `CLIENT TRACKING`."""

@@ -33,8 +33,8 @@ from cluster.core.storage import record as rec
 from cluster.core.values import partition_of, partition_shift
 from cluster.errors import ClusterError, Timeout
 from cluster.gateway.control.record_topics import FIRST_CURSOR, KEYS_ASKS_MAX, state_of
-from cluster.gateway.redis.local_requests import LocalCall
-from cluster.gateway.redis.store import RecordStore
+from cluster.gateway.redis.records.local_requests import LocalCall
+from cluster.gateway.redis.records.store import RecordStore
 from cluster.services.messages.replicator import RecordPage, ScanKeys
 
 T = TypeVar("T")

@@ -20,7 +20,7 @@ from cluster.gateway.control.channels import (
     from_base64,
     to_base64,
 )
-from cluster.gateway.redis.store import RecordStore
+from cluster.gateway.redis.records.store import RecordStore
 from cluster.services.asking import ask
 from cluster.services.messages.peers import STATE_ALIVE, GetMembers, Members, MemberStatus
 from cluster.services.node_context import NodeContext

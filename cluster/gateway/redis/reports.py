@@ -18,7 +18,7 @@ from cluster.core.storage.record import expiry_of, is_visible
 from cluster.errors import ClusterError
 from cluster.gateway.redis.client import RespClient
 from cluster.gateway.redis.keyspace import DATABASES, Keyspace, database_of
-from cluster.gateway.redis.store import RecordStore
+from cluster.gateway.redis.records.store import RecordStore
 from cluster.net.addresses import parse_address
 from cluster.parsing.option_table import release
 from cluster.parsing.values import is_wildcard

@@ -38,7 +38,7 @@ from cluster.core.storage.record import BYTES, value_of
 from cluster.errors import ClusterError, Contended
 from cluster.gateway.redis.keyspace import script_key
 from cluster.gateway.redis.lua.runner import MEMORY_VALUES, ScriptError, run_script, sha_of
-from cluster.gateway.redis.store import RecordStore
+from cluster.gateway.redis.records.store import RecordStore
 from cluster.net.throttled_log import ThrottledLog
 
 SCRIPTS_MAX: Final = 1_000

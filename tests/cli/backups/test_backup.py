@@ -22,7 +22,7 @@ from cluster.core.redis.calls import body_of_calls
 from cluster.core.storage.record import body_of, expiry_of, make
 from cluster.core.values import WALL_MS_MAX
 from cluster.errors import Timeout
-from cluster.gateway.redis.store import RecordStore
+from cluster.gateway.redis.records.store import RecordStore
 from cluster.services.journal.exports import START, frame_of
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.kit.memory_cluster import memory_cluster

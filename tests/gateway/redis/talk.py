@@ -13,11 +13,11 @@ from cluster.gateway.redis.client import RespClient
 from cluster.gateway.redis.connection import RespConnection
 from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.keyspace import Keyspace
-from cluster.gateway.redis.local_requests import LocalRequests
 from cluster.gateway.redis.publisher import Publisher
+from cluster.gateway.redis.records.local_requests import LocalRequests
+from cluster.gateway.redis.records.store import RecordStore
 from cluster.gateway.redis.reports import Reports
 from cluster.gateway.redis.scripts import Scripts
-from cluster.gateway.redis.store import RecordStore
 from cluster.gateway.redis.transactions.execution import Transactions
 from cluster.services.asking import ask
 from tests.cluster.kit.memory_cluster import generator

@@ -17,12 +17,12 @@ from cluster.gateway.redis import actor, pipelines
 from cluster.gateway.redis.actor import RedisActor
 from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.keyspace import Keyspace
-from cluster.gateway.redis.local_requests import LocalRequests
 from cluster.gateway.redis.port import SocketPort, open_resp
 from cluster.gateway.redis.publisher import Publisher
+from cluster.gateway.redis.records.local_requests import LocalRequests
+from cluster.gateway.redis.records.store import RecordStore
 from cluster.gateway.redis.reports import Reports
 from cluster.gateway.redis.scripts import Scripts
-from cluster.gateway.redis.store import RecordStore
 from cluster.gateway.redis.transactions.execution import Transactions
 from cluster.net.tcp.bind import bound_address
 from cluster.net.tls.certificates import Certificates

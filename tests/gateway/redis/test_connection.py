@@ -15,7 +15,7 @@ from cluster.core.redis import calls
 from cluster.core.redis.answers import Problem, encoded
 from cluster.core.redis.calls import body_of_calls
 from cluster.gateway.redis import batches, connection, keyspace
-from cluster.gateway.redis.store import RecordStore
+from cluster.gateway.redis.records.store import RecordStore
 from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.gateway.kit.identities import known
 from tests.gateway.redis.talk import VALUE_MAX, local_requests, services_on, talker

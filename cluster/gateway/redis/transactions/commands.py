@@ -19,7 +19,7 @@ from cluster.gateway.redis.client import RespClient
 from cluster.gateway.redis.handlers import Services, measured_key, script_of
 from cluster.gateway.redis.keyspace import Keyspace, ScanResult, prefix_of
 from cluster.gateway.redis.parsing import WORDS_MAX, bytes_max
-from cluster.gateway.redis.store import problem_of
+from cluster.gateway.redis.records.store import problem_of
 from cluster.gateway.redis.transactions.execution import (
     IN_PART,
     SCRIPT_LIMITS,

@@ -51,8 +51,8 @@ from cluster.gateway.redis.batches import (
     replaced,
 )
 from cluster.gateway.redis.handlers import Services, usage_of
+from cluster.gateway.redis.records.store import problem_of
 from cluster.gateway.redis.scripts import PAUSE_FIRST_S, PAUSE_MAX_S, call_on
-from cluster.gateway.redis.store import problem_of
 from cluster.gateway.redis.transactions.plan import (
     USAGE,
     Part,

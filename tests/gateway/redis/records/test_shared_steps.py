@@ -4,8 +4,8 @@ import trio
 
 from actors.testing import virtual
 from cluster.errors import Timeout
-from cluster.gateway.redis import shared_steps
-from cluster.gateway.redis.shared_steps import SharedSteps
+from cluster.gateway.redis.records import shared_steps
+from cluster.gateway.redis.records.shared_steps import SharedSteps
 from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.gateway.redis.talk import services_on, talker
 

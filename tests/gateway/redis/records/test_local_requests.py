@@ -9,7 +9,7 @@ from cluster.core.messages.operations import Failure, FailureCode, ReadReply
 from cluster.core.storage.record import value_of
 from cluster.core.values import Level
 from cluster.errors import Timeout
-from cluster.gateway.redis.local_requests import ELSEWHERE, LEFT_OUT, LocalRequests
+from cluster.gateway.redis.records.local_requests import ELSEWHERE, LEFT_OUT, LocalRequests
 from cluster.services.asking import ask
 from cluster.services.messages.replicator import GetReplicatorStatistics
 from tests.cluster.kit.memory_cluster import generator, memory_cluster

@@ -34,8 +34,13 @@ from cluster.errors import (
     Unavailable,
     ValueTooLarge,
 )
-from cluster.gateway.redis.local_requests import ELSEWHERE, LEFT_OUT, LocalCall, LocalRequests
-from cluster.gateway.redis.shared_steps import SharedSteps, StepOutcome
+from cluster.gateway.redis.records.local_requests import (
+    ELSEWHERE,
+    LEFT_OUT,
+    LocalCall,
+    LocalRequests,
+)
+from cluster.gateway.redis.records.shared_steps import SharedSteps, StepOutcome
 from cluster.services.messages.peers import Members
 
 LOOKED_AT_ONCE: Final = 16
