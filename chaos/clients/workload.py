@@ -71,6 +71,8 @@ class WorkloadPlan:
             these sums, `counter-`.
         near_s: how long clients serve reads from their own memory, in seconds; 0: they do not.
         tasks: how many operations each client performs at a time.
+        burst_s: operations begin only at multiples of this time, so that many of them begin at the
+            same moment; 0: at any time.
         redis: whether they are Redis clients; see `redis.client`. These have no levels, near
             cache, tasks or touch.
         subscribers: how many further Redis clients listen to what these publish.
@@ -89,6 +91,7 @@ class WorkloadPlan:
     mixed: bool = False
     near_s: float = 0.0
     tasks: int = attrs.field(default=1, validator=_positive)
+    burst_s: float = 0.0
     redis: bool = False
     subscribers: int = 0
 
@@ -247,7 +250,7 @@ class Workload:
         rate = plan.rate / plan.clients / plan.tasks
         due = trio.current_time() + choices.expovariate(rate)
         while not self._stopping.is_set():
-            await alarm.wait(due)
+            await alarm.wait(math.ceil(due / plan.burst_s) * plan.burst_s if plan.burst_s else due)
             if self._stopping.is_set():
                 return
             try:

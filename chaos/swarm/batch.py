@@ -34,6 +34,7 @@ class BatchOrder:
         first: the first seed; the others follow.
         seeds: number of seeds.
         kinds: kinds of faults that plans may have.
+        nodes: number of nodes of each plan; 0: its seed decides.
         selection: parts to play of each plan; None: all.
         minutes: real minutes after which no further seed is started; None: no limit.
         until_failure: whether no further seed is started after a failure.
@@ -46,6 +47,7 @@ class BatchOrder:
     first: int
     seeds: int
     kinds: tuple[str, ...]
+    nodes: int = 0
     selection: PlanSelection | None = None
     minutes: float | None = None
     until_failure: bool = False
@@ -208,7 +210,9 @@ class Batch:
 
     def _task(self, seed: int, **how: Any) -> Task:
         order = self._order
-        return Task(seed=seed, kinds=order.kinds, selection=order.selection, **how)
+        return Task(
+            seed=seed, kinds=order.kinds, nodes=order.nodes, selection=order.selection, **how
+        )
 
     def _take(self, result: RunResult) -> None:
         self.tally.results.append(result)

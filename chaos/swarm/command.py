@@ -30,6 +30,10 @@ from chaos.swarm.work import Shrunk, Task
 
 SEEDS_DEFAULT: Final = 50
 SEED_MAX: Final = 2**31
+NODES_MIN: Final = 3
+NODES_MAX: Final = 24
+"""With more nodes a run may need more processor time than it gets."""
+
 PLAIN_EVERY: Final = 20
 """Seeds between two progress lines, if the output is no terminal."""
 
@@ -40,7 +44,7 @@ def add_parser(subparsers: Any) -> None:
     """Add the command; `act` of its namespace takes the namespace and returns an exit code."""
     parser: argparse.ArgumentParser = subparsers.add_parser(
         "swarm",
-        help="play many random lives of a small cluster and check what is promised",
+        help="play many random lives of a cluster and check what is promised",
         description="Draws a plan of faults from each seed, plays it simulated, checks every "
         "promise, shrinks what fails, and prints the command that repeats it.",
         epilog=f"Kinds of faults: {', '.join(KINDS)}. All are on but {', '.join(sorted(OFF))}. "
@@ -60,6 +64,7 @@ def add_parser(subparsers: Any) -> None:
     add("--until-failure", action="store_true", help="begin no seed after a failure")
     add("--jobs", type=_above_0, metavar="N", help="processes (default: one for each core)")
     add("--faults", default="", metavar="KINDS", help="+on,-off, or a list of all that may occur")
+    add("--nodes", type=int, metavar="N", help="nodes of each plan (default: its seed decides)")
     add("--only", metavar="PARTS", help="play only these parts of each plan: STEPS/LOADS/SITES")
     add("--twice", type=int, default=0, metavar="K", help="play K seeds again and compare")
     add("--plan", action="store_true", help="print the plans, play nothing")
@@ -75,7 +80,7 @@ def run(arguments: argparse.Namespace) -> int:
         if arguments.plan:
             return _print_plans(order)
         if order.selection is not None:  # check that the plan has these parts
-            draw(order.first, order.kinds).select(order.selection)
+            draw(order.first, order.kinds, order.nodes).select(order.selection)
     except ValueError as error:
         sys.stderr.write(f"python -m chaos swarm: {error}\n")
         return Verdict.USAGE.exit_code
@@ -89,9 +94,15 @@ def run(arguments: argparse.Namespace) -> int:
             interrupted = True
     tally = batch.tally
     if arguments.json:
-        _say([json.dumps(show.as_json(tally, order.kinds, screen.shrunk_ones), indent=1)])
+        _say(
+            [
+                json.dumps(
+                    show.as_json(tally, order.kinds, screen.shrunk_ones, order.nodes), indent=1
+                )
+            ]
+        )
     else:
-        _say(show.summary_lines(tally, order.kinds, order.selection))
+        _say(show.summary_lines(tally, order.kinds, order.selection, order.nodes))
     return INTERRUPTED if interrupted else tally.exit_code
 
 
@@ -114,10 +125,13 @@ def _order(arguments: argparse.Namespace) -> BatchOrder:
         raise ValueError(f"--minutes is a time above 0, not {arguments.minutes}")
     if arguments.twice < 0:
         raise ValueError(f"--twice is a number of seeds, not {arguments.twice}")
+    if arguments.nodes is not None and not NODES_MIN <= arguments.nodes <= NODES_MAX:
+        raise ValueError(f"--nodes is {NODES_MIN} to {NODES_MAX}, not {arguments.nodes}")
     return BatchOrder(
         first=first,
         seeds=arguments.seeds,
         kinds=kinds,
+        nodes=arguments.nodes or 0,
         selection=None if arguments.only is None else PlanSelection.parse(arguments.only),
         minutes=arguments.minutes,
         until_failure=arguments.until_failure,
@@ -155,7 +169,7 @@ def _folder(seed: int) -> str:
 
 def _print_plans(order: BatchOrder) -> int:
     for seed in range(order.first, order.first + order.seeds):
-        plan = draw(seed, order.kinds)
+        plan = draw(seed, order.kinds, order.nodes)
         if order.selection is not None:
             plan = plan.select(order.selection)
         _say(show.plan_lines(plan))
@@ -223,14 +237,14 @@ class _Screen:
         description = f"seeds, {self._failed} failed" if self._failed else "seeds"
         self._bar.update(self._task, advance=1, description=description)
         if result.failed:
-            self._tell(show.failure_lines(result, order.kinds, order.selection))
+            self._tell(show.failure_lines(result, order.kinds, order.selection, order.nodes))
         if self._is_plain and self._done % PLAIN_EVERY == 0:
             self._tell([f"{self._done} of {order.seeds} seeds, {self._failed} failed"])
 
     def shrunk(self, shrunk: Shrunk) -> None:
         """Show the shrunk plan."""
         self.shrunk_ones.append(shrunk)
-        self._tell(show.shrunk_lines(shrunk, self._order.kinds))
+        self._tell(show.shrunk_lines(shrunk, self._order.kinds, self._order.nodes))
 
     def lost(self, task: Task, reason: str) -> None:
         """Show the seed."""
@@ -238,7 +252,7 @@ class _Screen:
 
     def raced(self, race: Race) -> None:
         """Show the seed."""
-        self._tell(show.race_lines(race, self._order.kinds))
+        self._tell(show.race_lines(race, self._order.kinds, self._order.nodes))
 
     def _tell(self, lines: list[str]) -> None:
         if not self._quiet:

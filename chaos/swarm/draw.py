@@ -15,7 +15,14 @@ from typing import Any, Final
 import attrs
 
 from chaos.swarm.kinds import DEFAULT_KINDS, KINDS, Scene
-from chaos.swarm.plan import ENDS_A_NODE, SAFETY_S, Load, Outcast, Plan, PlanStep
+from chaos.swarm.large import (
+    LARGE_LIKELY,
+    LARGE_LOAD_SHARE,
+    LARGE_SYNC_S_MIN,
+    large_loads,
+    large_size,
+)
+from chaos.swarm.plan import ENDS_A_NODE, SAFETY_S, SMALL_NODES_MAX, Load, Outcast, Plan, PlanStep
 from cluster.environment import random_stream
 
 SITES: Final = (
@@ -124,18 +131,26 @@ FIRST_S: Final = 0.5
 LAST_S: Final = SAFETY_S - 0.5
 
 
-def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS) -> Plan:
-    """Return the plan of a seed, with only these kinds of faults."""
+def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Plan:
+    """Return the plan of a seed, with only these kinds of faults.
+
+    It has this number of nodes; with 0 the seed decides.
+    """
     rng = random_stream(seed, "plan")
-    nodes = rng.choice(NODES)
+    small = rng.choice(NODES)
+    nodes = nodes or large_size(seed) or small
     names = tuple(f"n{number}" for number in range(1, nodes + 1))
     options = _options(random_stream(seed, "plan/options"), nodes)
     options |= _timers(random_stream(seed, "plan/timers"))
+    likely = LIKELY
+    if is_large := nodes > SMALL_NODES_MAX:
+        likely = LIKELY | LARGE_LIKELY
+        options["sync_interval_s"] = max(options["sync_interval_s"], LARGE_SYNC_S_MIN)
     spare = (min(options["replication_factor"], nodes) - 1) // 2
     on = tuple(
         kind
         for kind in kinds
-        if random_stream(seed, f"plan/on/{kind}").random() < LIKELY.get(kind, KIND_RATE)
+        if random_stream(seed, f"plan/on/{kind}").random() < likely.get(kind, KIND_RATE)
     )
     on = on or (rng.choice(list(kinds)),)
     if "ring" in on:
@@ -163,11 +178,13 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS) -> Plan:
     loads += _near(random_stream(seed, "plan/leases"))
     if "redis" in on:
         options["resp"] = "0.0.0.0:6379"
-        loads = [load | {"rate": round(load["rate"] * BESIDE_REDIS_SHARE)} for load in loads]
-        loads += _redis(random_stream(seed, "plan/redis"))
+        loads = _slower(loads, BESIDE_REDIS_SHARE) + _redis(random_stream(seed, "plan/redis"))
+    if is_large:
+        large = random_stream(seed, "plan/large")
+        loads = _slower([large.choice(loads)], LARGE_LOAD_SHARE)
+        loads += large_loads(large, has_redis="redis" in on)
     if has_disks:
-        loads = [load | {"rate": round(load["rate"] * DISK_LOAD_SHARE)} for load in loads]
-        loads += _cold(random_stream(seed, "plan/cold"))
+        loads = _slower(loads, DISK_LOAD_SHARE) + _cold(random_stream(seed, "plan/cold"))
     return Plan(
         seed=seed,
         nodes=nodes,
@@ -175,7 +192,7 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS) -> Plan:
         kinds=on,
         loads=_numbered(loads),
         steps=steps,
-        sites=tuple(site for site in SITES if sites.random() < LIKELY.get(site, SITE_RATE)),
+        sites=tuple(site for site in SITES if sites.random() < likely.get(site, SITE_RATE)),
         outcast=outcast,
     )
 
@@ -207,6 +224,10 @@ def _timers(rng: random.Random) -> dict[str, float]:
         "probe_timeout_s": probe_interval_s / 2,
         "sync_interval_s": rng.choice((1.0, 3.0, 10.0)),
     }
+
+
+def _slower(loads: Sequence[dict[str, Any]], share: float) -> list[dict[str, Any]]:
+    return [load | {"rate": max(round(load["rate"] * share), 1)} for load in loads]
 
 
 def _numbered(loads: Sequence[Mapping[str, Any]]) -> tuple[Load, ...]:

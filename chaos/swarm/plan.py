@@ -32,6 +32,9 @@ ENDS_A_NODE: Final = ("crash", "stop_node")
 NEWCOMERS_MAX: Final = 2
 """Most nodes that a plan may add after bootstrap; their numbers follow those of the first nodes."""
 
+SMALL_NODES_MAX: Final = 6
+"""A cluster with more nodes is large: few keys of a batch have the same owners."""
+
 PartT = TypeVar("PartT")
 
 

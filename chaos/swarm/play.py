@@ -36,6 +36,7 @@ from chaos.swarm.plan import (
     NEWCOMERS_MAX,
     SAFETY_S,
     SETTLE_S,
+    SMALL_NODES_MAX,
     Outcast,
     Plan,
     PlanStep,
@@ -52,10 +53,13 @@ RECOVERY_S: Final = 8.0
 """Seconds after the last fault within which a node that came back empty must be ready."""
 
 DEMAND_KEYS: Final = 20
-"""Number of keys that the second phase uses, enough for every group of owners.
+"""Number of keys that the second phase uses one by one, enough for the owners of a small cluster.
 
 No load uses them. A write or read of the loads' keys would repair them before they are checked.
 """
+
+DEMAND_BATCH_KEYS: Final = 40
+"""Number of further keys that it uses in one batch if the cluster is large."""
 
 CORE_WORKS: Final = "the core must work"
 AFTER_OUTAGE_S: Final = 1.0
@@ -296,7 +300,10 @@ async def _liveness(world: World, plan: Plan) -> None:
     try:
         async with connecting as client:
             for number in range(DEMAND_KEYS):
-                await _demand(world, client, f"live-{number}", until_s)
+                await _demand(world, client, [f"live-{number}"], until_s)
+            if plan.nodes > SMALL_NODES_MAX:
+                keys = [f"live-batch-{number}" for number in range(DEMAND_BATCH_KEYS)]
+                await _demand(world, client, keys, until_s)
     except ClusterError as error:
         text = f"no client could connect to the healed core: {error}"
         world.found([Violation(LIVENESS, text, at_s=world.now_s(), nodes=tuple(world.up()))])
@@ -341,15 +348,21 @@ def _break(world: World, outcast: Outcast | None) -> None:
         world.isolate(outcast.node)
 
 
-async def _demand(world: World, client: Client, key: str, until_s: float) -> None:
-    """Report a violation if a key cannot be written and read by a deadline."""
+async def _demand(world: World, client: Client, keys: list[str], until_s: float) -> None:
+    """Report a violation if a key, or a batch, cannot be written and read by a deadline."""
+    key, *more = keys
     while True:
         try:
-            await client.set(key, client.new_value())
-            await client.get(key)
+            if more:
+                await client.set_many({each: client.new_value() for each in keys})
+                await client.get_many(keys)
+            else:
+                await client.set(key, client.new_value())
+                await client.get(key)
         except ClusterError as error:
             if world.now_s() >= until_s:
-                text = f"{key} cannot be written and read in the healed core: {error}"
+                what = f"the batch of {key}" if more else key
+                text = f"{what} cannot be written and read in the healed core: {error}"
                 found = Violation(LIVENESS, text, key, world.now_s(), nodes=tuple(world.up()))
                 world.found([found])
                 return

@@ -15,29 +15,33 @@ VIOLATIONS_SHOWN: Final = 3
 LEAST_S: Final = 1e-9
 
 
-def command(seed: int, kinds: tuple[str, ...], selection: PlanSelection | None = None) -> str:
+def command(
+    seed: int, kinds: tuple[str, ...], selection: PlanSelection | None = None, nodes: int = 0
+) -> str:
     """Return the command that plays a plan, or the selected parts of it, again."""
     words = [f"python -m chaos swarm --from {seed} --seeds 1"]
     if kinds != DEFAULT_KINDS:
         words.append(f"--faults={text_of(kinds)}")
+    if nodes:
+        words.append(f"--nodes {nodes}")
     if selection is not None and str(selection) != "*":
         words.append(f"--only {shlex.quote(str(selection))}")
     return " ".join(words)
 
 
 def failure_lines(
-    result: RunResult, kinds: tuple[str, ...], selection: PlanSelection | None
+    result: RunResult, kinds: tuple[str, ...], selection: PlanSelection | None, nodes: int = 0
 ) -> list[str]:
     """Describe a seed that failed: the violations, their times and operations."""
     return [
         f"seed {result.seed} failed: {', '.join(sorted(result.signature))}",
         *_what_failed(result),
         *([f"  traces, log and history: {result.trace_dir}"] if result.trace_dir else []),
-        f"  repeat it: {command(result.seed, kinds, selection)}",
+        f"  repeat it: {command(result.seed, kinds, selection, nodes)}",
     ]
 
 
-def shrunk_lines(shrunk: Shrunk, kinds: tuple[str, ...]) -> list[str]:
+def shrunk_lines(shrunk: Shrunk, kinds: tuple[str, ...], nodes: int = 0) -> list[str]:
     """Describe the shrunk plan of a seed that failed."""
     seed = shrunk.result.seed
     return [
@@ -45,7 +49,7 @@ def shrunk_lines(shrunk: Shrunk, kinds: tuple[str, ...]) -> list[str]:
         *(f"  {line}" for line in shrunk.lines),
         "  and fails with:",
         *_what_failed(shrunk.result),
-        f"  repeat it: {command(seed, kinds, shrunk.selection)}",
+        f"  repeat it: {command(seed, kinds, shrunk.selection, nodes)}",
     ]
 
 
@@ -59,16 +63,19 @@ def lost_lines(task: Task, reason: str) -> list[str]:
     return [f"seed {task.seed} has no result: {reason}", f"  repeat it: {_of(task)}"]
 
 
-def race_lines(race: Race, kinds: tuple[str, ...]) -> list[str]:
+def race_lines(race: Race, kinds: tuple[str, ...], nodes: int = 0) -> list[str]:
     """Describe a seed whose two runs differed."""
     return [
         f"seed {race.seed} did not do the same twice: {race.first:.16} and {race.second:.16}",
-        f"  repeat it: {command(race.seed, kinds)} --twice 1",
+        f"  repeat it: {command(race.seed, kinds, nodes=nodes)} --twice 1",
     ]
 
 
 def summary_lines(
-    tally: Tally, kinds: tuple[str, ...] = DEFAULT_KINDS, selection: PlanSelection | None = None
+    tally: Tally,
+    kinds: tuple[str, ...] = DEFAULT_KINDS,
+    selection: PlanSelection | None = None,
+    nodes: int = 0,
 ) -> list[str]:
     """Summarise a batch in a few lines."""
     results = tally.results
@@ -96,19 +103,23 @@ def summary_lines(
         counting = runs - len(quiet)
         lines.append(f"too few runs count, {counting} of {runs}: this batch shows nothing")
     lines += [f"never taken: {path}" for path in never_taken(tally.counters)]
-    return lines + _to_repeat(tally, kinds, selection)
+    return lines + _to_repeat(tally, kinds, selection, nodes)
 
 
-def _to_repeat(tally: Tally, kinds: tuple[str, ...], selection: PlanSelection | None) -> list[str]:
+def _to_repeat(
+    tally: Tally, kinds: tuple[str, ...], selection: PlanSelection | None, nodes: int
+) -> list[str]:
     """List the commands that repeat failures, last, where a reader of a long output sees them."""
     bad = [(each.seed, ", ".join(sorted(each.signature))) for each in tally.failed]
     bad += [*tally.lost, *((race.seed, "did not do the same twice") for race in tally.races)]
-    shown = [f"{why}: {command(seed, kinds, selection)}" for seed, why in bad[:SEEDS_SHOWN]]
+    shown = [f"{why}: {command(seed, kinds, selection, nodes)}" for seed, why in bad[:SEEDS_SHOWN]]
     more = len(bad) - SEEDS_SHOWN
     return shown if more <= 0 else [*shown, f"and {more} seeds more"]
 
 
-def as_json(tally: Tally, kinds: tuple[str, ...], shrunk: list[Shrunk]) -> dict[str, Any]:
+def as_json(
+    tally: Tally, kinds: tuple[str, ...], shrunk: list[Shrunk], nodes: int = 0
+) -> dict[str, Any]:
     """Return a batch as plain data."""
     return {
         "exit_code": tally.exit_code,
@@ -116,8 +127,8 @@ def as_json(tally: Tally, kinds: tuple[str, ...], shrunk: list[Shrunk]) -> dict[
         "kinds": list(kinds),
         "took_s": round(tally.took_s, 3),
         "simulated_s": round(tally.simulated_s, 3),
-        "failed": [_failed_json(each, kinds) for each in tally.failed],
-        "shrunk": [_shrunk_json(each, kinds) for each in shrunk],
+        "failed": [_failed_json(each, kinds, nodes) for each in tally.failed],
+        "shrunk": [_shrunk_json(each, kinds, nodes) for each in shrunk],
         "too_few_count": tally.is_idle,
         "too_quiet": sorted(each.seed for each in tally.quiet),
         "lost": [{"seed": seed, "reason": reason} for seed, reason in tally.lost],
@@ -128,24 +139,24 @@ def as_json(tally: Tally, kinds: tuple[str, ...], shrunk: list[Shrunk]) -> dict[
     }
 
 
-def _failed_json(result: RunResult, kinds: tuple[str, ...]) -> dict[str, Any]:
+def _failed_json(result: RunResult, kinds: tuple[str, ...], nodes: int) -> dict[str, Any]:
     violations = [{"property": v.property, "text": v.text} for v in result.failures]
     return {
         "seed": result.seed,
         "verdict": result.verdict.value,
         "error": result.error,
         "violations": violations,
-        "command": command(result.seed, kinds),
+        "command": command(result.seed, kinds, nodes=nodes),
     }
 
 
-def _shrunk_json(shrunk: Shrunk, kinds: tuple[str, ...]) -> dict[str, Any]:
+def _shrunk_json(shrunk: Shrunk, kinds: tuple[str, ...], nodes: int) -> dict[str, Any]:
     return {
         "seed": shrunk.result.seed,
         "runs": shrunk.runs,
         "plan": list(shrunk.lines),
         "failed": sorted(shrunk.result.signature),
-        "command": command(shrunk.result.seed, kinds, shrunk.selection),
+        "command": command(shrunk.result.seed, kinds, shrunk.selection, nodes),
     }
 
 
@@ -170,4 +181,4 @@ def _seeds(seeds: list[int]) -> str:
 
 
 def _of(task: Task) -> str:
-    return command(task.seed, task.kinds, task.selection)
+    return command(task.seed, task.kinds, task.selection, task.nodes)

@@ -24,6 +24,7 @@ class Task:
     Attributes:
         seed: seed of the plan.
         kinds: kinds of faults that it may have.
+        nodes: its number of nodes; 0: the seed decides.
         selection: parts of it to play; None: all.
         shrink: the failure to keep while parts are left out, one of `RunResult.marks`; empty: just
             play.
@@ -34,6 +35,7 @@ class Task:
 
     seed: int
     kinds: tuple[str, ...] = DEFAULT_KINDS
+    nodes: int = 0
     selection: PlanSelection | None = None
     shrink: str = ""
     again: bool = False
@@ -66,7 +68,7 @@ def limit_s(task: Task) -> float:
 def work(task: Task) -> RunResult | Shrunk:
     """Do a task."""
     logger.remove()  # the nodes' logs are kept with the run, if at all
-    whole = draw(task.seed, task.kinds)
+    whole = draw(task.seed, task.kinds, task.nodes)
     plan = whole if task.selection is None else whole.select(task.selection)
     if not task.shrink:
         keep = Path(task.keep) if task.keep else None

@@ -196,6 +196,11 @@ def test_a_shrunk_plan_shows_the_parts_to_play():
     assert text.endswith("python -m chaos swarm --from 7 --seeds 1 --faults=drop --only 3,7/1")
 
 
+def test_the_command_repeats_a_chosen_number_of_nodes():
+    lines = show.failure_lines(result(7, DURABILITY), DEFAULT_KINDS, None, 12)
+    assert lines[-1].endswith("--from 7 --seeds 1 --nodes 12")
+
+
 def test_a_selection_with_a_star_is_quoted_for_the_shell():
     text = show.command(7, DEFAULT_KINDS, PlanSelection.parse("3/*/link_redials_late"))
     assert text.endswith("--only '3/*/link_redials_late'")

@@ -51,12 +51,19 @@ def test_plans_can_be_read_without_playing_them(capsys):
     assert [line.split()[0] for line in steps.splitlines()[1:] if line.strip()] == ["1"]
 
 
+def test_the_number_of_nodes_can_be_chosen(capsys):
+    assert swarm("--from", "6", "--seeds", "2", "--plan", "--nodes", "9") == 0
+    assert capsys.readouterr().out.count("  9 nodes: ") == 2
+
+
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
         (["--faults", "rain"], "there is no kind of fault 'rain'; there are drop, delay"),
         (["--from", "3", "--only", "999"], "this plan has no step '999'; it has 1, 2"),
         (["--only", "1/2/3/4"], "STEPS/LOADS/SITES"),
+        (["--nodes", "2"], "--nodes is 3 to 24, not 2"),
+        (["--nodes", "25"], "--nodes is 3 to 24, not 25"),
         (["--twice", "-1"], "--twice is a number of seeds"),
         (["--seeds", "2", "--report", "x.html"], "add --seeds 1"),
     ],

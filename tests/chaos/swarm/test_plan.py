@@ -6,12 +6,15 @@ import pytest
 from chaos.clients.workload import KINDS as KINDS_OF_OPERATIONS
 from chaos.swarm.draw import SITES, draw
 from chaos.swarm.kinds import DEFAULT_KINDS, KINDS, chosen_kinds, text_of
+from chaos.swarm.large import large_size
 from chaos.swarm.plan import ENDS_A_NODE, SAFETY_S, PlanSelection
 from chaos.world import World
 from chaos.world.faults import Faults
 
 ALL_KINDS = tuple(KINDS)
 SEEDS = range(300)
+SMALL_SEEDS = [seed for seed in SEEDS if not large_size(seed)]
+"""Seeds whose plans have all the usual loads; see `test_large` for the others."""
 
 
 def test_a_seed_always_draws_the_same_plan():
@@ -111,14 +114,14 @@ def is_cold(load):
 
 
 def test_in_most_plans_clients_duel_for_registers_and_counters():
-    duels = [load.options for seed in SEEDS for load in draw(seed).loads if is_atomic(load)]
-    assert 0.5 < len(duels) / len(SEEDS) < 0.7
+    duels = [load.options for seed in SMALL_SEEDS for load in draw(seed).loads if is_atomic(load)]
+    assert 0.5 < len(duels) / len(SMALL_SEEDS) < 0.7
     assert all(load["mix"].keys() >= {"get", "replace", "incr"} for load in duels)
     assert all(load["clients"] > 2 and load["keys"] <= 5 for load in duels)
 
 
 def test_in_the_other_plans_all_levels_meet_on_the_same_keys():
-    plans = [draw(seed).loads for seed in SEEDS]
+    plans = [draw(seed).loads for seed in SMALL_SEEDS]
     assert all(sum(is_atomic(load) or is_mixed(load) for load in loads) == 1 for loads in plans)
     mixed = [load.options for loads in plans for load in loads if is_mixed(load)]
     levels = {level for load in mixed for several in load["levels"] for level in several.split("+")}
@@ -128,14 +131,16 @@ def test_in_the_other_plans_all_levels_meet_on_the_same_keys():
 
 
 def test_a_third_of_the_plans_has_redis_clients_and_most_of_these_have_subscribers():
-    redis = [one.options for seed in SEEDS for one in draw(seed).loads if "redis" in one.options]
-    assert 0.25 < len(redis) / len(SEEDS) < 0.45
+    redis = [
+        one.options for seed in SMALL_SEEDS for one in draw(seed).loads if "redis" in one.options
+    ]
+    assert 0.25 < len(redis) / len(SMALL_SEEDS) < 0.45
     assert sum(load["subscribers"] > 0 for load in redis) > len(redis) / 2
 
 
 def test_in_a_third_of_the_plans_nothing_ends_and_in_some_touches_outlive_values():
     lasting = outliving = 0
-    for seed in SEEDS:
+    for seed in SMALL_SEEDS:
         loads = [
             load.options
             for load in draw(seed).loads
@@ -146,8 +151,8 @@ def test_in_a_third_of_the_plans_nothing_ends_and_in_some_touches_outlive_values
         sets = [load["ttl_s"][1] for load in loads if "set_ttl" in load["mix"]]
         touches = [load["ttl_s"][0] for load in loads if "touch" in load["mix"]]
         outliving += bool(sets and touches) and max(touches) >= 2 * min(sets)
-    assert 0.25 < lasting / len(SEEDS) < 0.45
-    assert outliving > 0.15 * len(SEEDS)
+    assert 0.25 < lasting / len(SMALL_SEEDS) < 0.45
+    assert outliving > 0.15 * len(SMALL_SEEDS)
 
 
 def test_timers_are_drawn_and_in_most_plans_some_are_much_shorter_than_usual():
