@@ -1,8 +1,12 @@
 """The trace ring: an event log of all messages, always on.
 
-A record is a plain tuple appended to a bounded deque; it becomes an object only when it is read. It
-holds types, ids, sizes and times, never payloads. Recording never waits and never raises. Writing
-records to a file is a sink that is attached and detached while the system runs (`_trace_files`).
+A record is a plain tuple; it becomes an object only when it is read. It holds types, ids, sizes and
+times, never payloads. Recording never waits and never raises. Writing records to a file is a sink
+that is attached and detached while the system runs (`_trace_files`).
+
+The ring is a bounded deque of the records' fields, one after the other. It keeps no tuples: in a
+full ring each new one would free an old one, so no collection of garbage would become due, and the
+next one would have to visit the whole ring.
 
 Several systems in one process, as in a simulation, have one log each. Message ids carry the log's
 prefix in their upper bits, so that cause ids link the files of several nodes.
@@ -10,9 +14,10 @@ prefix in their upper bits, so that cause ids link the files of several nodes.
 
 import enum
 import itertools
+import operator
 from collections import deque
-from collections.abc import Callable, Iterator
-from typing import Final, TypeAlias
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, Final, TypeAlias
 
 import attrs
 import trio
@@ -84,6 +89,12 @@ class TraceRecord:
 
 
 FIELDS: Final = tuple(field.name for field in attrs.fields(TraceRecord))
+_WIDTH: Final = len(FIELDS)
+
+
+def _rows(fields: Iterable[Any]) -> Iterator[Any]:
+    """Group fields into tuples, one for each record."""
+    return zip(*[iter(fields)] * _WIDTH, strict=True)
 
 
 class TraceLog:
@@ -111,7 +122,7 @@ class TraceLog:
         Args:
             node: The name of the node in trace files.
             prefix: 0 to 2**24 - 1, the upper bits of all ids of this log.
-            capacity: Records in the ring; one takes about 300 bytes.
+            capacity: Records in the ring; one takes about 200 bytes.
             clock: Another clock than trio's.
             boot_id: The boot of the node, for the header of trace files.
             anchor_s: Wall clock minus trio clock, by which files of several nodes are merged.
@@ -124,8 +135,8 @@ class TraceLog:
         self.boot_id = boot_id
         self.anchor_s = anchor_s
         self.clock = clock
-        self._ring: deque[Record] = deque(maxlen=capacity)
-        self.append: Callable[[Record], None] = self._ring.append
+        self._ring: deque[Any] = deque(maxlen=capacity * _WIDTH)
+        self.append: Callable[[Record], None] = self._ring.extend
         self.next_seq: Callable[[], int] = itertools.count().__next__
         self.new_id: Callable[[], int] = itertools.count((prefix << ID_BITS) + 1).__next__
 
@@ -136,7 +147,7 @@ class TraceLog:
 
     def attach(self, sink: Callable[[Record], None]) -> None:
         """Pass every record to a sink as well. It must neither wait nor raise."""
-        keep = self._ring.append
+        keep = self._ring.extend
 
         def append(record: Record) -> None:
             keep(record)
@@ -146,18 +157,18 @@ class TraceLog:
 
     def detach(self) -> None:
         """Stop passing records to the sink; the ring continues."""
-        self.append = self._ring.append
+        self.append = self._ring.extend
 
     def __len__(self) -> int:
-        return len(self._ring)
+        return len(self._ring) // _WIDTH
 
     def records(self) -> Iterator[TraceRecord]:
         """The records in the ring, oldest first."""
-        return (TraceRecord(*record) for record in tuple(self._ring))
+        return (TraceRecord(*record) for record in self.raw())
 
     def raw(self) -> tuple[Record, ...]:
         """The ring as it is, oldest first."""
-        return tuple(self._ring)
+        return tuple(_rows(self._ring.copy()))
 
     def where(
         self,
@@ -173,9 +184,15 @@ class TraceLog:
             for position, value in ((2, kind), (3, actor), (8, type), (7, chain))
             if value is not None
         ]
+        fields = self._ring.copy()
+        rows = _rows(fields)
+        if wanted:  # most records fail the first test, which costs no Python code this way
+            first, value = wanted[0]
+            column = itertools.islice(fields, first, None, _WIDTH)
+            rows = itertools.compress(rows, map(operator.eq, column, itertools.repeat(value)))
         return [
             TraceRecord(*record)
-            for record in tuple(self._ring)
+            for record in rows
             if all(record[position] == value for position, value in wanted)
         ]
 
@@ -190,9 +207,9 @@ class TraceLog:
     def last_of(self, path: str, count: int) -> list[TraceRecord]:
         """Return the last records of one actor, oldest first, if a bounded search finds them."""
         found: list[TraceRecord] = []
-        for record in itertools.islice(reversed(self._ring), SCAN_MAX):
-            if record[3] == path:
-                found.append(TraceRecord(*record))
+        for backwards in itertools.islice(_rows(reversed(self._ring)), SCAN_MAX):
+            if backwards[-4] == path:
+                found.append(TraceRecord(*reversed(backwards)))
                 if len(found) == count:
                     break
         found.reverse()

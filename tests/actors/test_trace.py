@@ -2,6 +2,7 @@
 
 import contextlib
 import errno
+import gc
 import io
 import math
 import os
@@ -58,6 +59,14 @@ def test_the_ring_is_bounded_and_can_be_asked():
     assert [r.seq for r in trace.where(kind="note", type="T", chain=1)] == [2]
     assert [r.seq for r in trace.last_of("/n1/2", 1)] == [3]
     assert len(trace) == 3
+
+
+def test_a_full_ring_holds_nothing_that_the_garbage_collector_has_to_visit():
+    trace = log(capacity=5_000)
+    gc.collect(0)
+    for _ in range(10_000):
+        trace.append(record(trace))
+    assert len(gc.get_objects(0)) < 100
 
 
 def test_ids_of_several_logs_never_meet():
