@@ -50,7 +50,7 @@ from cluster.net.tls.certificates import Certificates
 from cluster.net.tls.files import TlsFiles
 from cluster.net.websocket.transport import LinkTransport
 from cluster.process.descriptors import ConnectionBudget, make_budget
-from cluster.process.gc_pauses import collector_watched, leave_alone
+from cluster.process.gc_pauses import collect_rarely_under_load, collector_watched, leave_alone
 from cluster.process.huge_pages import use_huge_pages
 from cluster.process.log import set_up_logging
 from cluster.process.loop_steps import steps_watched
@@ -256,6 +256,7 @@ async def _run_boot(
         async with trio.open_nursery() as nursery:
             nursery.start_soon(follow_signals, signals, stop, node.system.stop, reload)
             nursery.start_soon(files.run, partial(node.happened, "file"))
+            nursery.start_soon(collect_rarely_under_load)
             nursery.start_soon(_stop_if_drained, node, stop)
             nursery.start_soon(_announce, node, not above)
             if config.watch_steps:

@@ -1,9 +1,9 @@
-"""The garbage collector of a node process: which objects it skips, and how long it pauses the node.
+"""The garbage collector of a node process: which objects it skips, when it runs, and for how long.
 
 Records are bytes in plain dicts, which the collector does not track; it has to visit only the
-requests under way and the trace in memory. Objects that exist before the node starts, or that it
-creates until it serves, live as long as the process. They are frozen, so that no full collection
-visits them again: the first one would take 12 ms while clients wait.
+requests under way. Objects that exist before the node starts, or that it creates until it serves,
+live as long as the process. They are frozen, so that no full collection visits them again: the
+first one would take 12 ms while clients wait.
 
 This concerns the process. Simulated nodes share one, and do not use this module.
 """
@@ -11,8 +11,11 @@ This concerns the process. Simulated nodes share one, and do not use this module
 import contextlib
 import gc
 import time
+from collections import deque
 from collections.abc import Iterator
 from typing import Any, Final
+
+import trio
 
 from cluster.core.telemetry.metrics import Registry
 
@@ -22,6 +25,18 @@ YOUNG_MAX: Final = 150
 """New objects after which a young collection runs; the whole node waits for it. On a node with
 little to do, the objects have left the processor's caches by then: Python's default of 700 took up
 to 6 ms. The total number of visited objects stays the same."""
+
+BUSY_YOUNG_MAX: Final = 5000
+"""The same under load. Then the new objects are requests under way, which end before a rarer
+collection has to visit them."""
+
+BUSY_COLLECTIONS: Final = 10
+BUSY_WITHIN_S: Final = 0.2
+"""A node is under load if it collects this often within this time."""
+
+BUSY_S: Final = 1.0
+"""How long it then collects rarely. So the objects of a load that has ended are visited while the
+caches still hold them."""
 
 
 def leave_alone() -> None:
@@ -59,3 +74,37 @@ def collector_watched(registry: Registry) -> Iterator[None]:
     finally:
         gc.callbacks.remove(note)
         gc.set_threshold(before, *others)
+
+
+async def collect_rarely_under_load() -> None:
+    """Raise the threshold of young collections for `BUSY_S` whenever they become frequent.
+
+    Runs until it is cancelled. It has no timer while the node is not under load.
+    """
+    while True:
+        await _wait_for_load()
+        before, *others = gc.get_threshold()
+        gc.set_threshold(max(before, BUSY_YOUNG_MAX), *others)
+        try:
+            await trio.sleep(BUSY_S)
+        finally:
+            gc.set_threshold(before, *others)
+
+
+async def _wait_for_load() -> None:
+    token, busy = trio.lowlevel.current_trio_token(), trio.Event()
+    now = trio.lowlevel.current_clock().current_time
+    times = deque[float](maxlen=BUSY_COLLECTIONS)
+
+    def note(phase: str, _: dict[str, Any]) -> None:
+        if phase == "start":
+            times.append(now())
+            if len(times) == BUSY_COLLECTIONS and times[-1] - times[0] < BUSY_WITHIN_S:
+                times.clear()
+                token.run_sync_soon(busy.set)  # this runs in any thread, and inside any code
+
+    gc.callbacks.append(note)
+    try:
+        await busy.wait()
+    finally:
+        gc.callbacks.remove(note)

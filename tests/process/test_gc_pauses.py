@@ -6,9 +6,21 @@ import gc
 import sys
 
 import pytest
+import trio
+import trio.testing
 
 from cluster.core.telemetry.metrics import Registry
-from cluster.process.gc_pauses import PAUSE_MAX, YOUNG_MAX, collector_watched, leave_alone
+from cluster.process.gc_pauses import (
+    BUSY_COLLECTIONS,
+    BUSY_S,
+    BUSY_WITHIN_S,
+    BUSY_YOUNG_MAX,
+    PAUSE_MAX,
+    YOUNG_MAX,
+    collect_rarely_under_load,
+    collector_watched,
+    leave_alone,
+)
 
 
 @pytest.fixture
@@ -78,3 +90,28 @@ def test_the_next_full_collection_does_not_wait_for_a_part_of_what_is_left_alone
             gc.callbacks.remove(note)
     assert full
     assert full[0] < 40_000
+
+
+async def collect(times, clock, every_s):
+    for _ in range(times):
+        clock.jump(every_s)
+        gc.collect(0)
+    await trio.testing.wait_all_tasks_blocked()
+
+
+async def test_collections_are_rare_only_for_a_while_after_frequent_ones(registry, mock_clock):
+    with collector_watched(registry):
+        quiet, callbacks = gc.get_threshold(), list(gc.callbacks)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(collect_rarely_under_load)
+            await trio.testing.wait_all_tasks_blocked()
+            for _ in range(2):
+                await collect(3 * BUSY_COLLECTIONS, mock_clock, BUSY_WITHIN_S / 2)
+                assert gc.get_threshold() == quiet
+                await collect(BUSY_COLLECTIONS, mock_clock, 0.001)
+                assert gc.get_threshold() == (BUSY_YOUNG_MAX, *quiet[1:])
+                await collect(1, mock_clock, BUSY_S)
+                assert gc.get_threshold() == quiet
+            await collect(BUSY_COLLECTIONS, mock_clock, 0.001)
+            nursery.cancel_scope.cancel()
+        assert (gc.get_threshold(), gc.callbacks) == (quiet, callbacks)
