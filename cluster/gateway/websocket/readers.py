@@ -138,46 +138,64 @@ class ReaderContext:
     """The clock reading in the last frame of each peer; see `KnownBoots`."""
 
 
-class _Reader:
-    """Reads one connection; the common part of the readers of clients and peers."""
+def _slice_keys(context: ReaderContext) -> int:
+    """Most keys that the replicator gets at once from a new connection."""
+    return 1 if context.node.environment.buggify("reader_slices_of_one") else SLICE_KEYS
+
+
+def may_follow(principal: Principal) -> bool:
+    """Whether a principal may subscribe to changes, which concern all keys."""
+    return principal.may(REQUESTS[Follow], (b"",))
+
+
+class ClientReader:
+    """Reads the connection of one client."""
 
     def __init__(
         self,
         context: ReaderContext,
         connection: Connection,
         codec: Codec,
+        session_id: int,
+        number: int,
+        session: Ref[Any],
         traffic: Traffic,
-        *,
-        is_peer: bool,
+        principal: Principal,
+        flight: InFlight,
     ) -> None:
         self._context: Final = context
         self._connection: Final = connection
         self._codec: Final = codec
         self._traffic: Final = traffic
-        self._is_peer: Final = is_peer
-        self._slice_keys: Final = (
-            1 if context.node.environment.buggify("reader_slices_of_one") else SLICE_KEYS
-        )
+        self._slice_keys: Final = _slice_keys(context)
         self._room: trio.Event | None = None
         """Event that lets the reader continue; None while it need not wait."""
         self._share: Final = ClientLoad()
-        """The node time that this client uses. It stays empty for peers, whose clients are held
-        back there."""
+        """The node time that this client uses."""
         self.heard_at = -math.inf
         """When the replicator last got messages from this connection."""
         self.invalid_reason = ""
-        """Why the credentials of a client are no longer valid, so that its connection is not read;
-        empty while they are valid."""
+        """Why the credentials of the client are no longer valid, so that its connection is not
+        read; empty while they are valid."""
+        self._principal: Final = principal
+        self._flight: Final = flight
+        self._session_id: Final = session_id
+        self._number: Final = number
+        self._session: Final = session
+        self._ring_told = 0
+        self._queued = 0
+        """Number of requests that wait for the replicator."""
+        self.refused_at = -math.inf
+        """When it last refused a request because this node drains."""
 
     async def run(self) -> None:
-        """Read until the connection ends, or the credentials of a client are no longer valid.
+        """Read until the connection ends, or the credentials of the client are no longer valid.
 
         Raises:
             ConnectionLost: the connection has ended.
-            ProtocolError: the other side sent a message that only others may send.
+            ProtocolError: the client sent a message that only nodes may send.
         """
         environment, traffic, share = self._context.node.environment, self._traffic, self._share
-        wall_ms = environment.wall_ms if self._is_peer else None
         try:
             while True:
                 data = await self._connection.receive()
@@ -188,7 +206,7 @@ class _Reader:
                 if share.is_low_priority:  # before decoding: later frames stay unread meanwhile
                     await self._yield_to_others()
                     began = environment.now()
-                frame = self._codec.decode(data, now, wall_ms)
+                frame = self._codec.decode(data, now)
                 if size_bytes >= SLICED_FRAME_BYTES_MIN:  # decoding took a while: others first
                     self._worked(began, 0)
                     await self._yield_to_others()
@@ -212,66 +230,6 @@ class _Reader:
         except Unauthorized as error:  # for instance because a token has expired
             self.invalid_reason = str(error)
 
-    def _worked(self, began: float, messages: int) -> None:
-        """Charge the node time since `began`, spent on this number of messages."""
-
-    async def _yield_to_others(self) -> None:
-        """Let other tasks run."""
-        await trio.lowlevel.checkpoint()
-
-    async def _wait_room(self) -> None:
-        """Wait until fewer requests of this connection are pending."""
-        raise NotImplementedError
-
-    def _pieces(self, messages: list[Any], size_bytes: int) -> Sequence[list[Any]]:
-        """Split the messages of a frame into slices for the replicator."""
-        if self._share.is_low_priority:
-            return slices(messages, min(LOW_PRIORITY_SLICE_KEYS, self._slice_keys))
-        if size_bytes < SLICED_FRAME_BYTES_MIN and self._slice_keys == SLICE_KEYS:
-            return (messages,)
-        return slices(messages, self._slice_keys)
-
-    def _sort(self, frame: Frame) -> list[Any]:
-        """Dispatch messages for other actors; returns those for the replicator."""
-        raise NotImplementedError
-
-    def _submit(self, header: FrameHeader, messages: list[Any], size_bytes: int) -> None:
-        """Hand messages to the replicator, or refuse them if it is full."""
-        raise NotImplementedError
-
-
-def may_follow(principal: Principal) -> bool:
-    """Whether a principal may subscribe to changes, which concern all keys."""
-    return principal.may(REQUESTS[Follow], (b"",))
-
-
-class ClientReader(_Reader):
-    """Reads the connection of one client."""
-
-    def __init__(
-        self,
-        context: ReaderContext,
-        connection: Connection,
-        codec: Codec,
-        session_id: int,
-        number: int,
-        session: Ref[Any],
-        traffic: Traffic,
-        principal: Principal,
-        flight: InFlight,
-    ) -> None:
-        super().__init__(context, connection, codec, traffic, is_peer=False)
-        self._principal: Final = principal
-        self._flight: Final = flight
-        self._session_id: Final = session_id
-        self._number: Final = number
-        self._session: Final = session
-        self._ring_told = 0
-        self._queued = 0
-        """Number of requests that wait for the replicator."""
-        self.refused_at = -math.inf
-        """When it last refused a request because this node drains."""
-
     async def wait_answered(self, timeout_s: float) -> bool:
         """Wait until all requests are answered; call it only once reading has stopped.
 
@@ -290,7 +248,16 @@ class ClientReader(_Reader):
             await none_left.wait()
         return none_left.is_set()
 
+    def _pieces(self, messages: list[Any], size_bytes: int) -> Sequence[list[Any]]:
+        """Split the messages of a frame into slices for the replicator."""
+        if self._share.is_low_priority:
+            return slices(messages, min(LOW_PRIORITY_SLICE_KEYS, self._slice_keys))
+        if size_bytes < SLICED_FRAME_BYTES_MIN and self._slice_keys == SLICE_KEYS:
+            return (messages,)
+        return slices(messages, self._slice_keys)
+
     def _sort(self, frame: Frame) -> list[Any]:
+        """Dispatch messages for other actors; returns those for the replicator."""
         requests = frame.messages
         if not _REQUESTS.issuperset(map(type, requests)):
             for message in requests:
@@ -337,6 +304,7 @@ class ClientReader(_Reader):
         return permitted
 
     def _submit(self, header: FrameHeader, messages: list[Any], size_bytes: int) -> None:
+        """Hand messages to the replicator, or refuse them if it is full."""
         context = self._context
         if context.draining:
             self.refused_at = context.node.environment.now()
@@ -380,6 +348,7 @@ class ClientReader(_Reader):
             flight.on_room = self._go_on
 
     def _worked(self, began: float, messages: int) -> None:
+        """Charge the node time since `began`, spent on this number of messages."""
         context = self._context
         now = context.node.environment.now()
         took_s = now - began
@@ -395,6 +364,7 @@ class ClientReader(_Reader):
             await trio.lowlevel.checkpoint()
 
     async def _wait_room(self) -> None:
+        """Wait until fewer requests of this connection are pending."""
         if self._room is None:
             return
         with trio.move_on_after(ANSWERED_S) as waiting:
@@ -429,8 +399,8 @@ class ClientReader(_Reader):
             self._session.tell_control(CloseSlowClient())
 
 
-class PeerReader(_Reader):
-    """Reads the connection of one peer."""
+class PeerReader:
+    """Reads the connection of one peer. It never waits for room: peers limit their clients."""
 
     def __init__(
         self,
@@ -441,21 +411,58 @@ class PeerReader(_Reader):
         boot: int,
         traffic: Traffic,
     ) -> None:
-        super().__init__(context, connection, codec, traffic, is_peer=True)
+        self._context: Final = context
+        self._connection: Final = connection
+        self._codec: Final = codec
+        self._traffic: Final = traffic
+        self._slice_keys: Final = _slice_keys(context)
         self._sender: Final = sender
         self._boot: Final = boot
         self._refuses = False
         """Whether buggify makes this reader refuse the current frame."""
 
-    def _sort(self, frame: Frame) -> list[Any]:
-        context, header, messages = self._context, frame.header, frame.messages
-        self._refuses = context.node.environment.is_buggified and context.node.environment.buggify(
-            "door_refuses_peers", BUGGIFY_REFUSE_RATE
-        )
-        if header.clock:
-            context.readings[self._sender] = header.clock
-        if _REPLICA.issuperset(map(type, messages)):
-            return messages
+    async def run(self) -> None:
+        """Read until the connection ends.
+
+        Raises:
+            ConnectionLost: the connection has ended.
+            ProtocolError: the peer sent a message that only clients may send.
+        """
+        environment, traffic = self._context.node.environment, self._traffic
+        receive, decode = self._connection.receive, self._codec.decode
+        now, wall_ms, readings = environment.now, environment.wall_ms, self._context.readings
+        is_buggified = environment.is_buggified
+        sliced_from = SLICED_FRAME_BYTES_MIN if self._slice_keys == SLICE_KEYS else 0
+        try:
+            while True:
+                data = await receive()
+                size_bytes = len(data)
+                traffic.frames_in.value += 1
+                traffic.bytes_in.value += size_bytes
+                frame = decode(data, now(), wall_ms)
+                if size_bytes >= SLICED_FRAME_BYTES_MIN:  # decoding took a while: others first
+                    await trio.lowlevel.checkpoint()
+                if is_buggified:
+                    self._refuses = environment.buggify("door_refuses_peers", BUGGIFY_REFUSE_RATE)
+                header, messages = frame.header, frame.messages
+                if header.clock:
+                    readings[self._sender] = header.clock
+                for message in messages:
+                    if type(message) not in _REPLICA:
+                        messages = self._sort(header, messages)
+                        break
+                if not messages:
+                    continue
+                if size_bytes < sliced_from:
+                    self._submit(header, messages, size_bytes)
+                else:
+                    await self._submit_slices(header, messages, size_bytes)
+        except ProtocolError:
+            traffic.protocol_errors.value += 1
+            raise
+
+    def _sort(self, header: FrameHeader, messages: list[Any]) -> list[Any]:
+        """Dispatch messages for other actors; returns those for the replicator."""
         data, swim = [], []
         for message in messages:
             if type(message) in _REPLICA:
@@ -464,11 +471,21 @@ class PeerReader(_Reader):
                 swim.append(message)
             else:
                 self._pass_on(header, message)
-        for detector in context.node.present("failure_detector") if swim else ():
+        for detector in self._context.node.present("failure_detector") if swim else ():
             detector.hand_over(SwimHeard(self._sender, self._boot, swim))
         return data
 
+    async def _submit_slices(
+        self, header: FrameHeader, messages: list[Any], size_bytes: int
+    ) -> None:
+        """Submit the messages of a large frame, and let other tasks run between two slices."""
+        for number, some in enumerate(slices(messages, self._slice_keys)):
+            if number:
+                await trio.lowlevel.checkpoint()
+            self._submit(header, some, size_bytes * len(some) // len(messages))
+
     def _submit(self, header: FrameHeader, messages: list[Any], size_bytes: int) -> None:
+        """Hand messages to the replicator, or refuse them if it is full."""
         batch = PeerBatch(self._sender, self._boot, header, messages, size_bytes)
         if self._refuses or not self._context.replicator.hand_over(batch):
             self._refuse(messages)

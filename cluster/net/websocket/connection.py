@@ -120,12 +120,13 @@ class WebSocketConnection:
         self._receiving = True
         try:
             while not (self._ended or websocket.ended):
-                if websocket.has_more:
-                    data = b""
-                elif websocket.is_in_message:
-                    data = await self._receive_rest()
+                if websocket.has_more or websocket.is_in_message:
+                    data = b"" if websocket.has_more else await self._receive_rest()
                 else:
                     data = await stream.receive_some(self._read_bytes)
+                    if (frame := websocket.only_message(data)) and not self._ended:
+                        self._read_bytes = READ_BYTES
+                        return frame
                 if frames := self._frames_in(data) or await self._go_on():
                     self._frames.extend(frames)
                     return self._frames.popleft()

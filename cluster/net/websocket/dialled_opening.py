@@ -8,7 +8,7 @@ import random
 from collections.abc import Mapping
 from typing import Final
 
-from cluster.net.websocket.frames import BINARY, frame_of, mask_for
+from cluster.net.websocket.frames import dialled_frame, frame_of
 from cluster.net.websocket.protocol import WebSocketProtocol, accept_of
 
 HEAD_BYTES_MAX: Final = 16 * 1024
@@ -44,7 +44,7 @@ class ClientWebSocket(WebSocketProtocol):
 
     def framed(self, message: bytes) -> bytes:
         """A message as it crosses the wire."""
-        return frame_of(BINARY, message, mask_for(message, self._rng))
+        return dialled_frame(message, self._rng)
 
     # ---------------------------------------------------------------- inside
 

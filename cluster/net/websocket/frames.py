@@ -7,6 +7,7 @@ and which neither side has to apply.
 """
 
 import random
+import struct
 from functools import cache
 from typing import Final
 
@@ -25,11 +26,20 @@ _LARGE_BYTES: Final = 4096
 _NO_MASK: Final = bytes(KEY_BYTES)
 _LIKE_HTTP: Final = b" HTTP/1."
 """Follows the path in every request that a proxy may be waiting for."""
+_SHORT_HEADS: Final = [bytes((FIN | BINARY, MASKED | size)) + _NO_MASK for size in range(TWO_BYTES)]
+_long_head: Final = struct.Struct(">BBH4x").pack
 
 
-def mask_for(payload: bytes | bytearray, rng: random.Random) -> int:
-    """The mask of a message; 0 unless it looks like HTTP."""
-    return rng.getrandbits(KEY_BYTES * 8) if _LIKE_HTTP in payload else 0
+def dialled_frame(message: bytes, rng: random.Random) -> bytes:
+    """Encode a message of the end that has dialled. Its mask is 0 unless it looks like HTTP."""
+    size = len(message)
+    if _LIKE_HTTP in message:
+        return frame_of(BINARY, message, rng.getrandbits(KEY_BYTES * 8))
+    if size < TWO_BYTES:
+        return _SHORT_HEADS[size] + message
+    if size < 1 << 16:
+        return _long_head(FIN | BINARY, MASKED | TWO_BYTES, size) + message
+    return frame_of(BINARY, message, 0)
 
 
 def frame_of(opcode: int, payload: bytes | bytearray, mask: int | None) -> bytes:

@@ -21,7 +21,7 @@ from cluster.net.close_codes import CLOSE_NORMAL, CLOSE_TOO_BIG, CLOSE_UNSUPPORT
 from cluster.net.forking import FORKED, notify_after_fork
 from cluster.net.interface import CLOSE_TIMEOUT_S
 from cluster.net.websocket.connection import STREAM_ERRORS
-from cluster.net.websocket.frames import BINARY, frame_of, mask_for
+from cluster.net.websocket.frames import dialled_frame
 from cluster.net.websocket.protocol import REASON_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -175,7 +175,7 @@ class LinkConnection:
         """Sends a whole frame; see `Connection.send`."""
         if len(frame) > self._frame_bytes_max:
             raise ValueError(f"a frame of {len(frame)} bytes, at most {self._frame_bytes_max}")
-        await self._send_all(_framed(frame))
+        await self._send_all(dialled_frame(frame, _MASKS))
 
     def send_now(self, frame: bytes) -> bool:
         """Sends a whole frame if that is possible without waiting; see `Connection.send_now`."""
@@ -183,7 +183,7 @@ class LinkConnection:
         if is_ended or self._sending.locked() or len(frame) > self._frame_bytes_max:
             return False
         try:
-            return self._stream.send_now(_framed(frame))
+            return self._stream.send_now(dialled_frame(frame, _MASKS))
         except STREAM_ERRORS:
             return False
 
@@ -263,10 +263,6 @@ class LinkConnection:
             return "dropped by the other side or the network"
         name = closed.name.lower().replace("_", " ")
         return f"{name} ({closed.code})" + (f": {closed.reason}" if closed.reason else "")
-
-
-def _framed(frame: bytes) -> bytes:
-    return frame_of(BINARY, frame, mask_for(frame, _MASKS))
 
 
 def _why_not_open(failure: Exception | None) -> str:

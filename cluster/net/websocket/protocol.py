@@ -136,7 +136,7 @@ class WebSocketProtocol:
         """Decode received bytes; returns the messages that are complete now."""
         if self.ended:
             return []
-        if self.is_open and not self.is_in_message and (message := self._only_message(data)):
+        if self.is_open and not self.is_in_message and (message := self.only_message(data)):
             return [message]
         if self._pieces:
             self._pieces.append(data)
@@ -156,16 +156,11 @@ class WebSocketProtocol:
         self.is_in_message = self._held > 0 or self._message is not None
         return messages
 
-    # ---------------------------------------------------------------- inside
-
-    def _open(self, data: bytes) -> int:
-        """Read the opening of the connection; returns where it ends."""
-        raise NotImplementedError
-
-    def _only_message(self, data: bytes) -> bytes | None:
+    def only_message(self, data: bytes) -> bytes | None:
         """Return the message if the data is one whole frame of up to 64 KiB; else None.
 
-        Nearly always it is. `_read` handles everything else, and every frame with a fault.
+        Nearly always it is. Only for an open connection between two messages; it changes nothing
+        here. `receive` handles everything else, and every frame with a fault.
         """
         size = len(data)
         if size <= _SHORT_BYTES or data[0] != _WHOLE:
@@ -180,6 +175,12 @@ class WebSocketProtocol:
             if data[at - KEY_BYTES : at] != _NO_MASK:
                 return None
         return data[at:] if at + length == size <= self.frame_bytes_max else None
+
+    # ---------------------------------------------------------------- inside
+
+    def _open(self, data: bytes) -> int:
+        """Read the opening of the connection; returns where it ends."""
+        raise NotImplementedError
 
     def _read(self, data: bytes, start: int, messages: list[bytes]) -> int:
         """Decode whole frames; returns where the first incomplete one begins."""

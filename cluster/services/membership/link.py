@@ -95,6 +95,7 @@ class _GoOn:
 
 
 _GO_ON: Final = _GoOn()
+_WITH_RECORDS: Final = frozenset((ReplicaWrite, RegisterAccept, ReplicaReadReply, RegisterPromise))
 
 
 def weigh(message: Any) -> int:
@@ -103,10 +104,8 @@ def weigh(message: Any) -> int:
         return 0
     total = 0
     for each in message.messages:
-        if isinstance(each, (ReplicaWrite, RegisterAccept)):
-            total += sum(map(len, each.records))
-        elif isinstance(each, (ReplicaReadReply, RegisterPromise)):
-            total += sum(len(record) for record in each.records if record is not None)
+        if type(each) in _WITH_RECORDS:
+            total += sum(map(len, filter(None, each.records)))
     return total
 
 

@@ -119,15 +119,17 @@ class Outbox:
         Returns:
             False if something is left for `write`, which the owner of the connection then awaits.
         """
-        parts = self._urgent + self._parts
-        if not parts and not self._earlier:
+        if self._earlier:
+            return False
+        parts = self._urgent + self._parts if self._urgent else self._parts
+        if not parts:
             return not connection.has_unsent
-        if (
-            self._earlier
-            or (gathers and self._put_at - self._wrote_at < GATHER_S)
-            or sum(map(len, parts)) > NOW_BYTES_MAX
-            or (len(parts) > 1 and self._codec.fitting(parts) < len(parts))
-        ):
+        if gathers and self._put_at - self._wrote_at < GATHER_S:
+            return False
+        if len(parts) == 1:
+            if len(parts[0]) > NOW_BYTES_MAX:
+                return False
+        elif sum(map(len, parts)) > NOW_BYTES_MAX or self._codec.fitting(parts) < len(parts):
             return False
         frame = self._codec.assemble(self._header, parts)
         if not connection.send_now(frame):
@@ -176,7 +178,10 @@ class Outbox:
                     frame = codec.assemble(
                         header, parts if end - start == len(parts) else parts[start:end]
                     )
-                    await connection.send(frame)
+                    if not connection.send_now(frame):
+                        await connection.send(frame)
+                    elif connection.has_unsent:
+                        await connection.flush()
                     self._count(end - start, len(frame), heartbeat=heartbeat)
                     left -= end - start
                     start = end

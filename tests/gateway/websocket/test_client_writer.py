@@ -61,9 +61,10 @@ class FakeConnection:
         self.taken.set()
 
     def send_now(self, frame):
-        if not self.lost:
+        takes = self.taken.is_set() and not self.lost
+        if takes:
             self.frames.append(CODEC.decode(frame, 0.0))
-        return not self.lost
+        return takes
 
     async def send(self, frame):
         await trio.lowlevel.checkpoint()

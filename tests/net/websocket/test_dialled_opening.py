@@ -40,6 +40,16 @@ def connected(seed=1, limit=LIMIT):
     return client, server
 
 
+@pytest.mark.parametrize("size", [0, 125, 126, 65_535, 65_536])
+def test_only_a_message_that_looks_like_http_is_masked(size):
+    client, server = connected(limit=1 << 17)
+    for message, is_masked in ((b"x" * size, False), (b"GET / HTTP/1.1" + b"x" * size, True)):
+        frame = client.framed(message)
+        assert frame.endswith(bytes(4) + message) != is_masked
+        server.receive_data(frame)
+        assert b"".join(event.data for event in server.events()) == message
+
+
 @given(st.lists(st.sampled_from(SIZES), max_size=4), st.integers(0, 2**32), st.data())
 def test_messages_go_and_come_however_the_bytes_are_cut(sizes, seed, data):
     client, server = connected(seed)

@@ -1,12 +1,13 @@
 """The outbox: an urgent message waits for one slice, not for the whole queue."""
 
 import pytest
+import trio.testing
 
 from cluster.core.messages.operations import ReplicaWrite
 from cluster.core.messages.swim import Ping
 from cluster.core.telemetry.metrics import Registry
 from cluster.errors import ConnectionLost
-from cluster.services.membership.outbox import SLICE_BYTES, Outbox
+from cluster.services.membership.outbox import NOW_BYTES_MAX, SLICE_BYTES, Outbox
 from cluster.services.membership.traffic import Traffic
 from cluster.wire.client_messages import FrameHeader
 from cluster.wire.codec import Codec
@@ -25,6 +26,9 @@ class Wire:
         self.epochs = []
         self.clocks = []
         self._frames_max = frames_max
+
+    def send_now(self, _):
+        return False
 
     async def send(self, frame):
         if len(self.frames) == self._frames_max:
@@ -63,6 +67,40 @@ def test_a_frame_right_after_another_one_waits_only_if_more_may_follow():
     assert not box.write_now(wire)
     assert box.write_now(wire, gathers=False)
     assert wire.sent == 2
+
+
+async def test_frames_that_the_connection_takes_at_once_cost_no_turn_of_the_event_loop():
+    class Roomy:
+        has_unsent, sent = False, 0
+
+        def send_now(self, _):
+            self.sent += 1
+            return True
+
+    (box, traffic), wire = outbox(), Roomy()
+    filled(box, 2, NOW_BYTES_MAX)
+    assert not box.write_now(wire)
+    with trio.testing.assert_no_checkpoints():
+        await box.write(wire, one_by_one=True)
+    assert wire.sent == traffic.frames_out.value == 2
+
+
+async def test_the_rest_of_a_frame_is_sent_before_the_next_one():
+    class Narrow:
+        has_unsent, frames = False, 0
+
+        def send_now(self, _):
+            assert not self.has_unsent
+            self.has_unsent = True
+            return True
+
+        async def flush(self):
+            self.has_unsent, self.frames = False, self.frames + 1
+
+    box, wire = outbox()[0], Narrow()
+    filled(box, 2, 10)
+    await box.write(wire, one_by_one=True)
+    assert (wire.frames, wire.has_unsent) == (2, False)
 
 
 async def test_an_urgent_message_is_sent_with_the_next_slice():
