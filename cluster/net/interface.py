@@ -2,8 +2,9 @@
 
 A frame is `bytes`. It arrives whole and in order, or not at all. A connection has one writer and
 one reader task. It ends once, with a reason; from then on `send` and `receive` raise
-`ConnectionLost` with that reason. Callers decide what frames contain, which host is at the other
-end and when to dial again.
+`ConnectionLost` with that reason. If the other end has closed it, `receive` first returns the
+frames that have arrived, even after a `send` has failed. Callers decide what frames contain, which
+host is at the other end and when to dial again.
 """
 
 from collections.abc import Awaitable, Callable, Mapping

@@ -8,6 +8,7 @@ loop in which it was connected.
 import asyncio
 import contextlib
 import os
+import select
 import socket
 import ssl
 import weakref
@@ -32,6 +33,9 @@ from cluster.net.tcp.keep_alive import keep_alive
 from cluster.wire.codec import CodecName
 
 _CLOSED: Final = "the client is closed"
+
+_PEER_CLOSED: Final[int] = getattr(select, "POLLRDHUP", 0)
+"""The event of a socket whose other side has closed. Without it, `poll` still reports a reset."""
 
 
 class _Event:
@@ -94,6 +98,7 @@ class _AsyncioConnection(asyncio.Protocol):
         self.is_full = False
         self.is_over = False
         """Whether the client has closed it, or knows that it has ended."""
+        self._ending: Final = select.poll() if hasattr(select, "poll") else None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Handle a new connection."""
@@ -101,9 +106,22 @@ class _AsyncioConnection(asyncio.Protocol):
         if self.is_over:
             self.transport.abort()
             return
-        keep_alive(transport.get_extra_info("socket"))
+        sock = transport.get_extra_info("socket")
+        keep_alive(sock)
+        if self._ending is not None:
+            self._ending.register(sock.fileno(), _PEER_CLOSED)
         self._connections.opened(self.address)
         self._driver.set_timer()
+
+    def write(self, data: bytes | bytearray) -> None:
+        """Send data, unless the node has closed the connection.
+
+        If a write fails, the event loop drops all that it has not read yet. That may be the answers
+        of a node that has stopped, and its last message.
+        """
+        assert self.transport is not None, "the client was told that it is open"
+        if self._ending is None or not self._ending.poll(0):
+            self.transport.write(data)
 
     def data_received(self, data: bytes) -> None:
         """Handle received bytes."""
@@ -347,8 +365,7 @@ class AsyncioDriver:
     def send(self, address: str, data: bytes | bytearray) -> bool:
         """Send all of the data; False: the connection's buffer is full now."""
         connection = self._by_address[address]
-        assert connection.transport is not None, "the client was told that it is open"
-        connection.transport.write(data)
+        connection.write(data)
         return not connection.is_full
 
     def hang_up(self, address: str) -> None:

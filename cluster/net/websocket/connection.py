@@ -76,6 +76,8 @@ class WebSocketConnection:
         self._ended = ""
         """Why nothing can be sent or received any more; empty while it can."""
         self._is_closed = False
+        self._is_reset = False
+        """Whether the other end takes nothing more. What it has sent can still be received."""
         self._sending: Final = trio.Lock()
         self._receiving = False
         self._received: trio.Event | None = None
@@ -216,12 +218,14 @@ class WebSocketConnection:
         """Send data after all that waits. A failure or cancellation ends the connection."""
         try:
             async with self._sending:
-                if not (self._ended or self._websocket.ended):
+                if not (self._ended or self._websocket.ended or self._is_reset):
                     self._websocket.outgoing += data
                     await self._write_outgoing()
                     return
         except STREAM_ERRORS as error:
-            self._drop(self._stream.trouble or str(error))
+            self._is_reset = isinstance(error.__cause__, ConnectionError)
+            if not self._is_reset:
+                self._drop(self._stream.trouble or str(error))
         except BaseException:
             self._drop("a send was interrupted")
             raise
@@ -292,4 +296,5 @@ class WebSocketConnection:
 
     def _lost(self) -> ConnectionLost:
         kind = BadFrame if self._websocket.is_broken else ConnectionLost
-        return kind(f"connection to {self.remote} ended: {self._ended or self._websocket.ended}")
+        why = self._ended or self._websocket.ended or _DROPPED
+        return kind(f"connection to {self.remote} ended: {why}")
