@@ -111,6 +111,8 @@ class ClientLink:
     """Since when a request is unanswered without any other answer; inf: no answer is pending."""
     silent: bool = False
     """Whether the node has not answered for so long that others are asked first."""
+    is_overdue: bool = False
+    """Whether it would have been closed as silent, had this client not been too busy to read it."""
     is_late: bool = False
     """Whether the node has not answered for so long that other nodes got its reads, too."""
     late_until: float = -inf
@@ -268,7 +270,7 @@ class Links:
             if address == link.address:
                 del self.outsiders[node_id]
         self.withdraw(link)
-        link.state, link.lost_at = LinkState.DOWN, now
+        link.state, link.lost_at, link.reason = LinkState.DOWN, now, reason
         delay_s = 0.0 if link.was_forgotten else link.backoff.next_delay()
         self.by_address[link.address] = ClientLink(
             link.address,

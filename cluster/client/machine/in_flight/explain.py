@@ -44,7 +44,7 @@ def lost_with_boot(part: NodePart) -> Timeout:
     """The error if a node has restarted, or may have forgotten the request since."""
     what = _shown(part.operation, part.all_indices())
     why = "restarted while it had it, or was out of reach for too long"
-    return Timeout(f"{what}: node {part.link.node_id} {why}; {_UNKNOWN}")
+    return Timeout(f"{what}: node {part.link.node_id} {why} ({part.link.reason}); {_UNKNOWN}")
 
 
 def refused_repeat(part: NodePart, said: str) -> Timeout:

@@ -75,7 +75,7 @@ class SlowNodes:
         silence_s = now - link.unanswered_since
         if silence_s < self.late_after_s:
             link.times_late = 0
-        link.is_late = False
+        link.is_late = link.is_overdue = False
         if silence_s > self.quick_s:
             self._usual.observe(silence_s)
             usual_s = self._usual.value_s
@@ -89,10 +89,14 @@ class SlowNodes:
             link: to the node; it is updated.
             now: seconds on the client's clock.
             was_busy: whether this client was too busy to read answers. Then the node does not count
-                as late yet.
+                as late yet, and its connection is closed only at the next check: the answers
+                may have arrived, and a node that has stopped since cannot repeat them.
         """
         since, late_after_s = link.unanswered_since, self.late_after_s
         if since + CLOSE_AFTER_S <= now:
+            if was_busy and not link.is_overdue:
+                link.is_overdue = True
+                return WaitDecision.WAIT, now + late_after_s
             return WaitDecision.CLOSE, inf
         if since + SILENT_AFTER_S <= now:
             was_silent, link.silent = link.silent, True

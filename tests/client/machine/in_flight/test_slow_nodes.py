@@ -4,6 +4,7 @@ import pytest
 
 from cluster.client.machine.in_flight.slow_nodes import (
     AVOID,
+    CLOSE_AFTER_S,
     LATE_MAX_S,
     LATE_MIN_S,
     SlowNodes,
@@ -106,6 +107,34 @@ def test_a_client_that_was_busy_itself_takes_nobody_for_late():
     world.release()
     assert read.done
     assert world.core.statistics().moved_keys == 0
+
+
+def stand_still(world, seconds):
+    world.now += seconds
+    world.core.tick(world.now)
+    world.settle()
+
+
+def test_a_client_that_stood_still_reads_its_answers_before_it_gives_up_a_connection():
+    world, key = late_world()
+    link = world.core._links.up["n1"]
+    for _ in range(2):
+        world.hold_replies = {LATE}
+        write = world.set(key, timeout=60.0)
+        stand_still(world, CLOSE_AFTER_S + 1.0)
+        assert link.is_up
+        world.release()
+        assert write.done
+    assert world.core.statistics().resent_writes == 0
+
+
+def test_a_client_that_is_always_busy_still_gives_up_a_silent_connection():
+    world, key = late_world()
+    link = world.core._links.up["n1"]
+    world.set(key, timeout=60.0)
+    for _ in range(2):
+        stand_still(world, CLOSE_AFTER_S + 1.0)
+    assert not link.is_up
 
 
 def link_since(since):
