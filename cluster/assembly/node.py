@@ -5,6 +5,7 @@ group that gives up ends the node. So does the first crash of the replicator, be
 which all guarantees depend is lost with it.
 """
 
+import math
 import random
 import socket
 from collections.abc import Callable, Sequence
@@ -51,6 +52,7 @@ from cluster.services.messages.hint_queue import WaitDrained
 from cluster.services.messages.peers import STATE_ALIVE, GetMembers
 from cluster.services.messages.replicator import WaitIdle
 from cluster.services.messages.ring_keeper import WaitRingHeard
+from cluster.services.running_time import move_on_after_running
 
 DRAIN_TIMEOUT_S: Final = 3.0
 PART_TIMEOUT_S: Final = 4.0
@@ -232,7 +234,7 @@ class Node:
         In this order: refuse new requests, finish pending ones, close the connections of clients,
         replay hints to peers, make sure that other nodes know if this one has left the ring,
         announce the exit, and stop the tree. Each step has a timeout, after which the next one
-        begins. Further calls return at once.
+        begins. Time in which the process stands still does not count. Further calls return at once.
         """
         if self._told_to_stop:
             return
@@ -264,12 +266,16 @@ class Node:
 
     async def _asked(self, actor: str, request: Request[None], timeout_s: float) -> bool:
         """Ask an actor for one step of the shutdown. Returns whether it was completed."""
+        asked = self._wiring.actor(actor)
+        why = f"no answer from {asked.path} within {timeout_s:g} s"
         try:
-            await self._wiring.actor(actor).ask(request, timeout_s=timeout_s)
+            async with move_on_after_running(timeout_s):
+                await asked.ask(request, timeout_s=math.inf)
+                return True
         except AskError as error:
-            self._log.warning("stopping anyway: {}", error)
-            return False
-        return True
+            why = str(error)
+        self._log.warning("stopping anyway: {}", why)
+        return False
 
     def _tree(self) -> SupervisorSpec:
         """Return the tree. Its children start in this order, and stop in reverse."""

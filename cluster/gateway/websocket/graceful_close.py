@@ -24,6 +24,7 @@ from cluster.gateway.websocket.client_writer import WriteAndClose
 from cluster.gateway.websocket.readers import ClientReader, ReaderContext
 from cluster.net.close_codes import CLOSE_GOING_AWAY, CLOSE_REFUSED
 from cluster.net.interface import Connection
+from cluster.services.running_time import move_on_after_running
 
 REFUSAL_READ_S: Final = 0.1
 """Time after which a refused client has read the refusal, and sends to other nodes."""
@@ -94,8 +95,9 @@ class GracefulClose:
         reason = last_words = reader.invalid_reason or self._reason or ""
         if reader.invalid_reason and not (await reader.wait_answered(ANSWERED_MAX_S) and is_exact):
             last_words = ""
-        with suppress(AskError):  # it reads no answers, or was cut off already
-            await session.ask(WriteAndClose(last_words), timeout_s=CLOSE_MAX_S)
+        async with move_on_after_running(CLOSE_MAX_S):
+            with suppress(AskError):  # it was cut off already
+                await session.ask(WriteAndClose(last_words), timeout_s=math.inf)
         code = CLOSE_REFUSED if reader.invalid_reason else CLOSE_GOING_AWAY
         await connection.aclose(reason or "going away", code)
 
@@ -118,7 +120,7 @@ class GracefulClose:
         self._reason = f"{context.node.node_id} has stopped: ask another node" if idle else ""
         for _, scope in self._readers.values():
             scope.cancel("the node stops")
-        with trio.move_on_after(CLOSE_MAX_S):
+        async with move_on_after_running(CLOSE_MAX_S):
             while self._readers:
                 self._client_left = trio.Event()
                 await self._client_left.wait()

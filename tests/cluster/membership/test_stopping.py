@@ -1,15 +1,24 @@
 """A node that is told to stop during its work shuts down cleanly, and no client notices."""
 
+import pytest
 import trio
 
+from actors._messaging.ref import Recipient
 from actors.testing import virtual
+from cluster.assembly.node import DRAIN_TIMEOUT_S
+from cluster.client.machine.in_flight.slow_nodes import CLOSE_AFTER_S
+from cluster.gateway.websocket.client_writer import WriteAndClose
 from cluster.gateway.websocket.graceful_close import ACTIVE_WAIT_MAX_S, CLOSE_MAX_S
-from tests.cluster.kit.memory_cluster import memory_cluster
+from cluster.services.messages.front_door import DisconnectClients, Drain
+from cluster.services.messages.replicator import WaitIdle
+from tests.cluster.kit.memory_cluster import QUIET, memory_cluster
 
 CALLERS = 40
 PAUSE_S = 0.004
 WAY_S = (0.01, 0.02)
 """How long a client needs to hear that a node stops; meanwhile it still sends requests."""
+UNREAD_S = 20.0
+"""A request that is on its way for so long arrives when the node has stopped."""
 
 
 class Load:
@@ -54,6 +63,51 @@ async def test_all_nodes_restart_one_after_the_other_and_no_caller_notices():
         # Callers were in the middle of something at the end.
         assert load.added <= await cache.get("counter") <= load.added + CALLERS
         assert load.longest_s < 1.0
+
+
+def stand_still(seconds):
+    """Let time pass in which no task runs, as on a machine that is busy with other programs."""
+    trio.lowlevel.current_clock()._now += seconds
+
+
+@pytest.mark.parametrize("seconds", [DRAIN_TIMEOUT_S + 0.5, CLOSE_AFTER_S + 1.0])
+@pytest.mark.parametrize("step", [Drain, WaitIdle, DisconnectClients, WriteAndClose])
+@virtual()
+async def test_no_caller_notices_if_the_machine_stands_still_during_a_shutdown(step, seconds):
+    post, steps = Recipient.post, []
+
+    def post_and_stand_still(recipient, message, *arguments, **options):
+        if isinstance(message, step) and not steps:
+            steps.append(message)
+            stand_still(seconds)
+        return post(recipient, message, *arguments, **options)
+
+    async with memory_cluster(3, **QUIET) as cluster, cluster.client(timeout=60.0) as cache:
+        await cache.set("counter", 0)
+        name = cache._driver.core.view.owners_of(b"counter")[0]
+        cluster.network.faults.delay("client-1", name, UNREAD_S, UNREAD_S)
+        with pytest.MonkeyPatch.context() as patched:
+            patched.setattr(Recipient, "post", post_and_stand_still)
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(cache.incr, "counter")
+                await trio.sleep(0.01)
+                await cluster.stop(name)
+        assert steps
+        assert await cache.get("counter") == 1
+        assert not cluster.logged("stopping anyway")
+
+
+@virtual()
+async def test_a_request_that_hangs_holds_up_the_end_for_a_stated_time_only():
+    async with memory_cluster(1) as cluster:
+        cluster["n1"].node.system.suspend("replicator")
+        began = trio.current_time()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(cluster.stop, "n1")
+            await trio.sleep_until(began + DRAIN_TIMEOUT_S - 0.01)
+            assert not cluster.logged("stopping anyway")
+            await trio.sleep(0.02)
+            assert cluster.logged("stopping anyway: no answer from /n1/replicator within 3 s")
 
 
 @virtual()
