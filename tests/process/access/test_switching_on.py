@@ -3,6 +3,7 @@
 import json
 import re
 import sys
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
@@ -18,6 +19,7 @@ from tests.process.kit.raw import PATIENCE_S, UNHURRIED
 pytestmark = pytest.mark.process
 
 CALLERS = 4
+LOG_LINES = 60
 DOC = (Path(__file__).parents[3] / "docs" / "security.md").read_text()
 TOKEN = "t" * 40
 
@@ -46,6 +48,18 @@ def write_identities(folder, more):
     new = folder / "auth.new"
     new.write_text(f'{token}scopes = ["read", "write", "admin"]\n{more}')
     new.rename(folder / "auth.toml")
+
+
+@asynccontextmanager
+async def with_logs(launching):
+    """Launch a cluster, and add the logs of its nodes to any failure."""
+    async with launching as cluster:
+        try:
+            yield cluster
+        except Exception as error:
+            for node in cluster.nodes:
+                error.add_note(f"The log of {node.id}:\n{node.log_tail(LOG_LINES)}")
+            raise
 
 
 async def roll(cluster, configure, options=()):
@@ -85,7 +99,7 @@ async def test_no_request_fails_while_a_cluster_gets_tls_and_identities(tmp_path
     options = (*UNHURRIED, "--config", f"{tmp_path}/{{node}}.toml")
     access = {"tls": str(files.ca), "token": TOKEN, "timeout": PATIENCE_S}
     shown = ("--tls-ca", str(files.ca), "--token", TOKEN)
-    async with launch_cluster(3, options=options, log_dir=tmp_path / "logs") as cluster:
+    async with with_logs(launch_cluster(3, options=options, log_dir=tmp_path / "logs")) as cluster:
         async with connect(*cluster.addresses, timeout=PATIENCE_S) as cache:
             old = Load(cache)
             async with trio.open_nursery() as nursery:
