@@ -103,6 +103,7 @@ def _replicator(
             on_serving=on_serving,
             on_fenced=on_fenced,
             known_boots=wiring.known_boots,
+            sync_interval_ms=0 if config.no_anti_entropy else round(config.sync_interval_s * 1000),
             journal=wiring.journal,
         ),
     )

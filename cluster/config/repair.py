@@ -82,8 +82,9 @@ class RepairOptions:
         "10s",
         "longest time between two comparisons of copies with a peer",
     )
-    """Seconds within which this node compares its copies with every other reachable owner. It
-    compares sooner if it has found differences or knows of a missed write."""
+    """Seconds within which this node compares its copies with every other reachable owner, unless
+    they are unchanged. It compares sooner if it has found differences or knows of a missed
+    write."""
 
     no_anti_entropy: bool = switch("no-anti-entropy", "do not compare copies with other owners")
     """Whether this node starts no comparisons of its copies; it still answers those of other

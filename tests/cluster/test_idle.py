@@ -1,5 +1,8 @@
 """An idle cluster is silent: no frames, no repairs, nothing that grows."""
 
+from collections import Counter
+
+import pytest
 import trio
 
 from actors import introspection
@@ -31,6 +34,32 @@ async def test_nothing_is_sent_in_ten_minutes_without_requests_and_comparisons()
         await trio.sleep(QUIET_S)
         assert cluster.frames_but_heartbeats == carried
         assert await counted(cluster) == before
+
+
+async def idle_work(nodes, keys):
+    """Return the frames and timers of an average node in 40 idle seconds."""
+    async with memory_cluster(nodes) as cluster:
+        async with cluster.client() as cache:
+            await cache.set_many({f"key-{n}": n for n in range(keys)}, consistency=ALL)
+        await trio.sleep(30)
+        work = Counter()
+
+        def count(record):
+            work["timers"] += record[2] == "timer"
+            work["frames"] += record[2] == "handle" and record[8] == "Outgoing"
+
+        for name in cluster.names:
+            cluster[name].node.system.trace.attach(count)
+        await trio.sleep(40)
+        return {kind: total / nodes for kind, total in work.items()}
+
+
+@pytest.mark.parametrize("keys", [0, 200])
+@virtual()
+async def test_an_idle_node_does_as_little_in_a_large_cluster_as_in_a_small_one(keys):
+    small, large = await idle_work(3, keys), await idle_work(12, keys)
+    assert 0 < large["frames"] <= 1.15 * small["frames"]
+    assert 0 < large["timers"] <= 1.25 * small["timers"]
 
 
 @virtual()

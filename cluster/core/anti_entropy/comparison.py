@@ -54,7 +54,7 @@ from cluster.core.messages.digests import (
     RecordsRequest,
 )
 from cluster.core.owners.voting_copies import bits_of
-from cluster.core.storage.merkle import DIGEST_BYTES, FAN_OUT, LEAVES, unpacked
+from cluster.core.storage.merkle import DIGEST_BYTES, FAN_OUT, LEAVES, root_sum, unpacked
 
 SECOND_LOOK_S: Final = 1.0
 """Time before differences are looked at again: longer than a write takes, with one resend."""
@@ -67,7 +67,6 @@ PAIRS_AT_ONCE: Final = 250
 """Pairs to look at without a pause, 2 to 3 us each if they differ."""
 _NOW: Final = 0.0
 """A pause of 0 s, which only ends the slice."""
-_MODULUS: Final = 1 << 64
 
 COMPARED: Final = frozenset({"clean", "settled", "repaired", "partial", "full"})
 """Outcomes of comparisons that were completed."""
@@ -103,6 +102,9 @@ class SessionResult:
         except_leaves: partition * 256 + leaf.
         lacking_leaves: leaves in which one of the two nodes lacks a register past its age limit
             (`retired_registers`).
+        root: the sum of the roots that both nodes had, if all shared partitions were equal; else
+            None.
+        their_interval_ms: the peer's `DigestReply.interval_ms`.
         divergent: number of keys of which one of the two nodes was behind.
         pulled: number of the peer's records that were new here.
         pushed: number of records that the peer has taken.
@@ -116,6 +118,8 @@ class SessionResult:
     equal: list[int] = attrs.field(factory=list)
     except_leaves: list[int] = attrs.field(factory=list)
     lacking_leaves: list[int] = attrs.field(factory=list)
+    root: int | None = None
+    their_interval_ms: int = 0
     divergent: int = 0
     pulled: int = 0
     pushed: int = 0
@@ -212,7 +216,7 @@ class Comparison:
         own = mine.own.sums or bytes(DIGEST_BYTES * len(shared))
         asleep = set(_bits_of(mine.own.warming))
         roots = unpacked(own)
-        root = (sum(roots) - sum(roots[at] for at in asleep)) % _MODULUS
+        root = root_sum([*roots, *(-roots[at] for at in asleep)])
         (asked,) = yield [self._question(DigestRequest(self._new_id(), 0, [], root), own=False)]
         assert isinstance(asked.theirs, DigestReply), "checked when it came"
         theirs = asked.theirs
@@ -225,6 +229,9 @@ class Comparison:
             looked_at = [
                 each for at, each in enumerate(shared) if at not in asleep and each not in hinted
             ]
+        elif not dirty:
+            self._result.root = root
+        self._result.their_interval_ms = theirs.interval_ms
         return sorted(dirty, key=lambda each: (each not in self._first, each)), looked_at
 
     def _below(

@@ -27,7 +27,7 @@ from cluster.core.messages.digests import (
 from cluster.core.messages.operations import FailureCode
 from cluster.core.replication.context import ITEM_BYTES
 from cluster.core.ring.ring import RingView
-from cluster.core.storage.merkle import FAN_OUT, LEAVES, Held, packed
+from cluster.core.storage.merkle import FAN_OUT, LEAVES, Held, packed, root_sum
 from cluster.core.storage.record import version
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import BootId, NodeId
@@ -43,7 +43,6 @@ LOOKED_MAX: Final = 1_250
 the partition."""
 
 LEVELS: Final = 4
-_MASK: Final = (1 << 64) - 1
 _SUMS_BYTES: Final = 8 * FAN_OUT
 _ITEM_WORK: Final = (1, 16, 4)
 """By level: the cost of the sums of one item (a root, 16 inner digests, or 16 leaves), in records
@@ -81,6 +80,7 @@ class DigestResponder:
         reply_bytes_max: int = 1 << 21,
         warming: Callable[[], int] = lambda: 0,
         hinted: Callable[[], Iterable[int]] = lambda: (),
+        interval_ms: int = 0,
     ) -> None:
         """Set up the responder.
 
@@ -91,6 +91,7 @@ class DigestResponder:
             reply_bytes_max: most bytes of one answer, at most half a frame.
             warming: returns the partitions whose local copy is not complete yet, as a bitmap.
             hinted: returns the partitions for which this node queues hints.
+            interval_ms: the interval of this node's own comparisons; 0: it begins none.
         """
         self._node_id: Final = node_id
         self._boot: Final = boot
@@ -98,6 +99,7 @@ class DigestResponder:
         self._bytes_max: Final = reply_bytes_max
         self._which_are_warming: Final = warming
         self._hinted: Final = hinted
+        self._interval_ms: Final = interval_ms
         self._shared: dict[NodeId, list[int]] = {}
         self._view: RingView | None = None
         self.counters: Final = ResponderCounters()
@@ -212,9 +214,11 @@ class DigestResponder:
         warming = self._warming(shared)
         of_both = frozenset(shared)
         hinted = sorted(each for each in self._hinted() if each in of_both)
-        is_equal = question.root and not warming and sum(roots) & _MASK == question.root
+        is_equal = question.root and not warming and root_sum(roots) == question.root
         sums = b"" if is_equal else packed(roots)
-        return self._reply(question, sums=sums, warming=warming, hinted=hinted)
+        return self._reply(
+            question, sums=sums, warming=warming, hinted=hinted, interval_ms=self._interval_ms
+        )
 
     def _warming(self, shared: Sequence[int]) -> bytes:
         warming = self._which_are_warming()

@@ -20,6 +20,13 @@ While more is being written to this node than it holds, comparisons are postpone
 `BURST_GAPS` times the longest gap. Digests cost most then, and most records that differ are
 overwritten before they are repaired.
 
+Copies that were equal stay so until one of them changes. So after a comparison that found all roots
+equal, each of the two nodes only checks its own sum of them, for all such peers at once. While the
+sum is the same, a check counts as a comparison. A node whose sum has changed begins the next
+comparison in time, whichever id it has. Each check leaves out the peer whose last session is the
+oldest, so that nothing depends on the other node's checks for ever. An idle node thus takes part in
+as many sessions in a cluster of any size.
+
 Only a few sessions run at the same time. Further ones wait, and the one that has been due longest
 begins first.
 
@@ -28,7 +35,7 @@ This module does no I/O and reads no clock.
 
 import math
 import random
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 import attrs
@@ -43,6 +50,13 @@ SHORTEST: Final = 1 / 16
 """Shortest gap, as a part of the longest."""
 LOWER_STARTS: Final = 0.75
 """The part of the longest gap after which the node with the lower id of a pair begins."""
+HIGHER_STARTS: Final = 0.85
+"""The same for the node with the higher id, if the other one may not know of a change. That leaves
+time for a session of the other one to end first, and for the repair to end within the gap."""
+CHECK_EVERY: Final = 0.5
+"""Time between two checks of the own sums, as a part of the longest gap."""
+CHECK_PEERS_MIN: Final = 3
+"""With fewer peers, checks would cost as much as the comparisons that they save."""
 SPREAD: Final = 0.1
 """The part by which gaps are shortened at random, so that not all comparisons begin together."""
 BURST_GAPS: Final = 3
@@ -57,6 +71,11 @@ class _ComparedPeer:
     gap_s: float
     due_at: float
     compared_at: float
+    """When the last comparison ended, or a check has counted as one."""
+    session_at: float
+    """When the last comparison ended."""
+    root: int | None = None
+    """The sum of the roots that both had then; None if they differed, or may differ by now."""
     marked: dict[int, None] = attrs.field(factory=dict)
     in_session: bool = False
     forced: bool = False
@@ -99,6 +118,7 @@ class RepairSchedule:
         self._patient: Final = patient
         self._late_at = -math.inf
         """When this node last noticed that it had been paused."""
+        self._checked_at = -math.inf
         self._peers: dict[NodeId, _ComparedPeer] = {}
         self._away: dict[NodeId, dict[int, None]] = {}
         """Marks of unreachable peers."""
@@ -111,7 +131,7 @@ class RepairSchedule:
         """Note that a peer is reachable. Compare with it soon, as it may have missed writes."""
         marked = self._away.pop(node, {})
         soon_s = self._shortest_s if marked else self._first_pause_s(node)
-        self._peers[node] = _ComparedPeer(boot, soon_s, now + soon_s, now, marked)
+        self._peers[node] = _ComparedPeer(boot, soon_s, now + soon_s, now, now, marked=marked)
 
     def peer_down(self, node: NodeId) -> None:
         """Note that a peer is unreachable; its marks are kept."""
@@ -120,7 +140,9 @@ class RepairSchedule:
             self._away[node] = peer.marked
 
     def keep(self, members: Iterable[NodeId]) -> None:
-        """Drop the marks of unreachable nodes that are not in `members`: they own nothing."""
+        """Note a new ring. Unreachable nodes that are not in `members` lose their marks."""
+        for peer in self._peers.values():
+            peer.root = None  # the two may share other partitions now
         for node in self._away.keys() - set(members):
             del self._away[node]
 
@@ -177,7 +199,9 @@ class RepairSchedule:
             begun.append((node, list(marked)))
         return begun
 
-    def ended(self, node: NodeId, marked: Iterable[int], now: float, outcome: str) -> None:
+    def ended(
+        self, node: NodeId, marked: Iterable[int], now: float, outcome: str, root: int | None = None
+    ) -> None:
         """Note that a session that this node began has ended.
 
         Args:
@@ -186,6 +210,7 @@ class RepairSchedule:
                 failed.
             now: seconds on the node's clock.
             outcome: how the session ended, such as `clean`; see `comparison.SessionResult`.
+            root: the sum of the roots, if all were equal and the peer checks its own as often.
         """
         peer = self._peers.get(node)
         compared = outcome in COMPARED
@@ -193,9 +218,9 @@ class RepairSchedule:
             if not compared:
                 self._away.setdefault(node, {}).update(dict.fromkeys(marked))
             return
-        peer.in_session = False
+        peer.in_session, peer.root = False, root
         if compared:
-            peer.compared_at, peer.failures = now, 0
+            peer.compared_at, peer.session_at, peer.failures = now, now, 0
             shorter = outcome in {"repaired", "partial"}
             peer.gap_s = self._shortest_s if shorter else peer.gap_s * 2
         else:
@@ -204,11 +229,12 @@ class RepairSchedule:
             peer.failures += 1
         self._set_due(node, peer, now)
 
-    def compared_by_peer(self, node: NodeId, now: float) -> None:
+    def compared_by_peer(self, node: NodeId, now: float, root: int | None = None) -> None:
         """Note that a peer has reported a comparison with this node, which the peer began."""
         peer = self._peers.get(node)
         if peer is not None and not peer.in_session:
             peer.compared_at, peer.failures, peer.gap_s = now, 0, self._interval_s
+            peer.session_at, peer.root = now, root
             if not peer.marked:
                 self._set_due(node, peer, now)
 
@@ -223,6 +249,36 @@ class RepairSchedule:
     def longest_gap_s(self, now: float) -> float:
         """Return the longest time since the last comparison with any reachable peer, in seconds."""
         return max((now - peer.compared_at for peer in self._peers.values()), default=0.0)
+
+    # ------------------------------------------------------------------ checks
+
+    @property
+    def check_at(self) -> float | None:
+        """When to call `begin_check` next; None while it has nothing to check."""
+        times = [peer.compared_at for peer in self._peers.values() if peer.root is not None]
+        if len(self._peers) < CHECK_PEERS_MIN or not times:
+            return None
+        return max(min(times), self._checked_at) + CHECK_EVERY * self._interval_s
+
+    def begin_check(self, now: float) -> list[NodeId]:
+        """Return the peers whose sums of roots are to be checked now; none if no check is due."""
+        check_at = self.check_at
+        if check_at is None or now < check_at:
+            return []
+        self._checked_at = now
+        equal = {node: peer for node, peer in self._peers.items() if peer.root is not None}
+        oldest = _oldest(equal)
+        return [node for node in equal if node != oldest]
+
+    def checked(self, nodes: Iterable[NodeId], sums: Mapping[NodeId, int]) -> None:
+        """Postpone the comparisons with those peers of `begin_check` whose sums are the same."""
+        for node in nodes:
+            peer = self._peers[node]
+            if sums.get(node) != peer.root:
+                peer.root = None
+            elif not (peer.marked or peer.forced or peer.in_session):
+                peer.compared_at, peer.gap_s = self._checked_at, self._interval_s
+                self._set_due(node, peer, self._checked_at)
 
     # ------------------------------------------------------------------ gaps
 
@@ -269,5 +325,14 @@ class RepairSchedule:
             peer.due_at = now + self._shortest_s
             return
         peer.gap_s = min(peer.gap_s, self._longest_s(node))
-        spread = 1.0 - SPREAD * self._rng.random() if self._node_id < node else 1.0
-        peer.due_at = now + peer.gap_s * spread
+        if self._node_id < node:
+            peer.due_at = now + peer.gap_s * (1.0 - SPREAD * self._rng.random())
+        elif peer.root is None:
+            peer.due_at = now + peer.gap_s
+        else:
+            peer.due_at = now + min(peer.gap_s, HIGHER_STARTS * self._interval_s)
+
+
+def _oldest(peers: Mapping[NodeId, _ComparedPeer]) -> NodeId:
+    """Return the peer whose last session is the oldest."""
+    return min(peers, key=lambda node: peers[node].session_at)

@@ -170,6 +170,11 @@ class TombstoneGc:
         """Whether there are no tombstones, expiring records or retired registers."""
         return not self._due_ms and not self._table.retired_registers.count
 
+    def waiting(self, wall_ms: int) -> frozenset[int]:
+        """Return the partitions that need comparisons before something in them can be purged."""
+        due = (partition for partition, due_ms in self._due_ms.items() if due_ms <= wall_ms)
+        return frozenset((*due, *self._table.retired_registers.partitions))
+
     def set_view(self, view: RingView, wall_ms: int = 0) -> None:
         """Adopt a ring. Its owners may be different, so earlier comparisons no longer count."""
         is_same = self._view is not None and self._view.digest == view.digest

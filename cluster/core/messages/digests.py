@@ -51,6 +51,8 @@ class DigestReply:
             the lowest of the first byte first; empty if none.
         hinted: level 0: partitions for which this node keeps hints.
         refused: the `FailureCode` if the request was refused, else 0.
+        interval_ms: level 0: this node begins a comparison within this time after its copies have
+            changed; 0: it does not promise that.
     """
 
     exchange_id: int
@@ -63,6 +65,7 @@ class DigestReply:
     warming: bytes
     hinted: list[int]
     refused: int = 0
+    interval_ms: int = 0
 
 
 @attrs.frozen
@@ -96,12 +99,16 @@ class Compared:
         except_leaves: the leaves of these partitions that were not equal.
         lacking_leaves: the leaves in which one of the two lacks a deleted or expired register;
             None: the sender has not checked that.
+        root: the sum of the roots that both had, if all partitions that both own were equal. Each
+            of the two then begins the next comparison once its own sum is another. None: the
+            receiver must not rely on that.
     """
 
     at_ms: int
     partitions: list[int]
     except_leaves: list[int]
     lacking_leaves: list[int] | None = None
+    root: int | None = None
 
 
 Question: TypeAlias = DigestRequest | RecordsRequest

@@ -255,6 +255,10 @@ class Digests:
         """The digests of many partitions."""
         return list(map(self._roots.__getitem__, partitions))
 
+    def are_exact(self, partitions: Iterable[int]) -> bool:
+        """Whether none of these partitions is stale."""
+        return not any(map(self._stale.__getitem__, partitions))
+
     def inner(self, partition: int) -> list[int]:
         """The 16 digests below the root of a partition: each the XOR of 16 leaves.
 
@@ -313,6 +317,11 @@ class Digests:
         self._stale[partition] = False
         self.rebuilt += len(records)
         self.work += REBUILD_RECORDS + len(records)
+
+
+def root_sum(roots: Iterable[int]) -> int:
+    """One digest for the roots of many partitions."""
+    return sum(roots) % (1 << DIGEST_BITS)
 
 
 def packed(digests: Sequence[int]) -> bytes:

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import attrs
 
-from actors import Behaviour, Context, Ref
+from actors import AskError, Behaviour, Context, Ref
 from cluster.core.anti_entropy.compared import is_plausible
 from cluster.core.anti_entropy.comparison import Limits
 from cluster.core.anti_entropy.differences import PurgeAges
@@ -23,6 +23,7 @@ from cluster.core.anti_entropy.repair_session import RepairSession
 from cluster.core.anti_entropy.schedule import RepairSchedule
 from cluster.core.messages.digests import Compared
 from cluster.core.ring.ring import RingView
+from cluster.core.storage.merkle import root_sum
 from cluster.core.telemetry.spans import Attribute
 from cluster.services.anti_entropy.forced_syncs import UNREACHABLE, ForcedSync, ForcedSyncs
 from cluster.services.anti_entropy.metrics import AntiEntropyMetrics
@@ -36,11 +37,20 @@ from cluster.services.messages.anti_entropy import (
 )
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
-from cluster.services.messages.replicator import ComparedEqual, Delivered, Missed, UncertainWrites
+from cluster.services.messages.replicator import (
+    ComparedEqual,
+    Delivered,
+    GetRootSums,
+    Missed,
+    UncertainWrites,
+)
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_context import NodeContext
 from cluster.wire.client_messages import FrameHeader
+
+CHECK_TIMEOUT_S: Final = 1.0
+"""How long the replicator may take to report the sums of its roots; sessions wait meanwhile."""
 
 BUGGIFIED_LIMITS: Final = Limits(partitions=16, leaves=16, keys=8, bytes=1024)
 
@@ -145,15 +155,28 @@ class AntiEntropy(Behaviour[Any]):
                 await self._do(ctx, node, under_way.session.tick(now))
 
     async def _go_on(self, ctx: Context[Any]) -> None:
-        """Begin the sessions that are due, and answer forced comparisons."""
+        """Do the check and begin the sessions that are due, and answer forced comparisons."""
         now = ctx.now()
+        if equal := self._schedule.begin_check(now):
+            self._schedule.checked(equal, await self._root_sums(ctx, equal))
+            now = ctx.now()
         for node, marked in self._schedule.begin(now):
             await self._begin(ctx, node, marked)
         self._syncs.answer_due(now)
 
+    async def _root_sums(self, ctx: Context[Any], nodes: Sequence[str]) -> dict[str, int]:
+        """Return the sums of the roots that are shared with peers, as far as they are known."""
+        shared = {node: each.shared for node in nodes if (each := self._geometry(node))}
+        try:
+            replicator = self._node.actor("replicator")
+            return await ctx.ask(replicator, GetRootSums(shared), timeout_s=CHECK_TIMEOUT_S)
+        except AskError:
+            return {}  # these peers are compared then, and their sessions report what is wrong
+
     def _arm(self, ctx: Context[Any]) -> None:
         times = [each.session.wake_at for each in self._under_way.values()]
-        times += [each for each in (self._syncs.wake_at, self._schedule.wake_at) if each]
+        others = self._syncs.wake_at, self._schedule.wake_at, self._schedule.check_at
+        times += [each for each in others if each]
         wanted = min(times, default=None)
         if wanted is not None and wanted != self._wake_at:
             if self._wake_at is not None and wanted > self._wake_at:
@@ -169,7 +192,7 @@ class AntiEntropy(Behaviour[Any]):
         geometry, boot = self._geometry(node), self._schedule.boot_of(node)
         options = self._options
         if geometry is None or not geometry.shared or boot is None:
-            self._schedule.ended(node, (), ctx.now(), "clean")
+            self._schedule.ended(node, (), ctx.now(), "clean", root_sum(()))
             self._report(SyncRow(node, "clean"), self._syncs.waiting_for(node))
             return
         session = RepairSession(
@@ -215,9 +238,13 @@ class AntiEntropy(Behaviour[Any]):
         under_way = self._under_way.pop(node)
         result = under_way.session.result
         self._metrics.ended(result)
-        self._schedule.ended(node, under_way.marked, ctx.now(), result.outcome)
+        checks_too = result.their_interval_ms == round(self._options.interval_s * 1000)
+        root = result.root if checks_too else None
+        self._schedule.ended(node, under_way.marked, ctx.now(), result.outcome, root)
         if result.compared and result.equal:
-            told = Compared(result.at_ms, result.equal, result.except_leaves, result.lacking_leaves)
+            told = Compared(
+                result.at_ms, result.equal, result.except_leaves, result.lacking_leaves, root
+            )
             self._tell_equal(ctx, node, under_way.session.boot, told, told.at_ms, 0)
             self._send(ctx, node, told)
         if result.outcome in {"repaired", "partial", "full"}:
@@ -257,7 +284,8 @@ class AntiEntropy(Behaviour[Any]):
         if not is_plausible(told, shared, wall_ms, self._options.ages.offset_ms):
             self._metrics.refused.value += 1
             return
-        self._schedule.compared_by_peer(sender, ctx.now())
+        is_whole = shared == frozenset(told.partitions)  # else the peer had another ring
+        self._schedule.compared_by_peer(sender, ctx.now(), told.root if is_whole else None)
         at_ms = min(told.at_ms, wall_ms)
         self._tell_equal(ctx, sender, heard.boot, told, at_ms, told.at_ms)
 

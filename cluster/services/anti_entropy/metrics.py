@@ -56,7 +56,7 @@ class AntiEntropyMetrics:
         ).labels()
         registry.gauge(
             "hypercache_dist_repair_gap_seconds",
-            "Longest time since the last comparison with a reachable peer.",
+            "Longest time since a reachable peer was compared, or found to need no comparison.",
         ).follow(gap_s)
 
     def ended(self, result: SessionResult) -> None:

@@ -1,6 +1,6 @@
 """Messages to the replicator, and its notices about records."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 
 import attrs
@@ -185,6 +185,17 @@ class GetDigests(Request["list[int]"]):
     """Asks `replicator` for the root digests of all partitions, or the leaf digests of one."""
 
     partition: int | None = None
+
+
+@attrs.frozen
+class GetRootSums(Request["dict[str, int]"]):
+    """Asks `replicator` for the sum of the roots of some partitions, for each of some peers.
+
+    The answer leaves out peers that need a comparison whatever the sum is: in one of their
+    partitions the digests are stale, or something waits to be purged.
+    """
+
+    partitions: dict[str, Sequence[int]]
 
 
 @attrs.frozen

@@ -21,12 +21,13 @@ from cluster.core.messages.operations import FailureCode
 from cluster.core.owners.voting_copies import VotingCopies
 from cluster.core.replication.context import CoordinatorContext
 from cluster.core.ring.ring import RingView
-from cluster.core.storage.merkle import BURST_CHECK_S, FAN_OUT
+from cluster.core.storage.merkle import BURST_CHECK_S, FAN_OUT, root_sum
 from cluster.services.messages.anti_entropy import Burst
 from cluster.services.messages.replicator import (
     ComparedEqual,
     DigestQuestion,
     GetDigests,
+    GetRootSums,
 )
 from cluster.services.node_context import NodeContext
 from cluster.services.replicator.mail import PeerMail
@@ -137,6 +138,7 @@ class DigestAnswers:
             reply_bytes_max=settings.reply_bytes_max,
             warming=lambda: voting.incomplete,
             hinted=options.hinted,
+            interval_ms=options.sync_interval_ms,
         )
         self.purge: Final = TombstoneGc(
             settings.node_id,
@@ -173,6 +175,7 @@ class DigestAnswers:
             ComparedEqual: self._on_compared,
             DigestQuestion: self._on_own_question,
             GetDigests: self._on_get_digests,
+            GetRootSums: self._on_get_root_sums,
         }
 
     def set_view(self, view: RingView) -> None:
@@ -319,3 +322,13 @@ class DigestAnswers:
 
     def _on_get_digests(self, ctx: Context[Any], asked: GetDigests) -> None:
         self._enqueue(ctx, _Asked("", asked, None, ctx.take_reply().send))
+
+    def _on_get_root_sums(self, ctx: Context[Any], asked: GetRootSums) -> None:
+        digests, waiting = self._table.digests, self.purge.waiting(self._look())
+        ctx.reply(
+            {
+                node: root_sum(digests.roots(shared))
+                for node, shared in asked.partitions.items()
+                if digests.are_exact(shared) and waiting.isdisjoint(shared)
+            }
+        )

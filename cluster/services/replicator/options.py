@@ -31,6 +31,7 @@ class ReplicatorOptions:
             start again in a later boot.
         known_boots: takes the boots of other nodes that this one learns of.
         journal: what was on this node's disk, and what has to be saved there; None: there is none.
+        sync_interval_ms: the interval of this node's comparisons of copies; 0: it begins none.
     """
 
     settings: Settings
@@ -41,6 +42,7 @@ class ReplicatorOptions:
     on_serving: Callable[[], None]
     on_fenced: Callable[[str, int], None] = lambda *_: None
     known_boots: KnownBoots = attrs.field(factory=KnownBoots)
+    sync_interval_ms: int = 0
     journal: JournalLedger | None = None
 
 

@@ -4,6 +4,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
+from cluster.core.anti_entropy import schedule
 from cluster.errors import InvalidValue
 from tests.cluster.kit.memory_cluster import ALL, ONE, QUORUM, empty_cluster, memory_cluster
 
@@ -152,6 +153,48 @@ async def test_one_node_without_it_is_compared_by_the_other():
         table.remove(b"key")
         await trio.sleep(2 * INTERVAL_S + 2)
         assert are_equal(await held(cluster, ["key"]))
+
+
+async def lose_each_copy_in_turn(cluster, keys, within_s):
+    """Let each node lose a record unnoticed after a rest, and expect it back in time."""
+    for name in cluster.names:
+        await trio.sleep(3 * INTERVAL_S + 1.3)
+        table = cluster[name].node.system.cell("replicator").current._behaviour._table
+        copies = dict(zip(keys, await held(cluster, keys), strict=True))
+        key = next(key for key in keys if copies[key][name])
+        table.remove(key.encode())
+        await trio.sleep(within_s)
+        assert await cluster.held(key) == copies[key], name
+
+
+@pytest.mark.parametrize(
+    "odd", [{}, {"no_anti_entropy": True}, {"sync_interval_s": 3600.0}], ids=str
+)
+@virtual()
+async def test_a_change_after_a_rest_is_repaired_within_the_interval_at_any_node(odd, monkeypatch):
+    """Also at a node that begins no comparisons in time; and not by those that go in turn."""
+    monkeypatch.setattr(schedule, "_oldest", lambda *_: None)
+    keys, options = [f"key-{n}" for n in range(20)], {"bootstrap_expect": 5, "membership": "static"}
+    async with empty_cluster() as cluster:
+        await cluster.start("n1", **options)
+        for name in ("n2", "n3", "n4", "n5"):
+            await cluster.start(name, seeds=("n1",), **options, **(odd if name == "n5" else {}))
+        await cluster.serving()
+        await cluster.wait_reachable("n1", *cluster.names)
+        async with cluster.client() as cache:
+            await cache.set_many(dict.fromkeys(keys, 1), consistency=ALL)
+        await lose_each_copy_in_turn(cluster, keys, INTERVAL_S)
+
+
+@virtual()
+async def test_a_rest_does_not_delay_purging(monkeypatch):
+    monkeypatch.setattr(schedule, "_oldest", lambda *_: None)
+    async with memory_cluster(5, membership="static") as cluster:
+        async with cluster.client() as cache:
+            await cache.set_many({f"key-{n}": n for n in range(20)}, ttl=40, consistency=ALL)
+        await trio.sleep(40 + 2 * INTERVAL_S + 65 + 30)
+        stats = [(await cluster.ask(name, "stats"))["replicator"] for name in cluster.names]
+        assert [each["records"] for each in stats] == [0] * 5
 
 
 @virtual()

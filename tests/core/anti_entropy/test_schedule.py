@@ -240,3 +240,57 @@ def test_a_node_that_stood_still_waits_for_its_hints_but_not_for_ever():
     assert made.wake_at == now + INTERVAL_S
     now = made.wake_at + 5.0
     assert begun(made, now) == ["n1"]
+
+
+OTHERS = ("n1", "n3", "n4")
+
+
+def resting(peers=OTHERS):
+    """Return n2's schedule after comparisons in the order of the peers, all with the sum 7."""
+    made = schedule("n2", *peers)
+    for number, peer in enumerate(peers):
+        made.compared_by_peer(peer, number / 100, 7)
+    return made
+
+
+def run(made, until_s, sums):
+    """Do all checks and sessions; return when each session began, and with which peer."""
+    sessions = []
+    while (now := min(each for each in (made.wake_at, made.check_at) if each)) <= until_s:
+        made.checked(made.begin_check(now), sums)
+        for peer in begun(made, now):
+            sessions.append((now, peer))
+            made.ended(peer, (), now, "clean", sums.get(peer))
+    return sessions
+
+
+@pytest.mark.parametrize("size", [3, 30, 300])
+def test_unchanged_peers_are_compared_in_turn_and_no_more_often_if_there_are_many(size):
+    peers = [f"n{number}" for number in range(size + 1) if number != 2]
+    made = resting(peers)
+    sessions = run(made, size * INTERVAL_S, dict.fromkeys(peers, 7))
+    assert len(sessions) <= 2 * size
+    assert {peer for _, peer in sessions} == set(peers)
+    assert made.longest_gap_s(size * INTERVAL_S) <= INTERVAL_S
+
+
+@pytest.mark.parametrize("sums", [{"n1": 8, "n3": 8, "n4": 8}, {}], ids=["other", "unknown"])
+def test_a_changed_sum_leads_to_comparisons_in_time_whoever_has_the_lower_id(sums):
+    made = resting(("n4", "n3", "n1"))
+    assert {peer for _, peer in run(made, 0.86 * INTERVAL_S, sums)} == set(OTHERS)
+
+
+def test_a_check_does_not_postpone_a_comparison_that_has_a_reason():
+    made = resting()
+    now = made.check_at
+    made.mark("n3", [1], now)
+    made.force("n4", now)
+    made.checked(made.begin_check(now), dict.fromkeys(OTHERS, 7))
+    assert begun(made, now + SHORTEST_S) == ["n4", "n3"]
+
+
+def test_nothing_is_checked_with_few_peers_or_after_a_change_of_the_ring():
+    assert resting(("n1", "n3")).check_at is None
+    made = resting()
+    made.keep(OTHERS)
+    assert made.check_at is None
