@@ -126,6 +126,7 @@ class Wiring:
             replication_factor=config.replication_factor,
             value_max=config.value_max_bytes,
             frame_max=config.frame_max_bytes,
+            takes_any_keys=not config.memory_max_bytes or config.eviction != "none",
             address=advertised(config.advertise, bound),
             machine_ms=self.environment.machine_ms,
             compression="" if config.compression == "none" else config.compression,

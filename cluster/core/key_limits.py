@@ -13,7 +13,7 @@ BUNDLE_KEYS_MAX: Final = 256
 DIRECT_BATCH_KEYS_MAX: Final = 1000
 """Of a batch on the direct path. They cost an owner what half as many cost a coordinator."""
 DIRECT_SHARED_KEYS_MAX: Final = 64
-"""In a round of the direct path that several operations share."""
+"""For each node, on average, in a round of the direct path that several operations share."""
 REDIS_REQUEST_KEYS_MAX: Final = 500
 """In a request of the Redis port to its own node."""
 PIPELINE_KEYS_MAX: Final = 128

@@ -148,6 +148,9 @@ class Welcome:
         seal: proves that the node knows the dialler's secret; empty if it gives no proof.
         compression: format in which both sides may compress frames from now on; empty if there is
             none.
+        takes_any_keys: whether a client may send it a whole batch, whichever nodes own the keys.
+            False from releases that need a round for each set of owners, and from nodes that refuse
+            writes when they are full: only an owner can do that before anything is written.
     """
 
     version: int
@@ -163,6 +166,7 @@ class Welcome:
     request_tag_max: int = 6
     seal: bytes = b""
     compression: str = ""
+    takes_any_keys: bool = False
 
 
 @attrs.frozen
@@ -194,7 +198,8 @@ class LocalNode:
 
     `value_max` and `frame_max` are in bytes. `address` is where other nodes dial this one.
     `machine_ms` reads the clock of its machine; with None, the clock is not sent. `compression` is
-    the option `--compression`. `journal_boots` and `journal_end_ms` are those of `Hello`.
+    the option `--compression`. `journal_boots` and `journal_end_ms` are those of `Hello`,
+    `takes_any_keys` is that of `Welcome`.
     """
 
     cluster: str
@@ -211,6 +216,7 @@ class LocalNode:
     compression: str = ""
     journal_boots: Sequence[int] = ()
     journal_end_ms: int = 0
+    takes_any_keys: bool = False
 
     def hello(self) -> Hello:
         """The `Hello` that this node sends when it dials another."""
@@ -284,6 +290,7 @@ def judge(
         wall_ms=0 if mine.machine_ms is None else mine.machine_ms(),
         request_tag_max=REQUEST_TAG_MAX,
         compression=mine.compression if hello.compression == mine.compression else "",
+        takes_any_keys=mine.takes_any_keys,
     )
 
 

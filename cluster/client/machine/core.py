@@ -97,7 +97,11 @@ class ClientCore:
         self.value_bytes_max = inf
         """Largest value in bytes that the nodes store; infinite until a node has sent its limit."""
         self._links = Links(seeds, rng, members)
-        self._router = Router(prefer_owners=prefer_owners, order=rng.getrandbits(64))
+        self._router = Router(
+            prefer_owners=prefer_owners,
+            order=rng.getrandbits(64),
+            has_near_cache=lambda: self.feed is not None,
+        )
         self._slow_nodes = SlowNodes()
         self._heartbeat = Heartbeat(rng)
         self._bundle = bundle

@@ -103,6 +103,8 @@ class ClientLink:
     """When the last frame of the node arrived."""
     request_tag_max: int = 0
     """The highest tag of requests that the node knows."""
+    takes_any_keys: bool = False
+    """Whether the node may get a whole batch, see `Welcome`."""
     tells_ring: bool = False
     """Whether the node has a ring, so that it answers requests for it."""
     is_to_tell: bool = False
@@ -250,6 +252,7 @@ class Links:
         link.node_id = node_id = welcome.node_id
         link.boot = welcome.boot
         link.request_tag_max = welcome.request_tag_max
+        link.takes_any_keys = welcome.takes_any_keys
         link.tells_ring = welcome.ring is not None
         if node_id in self.members:
             found = _with_first(link.address, self.members[node_id])

@@ -5,10 +5,12 @@ owner that is healthy, or any node if no owner is connected. Among equally good 
 prefers one to which a frame is about to be sent: on both sides a further frame costs a hundred
 times as much as a further message in a frame.
 
-A batch is grouped so that few nodes coordinate it. Keys with the same set of owners stay together,
-and sets are joined as long as one node owns them all (greedy set cover). A group that is too large
-for one message is split among the nodes that own all of it. Each batch starts with another node, so
-that the load is spread.
+A batch goes to one coordinator, the node that owns most of its keys, which sends one message to
+each other node. Very large batches are split among the nodes that are equally good. Each batch
+starts with another node, so that the load is spread.
+
+In some cases each key has to go to one of its owners: at level ONE, for a near cache, and if a node
+says so (`Welcome.takes_any_keys`). Then the batch goes to as few of them as a greedy choice finds.
 
 At level LINEARIZABLE other rules apply: see `coordinators`.
 
@@ -20,7 +22,9 @@ all callers would wait. So for a new ring this is done in slices between answers
 requests are routed by the previous ring: any node forwards them to the current owners.
 """
 
-from collections.abc import Iterable, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 import attrs
@@ -45,6 +49,8 @@ JOINED_MAX: Final = 64
 """Requests in a frame up to which further ones are added. More would save little and leave other
 nodes idle.
 """
+REQUESTS_TOGETHER: Final = 2
+"""Requests of a batch that go to one node, a thousand keys, before the next node has its turn."""
 KEY_OVERHEAD_BYTES: Final = 32
 """Most bytes that encoding adds to a key and its body, in any codec, apart from the base 64 of
 JSON.
@@ -66,14 +72,22 @@ class Router:
         prefer_owners: whether requests for single keys go to their owners; if not, they go to any
             node.
         order: a random number, see `Coordinators`.
+        has_near_cache: whether the client has one now: only owners send invalidations.
     """
 
-    def __init__(self, *, prefer_owners: bool = True, order: int = 0) -> None:
+    def __init__(
+        self,
+        *,
+        prefer_owners: bool = True,
+        order: int = 0,
+        has_near_cache: Callable[[], bool] = bool,
+    ) -> None:
         self.ring: RingSpec | None = None
         self._view: RingView | None = None
         self._table: Table | None = None
         self.coordinators: Final = Coordinators(order)
         self._prefer_owners = prefer_owners
+        self._has_near_cache: Final = has_near_cache
         self._links: list[ClientLink] = []
         self._healthy: list[ClientLink] = []
         """The nodes to ask first: the healthy ones, or if there are none, those that are not
@@ -199,11 +213,11 @@ class Router:
         if level is Level.LINEARIZABLE:
             bundles = self._by_coordinator(keys, indices, tried)
         else:
-            bundles = self._bundles(keys, indices, healthy)
+            bundles = self._bundles(keys, indices, healthy, level)
         for members, candidates in bundles:
             chunks = split(members, CLIENT_REQUEST_KEYS_MAX, sizes, bytes_max)
             for number, chunk in enumerate(chunks):
-                link = candidates[(self._turn + number) % len(candidates)]
+                link = candidates[(self._turn + number // REQUESTS_TOGETHER) % len(candidates)]
                 batches.append(NodeKeys(link, None if whole and len(chunk) == len(keys) else chunk))
         return batches
 
@@ -237,59 +251,32 @@ class Router:
         return [(chosen, [link]) for link, chosen in members.items()]
 
     def _bundles(
-        self, keys: Sequence[bytes], indices: Sequence[int], links: list[ClientLink]
+        self, keys: Sequence[bytes], indices: Sequence[int], links: list[ClientLink], level: Level
     ) -> list[tuple[Sequence[int], list[ClientLink]]]:
-        """Group keys that can be sent together; returns groups with the nodes that own them."""
+        """Group keys that are sent together; returns each group with the nodes to choose from."""
         start = self._turn % len(links)
         rotated = links[start:] + links[:start]
         table = None if len(self._links) == 1 else self.table
         if table is None:
             return [(indices, rotated)]
-        groups = grouped(keys, indices, table.groups, len(table.group_sets), self._shift)
+        rows, shift = table.rows, self._shift
+        if len(table.group_sets) == 1:
+            return [(indices, [link for link in rotated if link.node_id in rows[0]] or rotated)]
+        needs_owners = level is Level.ONE or self._has_near_cache()
+        needs_owners = needs_owners or not all(link.takes_any_keys for link in links)
+        left = {index: rows[hash_of(keys[index]) >> shift] for index in indices}
         bundles: list[tuple[Sequence[int], list[ClientLink]]] = []
-        owned = {
-            link.node_id: {each for each in groups if link.node_id in table.group_owners(each)}
-            for link in rotated
-        }
-        while groups:
-            counts = [
-                sum(len(groups[group]) for group in owned[link.node_id] if group in groups)
-                for link in rotated
-            ]
-            best = rotated[counts.index(max(counts))]
-            taken = [group for group in groups if group in owned[best.node_id]]
-            if not taken:  # none of their owners is connected: ask any node
-                bundles.append((_joined(list(groups.values())), rotated))
-                return bundles
-            candidates = [
-                link for link in rotated if all(group in owned[link.node_id] for group in taken)
-            ]
-            bundles.append((_joined([groups.pop(group) for group in taken]), candidates))
+        while left:
+            owned = Counter(chain.from_iterable(left.values()))
+            most = max(owned[link.node_id] for link in rotated)
+            best = [link for link in rotated if owned[link.node_id] == most]
+            if not needs_owners or most in (0, len(left)):  # 0: no owner is connected
+                return [*bundles, (list(left), best)]
+            taken = [index for index, owners in left.items() if best[0].node_id in owners]
+            bundles.append((taken, best[:1]))
+            for index in taken:
+                del left[index]
         return bundles
-
-
-def grouped(
-    keys: Sequence[bytes],
-    indices: Sequence[int],
-    group_of: Sequence[int],
-    count: int,
-    shift: int,
-) -> dict[int, Sequence[int]]:
-    """Group the indices of keys with the same owners.
-
-    Args:
-        keys: all keys of the operation.
-        indices: the keys to group.
-        group_of: the group of each partition.
-        count: how many groups there are.
-        shift: a key's hash shifted right by this is its partition.
-    """
-    if count == 1:
-        return {0: indices}
-    groups: dict[int, list[int]] = {}
-    for index in indices:
-        groups.setdefault(group_of[hash_of(keys[index]) >> shift], []).append(index)
-    return dict(groups)
 
 
 def _stayers_first(view: "RingView") -> "Table":
@@ -339,9 +326,3 @@ def split(
         total += size
     pieces.append(indices[start:])
     return pieces
-
-
-def _joined(parts: list[Sequence[int]]) -> Sequence[int]:
-    if len(parts) == 1:
-        return parts[0]
-    return [index for part in parts for index in part]

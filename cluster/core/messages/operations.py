@@ -487,6 +487,15 @@ class ReplicaReadReply:
     left_out: list[tuple[str, int]] = attrs.field(factory=list)
     """Owners that recent writes to the replica have left out, as in `ReplicaWrite`."""
 
+    def fits(self, asked: int) -> bool:
+        """Whether this can be the answer to a question about so many keys."""
+        named = (*self.indices, *self.promised)
+        return (
+            0 < self.covered <= asked
+            and len(self.indices) == len(self.records)
+            and (not named or (min(named) >= 0 and max(named) < self.covered))
+        )
+
 
 ReplicaRequest: TypeAlias = ReplicaWrite | ReplicaRead
 ReplicaReply: TypeAlias = ReplicaWriteReply | ReplicaReadReply

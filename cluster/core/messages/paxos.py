@@ -1,7 +1,7 @@
 """Messages between proposers and acceptors, as plain data; see `core.paxos.acceptor`.
 
-The keys of one message have the same owners. Columns have one item per key. Ballots are stamps of
-level LINEARIZABLE. Empty bytes stand for no ballot, and for no record.
+The receiver owns all keys of a message. Columns have one item per key. Ballots are stamps of level
+LINEARIZABLE. Empty bytes stand for no ballot, and for no record.
 """
 
 from typing import TypeAlias

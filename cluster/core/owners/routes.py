@@ -53,8 +53,6 @@ class Route:
     """Number of answers to wait for, by the number of the level."""
     serves: tuple[bool, ...]
     """Whether enough owners can vote now, by the number of the level."""
-    left_out: Sequence[tuple[NodeId, int]] = ()
-    """Owners that cannot be reached, as writes to the others name them: see `skipped_owners`."""
     warming: tuple[NodeId, ...] = ()
     """Owners, reachable or not, that are believed to be recovering their copies: they cannot
     vote."""
@@ -64,6 +62,9 @@ class Route:
     """The quorums needed instead while these owners change, by the number of the level."""
     current_only: "Route | None" = None
     """While these owners change, the route to the current owners alone; None at other times."""
+    mixes: bool = False
+    """Whether keys may share a round with those of other owners: all copies vote, and stay where
+    they are. An owner says only once in an answer whether its copies vote."""
 
 
 class Routes:
@@ -294,6 +295,19 @@ class Routes:
         assert self.view is not None, "no request is routed before a ring is in force"
         return self.route(self.groups[hash_of(key) >> self.view.shift])
 
+    def owners_of(self, keys: Iterable[bytes]) -> list[tuple[NodeId, ...]]:
+        """The current owners of each key, as in `Route.owners`."""
+        assert self.view is not None, "no request is routed before a ring is in force"
+        return self.view.owner_sets_of(keys)
+
+    def reached(self, nodes: Iterable[NodeId]) -> list[NodeId]:
+        """Those of these nodes that are peers to which a message can be sent now."""
+        return [node for node in nodes if node in self._reachable and node != self.node_id]
+
+    def left_out(self, owners: Iterable[NodeId]) -> list[tuple[NodeId, int]]:
+        """The owners that cannot be reached, as writes name them: see `skipped_owners`."""
+        return [(n, LEFT_OUT_MS) for n in owners if n not in self._reachable and n != self.node_id]
+
     def route(self, group: int) -> Route:
         """The route to the owners of a group of partitions (see `groups`)."""
         route = self._cache.get(group)
@@ -317,10 +331,9 @@ class Routes:
         return route
 
     def _make(self, owners: tuple[NodeId, ...], warming: tuple[NodeId, ...] = ()) -> Route:
-        others = tuple(n for n in owners if n != self.node_id and n in self._reachable)
+        others = tuple(self.reached(owners))
         local, votes = self.node_id in owners, self._confirmed and self.node_id not in warming
         reachable = sum(node not in warming for node in others) + (local and votes)
-        left_out = [(n, LEFT_OUT_MS) for n in owners if n not in others and n != self.node_id]
         needed = (0, *(level.needed(len(owners)) for level in Level))
         return Route(
             owners=owners,
@@ -330,9 +343,9 @@ class Routes:
             reachable=reachable,
             needed=needed,
             serves=tuple(reachable >= each for each in needed),
-            left_out=left_out,
             warming=warming,
             votes=votes,
+            mixes=votes and not warming,
         )
 
     def _make_joint(
@@ -353,11 +366,29 @@ class Routes:
             votes=votes,
             joints=(None, *joints),
             current_only=current_only,
+            mixes=False,
         )
 
     def _forget(self) -> None:
         self._cache.clear()
         self._by_owners.clear()
+
+
+def mixed(found: list[tuple[Route, Sequence[int]]]) -> list[tuple[Route, Sequence[int], bool]]:
+    """Put together the keys of a request that may share a round.
+
+    Args:
+        found: routes, each with the indices of its keys.
+
+    Returns:
+        The same, and whether the keys have different owners. Then the route is that of one of them.
+    """
+    mixing = [each for each in found if each[0].mixes] if len(found) > 1 else ()
+    if len(mixing) <= 1:
+        return [(route, indices, False) for route, indices in found]
+    together = sorted([index for _, indices in mixing for index in indices])
+    apart = [(route, indices, False) for route, indices in found if not route.mixes]
+    return [(mixing[0][0], together, True), *apart]
 
 
 def recovering(nodes: Sequence[NodeId]) -> str:

@@ -10,6 +10,7 @@ and nothing is refused, retried or given up here.
 """
 
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from itertools import chain
 from typing import Final
 
 import attrs
@@ -54,12 +55,18 @@ class OneRoundWrite(Round):
         """Whether this owner has not answered yet."""
         return node not in self.accepted and node not in self.behind
 
-    def message(self) -> RegisterAccept:
-        """The message for the owners."""
-        chains = [self.request.chain]
-        return RegisterAccept(
-            self.round_id, self.deadline, self.keys, self.records, self.ancestries, chains
-        )
+    def message(self, node: NodeId = "") -> RegisterAccept:
+        """The message with the keys that an owner gets."""
+        keys, records = self.share(node, self.keys), self.share(node, self.records)
+        ancestries, chains = self.share(node, self.ancestries), [self.request.chain]
+        return RegisterAccept(self.round_id, self.deadline, keys, records, ancestries, chains)
+
+    @property
+    def has_quorum(self) -> bool:
+        """Whether a quorum of the owners of each key has accepted."""
+        if self.shares is None:
+            return len(self.accepted) >= self.quorum
+        return self.shares.is_covered(self.accepted, self.quorum)
 
     def void(self, node: NodeId, boot: BootId) -> bool:
         """Drop the answer that a node gave before this boot; True if there was one."""
@@ -119,10 +126,10 @@ class OneRoundWrites(RoundHandler[OneRoundWrite]):
         request: Write | Delete,
         lines: Container[bytes],
     ) -> Mapping[int, Sequence[int]]:
-        """Write the keys that need no prepare: one round for each group, sent by the next `flush`.
+        """Write the keys that need no prepare: in one round, which the next `flush` sends.
 
         Args:
-            pending: gets one open part for each of these rounds.
+            pending: gets an open part for that round.
             groups: indices of the request's keys by group of partitions.
             request: the write or delete.
             lines: keys that have steps waiting or under way.
@@ -130,36 +137,34 @@ class OneRoundWrites(RoundHandler[OneRoundWrite]):
         Returns:
             `groups` with the remaining keys.
         """
-        left: dict[int, Sequence[int]] = {}
-        bodies = _bodies_of(request, self._context.wall_ms)
-        for group, indices in groups.items():
-            rest = self._begin(pending, group, indices, bodies, lines)
-            if rest:
-                left[group] = rest
-        return left
+        routes = self._context.routes
+        quiet = [each for group, each in groups.items() if self._is_quiet(routes.route(group))]
+        indices = quiet[0] if len(quiet) == 1 else sorted(chain.from_iterable(quiet))
+        if not self._context.settings.registers_together <= len(indices) <= ROUND_KEYS_MAX:
+            return groups
+        taken = self._begin(pending, indices, _bodies_of(request, self._context.wall_ms), lines)
+        if len(taken) == len(pending.keys):
+            return {}
+        begun = set(taken)
+        left = {group: [at for at in each if at not in begun] for group, each in groups.items()}
+        return {group: each for group, each in left.items() if each}
 
     def _begin(
         self,
         pending: PendingRequest,
-        group: int,
         indices: Sequence[int],
         bodies: Sequence[bytes],
         lines: Container[bytes],
     ) -> Sequence[int]:
-        context, route = self._context, self._context.routes.route(group)
-        if not (
-            context.settings.registers_together <= len(indices) <= ROUND_KEYS_MAX
-            and route.serves[Level.LINEARIZABLE]
-            and self._is_quiet(route)
-        ):
-            return indices
+        """Begin a round for those of these keys that need no prepare, and return them."""
+        context = self._context
         keys = pending.keys
         if len(indices) < len(keys):
             keys, bodies = [keys[at] for at in indices], [bodies[at] for at in indices]
         size = size_of(keys, bodies)
         fits = size <= context.settings.round_bytes_max // 2
         if not (fits and self._acceptor.are_unpromised(keys) and self._has_room(keys, bodies)):
-            return indices
+            return ()
         taken: list[int] = []
         records: list[bytes] = []
         ancestries: list[bytes] = []
@@ -178,16 +183,16 @@ class OneRoundWrites(RoundHandler[OneRoundWrite]):
             records.append(reading.to_bytes(READING_BYTES, "big") + boot + body)
             ancestries.append(ancestry_after(stamp, ancestry))
         if not taken:
-            return indices
-        left: Sequence[int] = ()
+            return ()
         if len(taken) < len(indices):
-            there = set(taken)
-            left = [index for index in indices if index not in there]
             keys = [pending.keys[index] for index in taken]
+        route = context.routes.of_key(keys[0])
         round_ = OneRoundWrite(
             context.new_id(), route.owners, pending, taken, route.quorum, records, ancestries,
             keys=keys, size_bytes=size, deadline=pending.deadline,
         )  # fmt: skip
+        if context.routes.group_count > 1:
+            round_.spread(context.routes.owners_of(keys))
         pending.open_parts += 1
         self.busy.update(keys)
         context.clock.advance_to(hlc_of(max(records)))
@@ -195,12 +200,12 @@ class OneRoundWrites(RoundHandler[OneRoundWrite]):
         self._acceptor.store_accepted(keys, records, ancestries)
         round_.accepted[context.settings.node_id] = context.settings.boot
         self._rounds.gather(round_.round_id, round_)
-        return left
+        return taken
 
     def _is_quiet(self, route: Route) -> bool:
         """Whether this node is an owner, all copies vote, and no ring change is under way."""
-        is_steady = route.joints[Level.LINEARIZABLE] is None and not self._context.routes.closed
-        return is_steady and route.local and route.votes and not route.warming
+        is_steady = route.mixes and not self._context.routes.closed
+        return is_steady and route.local and route.serves[Level.LINEARIZABLE]
 
     def _has_room(self, keys: Sequence[bytes], bodies: Sequence[bytes]) -> bool:
         """Whether the local copies have room for all keys; otherwise each is checked by itself."""
@@ -216,9 +221,7 @@ class OneRoundWrites(RoundHandler[OneRoundWrite]):
         context = self._context
         context.counters.rounds += 1
         self._rounds.open(round_)
-        others = context.routes.to(round_.owners).others
-        if others:
-            context.send(others, round_.message())
+        self._rounds.send(round_, context.routes.reached(round_.owners))
         self._look(round_)
 
     # ------------------------------------------------------------------ answers
@@ -230,9 +233,10 @@ class OneRoundWrites(RoundHandler[OneRoundWrite]):
         """
         if not isinstance(reply, RegisterAccepted):
             return False
-        refused = [at for at, _ in reply.higher]
-        if refused and not all(0 <= at < len(round_.keys) for at in refused):
+        higher = reply.higher and round_.located(sender, reply.higher)
+        if higher is None:
             return False
+        refused = [at for at, _ in higher]
         self._rounds.peer_latency.answered(sender, self._context.now - round_.opened_at)
         if not round_.is_chosen and (refused or reply.warming):
             self._part(round_)
@@ -255,7 +259,7 @@ class OneRoundWrites(RoundHandler[OneRoundWrite]):
         self._look(round_)
 
     def _look(self, round_: OneRoundWrite) -> None:
-        if not round_.is_chosen and len(round_.accepted) >= round_.quorum:
+        if not round_.is_chosen and round_.has_quorum:
             self._finish(round_)
         if round_.is_chosen:
             self._end_if_told(round_)
@@ -268,13 +272,14 @@ class OneRoundWrites(RoundHandler[OneRoundWrite]):
         request.stamp = stamps[-1]
         request.restamped = request.restamped or {}
         request.restamped.update(zip(round_.indices, stamps, strict=True))
-        request.asked = len(round_.owners)
-        request.answered = max(request.answered, len(round_.accepted))
+        owners = round_.owners_at(0)
+        request.asked = len(owners)
+        request.answered = max(request.answered, len(round_.accepted.keys() & owners))
         self._over(round_)
 
     def _end_if_told(self, round_: OneRoundWrite) -> None:
         """End the round once every reachable owner has answered or refuses to."""
-        for node in self._context.routes.to(round_.owners).others:
+        for node in self._context.routes.reached(round_.owners):
             if round_.awaits(node) and node not in round_.refused:
                 return
         self.expire(round_)
@@ -287,8 +292,8 @@ class OneRoundWrites(RoundHandler[OneRoundWrite]):
     # ------------------------------------------------------------------ time and ring
 
     def repeat(self, round_: OneRoundWrite) -> None:
-        """Resend the round if it is not chosen; otherwise end it."""
-        if round_.is_chosen:
+        """Resend the round, or end it: if it is chosen, or some keys may do without the others."""
+        if round_.is_chosen or round_.shares is not None:
             self.expire(round_)
         else:
             super().repeat(round_)
@@ -313,7 +318,7 @@ class OneRoundWrites(RoundHandler[OneRoundWrite]):
                 some = [keys[at] for at in behind], [records[at] for at in behind]
                 self._late_accepts.note(node, *some)
             elif node not in round_.accepted:
-                self._late_accepts.note(node, keys, records)
+                self._late_accepts.note(node, round_.share(node, keys), round_.share(node, records))
 
 
 def _bodies_of(request: Write | Delete, wall_ms: int) -> Sequence[bytes]:

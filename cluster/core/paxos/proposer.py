@@ -447,9 +447,9 @@ class Proposer:
         request.open_parts += len(one_round.keys) - 1
         request.records = request.records or [None] * len(request.keys)
         rows = (one_round.indices, one_round.keys, one_round.records, one_round.ancestries)
-        for index, key, record, ancestry in zip(*rows, strict=True):
+        for position, (index, key, record, ancestry) in enumerate(zip(*rows, strict=True)):
             step = step_of(request, index, record, ())
-            proposal = Proposal(key, one_round.owners, one_round.quorum, [step])
+            proposal = Proposal(key, one_round.owners_at(position), one_round.quorum, [step])
             proposal.propose(rec.stamp_of(record), b"", ancestry, self._context.wall_ms)
             self.queues.setdefault(key, _KeyQueue()).proposal = proposal
             steps.append(step)

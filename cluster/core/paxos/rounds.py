@@ -1,9 +1,10 @@
 """The messages of level LINEARIZABLE: which owners a coordinator asks, and their answers.
 
-Proposals share a round if their keys have the same owners and they are about to ask the same kind
-of question. A round is one message to each owner, and its resends. Proposals leave the round one by
-one: an answer that arrives later does not affect a proposal that has made progress
-(`PaxosRound.current`).
+Proposals share a round if they are about to ask the same kind of question, whichever nodes own
+their keys (`replication.shares`). A round is one message to each owner, and its resends. Proposals
+leave the round one by one: an answer that arrives later does not affect a proposal that has made
+progress (`PaxosRound.current`). In a mixed round they wait for each other as long as no owner is
+late, so that their next questions share messages, too.
 
 **Thrifty rounds.** A round that only looks, or asks owners to accept a few writes that needed no
 prepare, is sent to as many owners as are needed. The others are asked only if these disagree or
@@ -16,6 +17,7 @@ A round of accepts stays open until all owners that were asked have answered, or
 resent.
 """
 
+from bisect import bisect_left
 from collections.abc import Callable, Mapping, Sequence
 from math import inf
 from typing import Final
@@ -43,7 +45,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT
-from cluster.core.values import BootId, NodeId, Stamp
+from cluster.core.values import BootId, NodeId, Stamp, quorum
 
 SILENCE_MAX_S: Final = 0.05
 """How long a proposal waits for silent owners, which may be unreachable, once the owners that
@@ -81,6 +83,8 @@ class PaxosRound(Round):
     """Owners that are asked only if the others are not enough."""
     is_over: bool = False
     """Whether no proposal waits for the round; it stays open for owners that have not answered."""
+    is_late: bool = False
+    """Whether an owner has been silent for so long that proposals no longer wait for each other."""
     was_refused: bool = False
     """Whether an owner has refused any of the records."""
     asked_again: set[int] = attrs.field(factory=set)
@@ -99,30 +103,43 @@ class PaxosRound(Round):
             if step.request.deadline != self.deadline:
                 self.deadline = max(self.deadline, step.request.deadline)
 
-    def current(self) -> list[int]:
-        """Positions whose proposals still have the ballot that they joined with."""
+    def current(self, node: NodeId | None = None) -> list[int]:
+        """Positions whose proposals still have the ballot that they joined with.
+
+        Args:
+            node: only those in the share of this owner; None: all.
+        """
+        proposals, ballots, accepts = self.proposals, self.ballots, self.accepts
         return [
             at
-            for at, each in enumerate(self.proposals)
-            if each.ballot == self.ballots[at] and bool(each.record) == self.accepts
+            for at in (range(len(proposals)) if node is None else self.positions_of(node))
+            if proposals[at].ballot == ballots[at] and bool(proposals[at].record) == accepts
         ]
+
+    @property
+    def is_too_early(self) -> bool:
+        """Whether the proposals of a mixed round still wait until each has a quorum of answers."""
+        if self.shares is None or self.is_late or self.refused:
+            return False
+        return not self.shares.is_covered(self.answered, quorum(len(self.owners_at(0))))
 
     def awaits(self, node: NodeId) -> bool:
         """Whether an answer of this owner would still matter."""
         return node not in self.answered or node in self.warming or node in self.late
 
-    def message(self) -> RegisterRequest:
-        """The message for the owners."""
-        steps = [step for each in self.proposals for step in each.steps]
+    def message(self, node: NodeId = "") -> RegisterRequest:
+        """The message with the keys that an owner gets."""
+        steps = [step for each in self.share(node, self.proposals) for step in each.steps]
         chains = [request.chain for request in dict.fromkeys([step.request for step in steps])]
+        keys = self.share(node, self.keys)
         if self.accepts:
-            return RegisterAccept(
-                self.round_id, self.deadline, self.keys, self.records, self.ancestries, chains
-            )
-        versions = [rec.version(held) if held else b"" for held in self.held]
-        settles = any(step.act is Act.SETTLE for step in steps)
+            records, ancestries = self.share(node, self.records), self.share(node, self.ancestries)
+            return RegisterAccept(self.round_id, self.deadline, keys, records, ancestries, chains)
+        versions = [rec.version(held) if held else b"" for held in self.share(node, self.held)]
+        settles = int(any(step.act is Act.SETTLE for step in steps))
+        ballots = self.share(node, self.ballots)
         return RegisterPrepare(
-            self.round_id, self.deadline, self.keys, self.ballots, versions, chains, int(settles)
+            self.round_id, self.deadline, keys, ballots, versions, chains, settles
         )
 
     def void(self, node: NodeId, boot: BootId) -> bool:
@@ -183,7 +200,9 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         else:
             is_thrifty = not proposal.ballot
         joint = proposal.joint
-        slot = owners, joint, bool(record), bool(ends), is_thrifty
+        route = self._context.routes.of_key(proposal.key)
+        mixes = route.mixes and joint is None and route.owners == owners
+        slot = mixes or owners, joint, bool(record), bool(ends), is_thrifty
         size = len(proposal.key) + len(record)
         round_ = self._rounds.gathering(PaxosRound, slot, size)
         if round_ is None:
@@ -191,39 +210,42 @@ class PaxosRounds(RoundHandler[PaxosRound]):
                 self._context.new_id(), owners, bool(record), is_thrifty, deadline=0.0
             )
             if joint is not None:
-                warming = self._context.routes.of_key(proposal.key).warming
-                round_.joint, round_.late = joint, frozenset(warming)
+                round_.joint, round_.late = joint, frozenset(route.warming)
             self._rounds.gather(slot, round_)
+        round_.is_mixed |= owners != round_.owners
         round_.join(proposal, size)
 
     def start(self, round_: PaxosRound) -> None:
         """Ask the owners, this node among them."""
         context = self._context
         context.counters.rounds += 1
-        route = context.routes.to(round_.owners)
+        if round_.is_mixed:
+            round_.spread([proposal.owners for proposal in round_.proposals])
+        need = quorum(len(round_.owners_at(0)))
         if not round_.accepts:
             round_.held = [held or b"" for held in context.table.get_many(round_.keys)]
         round_.early_at = context.now + SILENCE_MAX_S
-        asked: Sequence[NodeId] = route.others
+        asked: Sequence[NodeId] = context.routes.reached(round_.owners)
         if round_.is_thrifty and not (round_.accepts and len(round_.keys) > SPARED_KEYS_MAX):
-            asked, round_.not_asked = self._chosen_of(asked, route.quorum - route.local)
+            asked, round_.not_asked = self._chosen_of(round_, asked, need)
             if round_.not_asked:
                 round_.early_at = min(round_.early_at, self._reads.hedge_at())
         self._rounds.open(round_)
         if asked:
             round_.asked = dict.fromkeys(asked, context.now)
-            context.send(asked, round_.message())
-        if route.local:
+            self._rounds.send(round_, asked)
+        if context.settings.node_id in round_.owners:
             self._ask_self(round_)
         # While only this node has accepted, no proposal can have a quorum yet.
-        if not round_.accepts or route.quorum == 1 or len(round_.answered) != 1:
+        if not round_.accepts or need == 1 or len(round_.answered) != 1:
             self._go_on(round_)
 
     def _chosen_of(
-        self, others: Sequence[NodeId], needed: int
+        self, round_: PaxosRound, others: Sequence[NodeId], need: int
     ) -> tuple[Sequence[NodeId], Sequence[NodeId]]:
         """The other owners to ask, and those to spare; see the module."""
         context, latency, own = self._context, self._latency, self._context.settings.node_id
+        needed = need - (own in round_.owners)
         if needed >= len(others) or not all(map(self.late_accepts.has_room, others)):
             return others, ()
         is_changing = (
@@ -233,7 +255,8 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             return others, ()
         following = sorted(others, key=lambda node: (node < own, node))
         order = latency.order(following, 0)
-        asked, spared = order[:needed], order[needed:]
+        spared = order[needed:] if round_.shares is None else round_.shares.spare(order, own, need)
+        asked = [node for node in order if node not in spared]
         if latency.any_slow and (node := latency.to_try(spared, context.now)) is not None:
             return [*asked, node], [each for each in spared if each != node]
         return asked, spared
@@ -242,13 +265,15 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         """Ask the local copies. Recovering ones store the records, and have no vote."""
         context, acceptor = self._context, self._acceptor
         node, boot = context.settings.node_id, context.settings.boot
-        is_closed = context.routes.closed and context.routes.is_closed(round_.keys)
-        if is_closed or (round_.accepts and context.is_above_ceiling(round_.records)):
+        keys = round_.share(node, round_.keys)
+        records = round_.share(node, round_.records) if round_.accepts else []
+        is_closed = context.routes.closed and context.routes.is_closed(keys)
+        if is_closed or context.is_above_ceiling(records):
             return
         if round_.accepts and context.routes.confirmed and not context.routes.warming_of(node):
-            self._accept_own(round_)
+            self._accept_own(round_, keys, records)
             return
-        for proposal in round_.proposals:
+        for proposal in round_.share(node, round_.proposals):
             key, record = proposal.key, proposal.record
             if not context.routes.of_key(key).votes:
                 if record:
@@ -276,15 +301,18 @@ class PaxosRounds(RoundHandler[PaxosRound]):
                 proposal.accept(node, boot)
         round_.answered.add(node)
 
-    def _accept_own(self, round_: PaxosRound) -> None:
+    def _accept_own(self, round_: PaxosRound, keys: list[bytes], records: list[bytes]) -> None:
         context, node = self._context, self._context.settings.node_id
-        if context.memory_limit is not None and not context.memory_limit.has_room_for(
-            round_.keys, round_.records, Origin.CLIENT
-        ):
+        memory_limit = context.memory_limit
+        if memory_limit is not None and not memory_limit.has_room_for(keys, records, Origin.CLIENT):
             round_.refused[node] = FailureCode.FULL
         else:
-            higher = self._acceptor.accept_many(round_.keys, round_.records, round_.ancestries)
-            self._count(round_, node, context.settings.boot, dict(higher))
+            higher = self._acceptor.accept_many(
+                keys, records, round_.share(node, round_.ancestries)
+            )
+            positions = round_.positions_of(node)
+            against = {positions[index]: ballot for index, ballot in higher}
+            self._count(round_, node, context.settings.boot, against)
         round_.answered.add(node)
 
     def _count(
@@ -292,7 +320,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
     ) -> None:
         """Register that an owner has accepted all records but these."""
         round_.was_refused |= bool(against)
-        for at in round_.current():
+        for at in round_.current(node):
             if at in against:
                 round_.proposals[at].refuse(node, against[at])
             else:
@@ -300,15 +328,16 @@ class PaxosRounds(RoundHandler[PaxosRound]):
 
     def _go_on(self, round_: PaxosRound, *, is_all: bool = False) -> None:
         """Advance each proposal of a round as far as the answers allow."""
-        others = self._context.routes.to(round_.owners).others
+        others = self._context.routes.reached(round_.owners)
         silent = [n for n in others if n not in round_.answered and n not in round_.refused]
-        waits = False
+        waits, has_all = False, set(silent).isdisjoint
         for at in () if round_.is_over else round_.current():
             proposal = round_.proposals[at]
             if round_.joint is not None:
                 proposal.late = round_.late
             if proposal.listens:
-                wanted = proposal.next(self._context.wall_ms, is_all=is_all or not silent)
+                is_heard = is_all or has_all(round_.owners_at(at))
+                wanted = proposal.next(self._context.wall_ms, is_all=is_heard)
                 if wanted is Next.WAIT:
                     waits = True
                     continue
@@ -334,7 +363,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
 
     def _ask_remaining(self, round_: PaxosRound) -> None:
         """Ask the spared owners, too: the others disagree or take long."""
-        self._context.send(round_.not_asked, round_.message())
+        self._rounds.send(round_, round_.not_asked)
         round_.asked.update(dict.fromkeys(round_.not_asked, self._context.now))
         round_.not_asked = ()
         round_.early_at = self._context.now + SILENCE_MAX_S
@@ -357,13 +386,15 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         if makes_sense:
             if sender in round_.asked:
                 self._latency.answered(sender, self._context.now - round_.asked[sender])
-            self._go_on(round_)
+            if not round_.is_too_early:
+                self._go_on(round_)
         return makes_sense
 
     def _take_accepted(self, round_: PaxosRound, sender: NodeId, reply: RegisterAccepted) -> bool:
-        against = dict(reply.higher)
-        if not all(0 <= at < len(round_.keys) for at in against):
+        higher = reply.higher and round_.located(sender, reply.higher)
+        if higher is None:
             return False
+        against = dict(higher)
         round_.answered.add(sender)
         if (reply.warming or round_.late) and not round_.counts(sender, reply.warming):
             self._context.counters.acks_warming += 1
@@ -378,18 +409,19 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         if (reply.warming or round_.late) and not round_.counts(sender, reply.warming):
             round_.refused[sender] = FailureCode.WARMING
             return True
-        covered = len(reply.records)
-        if not 0 < covered <= len(round_.keys):
+        covered, positions = len(reply.records), round_.positions_of(sender)
+        if not 0 < covered <= len(positions):
             return False
-        pairs = zip(reply.records, round_.held[:covered], strict=True)
+        pairs = zip(reply.records, round_.share(sender, round_.held)[:covered], strict=True)
         records = [held if record is None else record for record, held in pairs]
         if not self._believes([record for record in records if record]):
             return True
         round_.answered.add(sender)
-        for at in round_.current():
-            if at < covered:
+        for at in round_.current(sender):
+            index = bisect_left(positions, at)
+            if index < covered:
                 told = OwnerAnswer(
-                    reply.boot, reply.promised[at], records[at], reply.ancestries[at]
+                    reply.boot, reply.promised[index], records[index], reply.ancestries[index]
                 )
                 round_.proposals[at].on_answer(sender, told)
             elif at not in round_.asked_again:
@@ -401,10 +433,12 @@ class PaxosRounds(RoundHandler[PaxosRound]):
 
     def early(self, round_: PaxosRound) -> None:
         """Ask the spared owners if there are any; otherwise continue without the silent ones."""
-        round_.early_at = inf
+        round_.early_at, round_.is_late = inf, True
         if round_.not_asked:
             self._note_missed(round_)
             self._ask_remaining(round_)
+            if round_.shares is not None:
+                self._go_on(round_)
         else:
             self._go_on(round_, is_all=True)
 
@@ -420,7 +454,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         if not any(each.listens and not each.is_chosen for each in proposals):
             self.expire(round_)
             return
-        round_.not_asked, round_.early_at = (), inf
+        round_.not_asked, round_.early_at, round_.is_late = (), inf, True
         super().repeat(round_)
         own = self._context.settings.node_id
         if own in round_.owners and own not in round_.answered:
@@ -437,12 +471,12 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         has_all = len(round_.answered) == len(round_.owners) and not round_.was_refused
         if has_all or not round_.accepts:
             return
-        chosen = [each for at in round_.current() if (each := round_.proposals[at]).is_chosen]
         for node in round_.owners:
+            lacking = [
+                each for at in round_.current(node) if (each := round_.proposals[at]).is_chosen
+            ]
             if node in round_.answered:
-                lacking = [each for each in chosen if node in each.refused]
-            else:
-                lacking = chosen
+                lacking = [each for each in lacking if node in each.refused]
             if lacking:
                 keys, records = [each.key for each in lacking], [each.record for each in lacking]
                 self.late_accepts.note(node, keys, records)
@@ -450,4 +484,5 @@ class PaxosRounds(RoundHandler[PaxosRound]):
     def refusals(self, proposal: Proposal) -> str:
         """Why owners refused to answer a proposal, for an error message; empty if none did."""
         rounds = [each for each in self._rounds.of(PaxosRound) if proposal in each.proposals]
-        return refusals({node: code for each in rounds for node, code in each.refused.items()})
+        told = [item for each in rounds for item in each.refused.items()]
+        return refusals({node: code for node, code in told if node in proposal.owners})

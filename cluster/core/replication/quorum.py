@@ -1,8 +1,9 @@
 """Counts answers: a write round and a read round among the owners of some keys.
 
-A round sends the same keys to all owners (write) or to enough of them (read), and counts their
-answers. All its keys have the same owners. This module keeps no time and sends nothing: `rounds`
-does.
+A round sends its keys to all their owners (write) or to enough of them (read), and counts the
+answers. If the keys have different owners, the round is *mixed*: each node gets its share of them
+(`shares`), and the rules below hold for each key among its own owners. This module keeps no time
+and sends nothing: `rounds` does.
 
 **Writes.** Acks count per stamp. An owner acks a record that it has held, even if a newer one has
 replaced it since. It refuses a record that it has never held, as it had a newer one before
@@ -33,7 +34,7 @@ from bisect import bisect_right
 from collections.abc import Collection, Iterable, Sequence
 from math import inf
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeVar
 
 import attrs
 
@@ -41,6 +42,7 @@ from cluster.core.messages.operations import FailureCode, ReplicaRead, ReplicaWr
 from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.owners.skipped_owners import YOUNG_MS
 from cluster.core.replication.request import PendingRequest, RequestPart
+from cluster.core.replication.shares import Owners, Shares
 from cluster.core.storage.clock import is_ballot, stamp
 from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT, are_plain, version
@@ -49,6 +51,8 @@ from cluster.core.values import COUNTER_BITS, BootId, Level, NodeId, quorum
 if TYPE_CHECKING:  # clients count answers, too, and load no coordinator for it
     from cluster.core.replication.context import NodeRequest
 
+T = TypeVar("T")
+
 
 @attrs.define(eq=False)
 class Round(ABC):
@@ -56,6 +60,7 @@ class Round(ABC):
 
     round_id: int
     owners: tuple[NodeId, ...]
+    """The nodes that own any of the keys."""
     keys: list[bytes] = attrs.field(factory=list, kw_only=True)
     size_bytes: int = attrs.field(default=0, kw_only=True)
     deadline: float = attrs.field(default=inf, kw_only=True)
@@ -75,6 +80,41 @@ class Round(ABC):
     """When to resend to the owners that have not answered."""
     early_at: float = attrs.field(default=inf, init=False)
     """When to check the round before `repeat_at`; infinity: not before."""
+    is_mixed: bool = attrs.field(default=False, init=False)
+    """Whether keys with other owners have joined, so that `spread` has to be called."""
+    shares: Shares | None = attrs.field(default=None, init=False)
+    """Which keys each node owns; None: all keys have the same owners."""
+
+    def spread(self, owners: Sequence[Owners]) -> None:
+        """Set the owners of each key."""
+        if owners.count(owners[0]) == len(owners):
+            self.owners = owners[0]
+        else:
+            self.shares = Shares(owners)
+            self.owners = self.shares.nodes
+
+    def owners_at(self, position: int) -> Owners:
+        """The owners of one key."""
+        return self.owners if self.shares is None else self.shares.owners[position]
+
+    def positions_of(self, node: NodeId) -> Sequence[int]:
+        """The positions of the keys that one of the owners owns."""
+        return range(len(self.keys)) if self.shares is None else self.shares.positions[node]
+
+    def share(self, node: NodeId, column: list[T]) -> list[T]:
+        """Of a column with an item for each key, those for the keys that this owner owns."""
+        if self.shares is None:
+            return column
+        return [column[position] for position in self.shares.positions[node]]
+
+    def located(
+        self, node: NodeId, items: Sequence[tuple[int, T]]
+    ) -> Sequence[tuple[int, T]] | None:
+        """Turn the indices in an owner's answer into positions; None: one is out of range."""
+        positions = self.positions_of(node)
+        if not all(0 <= index < len(positions) for index, _ in items):
+            return None
+        return items if self.shares is None else [(positions[at], each) for at, each in items]
 
     def counts(self, node: NodeId, uncounted: int) -> bool:
         """Whether an answer counts in the current or the target table; updates `late`.
@@ -96,12 +136,12 @@ class Round(ABC):
         """Whether this owner still has to answer."""
 
     @abstractmethod
-    def message(self) -> "NodeRequest":
-        """The message for the owners; the same at every resend."""
+    def message(self, node: NodeId = "") -> "NodeRequest":
+        """The message for an owner. Unless the round is mixed, all owners get the same first."""
 
     def question(self, node: NodeId, now: float) -> "NodeRequest":  # noqa: ARG002 - for reads
-        """The message for this owner now."""
-        return self.message()
+        """The message for an owner that is asked now."""
+        return self.message(node)
 
     @abstractmethod
     def void(self, node: NodeId, boot: BootId) -> bool:
@@ -115,10 +155,9 @@ class RequestRound(Round):
     need: int
     parts: list[RequestPart] = attrs.field(factory=list, kw_only=True)
 
-    @property
     @abstractmethod
-    def answered(self) -> int:
-        """How many owners have given an answer that counts."""
+    def answered_at(self, position: int) -> int:
+        """How many owners of a key have given an answer that counts."""
 
     def join(self, request: PendingRequest, indices: Sequence[int], size_bytes: int) -> None:
         """Add some keys of a request, which then waits for this round."""
@@ -129,14 +168,18 @@ class RequestRound(Round):
         keys = request.keys
         self.keys += keys if len(indices) == len(keys) else [keys[index] for index in indices]
 
-    def chains(self) -> list[int]:
-        """The trace ids of its requests."""
-        return [part.request.chain for part in self.parts]
+    def chains(self, positions: Sequence[int] | None = None) -> list[int]:
+        """The trace ids of the requests that have a key at these positions; None: of all."""
+        parts = self.parts
+        if positions is not None and len(parts) > 1:
+            found = dict.fromkeys([bisect_right(parts, at, key=_START_OF) for at in positions])
+            parts = [parts[after - 1] for after in found]
+        return [part.request.chain for part in parts]
 
 
 @attrs.define(eq=False)
 class WriteRound(RequestRound):
-    """Records on their way to all owners; the round is done after `need` acks."""
+    """Records on their way to all owners; the round is done after `need` acks for each."""
 
     fixed: bool
     origin: int = 0
@@ -155,6 +198,10 @@ class WriteRound(RequestRound):
     """Positions that were restamped into another round, or that belong to a register."""
     done: bool = False
     """Whether enough owners have acked. It stays True while the stragglers get the records."""
+    completed: set[int] = attrs.field(factory=set, init=False)
+    """Positions of a mixed round that are done although others are not: see `complete_some`."""
+    is_late: bool = attrs.field(default=False, init=False)
+    """Whether the requests of a mixed round no longer wait for each other."""
     sent: tuple[NodeId, ...] = ()
     """The owners that the records were sent to, in this round or an earlier one. While one of them
     is silent, it may hold them, and others may read them there."""
@@ -209,12 +256,9 @@ class WriteRound(RequestRound):
             The positions of those records: they leave the round and have to be written again.
         """
         lost, is_done = list[int](), True
-        for position in sorted({*self.refusals, *self.unsure} - self.moved):
+        for position in self._undecided():
             refusing = self.refusals.get(position, set())
-            if self._is_held(self._holding(position)):
-                # An owner that refuses it holds a newer record: that is as good, also for `ALL`.
-                is_done = is_done and self._is_enough(self.acked)
-            elif self._is_held((self.acked.keys() | set(waiting)) - refusing):
+            if self._is_held((self.acked.keys() | set(waiting)) - refusing, position):
                 is_done = False
             else:
                 lost.append(position)
@@ -224,22 +268,39 @@ class WriteRound(RequestRound):
 
     def remove_keys(self, positions: Iterable[int]) -> list[int]:
         """Take keys out of the round unless it is done; returns those that were still in it."""
-        leaving = [] if self.done else sorted(set(positions) - self.moved)
+        leaving = [] if self.done else sorted(set(positions) - self.moved - self.completed)
         self.moved.update(leaving)
         return leaving
 
     def remove_undecided(self) -> list[int]:
         """Take out the keys that wait for more answers while those of all others are enough."""
-        waiting = [
-            position
-            for position in sorted({*self.refusals, *self.unsure} - self.moved)
-            if not self._is_held(self._holding(position))
-        ]
+        waiting = self._undecided()
         if len(waiting) + len(self.moved) == len(self.keys) or not self._is_enough(self.acked):
             return []
         self.moved.update(waiting)
         self.done = True
         return waiting
+
+    def complete_some(self) -> set[int]:
+        """Declare the keys of a mixed round done that have enough acks; returns the open ones."""
+        assert self.shares is not None, "keys with the same owners have equally many acks"
+        waiting = {*self.shares.lacking(self.acked, self.need), *self._undecided()}
+        waiting -= self.moved | self.completed
+        self.completed = set(range(len(self.keys))) - waiting - self.moved
+        return waiting
+
+    def is_done_at(self, position: int) -> bool:
+        """Whether enough owners have acked the record at a position, unless it has moved."""
+        return self.done or position in self.completed
+
+    def _undecided(self) -> list[int]:
+        """The positions of refused records of which it is not known that a majority held them.
+
+        Once a majority has, an owner that refuses a record holds a newer one. That is as good as
+        its ack, also for `ALL`.
+        """
+        refused = {*self.refusals, *self.unsure} - self.moved - self.completed
+        return [at for at in sorted(refused) if not self._is_held(self._holding(at), at)]
 
     def _holding(self, position: int) -> set[NodeId]:
         """The owners that have held the record at a position."""
@@ -248,12 +309,20 @@ class WriteRound(RequestRound):
 
     def _is_enough(self, nodes: Collection[NodeId]) -> bool:
         """Whether the acks of these owners complete the round."""
+        if self.shares is not None:
+            for position in self.shares.lacking(nodes, self.need):
+                if position not in self.moved and position not in self.completed:
+                    return False
+            return True
         return len(nodes) >= self.need and (
             self.joint is None or self.joint.is_met(nodes, self.late)
         )
 
-    def _is_held(self, nodes: Collection[NodeId]) -> bool:
-        """Whether a record that these owners have held must not be written again."""
+    def _is_held(self, nodes: set[NodeId], position: int) -> bool:
+        """Whether a record that these nodes have held must not be written again."""
+        if self.shares is not None:
+            owners = self.shares.owners[position]
+            return len(nodes.intersection(owners)) >= min(self.need, quorum(len(owners)))
         if self._is_enough(nodes):
             return True
         if self.joint is not None:
@@ -270,6 +339,9 @@ class WriteRound(RequestRound):
             return False
         full = {node for node, code in self.refused.items() if code == FailureCode.FULL}
         others = [node for node in self.owners if node not in full or node in self.acked]
+        if self.shares is not None:  # it goes on while any open key may still succeed
+            waiting = self.complete_some()
+            return bool(waiting) and waiting.issubset(self.shares.lacking(others, self.need))
         return len(others) < self.need or (
             self.joint is not None and not self.joint.is_met(others, self.late)
         )
@@ -279,7 +351,7 @@ class WriteRound(RequestRound):
         """Whether less than a quorum is enough here, so that a later quorum may miss the write."""
         if self.joint is not None:
             return self.joint.is_partial
-        return self.need < quorum(len(self.owners))
+        return self.need < quorum(len(self.owners_at(0)))
 
     def ack_without_vote(self, node: NodeId, boot: BootId) -> None:
         """Note an ack that does not count: once the round is done, this owner needs no resend."""
@@ -311,10 +383,11 @@ class WriteRound(RequestRound):
         """Whether every owner has the records, so that nothing is left to do."""
         return len(self.acked) + len(self.taken) >= len(self.owners)
 
-    @property
-    def answered(self) -> int:
-        """How many owners have acked with a vote."""
-        return len(self.acked)
+    def answered_at(self, position: int) -> int:
+        """How many owners of a key have acked with a vote."""
+        if self.shares is None:
+            return len(self.acked)
+        return len(self.acked.keys() & self.shares.owners[position])
 
     def awaits(self, node: NodeId) -> bool:
         """Whether an ack of this owner would still matter.
@@ -328,24 +401,22 @@ class WriteRound(RequestRound):
         """The message for an owner that it was not sent to, or that has not answered."""
         if node not in self.sent:
             self.sent = (*self.sent, node)
-        return self.message()
+        return self.message(node)
 
-    def message(self) -> ReplicaWrite:
-        """The message with the records."""
-        message = ReplicaWrite(
-            self.round_id, self.deadline, self.keys, self.records, self.chains(), self.origin
-        )
+    def message(self, node: NodeId = "") -> ReplicaWrite:
+        """The message with the records that an owner gets."""
+        keys, records = self.share(node, self.keys), self.share(node, self.records)
+        chains = self.chains(None if self.shares is None else self.shares.positions[node])
+        message = ReplicaWrite(self.round_id, self.deadline, keys, records, chains, self.origin)
         if self.left_out:
             message.left_out = list(self.left_out)
         message.may_reread = self.may_reread
         return message
 
-    def remaining(self) -> tuple[list[bytes], list[bytes]]:
-        """Keys and records that were not restamped into another round."""
-        if not self.moved:
-            return self.keys, self.records
-        kept = [at for at in range(len(self.keys)) if at not in self.moved]
-        return [self.keys[at] for at in kept], [self.records[at] for at in kept]
+    def done_at(self, node: NodeId) -> list[int]:
+        """The positions in an owner's share that enough owners have acked in this round."""
+        positions = self.positions_of(node)
+        return [at for at in positions if at not in self.moved and self.is_done_at(at)]
 
     def records_of(self, part: RequestPart) -> dict[int, bytes]:
         """Records of a request that were not restamped into another round, by index of the key."""
@@ -391,7 +462,7 @@ class ReadOutcome:
 
 @attrs.define(eq=False)
 class ReadRound(RequestRound):
-    """Some keys that are read from `need` owners.
+    """Some keys with the same owners that are read from `need` of them.
 
     The local copy is the first answer if the coordinator is an owner.
     """
@@ -435,11 +506,11 @@ class ReadRound(RequestRound):
     def question(self, node: NodeId, now: float) -> ReplicaRead:
         """The message for this owner now: the keys that it has not answered."""
         self.asked.setdefault(node, now)
-        return self.message(self.covered(node))
+        return self.message(node)
 
-    def message(self, after: int = 0) -> ReplicaRead:
-        """The message for the keys from position `after` on."""
-        keys, versions = self.keys, self.versions()
+    def message(self, node: NodeId = "") -> ReplicaRead:
+        """The message with the keys that an owner has not answered."""
+        keys, versions, after = self.keys, self.versions(), self.covered(node)
         if after:
             keys, versions = keys[after:], versions[after:]
         return ReplicaRead(self.round_id, self.deadline, keys, versions, self.chains(), after)
@@ -498,6 +569,10 @@ class ReadRound(RequestRound):
         """How many owners, this node included, have answered all keys."""
         total = len(self.keys)
         return (self.own is not None) + sum(a.covered >= total for a in self.answers.values())
+
+    def answered_at(self, _position: int) -> int:
+        """The same for every key: see `answered`."""
+        return self.answered
 
     @property
     def complete(self) -> bool:

@@ -1,9 +1,12 @@
 """The read half of the coordinator: asks enough owners, one more if they are slow, and compares.
 
-Requests of one batch share a round if their keys have the same owners and they need equally many
-answers. Quick owners are asked in turn, so that the read load spreads over replicas. Slow owners
-are asked last (`peer_latency`). When the answers take long, one more owner is asked, as far as the
-budget allows (`hedging`): a replica that is slow or hangs costs a hedge, not a stall.
+Requests of one batch share a round if they need equally many answers. If its keys have different
+owners, `mixed_reads` takes it over. Keys whose owners change or recover their copies, and keys
+whose copies differ, have rounds by owners.
+
+Quick owners are asked in turn, so that the read load spreads over replicas. Slow owners are asked
+last (`peer_latency`). When the answers take long, one more owner is asked, as far as the budget
+allows (`hedging`): a replica that is slow or hangs costs a hedge, not a stall.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -13,16 +16,18 @@ from typing import Final
 import attrs
 
 from cluster.core.messages.operations import FailureCode, ReplicaReadReply
+from cluster.core.owners.routes import Route, mixed
 from cluster.core.replication.admission import why_unavailable
 from cluster.core.replication.context import CoordinatorContext, NodeReply, pieces
 from cluster.core.replication.hedging import Hedging
+from cluster.core.replication.mixed_reads import MixedReads
 from cluster.core.replication.quorum import ReadOutcome, ReadRound, locate
 from cluster.core.replication.request import PendingRequest, RequestPart
 from cluster.core.replication.rounds import RequestHandler, Rounds, why_late
 from cluster.core.replication.write_back import WriteBack
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.watermarks import is_watermark
-from cluster.core.values import COUNTER_BITS, Level, NodeId
+from cluster.core.values import Level, NodeId
 
 
 class ReadCoordinator(RequestHandler[ReadRound]):
@@ -42,53 +47,71 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         self._turn = 0
         settings = context.settings
         self._hedging: Final = Hedging(settings.hedge_max_s, enabled=settings.hedging)
+        self._mixed: Final = MixedReads(context, rounds, self._hedging, self._read_apart, settled)
 
     # ------------------------------------------------------------------ requests
 
-    def submit(self, request: PendingRequest, groups: Mapping[int, Sequence[int]]) -> None:
+    def submit(
+        self, request: PendingRequest, groups: Mapping[int, Sequence[int]], *, mixes: bool = True
+    ) -> None:
         """Put the keys of a request into rounds that are sent with the next `flush`.
 
         Args:
             request: gets one part per round; keys of groups with too few reachable owners fail.
             groups: indices of the request's keys by group of partitions.
+            mixes: whether keys with different owners may share a round.
         """
         context = self._context
         if not request.records:  # else some of its keys were read in another way
             request.records = [None] * len(request.keys)
+        found: list[tuple[Route, Sequence[int]]] = []
         for group, indices in groups.items():
             route = context.routes.route(group)
             if route.current_only is not None and request.level == Level.ONE:
                 route = route.current_only
-            need = route.needed[request.level]
-            if not route.serves[request.level]:
+            if route.serves[request.level]:
+                found.append((route, indices))
+            else:
                 request.asked, request.answered = len(route.owners), 0
-                text = why_unavailable(request, need, route)
+                text = why_unavailable(request, route.needed[request.level], route)
                 request.fail(indices, FailureCode.UNAVAILABLE, text)
-                continue
-            joint = route.joints[request.level]
-            slot = (group, need, joint)
+        lots = mixed(found) if mixes else [(*each, False) for each in found]
+        for route, indices, is_mixed in lots:
+            need, joint = route.needed[request.level], route.joints[request.level]
+            slot = ((mixes and route.mixes) or (route.owners, route.warming), need, joint)
             for some, size in pieces(indices, request.keys, None, context.settings.round_bytes_max):
                 round_ = self._rounds.gathering(ReadRound, slot, size)
                 if round_ is None:
-                    own = context.settings.node_id if route.local and route.votes else None
-                    round_ = ReadRound(context.new_id(), route.owners, need, route.quorum, own)
-                    if joint is not None:
-                        round_.joint, round_.late = joint, frozenset(route.warming)
-                    for node in route.warming:
-                        if joint is None or node not in joint.target:
-                            round_.refused[node] = FailureCode.WARMING
-                    self._rounds.gather(slot, round_)
+                    round_ = self._rounds.gather(slot, self._new_round(route, request.level))
+                round_.is_mixed |= is_mixed or route.owners != round_.owners
                 round_.join(request, some, size)
+
+    def _new_round(self, route: Route, level: int) -> ReadRound:
+        context, joint = self._context, route.joints[level]
+        own = context.settings.node_id if route.local and route.votes else None
+        round_ = ReadRound(context.new_id(), route.owners, route.needed[level], route.quorum, own)
+        if joint is not None:
+            round_.joint, round_.late = joint, frozenset(route.warming)
+        for node in route.warming:
+            if joint is None or node not in joint.target:
+                round_.refused[node] = FailureCode.WARMING
+        return round_
 
     def add(self, request: PendingRequest, index: int) -> None:
         """Read one key of a request that is under way already."""
         group = next(iter(self._context.routes.groups_of([request.keys[index]])))
         self.submit(request, {group: (index,)})
 
+    def _read_apart(self, request: PendingRequest, indices: Sequence[int]) -> None:
+        self.submit(request, self._context.routes.groups_among(request.keys, indices), mixes=False)
+
     def start(self, round_: ReadRound) -> None:
         """Read the local copies, and ask as many other owners as are needed."""
         context = self._context
         context.counters.rounds += 1
+        if round_.is_mixed:
+            self._mixed.begin(round_)
+            return
         if round_.own is not None:
             round_.copies = context.table.get_many(round_.keys)
             if context.promises.open:
@@ -160,7 +183,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         if not round_.awaits(sender) or reply.after != round_.covered(sender):
             self._context.counters.answers_late += 1
             return True
-        if not _fits(reply, round_, sender):
+        if not reply.fits(len(round_.keys) - reply.after):
             return False
         if (reply.warming or round_.late) and not round_.counts(sender, reply.warming):
             round_.refused[sender] = FailureCode.WARMING
@@ -207,10 +230,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         """Give a request the records of its keys."""
         request, found = part.request, round_.found
         if round_.asks_everyone and None in found:
-            context = self._context
-            youngest_ms = round_.youngest(context.settings.boot) >> COUNTER_BITS
-            since_ms = max(youngest_ms, context.routes.lost_ms) + context.clock.offset_max_ms
-            request.whole_since_ms = max(request.whole_since_ms, since_ms)
+            self._context.note_whole_since(request, round_.youngest(self._context.settings.boot))
         if len(part.indices) == len(found) == len(request.keys):
             request.records = found
         else:
@@ -291,6 +311,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
     def peer_down(self, node: NodeId) -> None:
         """Ask other owners instead of this peer; fail at once where too few are left."""
         self._quickness.forget(node)
+        self._mixed.peer_down(node)
         for round_ in self._rounds.of(ReadRound):
             if node in round_.asked and round_.awaits(node):
                 del round_.asked[node]
@@ -315,16 +336,6 @@ class ReadCoordinator(RequestHandler[ReadRound]):
 
         self._rounds.close(round_)
         self._settle(round_, tell)
-
-
-def _fits(reply: ReplicaReadReply, round_: ReadRound, sender: NodeId) -> bool:
-    """Whether a reply is about the keys that were asked for, and covers more of them."""
-    rest = len(round_.keys) - round_.covered(sender)
-    return (
-        0 < reply.covered <= rest
-        and len(reply.indices) == len(reply.records)
-        and all(0 <= index < reply.covered for index in (*reply.indices, *reply.promised))
-    )
 
 
 def fill_in_markers(context: CoordinatorContext, round_: ReadRound) -> None:

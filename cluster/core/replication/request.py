@@ -1,7 +1,7 @@
 """One client request on its way through a node, and its reply.
 
-A request may travel in several rounds, because its keys belong to different owners or had to be
-restamped. Each of these rounds has a `RequestPart` of the request. The request is complete when no
+A request may travel in several rounds, because it is large, or some of its keys need special
+treatment. Each of these rounds has a `RequestPart` of the request. The request is complete when no
 part is open, and is then answered once.
 """
 
@@ -214,6 +214,11 @@ class RequestPart:
     indices: Sequence[int]
     """Index in the request of each key, in the order of the round."""
     open: bool = True
+
+    @property
+    def positions(self) -> range:
+        """The positions of its keys in the round."""
+        return range(self.start, self.start + len(self.indices))
 
     def index_at(self, position: int) -> int | None:
         """Index in the request of the key at a position of the round.

@@ -117,6 +117,14 @@ class Rounds:
         if self._open.pop(round_.round_id, None) is None and self._outdated:
             self._outdated.pop(round_.round_id, None)
 
+    def send(self, round_: Round, nodes: Sequence[NodeId]) -> None:
+        """Send these owners their first message of a round."""
+        if round_.shares is None:
+            self._context.send(nodes, round_.message())
+            return
+        for node in nodes:
+            self._context.send((node,), round_.message(node))
+
     def ask_again(self, round_: Round, nodes: Iterable[NodeId]) -> None:
         """Resend to those of these nodes that are owners and have not answered."""
         context = self._context
@@ -289,7 +297,7 @@ class RoundHandler(ABC, Generic[RoundT]):
 
     def repeat(self, round_: RoundT) -> None:
         """Resend to owners that have not answered for long."""
-        self._rounds.repeat(round_, self._context.routes.to(round_.owners).others)
+        self._rounds.repeat(round_, self._context.routes.reached(round_.owners))
 
     def early(self, round_: RoundT) -> None:
         """Do what is due at `early_at`, and set the next such time."""
@@ -312,7 +320,8 @@ class RequestHandler(RoundHandler[RequestRoundT]):
 
     def expire(self, round_: RequestRoundT) -> None:
         """Fail the requests that are past their deadline; end the round if no others are left."""
-        self._settle(round_, self._time_out, until=self._context.now)
+        due = [part for part in round_.parts if part.request.deadline <= self._context.now]
+        self._settle(round_, self._time_out, due)
         left = [part.request.deadline for part in round_.parts if part.open]
         if left:
             round_.deadline = min(left)
@@ -323,24 +332,24 @@ class RequestHandler(RoundHandler[RequestRoundT]):
         self,
         round_: RequestRoundT,
         tell: Callable[[RequestRoundT, RequestPart], None] | None = None,
-        *,
-        until: float = inf,
+        parts: Iterable[RequestPart] | None = None,
     ) -> None:
         """Close the parts of requests that wait for a round.
 
         Args:
             round_: the round.
             tell: sets the outcome of a request's keys; None: the request has it already.
-            until: close only the parts of requests with a deadline up to this time.
+            parts: the parts to close; None: all.
         """
-        for part in round_.parts:
+        asked = len(round_.owners_at(0))
+        for part in round_.parts if parts is None else parts:
             request = part.request
-            if part.open and request.deadline <= until:
+            if part.open:
                 if tell is not None:
                     tell(round_, part)
                 part.open = False
-                request.asked = len(round_.owners)
-                request.answered = max(request.answered, round_.answered)
+                request.asked = asked
+                request.answered = max(request.answered, round_.answered_at(part.start))
                 request.open_parts -= 1
                 if request.open_parts == 0:
                     self._settled(request)
@@ -354,11 +363,12 @@ class RequestHandler(RoundHandler[RequestRoundT]):
         """Close a round that no request waits for."""
 
 
-def why_late(round_: RequestRound, request: PendingRequest) -> str:
-    """The error text for keys that too few owners answered in time."""
-    needed = f"{round_.answered} of {round_.need} needed owners answered in time"
+def why_late(round_: RequestRound, request: PendingRequest, position: int = 0) -> str:
+    """The error text for keys, like that at a position, that too few owners answered in time."""
+    answered = round_.answered_at(position)
+    needed = f"{answered} of {round_.need} needed owners answered in time"
     if round_.joint is not None:
-        needed = f"it needs {round_.joint.description()}, and {round_.answered} answered in time"
+        needed = f"it needs {round_.joint.description()}, and {answered} answered in time"
     return f"{request.op} at {request.level_name}: {needed}{refusals(round_.refused)}"
 
 

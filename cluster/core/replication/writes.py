@@ -4,9 +4,10 @@ If an owner holds a record of level LINEARIZABLE for a key, or has promised a ba
 leaves its round and continues as a register (`context.Registers`). The local copy is checked for
 that before anything is sent, except in large rounds (`LARGE_KEYS`).
 
-Requests of one batch share a round if their keys have the same owners and they need equally many
-acks. After its requests are answered, a round stays open until every reachable owner has acked or
-its deadline has passed. Owners that still lack the records are then reported for repair.
+Requests of one batch share a round if they need equally many acks, whichever nodes own their keys
+(`shares`). Only keys whose owners change or recover their copies have rounds by owners. After its
+requests are answered, a round stays open until every reachable owner has acked or its deadline has
+passed. Owners that still lack the records are then reported for repair.
 
 See `quorum` for how acks count, and docs/protocol/reads-and-writes.md for why.
 """
@@ -18,6 +19,7 @@ from typing import Final
 
 from cluster.core.messages.operations import FailureCode, Origin, ReplicaWriteReply
 from cluster.core.owners.joint_quorum import JointQuorum
+from cluster.core.owners.routes import Route, mixed
 from cluster.core.owners.skipped_owners import DECIDES_S
 from cluster.core.replication.admission import why_unavailable, with_room
 from cluster.core.replication.context import (
@@ -39,6 +41,10 @@ _FOR_GOOD: Final = frozenset((FailureCode.INVALID, FailureCode.TOO_OLD))
 
 LARGE_KEYS: Final = 100
 """A round with this many keys or more is sent before it is applied to the local copy."""
+
+TOGETHER_S: Final = 0.02
+"""For so long the requests of a mixed round wait for each other: replies that leave together share
+frames. After that each is answered as soon as its own keys have enough acks."""
 
 DELIVERY_MAX: Final = 4096
 DELIVERY_BYTES_MAX: Final = 32 << 20
@@ -93,20 +99,10 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         ends = context.memory_limit is not None and request.op == DELETE
         if origin is None:
             origin = Origin.WRITE_BACK if fixed else Origin.CLIENT
-        for group, wanted in groups.items():
-            route, indices = context.routes.route(group), wanted
-            need = route.needed[request.level]
-            if not route.serves[request.level] and not begun:
-                request.asked, request.answered = len(route.owners), 0
-                text = why_unavailable(request, need, route)
-                request.fail(wanted, FailureCode.UNAVAILABLE, text)
-                continue
-            if context.memory_limit is not None and route.local and request.op == SET and not begun:
-                indices = with_room(context, request, wanted, records)
-                if not indices:
-                    continue
-            joint = route.joints[request.level]
-            slot = (group, need, joint, fixed, ends, origin)
+        found = self._admitted(request, groups, records, begun=begun)
+        for route, indices, is_mixed in mixed(found):
+            need, joint = route.needed[request.level], route.joints[request.level]
+            slot = (route.mixes or (route.owners, route.warming), need, joint, fixed, ends, origin)
             for some, size in pieces(
                 indices, request.keys, records, context.settings.round_bytes_max
             ):
@@ -118,10 +114,34 @@ class WriteCoordinator(RequestHandler[WriteRound]):
                     self._rounds.gather(slot, round_)
                 if begun:
                     round_.sent = route.owners
+                round_.is_mixed |= is_mixed or route.owners != round_.owners
                 round_.own_votes = route.votes
                 round_.join(request, some, size)
                 some_of = records if len(some) == len(records) else [records[at] for at in some]
                 round_.records += some_of  # type: ignore[arg-type]  # none of these is None
+
+    def _admitted(
+        self,
+        request: PendingRequest,
+        groups: Mapping[int, Sequence[int]],
+        records: Sequence[bytes | None],
+        *,
+        begun: bool,
+    ) -> list[tuple[Route, Sequence[int]]]:
+        """Fail the keys that cannot be written now; returns the others with their routes."""
+        context, found = self._context, list[tuple[Route, Sequence[int]]]()
+        for group, wanted in groups.items():
+            route, indices = context.routes.route(group), wanted
+            if not route.serves[request.level] and not begun:
+                request.asked, request.answered = len(route.owners), 0
+                text = why_unavailable(request, route.needed[request.level], route)
+                request.fail(wanted, FailureCode.UNAVAILABLE, text)
+                continue
+            if context.memory_limit is not None and route.local and request.op == SET and not begun:
+                indices = with_room(context, request, wanted, records)
+            if indices:
+                found.append((route, indices))
+        return found
 
     def push(
         self,
@@ -179,6 +199,11 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         """Send a round to the other owners, apply it to the local copy, and count the result."""
         context = self._context
         context.counters.rounds += 1
+        if round_.is_mixed:
+            round_.spread(context.routes.owners_of(round_.keys))
+            round_.sent = round_.sent and round_.owners
+        if round_.shares is not None and len(round_.parts) > 1:
+            round_.early_at = context.now + TOGETHER_S
         if not round_.delivered:
             self._rounds.open(round_)
         if len(round_.keys) >= LARGE_KEYS:
@@ -194,22 +219,30 @@ class WriteCoordinator(RequestHandler[WriteRound]):
 
     def _send(self, round_: WriteRound) -> None:
         context = self._context
-        route = context.routes.to(round_.owners)
-        others = route.others
-        if route.left_out and round_.origin == Origin.CLIENT:
-            round_.left_out = route.left_out
-            context.left_out.note(route.left_out, context.now)
+        others = context.routes.reached(round_.owners)
+        if round_.origin == Origin.CLIENT and (left_out := context.routes.left_out(round_.owners)):
+            round_.left_out = left_out
+            context.left_out.note(left_out, context.now)
         if round_.acked:
-            others = tuple(node for node in others if node not in round_.acked)
+            others = [node for node in others if node not in round_.acked]
         if others:
-            round_.sent = (*round_.sent, *others) if round_.sent else others
-            context.send(others, round_.message())
+            round_.sent = (*round_.sent, *others)
+            self._rounds.send(round_, others)
 
     def apply_large(self) -> None:
         """Apply to the local copy the large rounds that were sent."""
         unapplied, self.unapplied = self.unapplied, []
         for round_ in unapplied:
             self._apply_own(round_)
+
+    def unapplied_growth(self) -> int:
+        """By how many bytes `apply_large` will make the local copies larger."""
+        own, growth = self._context.settings.node_id, self._context.table.growth
+        return sum(
+            growth(each.share(own, each.keys), each.share(own, each.records))
+            for each in self.unapplied
+            if own in each.owners
+        )
 
     def _apply_own(self, round_: WriteRound) -> None:
         higher = self._apply(round_)
@@ -227,19 +260,19 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         own = context.settings.node_id
         if own not in round_.owners or own in round_.acked:
             return None
-        if context.routes.closed and context.routes.is_closed(round_.keys):
+        keys, records = round_.share(own, round_.keys), round_.share(own, round_.records)
+        origin, memory_limit = round_.origin, context.memory_limit
+        if context.routes.closed and context.routes.is_closed(keys):
             return None
-        if context.memory_limit is not None and not context.memory_limit.has_room_for(
-            round_.keys, round_.records, round_.origin
-        ):
+        if memory_limit is not None and not memory_limit.has_room_for(keys, records, origin):
             round_.refused[own] = FailureCode.FULL  # the other owners may be enough
             return None
         if round_.fixed:
-            context.registers.check_replaced(round_.keys, round_.records)
-        keys, records, origin = round_.keys, round_.records, round_.origin
+            context.registers.check_replaced(keys, records)
         higher = context.promises.apply(keys, records, origin)
         overwritten, may_reread = context.table.overwritten, round_.may_reread
-        return overwritten.refused_among(keys, records, higher, origin, may_reread=may_reread)
+        higher = overwritten.refused_among(keys, records, higher, origin, may_reread=may_reread)
+        return higher and round_.located(own, higher)
 
     def _count_own(self, round_: WriteRound, higher: Sequence[tuple[int, Stamp]]) -> None:
         settings = self._context.settings
@@ -269,8 +302,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         """Count the ack of an owner, and restamp the keys of which it holds newer records."""
         if not isinstance(reply, ReplicaWriteReply):
             return False
-        higher, size = reply.higher, len(round_.keys)
-        if higher and not all(0 <= position < size for position, _ in higher):
+        higher = reply.higher and round_.located(sender, reply.higher)
+        if higher is None:
             return False
         votes = True
         if reply.warming or round_.late:
@@ -313,14 +346,25 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             round_.ack(node, boot)
         if round_.is_refused and not round_.done:
             self._decide(round_)
-        if not round_.done:
-            return
+        if round_.done:
+            self._go_on_done(round_, was_done=was_done)
+        elif round_.is_late:
+            self._answer_complete(round_)
+
+    def _go_on_done(self, round_: WriteRound, *, was_done: bool) -> None:
+        """Answer the requests of a round that is done, and end it once no straggler is left."""
         if not was_done:
             self._settle(round_)
         if round_.delivered or len(round_.moved) == len(round_.keys):
             self._end(round_)
         elif not was_done:
             self._deliver(round_)
+
+    def _answer_complete(self, round_: WriteRound) -> None:
+        """Answer the requests of a mixed round whose own keys have enough acks."""
+        waiting = round_.complete_some()
+        parts = [part for part in round_.parts if waiting.isdisjoint(part.positions)]
+        self._settle(round_, parts=parts)
 
     def _deliver(self, round_: WriteRound) -> None:
         """Keep a completed round open for its stragglers, within limits."""
@@ -334,7 +378,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
 
     def _is_hopeless(self, round_: WriteRound) -> bool:
         """Whether every reachable owner has the records already."""
-        return round_.is_held_by_all(self._context.routes.to(round_.owners).others)
+        return round_.is_held_by_all(self._context.routes.reached(round_.owners))
 
     def _drop_round(self, round_: WriteRound) -> None:
         self._context.counters.rounds_let_go += 1
@@ -365,8 +409,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             refused = [at for at in refused if _is_read(round_, at)]
         elif round_.fixed:  # a newer record there is as good as this one
             ballots, refused = set(), ()
-        if round_.done and round_.is_partial:
-            for position in sorted(ballots - round_.moved):
+        if round_.is_partial:
+            for position in filter(round_.is_done_at, sorted(ballots - round_.moved)):
                 round_.moved.add(position)
                 op = locate(round_, position)[0].request.op
                 context.registers.propose_late_write(
@@ -401,7 +445,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         After `DECIDES_S` others may have sent it to them, too.
         """
         context = self._context
-        others, own = context.routes.to(round_.owners).others, context.settings.node_id
+        others: Sequence[NodeId] = context.routes.reached(round_.owners)
+        own = context.settings.node_id
         if context.now > round_.opened_at + DECIDES_S:
             others = round_.owners
         refused = (FailureCode.NOT_OWNER, None)  # until both have the same ring
@@ -495,6 +540,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             late=round_.late,
             sent=sent,
         )
+        owners = []
         for position, record in zip(positions, records, strict=True):
             part, index = locate(round_, position)
             if not part.open:
@@ -502,24 +548,34 @@ class WriteCoordinator(RequestHandler[WriteRound]):
                 continue
             again.join(part.request, (index,), len(round_.keys[position]) + len(record))
             again.records.append(record)
+            owners.append(round_.owners_at(position))
         if again.keys:
+            again.spread(owners)
             self.start(again)
 
     # ------------------------------------------------------------------ time and peers
 
     def _time_out(self, round_: WriteRound, part: RequestPart) -> None:
         request = part.request
-        indices = [at for pos, at in enumerate(part.indices, part.start) if pos not in round_.moved]
-        text = why_late(round_, request)
-        if round_.is_refused:
-            silent = ", ".join(filter(round_.awaits, round_.owners))
+        late = [at for at in part.positions if not (at in round_.moved or at in round_.completed)]
+        if not late:
+            return
+        text = why_late(round_, request, late[0])
+        if any(at in round_.refusals or at in round_.unsure for at in late):
+            silent = ", ".join(filter(round_.awaits, round_.owners_at(late[0])))
             text = (
                 f"{request.op} at {request.level_name}: another client wrote the key at the same "
                 "moment, and it is not known which write was first"
                 f"{f' ({silent} did not answer)' if silent else ''}"
             )
         text += "; it may or may not have taken effect: read it back or do it again"
-        request.fail(indices, FailureCode.TIMEOUT, text)
+        request.fail([part.indices[at - part.start] for at in late], FailureCode.TIMEOUT, text)
+
+    def expire(self, round_: WriteRound) -> None:
+        """Fail the keys of due requests that lack acks; see `RequestHandler`."""
+        if round_.shares is not None and not round_.done:
+            round_.complete_some()
+        super().expire(round_)
 
     def _end(self, round_: WriteRound) -> None:
         """Close a round, and report which owners missed it or, if it is not complete, its keys."""
@@ -528,13 +584,14 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._delivery_bytes -= round_.size_bytes
         if not round_.tells_missed or (round_.done and round_.delivered):
             return
-        keys, records = round_.remaining()
+        keys, records = round_.keys, round_.records
         if not round_.done:
-            self._context.effects.doubtful.extend(keys)
-        elif keys:
-            for node in round_.owners:
-                if not round_.is_held_by_all((node,)):
-                    self._context.missed(node, keys, records)
+            over = round_.moved | round_.completed
+            doubtful = [key for position, key in enumerate(keys) if position not in over]
+            self._context.effects.doubtful.extend(doubtful)
+        for node in round_.owners:
+            if not round_.is_held_by_all((node,)) and (some := round_.done_at(node)):
+                self._context.missed(node, [keys[at] for at in some], [records[at] for at in some])
 
     def _fail_delivery(self, round_: WriteRound, code: FailureCode, text: str) -> None:
         text = f"{round_.owners[0]} {text}"
@@ -559,12 +616,19 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         own, routes = self._context.settings.node_id, self._context.routes
         if own in round_.owners and round_.awaits(own):
             # This node may have finished recovering its copies by now.
-            round_.own_votes = all(routes.of_key(key).votes for key in round_.keys)
+            round_.own_votes = all(
+                routes.of_key(key).votes for key in round_.share(own, round_.keys)
+            )
             self._apply_own(round_)
 
     def early(self, round_: WriteRound) -> None:
-        """Count the acks of owners that writes have left out, as enough time has passed."""
+        """Stop waiting: for all keys of a mixed round, or to count owners that were left out."""
         round_.early_at, uncounted, round_.uncounted = inf, round_.uncounted, ()
+        if round_.shares is not None:
+            round_.is_late = True
+            if not round_.done:
+                self._answer_complete(round_)
+            return
         for node in uncounted:
             if node in round_.taken and not round_.done:
                 self._count(round_, node, round_.taken[node], (), votes=True)

@@ -40,6 +40,7 @@ from cluster.core.replication.context import (
     NodeReply,
     Settings,
 )
+from cluster.core.replication.mixed_reads import MixedReadRound
 from cluster.core.replication.push import Pusher
 from cluster.core.replication.quorum import ReadRound, WriteRound
 from cluster.core.replication.reads import ReadCoordinator
@@ -165,10 +166,8 @@ class Coordinator:
             rounds.flush()
         if context.memory_limit is not None:
             self._backlog.started()
-            waiting = () if context.memory_limit.evicts else self._writes.unapplied
-            context.memory_limit.begun = sum(
-                context.table.growth(each.keys, each.records) for each in waiting
-            )
+            evicts = context.memory_limit.evicts
+            context.memory_limit.begun = 0 if evicts else self._writes.unapplied_growth()
         return bool(self._writes.unapplied)
 
     def take_unresponsive(self) -> tuple[NodeId, ...]:
@@ -431,7 +430,7 @@ class Coordinator:
             "writes_waiting": len(self._backlog),
             "requests_pending": self._context.pending,
             "rounds_write": len(self._rounds.of(WriteRound)),
-            "rounds_read": len(self._rounds.of(ReadRound)),
+            "rounds_read": len(self._rounds.of(ReadRound)) + len(self._rounds.of(MixedReadRound)),
             "rounds_register": len(self._rounds.of(PaxosRound))
             + len(self._rounds.of(OneRoundWrite)),
             "registers_busy": self._registers.busy,

@@ -6,8 +6,7 @@ bytes, two nodes see whether they agree.
 
 While the ring is changing there are two tables: `table` has the current owners, `target_table` the
 target owners. A copy may be held for either of them, so `rows` lists the owners of both. Partitions
-with the same owners in both tables form a group: one request to the owners of a key may contain all
-keys of its group.
+with the same owners in both tables form a group.
 
 A view does not tell which nodes are alive: liveness never changes ownership. How a node gets its
 view is decided by `ring_tracker`.
@@ -22,7 +21,7 @@ import attrs
 from cluster.core.ring.placement.assign import Member, Table, place, placing
 from cluster.core.ring.ring_spec import RingMember, RingSpec
 from cluster.core.slices import Steps, run_all
-from cluster.core.values import NodeId, partition_of, partition_shift, quorum
+from cluster.core.values import NodeId, hash_of, partition_of, partition_shift, quorum
 
 OwnerSets: TypeAlias = tuple[tuple[NodeId, ...], tuple[NodeId, ...]]
 """Current and target owners, each sorted by id; the same ones twice if they do not change."""
@@ -96,6 +95,11 @@ class RingView(RingSpec):
     def owners_of(self, key: bytes) -> tuple[NodeId, ...]:
         """The current owners of a key, the primary first."""
         return self.table.rows[partition_of(key, self.shift)]
+
+    def owner_sets_of(self, keys: Iterable[bytes]) -> list[tuple[NodeId, ...]]:
+        """The current owners of each key, sorted by id."""
+        sets, groups, shift = self.table.group_sets, self.table.groups, self.shift
+        return [sets[groups[hash_of(key) >> shift]] for key in keys]
 
     def group_of(self, partition: int) -> int:
         """The group of a partition; all partitions of a group have the same owners."""

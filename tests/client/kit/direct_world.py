@@ -147,6 +147,7 @@ class Caller:
             welcome = Welcome(
                 PROTOCOL_VERSION, "default", node.id, node.boot, view.virtual_nodes,
                 1000, 1 << 22, list(view.as_wire()), request_tag_max=REQUEST_TAG_MAX,
+                takes_any_keys=True,
             )  # fmt: skip
             self.core.connected(address, welcome, self.world.now)
         self.settle()

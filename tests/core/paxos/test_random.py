@@ -49,9 +49,11 @@ def run(seed, nodes):
 
 
 @pytest.mark.swarm
-@pytest.mark.parametrize("nodes", [3, 5])
+@pytest.mark.parametrize(("nodes", "together"), [(3, 9), (5, 9), (5, 2)])
 @pytest.mark.parametrize("block", range(3))
-def test_registers_are_linearizable_under_random_trouble(nodes, block):
+def test_registers_are_linearizable_under_random_trouble(nodes, together, block, monkeypatch):
+    settings = {**RegisterCluster.settings, "registers_together": together}
+    monkeypatch.setattr(RegisterCluster, "settings", settings)
     totals = {}
     for seed in range(block * 10, block * 10 + 10):
         try:

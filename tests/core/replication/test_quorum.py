@@ -211,7 +211,7 @@ class TestReads:
         round_ = reading(own=None, need=1)
         assert not round_.answer("n2", 10, 1, [0], [value(1)])
         assert (round_.covered("n2"), round_.complete) == (1, False)
-        message = round_.message(round_.covered("n2"))
+        message = round_.message("n2")
         assert message.keys == KEYS[1:]
         assert not round_.answer("n2", 10, 1, [0], [value(2)])
         assert round_.answer("n2", 10, 1, [0], [None])

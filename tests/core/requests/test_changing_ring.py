@@ -155,7 +155,7 @@ def in_target_only(joint, nodes, late=()):
 @pytest.mark.parametrize(
     ("owner", "name", "instead", "seed"),
     [
-        (JointQuorum, "is_met", in_force_only, 17),
+        (JointQuorum, "is_met", in_force_only, 39),
         (JointQuorum, "is_met", in_target_only, 8),
         (Rounds, "restart", lambda _: None, 38),
     ],

@@ -1,8 +1,8 @@
 """The direct path: the client sends to the owners of a key and counts their answers itself.
 
 Without a coordinator each request saves one hop in each direction, and a batch takes half the work.
-Single keys that are sent to the same owners at the same moment share one round (`rounds`). A
-batch has one round for each thousand keys with the same owners.
+A round (`rounds`) is one message to each node, with the keys that it owns. Single keys that wait at
+the same moment share one, and a batch has one for each thousand keys.
 
 The client handles the frequent, simple cases: a write that enough owners accept, with a new stamp
 if one of them has a newer record; and a read for which all answers agree. It hands everything else
@@ -32,9 +32,9 @@ from cluster.client.machine.operation import (
     WriteOperation,
     rows,
 )
-from cluster.client.machine.routing import Router, grouped, sizes_of, split
+from cluster.client.machine.routing import Router, sizes_of, split
 from cluster.client.machine.seen_stamps import SeenStamps
-from cluster.core.key_limits import DIRECT_BATCH_KEYS_MAX
+from cluster.core.key_limits import DIRECT_BATCH_KEYS_MAX, DIRECT_SHARED_KEYS_MAX
 from cluster.core.messages.operations import (
     DirectMissed,
     FailureCode,
@@ -54,19 +54,15 @@ _REPLIES: Final = frozenset((ReplicaWriteReply, ReplicaReadReply, Refused))
 """The types of messages that may answer a round."""
 
 DIRECT_IN_FLIGHT_MAX: Final = 64
-"""With at least this many operations in flight, large bundles to one coordinator are as fast."""
+"""With at least this many operations in flight, large bundles to one coordinator are as fast, if it
+owns all keys.
+"""
 
 BODY_BYTES_MAX: Final = 16 * 1024
 """Longer values are sent once, to a coordinator, instead of to each owner."""
 
 BATCH_BYTES_MAX: Final = 256 * 1024
 """A batch with more bytes of keys and values is sent to a coordinator, too."""
-
-GROUP_KEYS_MIN: Final = 16
-"""Least average number of keys of a batch with the same owners. With fewer the batch would need too
-many messages.
-"""
-
 
 STAMPS_MAX: Final = 3
 """Stamps with which a write is tried before a coordinator continues with it."""
@@ -89,7 +85,7 @@ _KINDS: Final = frozenset((ReadOperation, WriteOperation, DeleteOperation))
 
 _Way: TypeAlias = tuple[ClientLink, ...]
 """All owners of a group of partitions if each of them can be asked; otherwise empty."""
-_Slot: TypeAlias = tuple[type[BatchOperation], Level, _Way]
+_Slot: TypeAlias = tuple[type[BatchOperation], Level]
 
 
 class DirectQuorums:
@@ -140,9 +136,9 @@ class DirectQuorums:
         """The owners to ask, by group of partitions."""
         self._boots: dict[NodeId, BootId] = {}
         """The latest known boot of each node: answers of older ones do not count any more."""
-        self._needed: dict[tuple[_Way, Level], tuple[tuple[NodeId, ...], int]] = {}
-        """For each group of owners and level: the ids of the owners, and how many have to
-        answer.
+        self._needed: dict[tuple[_Way, Level], tuple[tuple[NodeId, ...], int, int]] = {}
+        """For each group of owners and level: the ids of the owners, how many have to answer, and
+        how many single keys may share a round.
         """
         self._turn = 0
         self._rest = 0
@@ -153,16 +149,22 @@ class DirectQuorums:
 
     def submit(self, operation: BatchOperation) -> None:
         """Start an operation: ask the owners, or let `in_flight.operations` ask a coordinator."""
-        ways = self._ways_of(operation) if self._is_quicker() else ()
+        ways = (
+            self._ways_of(operation.keys) if self._is_quicker() and self._suits(operation) else ()
+        )
         if not ways:
             self._operations.submit(operation)
         elif self._operations.watch(operation):
+            count = len(operation.keys)
             if operation.trace:  # only coordinators write spans
-                self._operations.take_over(operation, range(len(operation.keys)))
+                self._operations.take_over(operation, range(count))
                 return
             self.begun += 1
-            for way, indices in ways:
-                self._ask(operation, indices, way)
+            if count <= DIRECT_BATCH_KEYS_MAX:
+                self._ask(operation, range(count), ways)
+                return
+            for some in split(range(count), DIRECT_BATCH_KEYS_MAX):
+                self._ask(operation, some, self._ways_of(rows(operation.keys, some)))
 
     def _is_quicker(self) -> bool:
         if not self.clock.is_known:
@@ -172,33 +174,36 @@ class DirectQuorums:
         if self._rest:
             self._rest -= 1
             return False
-        return self._operations.active < DIRECT_IN_FLIGHT_MAX
+        return self._operations.active < DIRECT_IN_FLIGHT_MAX or self._nodes_per_owner > 1
 
-    def _ways_of(self, operation: BatchOperation) -> Sequence[tuple[_Way, Sequence[int]]]:
-        """Return which owners to ask for which keys; empty if a coordinator is needed."""
+    @property
+    def _nodes_per_owner(self) -> float:
+        """By how many times the nodes outnumber the owners of a key."""
+        ring = self._router.ring
+        return 1.0 if ring is None else max(1.0, len(ring.members) / ring.replication_factor)
+
+    def _suits(self, operation: BatchOperation) -> bool:
+        """Whether an operation is of a kind and size for the direct path."""
         if type(operation) not in _KINDS or operation.level not in _LEVELS:
-            return ()
+            return False
+        if len(operation.keys) == 1:
+            return _body_bytes(operation) <= BODY_BYTES_MAX
+        return not sizes_of(operation, min(BATCH_BYTES_MAX, self._operations.request_bytes_max))
+
+    def _ways_of(self, keys: Sequence[bytes]) -> Sequence[_Way]:
+        """Return the different sets of owners of these keys; empty if a coordinator is needed."""
         if len(self._fit) < 2 or self._router.is_behind:  # noqa: PLR2004 - else one node does all
             return ()
-        keys, view = operation.keys, self._router.view
+        view = self._router.view
         if view is None:
             return ()
-        if len(keys) == 1:
-            way = self._way(view, view.groups[hash_of(keys[0]) >> view.shift])
-            return ((way, (0,)),) if way and _body_bytes(operation) <= BODY_BYTES_MAX else ()
-        bytes_max = min(BATCH_BYTES_MAX, self._operations.request_bytes_max)
-        if sizes_of(operation, bytes_max):
-            return ()
-        groups = grouped(keys, range(len(keys)), view.groups, len(view.owner_sets), view.shift)
-        if len(groups) > max(len(keys) // GROUP_KEYS_MIN, 1):
-            return ()
-        ways = []
-        for group, indices in groups.items():
-            way = self._way(view, group)
-            if not way:
-                return ()
-            ways += [(way, some) for some in split(indices, DIRECT_BATCH_KEYS_MAX)]
-        return ways
+        groups, shift = view.groups, view.shift
+        if len(keys) == 1 or len(view.owner_sets) == 1:
+            way = self._way(view, groups[hash_of(keys[0]) >> shift])
+            return (way,) if way else ()
+        found = dict.fromkeys([groups[hash_of(key) >> shift] for key in keys])
+        ways = [self._way(view, group) for group in found]
+        return ways if all(ways) else ()
 
     def _way(self, view: "RingView", group: int) -> _Way:
         way = self._ways.get(group)
@@ -209,46 +214,57 @@ class DirectQuorums:
             way = self._ways[group] = links if is_whole else ()
         return way
 
-    def _ask(self, operation: BatchOperation, indices: Sequence[int], way: _Way) -> None:
-        """Add keys to a round; a single key shares it with others for the same owners."""
-        slot = (type(operation), operation.level, way)
+    def _ask(self, operation: BatchOperation, indices: Sequence[int], ways: Sequence[_Way]) -> None:
+        """Add keys with these owners to a round; single keys share one."""
+        slot, way = (type(operation), operation.level), ways[0]
         if len(operation.keys) > 1:
-            round_ = self._new_round(slot)
+            round_ = self._new_round(slot, way)
             round_.pieces.append((operation, indices))
-            return
-        key = operation.keys[0]
-        size_bytes = len(key) + _body_bytes(operation)
-        gathering = self._gathering.get(slot)
-        if gathering is None or not gathering.fits(key, size_bytes, way[0].bundle_bytes_max):
-            gathering = self._gathering[slot] = self._new_round(slot)
-        gathering.join(operation, size_bytes)
+        else:
+            key = operation.keys[0]
+            size_bytes = len(key) + _body_bytes(operation)
+            gathering = self._gathering.get(slot)
+            if gathering is None or not gathering.fits(key, size_bytes, way[0].bundle_bytes_max):
+                gathering = self._gathering[slot] = self._new_round(slot, way)
+            round_ = gathering
+            round_.join(operation, size_bytes)
+        for each in ways:
+            if each is not round_.way:
+                round_.is_mixed = True
+                self._queue(round_, round_.widen(each, self._turn))
 
-    def _new_round(self, slot: _Slot) -> "DirectRound":
-        """Start a round that is not sent yet."""
+    def _new_round(self, slot: _Slot, way: _Way) -> "DirectRound":
+        """Start a round that is not sent yet, for keys with these owners."""
         from cluster.client.machine.direct.rounds import (  # noqa: PLC0415 - see above
             DirectReads,
             DirectWrites,
         )
 
-        kind, level, way = slot
+        kind, level = slot
         known = self._needed.get((way, level))
         if known is None:
-            known = tuple(link.node_id for link in way), level.needed(len(way))
+            keys_max = min(
+                int(DIRECT_SHARED_KEYS_MAX * self._nodes_per_owner), DIRECT_BATCH_KEYS_MAX
+            )
+            known = tuple(link.node_id for link in way), level.needed(len(way)), keys_max
             self._needed[way, level] = known
-        owners, need = known
+        owners, need, keys_max = known
         round_: DirectRound
         if kind is not ReadOperation:
-            round_ = DirectWrites(need, owners, way)
+            round_ = DirectWrites(need, owners, way, dict.fromkeys(way), slot, keys_max)
         else:
             self._turn += 1
             start = self._turn % len(way)  # to spread the load of reads
-            round_ = DirectReads(need, owners, (way[start:] + way[:start])[:need])
-        round_.slot = slot
+            asked = dict.fromkeys((way[start:] + way[:start])[:need])
+            round_ = DirectReads(need, owners, way, asked, slot, keys_max)
         self._leaving[round_] = None
-        for link in round_.asked:
+        self._queue(round_, round_.asked)
+        return round_
+
+    def _queue(self, round_: "DirectRound", links: Iterable[ClientLink]) -> None:
+        for link in links:
             link.direct.append(round_)
             self._requests.send_now(link)
-        return round_
 
     # ---------------------------------------------------------------- what leaves
 
@@ -263,11 +279,11 @@ class DirectQuorums:
             round_: DirectRound = each
             if not round_.request_id:
                 self._begin(round_, now)
-            if round_.request_id in self._open:
+            if round_.request_id in self._open and link in round_.asked:
                 link.outstanding += 1
                 link.unanswered_since = min(link.unanswered_since, now)
                 round_.waits_for[link.node_id] = link
-                messages.append(round_.message(link.boots_heard))
+                messages.append(round_.message(link))
         return messages
 
     def _begin(self, round_: "DirectRound", now: float) -> None:
@@ -279,6 +295,10 @@ class DirectQuorums:
         reading = self.clock.tick(now, self._session.clock)
         self._session.observe(reading)
         round_.begin(self._requests.new_id(), stamp(reading, self._boot))
+        if round_.is_mixed:
+            view = self._router.view
+            assert view is not None, "a change of the ring ends all rounds"
+            round_.spread(view.owner_sets_of(round_.column()))
         self._open[round_.request_id] = round_
         self._look(round_, now + self._slow_nodes.late_after_s)
 
@@ -362,10 +382,10 @@ class DirectQuorums:
         """Carry out what follows from an answer."""
         for piece, outcome in findings.settled:
             if not piece[0].done:
-                self._settle(piece, outcome, len(round_.asked))
+                self._settle(piece, outcome, round_.asked_per_key)
         for piece in findings.again:
             if not piece[0].done:
-                self._write_again(piece, findings.above, round_.asked, now)
+                self._write_again(piece, findings.above, now)
         if findings.settled:
             if round_.waits_for:
                 self._wait_no_more(round_)
@@ -390,13 +410,13 @@ class DirectQuorums:
         self._operations.budget.successes += 1
         self._operations.concluded(operation)
 
-    def _write_again(self, piece: "Piece", held: bytes, way: _Way, now: float) -> None:
+    def _write_again(self, piece: "Piece", held: bytes, now: float) -> None:
         """Restamp keys for which an owner has a newer record, in a new round."""
         operation, indices = piece
-        is_way = not is_ballot(held) and all(self._fit.get(link.node_id) is link for link in way)
+        ways = () if is_ballot(held) else self._ways_of(rows(operation.keys, indices))
         has_failed = len(operation.tried[indices[0]]) >= STAMPS_MAX * STAMP_BYTES
-        if is_way and not has_failed and self.clock.reach(hlc_of(held), now):
-            self._ask(operation, indices, way)
+        if ways and not has_failed and self.clock.reach(hlc_of(held), now):
+            self._ask(operation, indices, ways)
         else:
             self._pass_on([piece])
 
@@ -409,7 +429,16 @@ class DirectQuorums:
         elif round_.is_done:
             self._look(round_, now + DELIVERY_S)
         elif round_.is_hopeless or not (round_.waits_for or round_.is_leaving):
+            self._give_up(round_, now)
+
+    def _give_up(self, round_: "DirectRound", now: float) -> None:
+        """Settle the keys that have enough answers; a coordinator continues with the rest."""
+        findings = round_.cut_short(self.clock, now)
+        if findings is None:
             self._continue_by_coordinator(round_)
+        else:
+            self._apply(round_, findings, now)
+            self._go_on(round_, now)
 
     def _has_answered(self, round_: "DirectRound", node: NodeId) -> None:
         link = round_.waits_for.pop(node, None)
@@ -467,7 +496,7 @@ class DirectQuorums:
             elif round_.is_done:
                 late.update(dict.fromkeys(self._request_hints(round_)))
             else:
-                self._continue_by_coordinator(round_)
+                self._give_up(round_, now)
         return [link for link in late if link.is_up]
 
     def _look(self, round_: "DirectRound", at: float) -> None:
@@ -479,8 +508,8 @@ class DirectQuorums:
     def _request_hints(self, round_: "DirectRound") -> list[ClientLink]:
         """Ask an owner to keep hints for those that have not acknowledged a completed write."""
         self._close(round_)
-        keeper, behind, keys = round_.missed()
-        if keeper is not None and keys:
+        behind, keys_by_keeper = round_.missed()
+        for keeper, keys in keys_by_keeper.items():
             keeper.direct.append(DirectMissed(keys, [link.node_id for link in behind]))
             self._requests.send_now(keeper)
         return behind

@@ -1,9 +1,9 @@
 """The rounds of the direct path: requests to the owners of some keys, and their answers.
 
-A round is one request to each owner of some keys. The keys belong to operations of one key each, or
-all to one operation. Answers are counted by the same rules as in a coordinator,
-`core.replication.quorum`. The module `path` decides which owners are asked and what happens to a
-round.
+A round is one request to each node, with those of its keys that the node owns. The keys belong to
+operations of one key each, or all to one operation. Answers are counted by the same rules as in a
+coordinator: `core.replication.quorum` and `core.replication.shares`. The module `path` decides
+which keys join a round, and what happens to it.
 """
 
 from abc import ABC, abstractmethod
@@ -17,7 +17,6 @@ import attrs
 from cluster.client.machine.direct.cluster_clock import ClusterClock
 from cluster.client.machine.links import ClientLink
 from cluster.client.machine.operation import BatchOperation, DeleteOperation, WriteOperation, rows
-from cluster.core.key_limits import DIRECT_SHARED_KEYS_MAX
 from cluster.core.messages.operations import (
     DirectRead,
     DirectWrite,
@@ -26,6 +25,7 @@ from cluster.core.messages.operations import (
     ReplicaWriteReply,
 )
 from cluster.core.replication.quorum import ReadRound, WriteRound
+from cluster.core.replication.shares import MixedRead, Owners
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import hlc_of, is_ballot
 from cluster.core.storage.memory.watermarks import is_watermark
@@ -60,19 +60,25 @@ class AnswerFindings:
 
 @attrs.define(eq=False)
 class DirectRound(ABC):
-    """Operations of one kind and level on keys with the same owners."""
+    """Operations of one kind and level."""
 
     need: int
-    """How many owners have to answer."""
-    owners: tuple[NodeId, ...]
-    asked: tuple[ClientLink, ...]
-    """Links to the owners that are asked; for writes all of them."""
+    """How many owners of each key have to answer."""
+    owners: Owners
+    way: tuple[ClientLink, ...]
+    """The owners of the first key, by id and as links."""
+    asked: dict[ClientLink, None]
+    """Links to the nodes that are asked; for writes all owners."""
+    slot: Any
+    """Type and level, which all operations of the round have in common."""
+    keys_max: int
+    """Most operations that may join."""
+    is_mixed: bool = False
+    """Whether keys with other owners than the first have joined."""
     pieces: list[Piece] = attrs.field(factory=list)
     """One piece for each key, or one for all keys."""
     keys: set[bytes] = attrs.field(factory=set)
     """The keys so far, while operations can join."""
-    slot: Any = None
-    """Type, level and owners, which all operations of the round have in common."""
     size_bytes: int = 0
     request_id: int = 0
     """0: it was not sent yet."""
@@ -114,7 +120,7 @@ class DirectRound(ABC):
         """Whether an operation on this key can join."""
         return (
             key not in self.keys
-            and len(self.keys) < DIRECT_SHARED_KEYS_MAX
+            and len(self.keys) < self.keys_max
             and self.size_bytes + size_bytes <= bytes_max
         )
 
@@ -124,9 +130,38 @@ class DirectRound(ABC):
         self.keys.add(operation.keys[0])
         self.size_bytes += size_bytes
 
+    @property
+    @abstractmethod
+    def asked_per_key(self) -> int:
+        """How many owners of each key are asked."""
+
+    def widen(self, way: Sequence[ClientLink], turn: int) -> Sequence[ClientLink]:
+        """Ask enough of these owners, too; returns those that were not asked before.
+
+        Args:
+            way: the owners of a key that has joined.
+            turn: decides which ones are asked if not all are needed.
+        """
+        new = [link for link in way if link not in self.asked]
+        wanted = len(new) - len(way) + self.asked_per_key
+        if wanted <= 0:
+            return ()
+        start = turn % len(new)
+        new = (new[start:] + new[:start])[:wanted]
+        self.asked.update(dict.fromkeys(new))
+        return new
+
     @abstractmethod
     def begin(self, request_id: int, at: Stamp) -> None:
         """Prepare the round for sending; writes get this stamp."""
+
+    @abstractmethod
+    def spread(self, owners: Sequence[Owners]) -> None:
+        """Give each node its share of a mixed round that has begun, by the owners of each key."""
+
+    @abstractmethod
+    def cut_short(self, clock: ClusterClock, now: float) -> AnswerFindings | None:
+        """Stop waiting for the keys that lack answers; None: all keys have the same answers."""
 
     def column(self) -> list[bytes]:
         """Return all keys, in the order of the pieces."""
@@ -156,8 +191,8 @@ class DirectRound(ABC):
         """Whether there is no answer left to wait for."""
 
     @abstractmethod
-    def message(self, heard: int) -> DirectWrite | DirectRead:
-        """Return the request for an owner; `heard` is the sum of the boots that it has reported."""
+    def message(self, link: ClientLink) -> DirectWrite | DirectRead:
+        """Return the request for an owner."""
 
     @abstractmethod
     def take(
@@ -180,9 +215,9 @@ class DirectRound(ABC):
     def untry(self) -> None:  # noqa: B027 - reads need nothing undone
         """Forget the stamp of a write that no owner has stored."""
 
-    def missed(self) -> tuple[ClientLink | None, list[ClientLink], list[bytes]]:
-        """Return an owner that can keep hints, the owners that missed a write, and its keys."""
-        return None, [], []
+    def missed(self) -> tuple[list[ClientLink], dict[ClientLink, list[bytes]]]:
+        """Return the owners that missed a write, and its keys by an owner that can keep hints."""
+        return [], {}
 
 
 @attrs.define(eq=False)
@@ -206,6 +241,16 @@ class DirectWrites(DirectRound):
             request_id, self.owners, self.need, fixed=False, keys=keys, records=records
         )
 
+    def spread(self, owners: Sequence[Owners]) -> None:
+        """Give each node the keys that it owns."""
+        self.count.spread(owners)
+        self.asked = {link: None for link in self.asked if link.node_id in self.count.owners}
+
+    @property
+    def asked_per_key(self) -> int:
+        """All owners are asked."""
+        return len(self.way)
+
     @property
     def is_done(self) -> bool:
         """Whether every caller has its outcome, so that only stragglers are missing."""
@@ -217,16 +262,19 @@ class DirectWrites(DirectRound):
         count = self.count  # recovering owners store it, but have no vote
         return count.done and (count.delivered or len(count.moved) == len(count.keys))
 
-    def message(self, heard: int) -> DirectWrite:
+    def message(self, link: ClientLink) -> DirectWrite:
         """Return the request for an owner.
 
-        All owners that reported the same boots get the same object, which is encoded once.
+        Owners with the same keys that reported the same boots get one object, encoded once.
         """
-        count, last = self.count, self._last
-        if last is None or last.heard != heard:
-            deadline = self.deadline
-            last = DirectWrite(self.request_id, deadline, count.keys, count.records, heard)
-            self._last = last
+        count, last, heard = self.count, self._last, link.boots_heard
+        if last is None or last.heard != heard or count.shares is not None:
+            deadline = self.deadline if last is None else last.deadline
+            keys, records = (
+                count.share(link.node_id, count.keys),
+                count.share(link.node_id, count.records),
+            )
+            last = self._last = DirectWrite(self.request_id, deadline, keys, records, heard)
         return last
 
     def take(
@@ -243,9 +291,10 @@ class DirectWrites(DirectRound):
                 return None
             stamp = rec.stamp_of(count.records[0])
             return AnswerFindings([(piece, stamp) for piece in self.pieces])
-        higher, was_done, findings = dict(reply.higher), count.done, AnswerFindings()
-        if not all(0 <= at < len(count.keys) for at in higher):
+        located = count.located(node, reply.higher)
+        if located is None:
             raise ValueError(_UNFIT)
+        higher, was_done, findings = dict(located), count.done, AnswerFindings()
         self._above = max(self._above, *higher.values(), b"")
         again: list[int] = []
         if reply.warming:
@@ -255,8 +304,9 @@ class DirectWrites(DirectRound):
             again = count.remove_keys(registers)
             count.ack(node, reply.boot, [at for at in higher if at not in registers])
         if count.is_refused and not count.done:
-            unsure = (n for n, code in self.refused.items() if code not in _NEVER_HAS_IT)
-            again += count.decide({*self.waits_for, *unsure})
+            # Also an owner that it was not sent to yet: that gets the records of its whole share.
+            open_ = [n for n in count.owners if self.refused.get(n) not in _NEVER_HAS_IT]
+            again += count.decide([n for n in open_ if n not in count.taken])
         if again:
             findings.again, findings.above = self.among(again), self._above
         if count.done and not was_done and len(count.moved) < len(count.keys):
@@ -264,6 +314,24 @@ class DirectWrites(DirectRound):
             done = self.without(count.moved, len(count.keys))
             findings.settled = [(piece, stamp) for piece in done]
         return findings
+
+    def cut_short(self, _clock: ClusterClock, _now: float) -> AnswerFindings | None:
+        """Stop waiting for the keys that lack acknowledgements."""
+        count = self.count
+        if count.shares is None:
+            return None
+        waiting = sorted(count.complete_some())
+        count.moved.update(waiting)
+        count.done = True
+        refusing = {node for node, code in self.refused.items() if code != FailureCode.INTERNAL}
+        unstored = dict.fromkeys(at for at in waiting if refusing.issuperset(count.owners_at(at)))
+        apart = self.among(unstored)
+        for operation, indices in apart:
+            operation.untry(indices)
+        apart += self.among([at for at in waiting if at not in unstored])
+        stamp = rec.stamp_of(count.records[0])
+        settled = [(piece, stamp) for piece in self.among(sorted(count.completed))]
+        return AnswerFindings(settled, apart=apart)
 
     def void(self, node: NodeId, boot: BootId) -> bool:
         """Remove the acknowledgement of an older boot."""
@@ -283,12 +351,19 @@ class DirectWrites(DirectRound):
         for operation, indices in self.left():
             operation.untry(indices)
 
-    def missed(self) -> tuple[ClientLink | None, list[ClientLink], list[bytes]]:
-        """Return which owner can keep hints for which others; see `DirectRound`."""
+    def missed(self) -> tuple[list[ClientLink], dict[ClientLink, list[bytes]]]:
+        """Return which owners can keep hints for which others; see `DirectRound`."""
         count = self.count
         having = [each for each in self.asked if count.is_held_by_all((each.node_id,))]
-        keeper = next((each for each in having if each.is_up), None)
-        return keeper, [each for each in self.asked if each not in having], count.remaining()[0]
+        behind = [each for each in self.asked if each not in having]
+        missed = {at for each in behind for at in count.done_at(each.node_id)}
+        keys_by_keeper = {}
+        for keeper in having:
+            kept = sorted(missed.intersection(count.positions_of(keeper.node_id)))
+            if kept and keeper.is_up:
+                keys_by_keeper[keeper] = [count.keys[at] for at in kept]
+                missed.difference_update(kept)
+        return behind, keys_by_keeper
 
 
 @attrs.define(eq=False)
@@ -298,56 +373,96 @@ class DirectReads(DirectRound):
     answers: dict[NodeId, ReplicaReadReply] = attrs.field(init=False, factory=dict)
     _column: list[bytes] = attrs.field(init=False, factory=list)
     _last: DirectRead | None = attrs.field(init=False, default=None)
+    _mixed: MixedRead | None = attrs.field(init=False, default=None)
+    _is_cut_short: bool = attrs.field(init=False, default=False)
 
     def begin(self, request_id: int, _at: Stamp) -> None:
         """Prepare the round for sending."""
         self.request_id = request_id
-        silent_node = self.asked[0].node_id
+        silent_node = next(iter(self.asked)).node_id
         for operation, _ in self.pieces:
             operation.silent_node = silent_node  # for the error if there is no answer in time
         self._column = self.column()
 
+    def spread(self, owners: Sequence[Owners]) -> None:
+        """Choose for each key the owners that are asked."""
+        self._mixed = MixedRead(owners, self.need)
+        having = [link for link in self.asked if link.node_id in self._mixed.shares.positions]
+        self._mixed.choose([link.node_id for link in having])
+        self.asked = {link: None for link in having if link.node_id in self._mixed.asked}
+
+    @property
+    def asked_per_key(self) -> int:
+        """No more owners are asked than are needed."""
+        return self.need
+
     @property
     def is_over(self) -> bool:
         """Whether there is no answer left to wait for."""
-        return len(self.answers) >= self.need
+        return len(self.answers) >= len(self.asked) or self._is_cut_short
 
     @property
     def is_hopeless(self) -> bool:
         """Whether one of the owners gives no answer: no more were asked than are needed."""
         return bool(self.refused)
 
-    def message(self, heard: int) -> DirectRead:
+    def message(self, link: ClientLink) -> DirectRead:
         """Return the request for an owner.
 
-        All owners that reported the same boots get the same object, which is encoded once.
+        Owners with the same keys that reported the same boots get one object, encoded once.
         """
-        last = self._last
-        if last is None or last.heard != heard:
-            last = self._last = DirectRead(self.request_id, self.deadline, self._column, heard)
+        last, mixed, heard = self._last, self._mixed, link.boots_heard
+        if last is None or last.heard != heard or mixed is not None:
+            deadline = self.deadline if last is None else last.deadline
+            keys = self._column if mixed is None else rows(self._column, mixed.asked[link.node_id])
+            last = self._last = DirectRead(self.request_id, deadline, keys, heard)
         return last
 
     def take(
         self, node: NodeId, reply: Any, clock: ClusterClock, now: float
     ) -> AnswerFindings | None:
         """Count an answer; the last one that is needed determines the outcome."""
-        answers, size = self.answers, len(self._column)
+        answers, mixed = self.answers, self._mixed
+        size = len(self._column if mixed is None else mixed.asked.get(node, ()))
         if type(reply) is not ReplicaReadReply or not _fits(reply, size):
             raise ValueError(_UNFIT)
         if node in answers:
             return None
         answers[node] = reply
-        if len(answers) < self.need:
+        if len(answers) < len(self.asked):
             return None
+        if mixed is not None:
+            return self.cut_short(clock, now)
         if self._is_agreed(reply):
             pieces, records = self.pieces, reply.records
             shown = [records] if len(pieces) == 1 else [[record] for record in records]
             return AnswerFindings(list(zip(pieces, shown, strict=True)))
         wall_ms = clock.wall_ms(now)
-        newest, apart = self._compare(wall_ms)
-        seen = [_seen(record, wall_ms) for at, record in enumerate(newest) if at not in apart]
+        return self._findings(*self._compare(wall_ms), wall_ms)
+
+    def cut_short(self, clock: ClusterClock, now: float) -> AnswerFindings | None:
+        """Settle the keys on which enough owners agree so far."""
+        mixed = self._mixed
+        if mixed is None:
+            return None
+        self._is_cut_short = True
+        for node, reply in self.answers.items():
+            records: list[bytes | None] = reply.records
+            if reply.indices != list(range(reply.covered)):
+                records = list(
+                    map(dict(zip(reply.indices, records, strict=True)).get, range(reply.covered))
+                )
+            mixed.answer(node, records, reply.promised, reply.left_out)
+        return self._findings(mixed.found, mixed.unsettled(), clock.wall_ms(now))
+
+    def _findings(
+        self, newest: list[bytes | None], apart: set[int], wall_ms: int
+    ) -> AnswerFindings:
+        seen = newest
+        if apart or not rec.are_plain(newest):
+            seen = [_seen(record, wall_ms) for at, record in enumerate(newest) if at not in apart]
         shown = [seen] if len(self.pieces) == 1 else [[record] for record in seen]
-        settled = list(zip(self.without(apart, size), shown, strict=False))
+        settled = list(zip(self.without(apart, len(newest)), shown, strict=False))
         return AnswerFindings(settled, apart=self.among(sorted(apart)))
 
     def _is_agreed(self, last: ReplicaReadReply) -> bool:
@@ -407,14 +522,7 @@ def _fits(reply: ReplicaReadReply, size: int) -> bool:
     return (
         reply.covered == size
         and not reply.warming
-        and len(reply.indices) == len(reply.records)
-        and _are_below(size, reply.indices)
-        and (not reply.promised or _are_below(size, reply.promised))
+        and reply.fits(size)
         and min({len(each) for each in reply.records if each is not None}, default=inf)
         >= rec.HEADER_BYTES
     )
-
-
-def _are_below(size: int, positions: Collection[int]) -> bool:
-    """Whether all positions are valid for this number of keys."""
-    return not positions or (min(positions) >= 0 and max(positions) < size)

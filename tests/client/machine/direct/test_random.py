@@ -15,7 +15,6 @@ BURSTS, OPERATIONS = 12, 12
 @pytest.fixture(autouse=True)
 def small_batches(monkeypatch):
     """Let a batch of four keys take several rounds to the owners."""
-    monkeypatch.setattr(path, "GROUP_KEYS_MIN", 1)
     monkeypatch.setattr(path, "DIRECT_BATCH_KEYS_MAX", 3)
     monkeypatch.setattr(routing, "CLIENT_REQUEST_KEYS_MAX", 3)
 
@@ -60,7 +59,7 @@ def test_quorums_hold_under_random_trouble(block):
     done = begun = handed_over = 0
     for seed in range(block * 25, block * 25 + 25):
         try:
-            world, ended = play(seed, nodes=3 if seed % 5 else 5)
+            world, ended = play(seed, nodes=(5, 3, 3, 7, 3)[seed % 5])
         except AssertionError as error:
             error.add_note(f"seed {seed}")
             raise
@@ -146,4 +145,4 @@ def test_they_do_not_if_clients_ask_only_the_owners_in_force(monkeypatch):
     monkeypatch.setattr(path.DirectQuorums, "_way", way)
     monkeypatch.setattr(ClientLink, "is_unheard", lambda *_: False)  # a question brings the ring
     with pytest.raises(AssertionError, match="is older than"):
-        play_changes(91)
+        play_changes(37)
