@@ -15,7 +15,7 @@ from typing import Final
 
 from cluster.cli.exits import DONE, INTERRUPTED, exit_code
 from cluster.cli.parsing import Commands, split_line
-from cluster.cli.shell import ClientOptions, Shell
+from cluster.cli.shell import ClientOptions, Shell, client_options
 from cluster.cli.terminal.output import write
 from cluster.errors import ClusterError, ConfigError
 from cluster.parsing.option_table import (
@@ -23,7 +23,6 @@ from cluster.parsing.option_table import (
     add_options,
     options_of,
     release,
-    resolve,
     unknown_variables,
 )
 
@@ -69,8 +68,8 @@ OBJECTS_PER_COLLECTION: Final = 100_000
 _EPILOG: Final = """
 Exit codes: 0 done, 1 not found or condition not met, 2 usage, 3 unavailable or timeout,
 4 not allowed.
-Client options can also come from HYPERCACHE_TARGET (comma-separated), HYPERCACHE_TIMEOUT,
-HYPERCACHE_CONSISTENCY, HYPERCACHE_TOKEN and HYPERCACHE_JSON in the environment.
+Client options can also come from HYPERCACHE_URL, HYPERCACHE_TARGET (comma-separated),
+HYPERCACHE_TIMEOUT, HYPERCACHE_CONSISTENCY, HYPERCACHE_TOKEN and HYPERCACHE_JSON in the environment.
 """
 
 
@@ -97,11 +96,11 @@ def _main(given: list[str]) -> int:
             return _run_program(given[0], given[1:])
         _refuse_unknown_variables()
         parsed = parse_line(given)
-        for secret in vars(parsed).get("token", ()):
+        for secret in (*vars(parsed).get("url", ()), *vars(parsed).get("token", ())):
             from cluster.cli.secret_arguments import hide_argument  # noqa: PLC0415 - few write one there
 
             hide_argument(secret)
-        options = resolve(ClientOptions, vars(parsed), os.environ)
+        options = client_options(vars(parsed), os.environ)
         from cluster.cli.running import run  # noqa: PLC0415 - loads the client
 
         return run(run_command, parsed, options)

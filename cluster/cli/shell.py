@@ -12,10 +12,11 @@ import attrs
 
 from cluster.cli.terminal.output import Printer
 from cluster.core.values import Level
-from cluster.parsing.option_table import option, switch
+from cluster.errors import ConfigError
+from cluster.parsing.option_table import option, resolve, switch
+from cluster.parsing.url import PORT_DEFAULT, ClusterUrl, cluster_url
 from cluster.parsing.values import choice, duration_s, either, host_fixed_port, path
 
-PORT_DEFAULT: Final = 7946
 TARGET_DEFAULT: Final = f"127.0.0.1:{PORT_DEFAULT}"
 TIMEOUT_S_MAX: Final = 3600.0
 
@@ -33,6 +34,8 @@ def seconds(text: str) -> float:
 
 def _target(text: str) -> str:
     """Check an address to dial; the error for a similar text suggests the probable address."""
+    if "@" in text or text.startswith(("hypercache://", "hypercaches://")):  # may have a token
+        raise ValueError("takes host:port; give a URL with --url or HYPERCACHE_URL")
     try:
         return host_fixed_port(text)
     except ValueError as refusal:
@@ -55,6 +58,13 @@ def _token(text: str) -> str:
     return text
 
 
+def _url(text: str) -> ClusterUrl:
+    url = cluster_url(text)
+    if url.token is not None:
+        _token(url.token)
+    return url
+
+
 def _timeout(text: str) -> float:
     value = seconds(text)
     if value > TIMEOUT_S_MAX:
@@ -75,6 +85,17 @@ class ClientOptions:
         repeatable=True,
     )
     """The nodes to ask first; they name the others."""
+
+    url: ClusterUrl | None = option(  # noqa: RUF009 - makes an attrs field, not a value
+        "url",
+        _url,
+        "URL",
+        None,
+        "nodes, TLS and token in one: hypercache[s]://[TOKEN@]HOST[:PORT],...; "
+        "better in HYPERCACHE_URL",
+        unset="none",
+    )
+    """`client_options` puts its parts into the other fields."""
 
     timeout_s: float = option("timeout", _timeout, "DURATION", "2s", "time limit of one operation")
     """Seconds for connecting, and for each operation."""
@@ -117,10 +138,36 @@ class ClientOptions:
         None,
         "token of your identity, if the cluster has access control; better in HYPERCACHE_TOKEN",
         unset="none",
+        is_secret=True,
     )
     """It is never printed."""
 
     as_json: bool = switch("json", "print JSON")
+
+
+def client_options(flags: Mapping[str, Any], environment: Mapping[str, str]) -> ClientOptions:
+    """Return the options of a command. Flags come first, then the URL, then other variables.
+
+    `--target` sets all of `HYPERCACHE_URL` aside, whose token is not meant for other nodes.
+
+    Raises:
+        ConfigError: one line that names the option and the place.
+    """
+    if "targets" in flags:
+        environment = {name: text for name, text in environment.items() if name != "HYPERCACHE_URL"}
+    options = resolve(ClientOptions, flags, environment)
+    if (url := options.url) is None:
+        return options
+    if "targets" in flags:
+        raise ConfigError("--url and --target both name nodes: give one of them")
+    if "url" not in flags and environment.get("HYPERCACHE_TARGET", "").strip():
+        raise ConfigError("HYPERCACHE_URL and HYPERCACHE_TARGET both name nodes: unset one of them")
+    said: dict[str, Any] = {"targets": url.nodes, "token": url.token or options.token}
+    if url.is_encrypted:
+        said["tls_ca"] = url.tls_ca or options.tls_ca or ""
+    if url.tls_cert and "tls_cert" not in flags:
+        said |= {"tls_cert": url.tls_cert, "tls_key": url.tls_key or None}
+    return attrs.evolve(options, **{name: said[name] for name in said if name not in flags})
 
 
 class AskNode(Protocol):

@@ -18,7 +18,7 @@ from cluster.client.drivers.loops import LoopKind, NotConnected, already_open, e
 from cluster.client.drivers.on_asyncio import AsyncioDriver
 from cluster.client.entry import Consistency, Entry, Stamp
 from cluster.client.methods import cache as _cache
-from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT, check_arguments, near_cache
+from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT, check_arguments, locate, near_cache
 from cluster.client.methods.lock import Lock
 from cluster.client.near.options import Near
 from cluster.client.values import Serializer
@@ -94,10 +94,8 @@ class _Connecting(NotConnected):
         if loop_here() is not LoopKind.ASYNCIO:
             raise elsewhere("the client of asyncio")
         consistency, timeout_s, serializer = self._defaults
-        seeds = check_arguments(
-            self._seeds, self._codec, consistency, timeout_s, serializer, self._near
-        )
-        driver = AsyncioDriver(seeds, self._codec, self._access)
+        check_arguments(self._codec, consistency, timeout_s, serializer, self._near)
+        driver = AsyncioDriver(self._seeds, self._codec, self._access)
         try:
             await driver.start(timeout_s, required=self._required)
         except BaseException:
@@ -125,7 +123,7 @@ def connect(
     Arguments and errors are those of `cluster.client.connect`. `WrongContext` is raised if asyncio
     does not run here, or if a client is used in another event loop than its own.
     """
-    access = ClientAccess(token=token, tls=tls, direct=direct, mutual_auth=mutual_auth)
+    seeds, access = locate(seeds, token=token, tls=tls, direct=direct, mutual_auth=mutual_auth)
     return _Connecting(
         seeds, codec, consistency, timeout, serializer, access, required=required, near=near
     )

@@ -38,7 +38,7 @@ from cluster.client.drivers.on_threads import ThreadsDriver
 from cluster.client.entry import Consistency, Entry, Stamp
 from cluster.client.machine.statistics import Statistics
 from cluster.client.methods import cache as _cache
-from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT, check_arguments, near_cache
+from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT, check_arguments, locate, near_cache
 from cluster.client.methods.cache import LOCK_TTL_S, WAIT_S
 from cluster.client.methods.lock import Lock, LockBlock
 from cluster.client.near.options import Near
@@ -300,7 +300,8 @@ def connect(
     `with` block.
 
     Args:
-        seeds: `host:port` of one or more nodes.
+        seeds: `host:port` of one or more nodes, or one URL with nodes, TLS and token, such as
+            `hypercaches://TOKEN@n1:7946,n2:7946`. Without any, the URL is that of `HYPERCACHE_URL`.
         codec: `msgpack` or `json`, which is slower but readable on the wire.
         consistency: how many owners of a key must answer, unless a call gives its own level.
         timeout: seconds for connecting, and for each call that gives no `timeout`.
@@ -324,15 +325,15 @@ def connect(
         Unavailable: no node answered within `timeout`; the message gives the reason for each
             address.
         Unauthorized: the nodes require a token or certificate, and do not accept this client's.
-        ConfigError: no seed is given, a seed is not `host:port`, the codec is unknown, or `token`
-            or `tls` cannot be used.
+        ConfigError: there is no seed, a seed is neither `host:port` nor a URL, the codec is
+            unknown, or `token` or `tls` cannot be used.
         InvalidValue: `consistency`, `timeout` or `near` is not allowed.
         WrongContext: an event loop runs in this thread, and would be blocked.
     """
-    seeds = check_arguments(seeds, codec, consistency, timeout, serializer, near)
+    check_arguments(codec, consistency, timeout, serializer, near)
     if required and loop_here() is not LoopKind.NONE:
         raise elsewhere("the client of threads")
-    access = ClientAccess(token=token, tls=tls, direct=direct, mutual_auth=mutual_auth)
+    seeds, access = locate(seeds, token=token, tls=tls, direct=direct, mutual_auth=mutual_auth)
     kind = _UwsgiCache if "uwsgi" in sys.modules else Cache  # a module that uWSGI provides
     cache = kind(seeds, codec, consistency, timeout, serializer, access, near)
     if required:

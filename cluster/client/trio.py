@@ -9,7 +9,7 @@ import trio
 from cluster.client.drivers import host
 from cluster.client.drivers.loops import Connecting, elsewhere
 from cluster.client.entry import Consistency, Entry, Stamp
-from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT, check_arguments, near_cache
+from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT, check_arguments, locate, near_cache
 from cluster.client.methods.cache import Cache
 from cluster.client.methods.lock import Lock
 from cluster.client.near.options import Near
@@ -48,7 +48,8 @@ def connect(
     still wait fail.
 
     Args:
-        seeds: `host:port` of one or more nodes.
+        seeds: `host:port` of one or more nodes, or one URL with nodes, TLS and token, such as
+            `hypercaches://TOKEN@n1:7946,n2:7946`. Without any, the URL is that of `HYPERCACHE_URL`.
         codec: `msgpack` or `json`, which is slower but readable on the wire.
         consistency: how many owners of a key must answer, unless a call gives its own level.
         timeout: seconds for connecting, and for each call that gives no `timeout`.
@@ -74,23 +75,24 @@ def connect(
         Unavailable: no node answered within `timeout`; the message gives the reason for each
             address.
         Unauthorized: the nodes require a token or certificate, and do not accept this client's.
-        ConfigError: no seed is given, a seed is not `host:port`, the codec is unknown, or `token`
-            or `tls` cannot be used.
+        ConfigError: there is no seed, a seed is neither `host:port` nor a URL, the codec is
+            unknown, or `token` or `tls` cannot be used.
         InvalidValue: `consistency`, `timeout` or `near` is not allowed.
         WrongContext: trio does not run here.
     """
 
     @asynccontextmanager
     async def connected() -> AsyncIterator[Cache]:
-        # These modules are imported on connecting, so that importing this one stays fast.
-        from cluster.client.drivers.access import ClientAccess  # noqa: PLC0415
+        # This module is imported on connecting, so that importing the client stays fast.
         from cluster.client.drivers.trio_block import opened  # noqa: PLC0415
 
         if not trio.lowlevel.in_trio_task():
             raise elsewhere("this `connect`")
-        addresses = check_arguments(seeds, codec, consistency, timeout, serializer, near)
-        access = ClientAccess(token=token, tls=tls, direct=direct, mutual_auth=mutual_auth)
-        if tls is not None and environment is not None:
+        check_arguments(codec, consistency, timeout, serializer, near)
+        addresses, access = locate(
+            seeds, token=token, tls=tls, direct=direct, mutual_auth=mutual_auth
+        )
+        if access.tls is not None and environment is not None:
             raise ConfigError("tls: the network of the given environment has its own")
         # trio's own clock stops while the machine sleeps.
         now = host.now if environment is None else environment.now

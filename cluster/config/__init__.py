@@ -58,7 +58,8 @@ _OF_SERVICE: Final = re.compile(
 """Variables that Kubernetes sets in every container for each service, such as one named
 HyperCache."""
 CLIENT_VARIABLES: Final = frozenset(
-    ENVIRONMENT_PREFIX + each for each in ("TARGET", "TIMEOUT", "TOKEN", "JSON", "CONSISTENCY")
+    ENVIRONMENT_PREFIX + each
+    for each in ("URL", "TARGET", "TIMEOUT", "TOKEN", "JSON", "CONSISTENCY")
 )
 """Variables of the client commands: a node also starts in a shell that has them set."""
 

@@ -58,6 +58,7 @@ class Option:
     repeatable: bool = False
     switch: bool = False
     protects: bool = False
+    is_secret: bool = False
     field: str = ""
 
     @property
@@ -130,7 +131,12 @@ def option(
 ) -> Any:
     """Make a field of an options class; see `Option`. Names are unique within a class."""
     made = Option(name=name, parse=parse, metavar=metavar, default=default, help=help, **more)
-    return attrs.field(kw_only=True, factory=made.default_value, metadata={_METADATA_KEY: made})
+    return attrs.field(
+        kw_only=True,
+        factory=made.default_value,
+        metadata={_METADATA_KEY: made},
+        repr=not made.is_secret,
+    )
 
 
 def switch(name: str, help: str) -> Any:  # noqa: A002 - as above

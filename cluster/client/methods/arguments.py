@@ -1,5 +1,6 @@
 """Checks of the arguments of `connect`, which are the same for all clients."""
 
+import os
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
@@ -10,47 +11,108 @@ from cluster.errors import ConfigError
 from cluster.net.addresses import parse_address
 
 if TYPE_CHECKING:
+    import ssl
+
+    from cluster.client.drivers.access import ClientAccess
     from cluster.client.drivers.base import Driver
     from cluster.client.near.near_cache import NearCache
+    from cluster.parsing.url import ClusterUrl
+    from cluster.wire.credentials import Token
 
 TIMEOUT_S_DEFAULT: Final = 2.0
+URL_VARIABLE: Final = "HYPERCACHE_URL"
+
+
+def locate(
+    seeds: tuple[str, ...],
+    *,
+    token: "Token",
+    tls: "str | os.PathLike[str] | ssl.SSLContext | None",
+    direct: bool | None,
+    mutual_auth: bool,
+) -> "tuple[tuple[str, ...], ClientAccess]":
+    """Return the addresses of the seeds, and how to reach them.
+
+    The seeds are addresses or a URL; without any, the URL is that of `URL_VARIABLE`. `token` and
+    `tls` replace what a URL says.
+
+    Raises:
+        ConfigError: there is no seed, or a seed, the token or `tls` cannot be used.
+    """
+    from cluster.client.drivers.access import ClientAccess  # noqa: PLC0415 - on connecting
+
+    for seed in seeds:
+        if not isinstance(seed, str):
+            raise ConfigError(
+                f"a seed is a text like '127.0.0.1:7946', not a {type(seed).__name__}: give each "
+                "one as an argument of its own, connect(*seeds)"
+            )
+    text = ",".join(seeds)  # also mends a URL that a framework has split at its commas
+    if seeds and "://" not in text and "@" not in text:
+        addresses = tuple(_address(each.strip()) for each in text.split(","))
+    else:
+        url = _url(text)
+        addresses = url.nodes
+        token = url.token if token is None else token
+        tls = _tls_of(url) if tls is None else tls
+    return addresses, ClientAccess(token=token, tls=tls, direct=direct, mutual_auth=mutual_auth)
+
+
+def _address(seed: str) -> str:
+    try:
+        parse_address(seed)
+    except ValueError:
+        raise ConfigError(
+            f"{seed!r:.80} is no address of a node: write host:port, as in 127.0.0.1:7946"
+        ) from None
+    return seed
+
+
+def _url(given: str) -> "ClusterUrl":
+    """Parse the given URL, or else that of the environment."""
+    from cluster.parsing.url import cluster_url  # noqa: PLC0415 - others do without
+
+    # A file of variables keeps the quotes.
+    text = given or os.environ.get(URL_VARIABLE, "").strip().strip("\"'")
+    if not text:
+        raise ConfigError(
+            f"connect needs the address of a node, like 127.0.0.1:7946, or a URL in {URL_VARIABLE}"
+        )
+    try:
+        return cluster_url(text)
+    except ValueError as error:
+        raise ConfigError(f"{'connect' if given else URL_VARIABLE}: {error}") from None
+
+
+def _tls_of(url: "ClusterUrl") -> "str | ssl.SSLContext | None":
+    """Return the `tls` that a URL stands for."""
+    if not url.is_encrypted:
+        return None
+    if url.tls_ca and not url.tls_cert:
+        return url.tls_ca  # so that it is read again when it changes
+    from cluster.net.tls.files import TlsFiles, dialling_context  # noqa: PLC0415 - as above
+
+    return dialling_context(TlsFiles(url.tls_cert, url.tls_key, url.tls_ca), "tls_ca")
 
 
 def check_arguments(
-    seeds: tuple[str, ...],
     codec: str,
     consistency: Consistency,
     timeout_s: float,
     serializer: Serializer | None,
     near: Near | float | None,
-) -> tuple[str, ...]:
-    """Check the arguments of `connect`; returns the seeds without surrounding blanks.
+) -> None:
+    """Check the other arguments of `connect`.
 
     Raises:
-        ConfigError: no seed is given, or one is not `host:port`; `codec` or `serializer` cannot be
-            used; `near` is given with a consistency at which no read uses it.
+        ConfigError: `codec` or `serializer` cannot be used; `near` is given with a consistency at
+            which no read uses it.
         InvalidValue: `consistency`, `timeout_s` or `near` is not allowed.
     """
     check_level(consistency)
     check_timeout(timeout_s)
-    if not seeds:
-        raise ConfigError("connect needs the address of a node, like 127.0.0.1:7946")
     if codec not in ("msgpack", "json"):
         raise ConfigError(f"codec is msgpack or json, not {codec!r}")
-    for seed in seeds:
-        if not isinstance(seed, str):
-            raise ConfigError(
-                f"a seed is a text like '127.0.0.1:7946', not {seed!r:.80}: give each one as an "
-                "argument of its own, connect(*seeds)"
-            )
-        try:
-            parse_address(seed.strip())
-        except ValueError:
-            several = ", and each one as an argument of its own" if "," in seed else ""
-            raise ConfigError(
-                f"{seed!r:.80} is no address of a node: write host:port, as in "
-                f"127.0.0.1:7946{several}"
-            ) from None
     lacking = [name for name in ("dumps", "loads") if not hasattr(serializer, name)]
     if serializer is not None and lacking:
         raise ConfigError(
@@ -64,7 +126,6 @@ def check_arguments(
                 f"near keeps what is read at QUORUM or ALL; with consistency={consistency.name} it "
                 "is of no use: leave one of the two, and give single calls another level"
             )
-    return tuple(seed.strip() for seed in seeds)
 
 
 def near_cache(

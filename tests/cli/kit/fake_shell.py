@@ -7,13 +7,12 @@ import attrs
 import trio
 
 from cluster.cli.main import parse_line, run_command
-from cluster.cli.shell import ClientOptions, Shell
+from cluster.cli.shell import Shell, client_options
 from cluster.cli.terminal.output import Printer
 from cluster.client import Entry, Stamp
 from cluster.client.control.link import OtherNode
 from cluster.core.values import Level
 from cluster.errors import ConnectionLost, InvalidValue, Timeout, Unavailable, WrongValue
-from cluster.parsing.option_table import resolve
 
 STAMP = Stamp(bytes(range(16)))
 NOW_S = 1000.0
@@ -154,7 +153,7 @@ class World:
 
     async def run(self, *arguments, for_people=False):
         parsed = parse_line(list(arguments))
-        options = resolve(ClientOptions, vars(parsed), self.environment)
+        options = client_options(vars(parsed), self.environment)
         out, err = io.BytesIO(), io.StringIO()
         shell = Shell(
             options=options,

@@ -4,11 +4,10 @@ import io
 from contextlib import asynccontextmanager
 
 from cluster.cli.main import parse_line, run_command
-from cluster.cli.shell import ClientOptions, Shell
+from cluster.cli.shell import Shell, client_options
 from cluster.cli.terminal.output import Printer
 from cluster.client import connect
 from cluster.client.control.link import ask_node
-from cluster.parsing.option_table import resolve
 from tests.cli.kit.fake_shell import Ran
 
 
@@ -34,7 +33,7 @@ class SimulatedShell:
     def surroundings(self, parsed, out, err):
         """Return the shell for a command, whose targets are all nodes unless it names others."""
         targets = ",".join(self.cluster._address_of(name) for name in self.cluster.lives)
-        options = resolve(ClientOptions, vars(parsed), {"HYPERCACHE_TARGET": targets})
+        options = client_options(vars(parsed), {"HYPERCACHE_TARGET": targets})
         return Shell(
             options=options,
             output=Printer(out, err, options.as_json, for_people=False),

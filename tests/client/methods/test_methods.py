@@ -359,7 +359,7 @@ async def try_get(cache: Cache) -> None:
     [
         ((), {}, ConfigError),
         (("no-port",), {}, ConfigError),
-        (("n1:1,n2:1",), {}, ConfigError),
+        (("n1:1,n2",), {}, ConfigError),
         (("redis://n1:6379/0",), {}, ConfigError),
         (("n1:1",), {"codec": "xml"}, ConfigError),
         (("n1:1",), {"serializer": "json"}, ConfigError),
