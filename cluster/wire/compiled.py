@@ -37,12 +37,14 @@ _ITEMS: Final = "type({{0}}) is list and (not {{0}} or len({{0}}) == 1 and {} or
 _LIST: Final = "type({{0}}) is list and (not {{0}} or {}({{0}}))"
 _IS_RIGHT: Final[dict[Any, str]] = {
     int: _AN_ID,
+    int | None: f"({{0}} is None or {_AN_ID})",
     float: "type({0}) is float and -inf < {0} < inf",
     bytes: "type({0}) is bytes",
     str: "type({0}) is str",
     bool: "type({0}) is bool",
     Any: "not flaw_of({0})",
     list[int]: _ITEMS.format(_AN_ID.format("{0}[0]"), "are_ids"),
+    list[int] | None: f"({{0}} is None or {_LIST.format('are_ids')})",
     list[bytes]: _ITEMS.format("type({0}[0]) is bytes", "are_bytes"),
     list[bytes | None]: _ITEMS.format("type({0}[0]) is bytes", "are_bytes_or_none"),
     list[tuple[int, bytes]]: _LIST.format("are_numbered"),
