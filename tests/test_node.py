@@ -10,6 +10,7 @@ import pytest
 from loguru import logger
 
 from cluster import node
+from cluster.assembly import boots
 from cluster.assembly.node import Node
 from cluster.config import Config
 from cluster.errors import ClusterError
@@ -65,12 +66,12 @@ def test_the_line_names_what_to_mend(options, named, capfd):
 
 
 async def test_only_with_chaos_is_there_a_way_to_break_a_node():
-    environment, faults = node._environment(
+    environment, faults = boots._environment(
         Config(node_id="n1"), ConnectionBudget(clients=7, peers=3)
     )
     assert type(environment.transport) is LinkTransport
     assert faults is None
-    environment, faults = node._environment(Config(node_id="n1", chaos=True), ConnectionBudget())
+    environment, faults = boots._environment(Config(node_id="n1", chaos=True), ConnectionBudget())
     assert type(environment.transport) is FaultyTransport
     faults.clock.skew_ms = 1
     assert environment.skew_ms == 1

@@ -30,6 +30,7 @@ from cluster.errors import ConfigError
 from cluster.parsing.option_table import (
     ENVIRONMENT_PREFIX,
     LineParser,
+    Written,
     add_options,
     options_of,
     release,
@@ -221,6 +222,7 @@ def load(
     environment: Mapping[str, str],
     *,
     host_name: str = "",
+    defaults: Mapping[str, str] | None = None,
     on_file: Callable[[str], object] = lambda _path: None,
 ) -> Config:
     """Read the configuration from the command line, the environment and their TOML file.
@@ -231,6 +233,7 @@ def load(
         arguments: the command line, without the name of the program.
         environment: the environment variables.
         host_name: for the default of the node id; empty: that of this machine.
+        defaults: texts by TOML key, for options that no source sets.
         on_file: called with the path of the TOML file if there is one.
 
     Raises:
@@ -254,7 +257,8 @@ def load(
         text = read_text("--config", file_name, TOML_BYTES_MAX)
         given = options_in(text, file_name, options) | given
         on_file(file_name)
-    config = structured(Config, given)
+    usual: dict[str, Written] = {key: ([text], key) for key, text in (defaults or {}).items()}
+    config = structured(Config, usual | given)
     if not config.node_id:
         config = attrs.evolve(config, node_id=_default_node_id(config.bind, host_name))
     config.validate()

@@ -15,12 +15,11 @@ ports are reserved for it.
 
 import os
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import ExitStack, asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Final
 
@@ -28,10 +27,9 @@ import attrs
 import trio
 from loguru import logger
 
-import cluster
 from cluster.errors import ClusterError
-from cluster.net.addresses import parse_address
-from cluster.process.service_manager import EXIT_UNSAVED, SOCKET_VARIABLE
+from cluster.process.service_manager import EXIT_UNSAVED
+from cluster.process.starting import kept_port, node_environment
 
 __all__ = ["LaunchError", "LocalCluster", "NodeProcess", "launch_cluster"]
 
@@ -113,7 +111,7 @@ class NodeProcess:
                 stdin=subprocess.DEVNULL,
                 stdout=out,
                 stderr=log,
-                env=_environment(),
+                env=node_environment(),
                 # Ctrl-C in a terminal must reach only the launcher, which then stops the nodes
                 # cleanly.
                 start_new_session=True,
@@ -146,7 +144,7 @@ class NodeProcess:
         self._tell_guard(f"-{self._started.pid}")
         self.free_ports()
         for address in filter(None, (self.ws, self.http)):
-            self._kept_ports.enter_context(_kept_port(address))
+            self._kept_ports.enter_context(kept_port(address))
         return code
 
     def free_ports(self) -> None:
@@ -348,33 +346,6 @@ async def _end(processes: Sequence[NodeProcess]) -> None:
                 nursery.start_soon(node.terminate)
     for node in processes:
         node.free_ports()
-
-
-def _kept_port(address: str) -> socket.socket:
-    """Reserve a port, so that no other program gets it; connections to it are refused.
-
-    Only Linux lets a node listen on a reserved port, so that it is never free in between.
-    """
-    host, port = parse_address(address)
-    keeper = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET)
-    if sys.platform == "linux":
-        keeper.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        with suppress(OSError):  # another program was quicker, or the address is not local
-            keeper.bind((host, port))
-    return keeper
-
-
-def _environment() -> Mapping[str, str]:
-    """Return this process's environment, without variables that are not meant for these nodes.
-
-    These are the options of another node that the user runs, and the socket of a service manager,
-    which would take the states of these nodes for those of the launcher.
-    """
-    kept = {name: text for name, text in os.environ.items() if not name.startswith("HYPERCACHE_")}
-    kept.pop(SOCKET_VARIABLE, None)
-    root = str(Path(cluster.__file__).parent.parent)
-    paths = [root, *filter(None, [kept.get("PYTHONPATH")])]
-    return kept | {"PYTHONPATH": os.pathsep.join(paths), "PYTHONUNBUFFERED": "1"}
 
 
 @asynccontextmanager

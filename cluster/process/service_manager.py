@@ -12,13 +12,13 @@ import trio
 import trio.socket
 from loguru import logger
 
+from cluster.process.starting import SOCKET_VARIABLE
+
 EXIT_UNSAVED: Final = 3
 """The exit code of a node after a shutdown in which its disk did not take the last changes."""
 
 READY: Final = b"READY=1"
 STOPPING: Final = b"STOPPING=1"
-
-SOCKET_VARIABLE: Final = "NOTIFY_SOCKET"
 
 SEND_TIMEOUT_S: Final = 5.0
 """The socket takes no datagram while the queue of the service manager is full."""

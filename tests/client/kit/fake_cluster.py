@@ -14,9 +14,9 @@ from cluster.client.machine.in_flight import slow_nodes
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
 from cluster.environment import RealEnvironment, SimulatedEnvironment
-from cluster.launch import _kept_port
 from cluster.net.simulation.network import MemoryNetwork
 from cluster.net.websocket.transport import WebSocketTransport
+from cluster.process.starting import kept_port
 from tests.client.kit.fakes import WALL_MS, FakeNode, readings
 from tests.client.kit.remote import WORLDS
 
@@ -74,7 +74,7 @@ class Town:
             await transport.serve(address, node.serve, task_status=task_status)
         if self.kind != "memory":  # keep the port free until the node comes back
             bound = self.addresses[self.nodes.index(node)]
-            self._kept_ports.enter_context(_kept_port(bound))
+            self._kept_ports.enter_context(kept_port(bound))
 
     def stop(self, node: FakeNode) -> None:
         if self.kind == "memory":

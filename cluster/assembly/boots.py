@@ -1,0 +1,316 @@
+"""A node on a real machine: its ports, files and directory, and one boot after the other.
+
+Nothing here changes the process: signals, logging and the garbage collector belong to the caller,
+which is the program `cluster.node`, or a thread of `cluster.local`.
+"""
+
+import contextlib
+import socket
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Final, Self, TypeAlias
+
+import attrs
+import trio
+from loguru import logger
+
+from cluster.assembly.node import Node
+from cluster.config import Config
+from cluster.core.telemetry.spans import EndedSpan
+from cluster.core.values import COUNTER_BITS, WALL_MS_MAX, BootId
+from cluster.environment import RealEnvironment
+from cluster.errors import ConfigError, NodeFailed
+from cluster.gateway.access.exposed_files import exposure
+from cluster.gateway.access.identity_file import IdentityFile, identities_of
+from cluster.gateway.control.fault_topic import NodeFaults
+from cluster.gateway.http.actor import open_http
+from cluster.gateway.redis.parsing import check_parser
+from cluster.gateway.redis.port import SocketPort, open_resp
+from cluster.net.forking import notify_after_fork
+from cluster.net.interface import ConnectionLimits
+from cluster.net.simulation.fault_rules import FaultTable
+from cluster.net.simulation.faulty_transport import FaultyTransport
+from cluster.net.tls.certificates import Certificates
+from cluster.net.tls.files import TlsFiles
+from cluster.net.websocket.transport import LinkTransport
+from cluster.process.descriptors import ConnectionBudget
+from cluster.process.loop_steps import steps_watched
+from cluster.process.otlp import exported
+from cluster.process.reloaded_files import ReloadedFiles
+from cluster.services.journal.files import Directory
+from cluster.services.journal.loading import LoadedJournal, load_journal, set_journal_aside
+from cluster.wire.formats import rows  # noqa: F401 - loaded now, so that no request has to wait for it
+from cluster.wire.formats.limits import offered
+
+BOOTS_MAX: Final = 3
+"""Boots that one process tries until no peer knows a later one."""
+
+Attend: TypeAlias = Callable[[Node], contextlib.AbstractAsyncContextManager[trio.Nursery]]
+"""Opens the nursery in which one boot runs, beside the caller's tasks; they end with the boot."""
+
+
+class Boots:
+    """What a node keeps from one boot to the next. Made by `open`; `close` it at the end."""
+
+    def __init__(self, config: Config, budget: ConnectionBudget) -> None:
+        self._config = config
+        self._budget: Final = budget
+        self._files: Final = ReloadedFiles()
+        _check_compression(config)
+        if config.resp is not None:
+            check_parser()
+        self._certificates: Final = _certificates(config)
+        if (own := self._certificates) is not None:
+            self._files.follow(lambda: own.files.paths, partial(_read_certificates, own))
+        self._identities: Final = identities_of(config)
+        if isinstance(self._identities, IdentityFile):
+            self._files.follow(self._identities.paths, self._identities.read)
+        self._opened: Final = contextlib.ExitStack()
+        self._directory = None if config.data_dir is None else Directory(config.data_dir)
+        if self._directory is not None:
+            self._opened.callback(self._directory.close)
+        self._http: list[socket.socket] = []
+        self._resp: list[socket.socket] = []
+        self._above: BootId = 0
+        notify_after_fork(self)
+
+    @classmethod
+    async def open(cls, config: Config, budget: ConnectionBudget) -> Self:
+        """Read the node's files, lock its directory, and open its ports for HTTP and Redis.
+
+        Raises:
+            ConfigError: a file or the directory cannot be used, or an extra is missing.
+            OSError: a port cannot be opened; `strerror` is a message for users.
+        """
+        boots = cls(config, budget)
+        keep = boots._opened.enter_context
+        try:
+            if config.http is not None:
+                boots._http = [keep(each) for each in await open_http(config.http)]
+            if config.resp is not None:
+                boots._resp = [keep(each) for each in await open_resp(config.resp)]
+        except BaseException:
+            boots.close()
+            raise
+        return boots
+
+    def close(self) -> None:
+        """Close the ports, and unlock the directory."""
+        self._opened.close()
+
+    def forked(self, in_trio: bool) -> None:  # noqa: ARG002 - see `Inherited`
+        """Leave ports and directory to the parent process, whose next node may need them."""
+        self.close()
+
+    @property
+    def is_first(self) -> bool:
+        """Whether no boot has ended yet."""
+        return not self._above
+
+    def reload(self) -> bool:
+        """Read identities and certificates again. Returns False if there are no such files."""
+        self._identities.authority.ask_again()
+        return self._files.reload()
+
+    async def run(self, attend: Attend) -> Node:
+        """Run the node until it is stopped. Returns its last boot.
+
+        Peers may know a later boot of this node, because its wall clock was ahead in its last boot.
+        Then it starts again, with a boot id that is later still. But if it has already served, it
+        fails: the records that it held are lost, and whatever supervises it should notice. A node
+        that was fenced always starts again, with its journal.
+
+        Raises:
+            NodeFailed: see `Node.run`.
+            ConfigError: the journal cannot be used.
+        """
+        config, left = self._config, BOOTS_MAX
+        async with exported(config.otlp, config.node_id, config.cluster_name) as emit_span:
+            while True:
+                node = await self._new_boot(emit_span)
+                failure = await self._run_boot(node, attend)
+                if failure is None:
+                    return node
+                self._above = above = node.outdated_by
+                left = await _prepare_restart(config, node, failure, left)
+                if not (left and 0 < above >> COUNTER_BITS < WALL_MS_MAX):
+                    raise failure
+                logger.info("the node restarts itself, in a boot above {:016x}", above)
+                self._config = attrs.evolve(config, bind=node.address)  # which is known by now
+
+    async def _new_boot(self, emit_span: Callable[[EndedSpan], None] | None) -> Node:
+        config, certificates = self._config, self._certificates
+        journal = None if self._directory is None else await _load(config, self._directory)
+        environment, faults = _environment(config, self._budget, certificates)
+        node = Node(
+            config,
+            environment,
+            http_listeners=self._http,
+            resp_port=SocketPort(self._resp) if self._resp else None,
+            threads=True,
+            above=self._above,
+            faults=faults,
+            identities=self._identities,
+            budget=self._budget,
+            emit_span=emit_span,
+            certificates=certificates,
+            journal=journal,
+        )
+        node.budget.add_metrics(node.registry)
+        if certificates is not None:
+            certificates.add_metrics(node.registry)
+        return node
+
+    async def _run_boot(self, node: Node, attend: Attend) -> NodeFailed | None:
+        """Run one boot from start to end. Returns the error with which it failed."""
+        failure = None
+        async with attend(node) as nursery:
+            nursery.start_soon(self._files.run, partial(node.happened, "file"))
+            if node.config.watch_steps:
+                nursery.start_soon(_watch_steps, node)
+            try:
+                await node.run()
+            except NodeFailed as error:
+                failure = error
+            nursery.cancel_scope.cancel()
+        return failure
+
+
+async def shut_down(node: Node) -> None:
+    """Stop a node cleanly, however far it has started."""
+    if node.bound.is_set():
+        await node.stop()
+    else:  # no client or peer is connected yet
+        node.system.stop()
+
+
+def leaves_of(error: BaseException) -> Iterator[BaseException]:
+    """Yield the errors in nested groups; an error that is no group stands for itself."""
+    if isinstance(error, BaseExceptionGroup):
+        for each in error.exceptions:
+            yield from leaves_of(each)
+    else:
+        yield error
+
+
+async def _prepare_restart(config: Config, node: Node, failure: NodeFailed, left: int) -> int:
+    """Set an outdated journal aside after a failed boot. Returns how many boots may follow."""
+    if node.is_fenced:
+        logger.warning("{}", failure)
+        return left
+    if node.outdated_by and node.journal is not None:
+        await _set_aside(config, node.journal)
+    return 0 if node.serving.is_set() else left - 1
+
+
+async def _load(config: Config, directory: Directory) -> LoadedJournal:
+    """Read what this node has on its disk, and log how much that is."""
+    began = trio.current_time()
+    try:
+        journal = await load_journal(
+            directory,
+            cluster=config.cluster_name,
+            node_id=config.node_id,
+            partitions=config.virtual_nodes,
+            replication_factor=config.replication_factor,
+            warn=partial(logger.error, "{}"),
+        )
+    except OSError as error:
+        text = f"--data-dir: cannot read the journal in {config.data_dir}: {error.strerror}"
+        raise ConfigError(text) from None
+    loaded = journal.ledger.loaded
+    if loaded is not None:
+        took_s = trio.current_time() - began
+        logger.info("{} records loaded from {} in {:.1f} s", len(loaded), config.data_dir, took_s)
+    return journal
+
+
+async def _set_aside(config: Config, journal: LoadedJournal) -> None:
+    """Start without records from now on: this node ran without its journal for a while."""
+    try:
+        await set_journal_aside(journal)
+    except OSError as error:
+        text = (
+            f"--data-dir: the records in {config.data_dir} are out of date, and cannot be renamed: "
+            f"{error.strerror}: move them out of the directory"
+        )
+        raise ConfigError(text) from None
+    logger.error(
+        "--data-dir: this node has run without {} since it was last used here: its records are not "
+        "used, since values could come back; the other owners send theirs. The old files are kept "
+        "with the ending .old",
+        config.data_dir,
+    )
+
+
+def _check_compression(config: Config) -> None:
+    if config.compression != "none" and not offered():
+        raise ConfigError(
+            "--compression: zstd needs Python 3.14, or pip install 'hypercache-cluster[zstd]'"
+        )
+
+
+def _certificates(config: Config) -> Certificates | None:
+    """Return the certificates that encrypt this node's connections; None: they are plain."""
+    if config.tls_cert is None:
+        return None
+    files = TlsFiles(cert=config.tls_cert, key=config.tls_key or "", ca=config.tls_ca or "")
+    takes_plain = config.tls_mode == "prefer"
+    certificates = Certificates(files, config.tls_client_auth, takes_plain=takes_plain)
+    if certificates.current.why_rejected:
+        logger.warning("{}", certificates.current.why_rejected)
+    _warn_of_exposure(files)
+    return certificates
+
+
+def _read_certificates(certificates: Certificates) -> Callable[[], None]:
+    """Read the files of certificates again; see `Certificates.read`."""
+    put_in_force = certificates.read()
+    _warn_of_exposure(certificates.files)
+    return put_in_force
+
+
+def _warn_of_exposure(files: TlsFiles) -> None:
+    """Warn if other users of this machine can read the private key, or change one of the files."""
+    for option, path, is_secret in (
+        ("--tls-key" if files.key else "--tls-cert", files.key or files.cert, True),
+        ("--tls-cert", files.cert if files.key else "", False),
+        ("--tls-ca", files.ca, False),
+    ):
+        if path and (text := exposure(option, path, is_secret=is_secret)):
+            logger.warning("{}", text)
+
+
+def _environment(
+    config: Config, budget: ConnectionBudget, certificates: Certificates | None = None
+) -> tuple[RealEnvironment, NodeFaults | None]:
+    """Return the environment of this machine; with `--chaos`, also the control over its faults."""
+    limits = ConnectionLimits(
+        frame_bytes_max=config.frame_max_bytes, connections_max=budget.clients + budget.peers
+    )
+    transport = LinkTransport(limits, trust=certificates, certificates=certificates)
+    now = trio.lowlevel.current_clock().current_time
+    environment = RealEnvironment(None, transport, now)
+    if not config.chaos:
+        return environment, None
+    table, names = FaultTable(), dict[str, str]()
+    faulty = FaultyTransport(
+        environment.transport,
+        config.node_id,
+        table,
+        lambda address: names.get(address, address),
+        environment.random("faults"),
+        limits=limits,
+    )
+    broken = RealEnvironment(environment.seed, faulty, now)
+    logger.warning(
+        "--chaos: anyone who can reach this node can inject faults; use it for tests only"
+    )
+    return broken, NodeFaults(table, names, broken)
+
+
+async def _watch_steps(node: Node) -> None:
+    """Watch the steps of the event loop once the node serves; long ones before do not matter."""
+    await node.serving.wait()
+    with steps_watched(node.registry):
+        await trio.sleep_forever()
