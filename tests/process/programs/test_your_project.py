@@ -1,4 +1,4 @@
-"""The code of docs/your-project.md works as it is pasted."""
+"""The code of docs/your-project.md and docs/local.md works as it is pasted."""
 
 import os
 import re
@@ -16,7 +16,9 @@ pytestmark = pytest.mark.process
 
 ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "docs" / "your-project.md").read_text()
-SERVICE, ON_ASYNCIO, TESTS = re.findall(r"^```python\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
+CODE = re.compile(r"^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+SERVICE, ON_ASYNCIO, TESTS = CODE.findall(PAGE)
+*SCRIPTS, MORE_TESTS = CODE.findall((ROOT / "docs" / "local.md").read_text())
 
 
 def environment(**variables):
@@ -52,12 +54,18 @@ async def test_a_service_starts_and_serves_without_the_cache(tmp_path):
     assert done.stderr == b""
 
 
-def test_the_fixture_gives_tests_a_node(tmp_path):
+async def test_a_script_needs_no_server():
+    done = await run("-c", SCRIPTS[0], env=environment())
+    assert (done.stdout, done.stderr) == (b"hello\n", b"")
+
+
+def test_the_fixtures_give_tests_nodes(tmp_path):
+    (tmp_path / "test_more.py").write_text(MORE_TESTS)
     (tmp_path / "test_visits.py").write_text(TESTS)
     (tmp_path / "pytest.ini").write_text("[pytest]\n")
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "no:trio"],
-        cwd=tmp_path, env=environment(), capture_output=True, text=True, timeout=PATIENCE_S,
-        check=False,
+        [sys.executable, "-m", "pytest", "-q", "-p", "cluster.local.plugin"],
+        env=environment(PYTEST_DISABLE_PLUGIN_AUTOLOAD="1"),
+        cwd=tmp_path, capture_output=True, text=True, timeout=PATIENCE_S, check=False,
     )  # fmt: skip
-    assert "1 passed" in done.stdout, done.stdout
+    assert "3 passed" in done.stdout, done.stdout

@@ -1,0 +1,37 @@
+"""Nodes that a program starts by itself, so that there is no server to run.
+
+    with cluster.local.node() as node:                  # in a thread: for scripts and tests
+        cache = connect(node.address)
+
+    node = cluster.local.shared("/var/lib/shop/cache")  # one process for all workers of a machine
+    cache = connect(node.address, token=node.token)
+
+Each name is imported when it is first used: pytest loads this package in every run, for `plugin`,
+and the users of a shared node do without trio.
+"""
+
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, Final
+
+if TYPE_CHECKING:
+    from cluster.local.in_thread import ThreadCluster, ThreadNode, node, nodes
+
+__all__ = ["ThreadCluster", "ThreadNode", "node", "nodes"]
+
+_HOMES: Final = {
+    "ThreadCluster": "in_thread",
+    "ThreadNode": "in_thread",
+    "node": "in_thread",
+    "nodes": "in_thread",
+}
+
+
+def __getattr__(name: str) -> Any:
+    if name not in _HOMES:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    value = globals()[name] = getattr(import_module(f"{__name__}.{_HOMES[name]}"), name)
+    return value
+
+
+def __dir__() -> list[str]:
+    return sorted({*globals(), *__all__})

@@ -1,0 +1,60 @@
+"""From keyword arguments to the command line of a node, which then checks them as always."""
+
+import os
+from collections.abc import Mapping, Sequence
+from datetime import timedelta
+from typing import Final
+
+from cluster.errors import ConfigError
+
+FREE_PORT: Final = "127.0.0.1:0"
+_PORTS: Final = ("http", "resp")
+
+
+def texts_of(options: Mapping[str, object]) -> dict[str, list[str]]:
+    """Return what each option would have on a command line; a switch has no text.
+
+    None leaves an option out, as does False for a switch. True gives `http` or `resp` a free port.
+    """
+    texts: dict[str, list[str]] = {}
+    for name, value in options.items():
+        if name in _PORTS and isinstance(value, bool):
+            texts[name] = [FREE_PORT if value else "off"]
+        elif value is True:
+            texts[name] = []
+        elif isinstance(value, list | tuple):
+            if value:
+                texts[name] = [_text(name, each) for each in value]
+        elif value is not None and value is not False:
+            texts[name] = [_text(name, value)]
+    return texts
+
+
+def flags_of(texts: Mapping[str, Sequence[str]]) -> list[str]:
+    """Return the command line for the result of `texts_of`."""
+    return [
+        f"--{name.replace('_', '-')}{value}"
+        for name, values in texts.items()
+        for value in [f"={each}" for each in values] or [""]
+    ]
+
+
+def _text(name: str, value: object) -> str:
+    if isinstance(value, timedelta):
+        return f"{value.total_seconds():f}s"
+    if isinstance(value, os.PathLike):
+        return os.fsdecode(value)
+    if isinstance(value, str | int | float):
+        return str(value)
+    raise ConfigError(f"{name}: takes text or a number, not {type(value).__name__}")
+
+
+def redis_url(address: str, *, is_encrypted: bool, token: str = "") -> str:
+    """Return the URL of a node's port for Redis.
+
+    Raises:
+        ConfigError: it has none.
+    """
+    if not address:
+        raise ConfigError("this node does not serve clients of Redis: start it with resp=True")
+    return f"redis{'s' * is_encrypted}://{f':{token}@' if token else ''}{address}/0"

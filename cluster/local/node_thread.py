@@ -1,0 +1,164 @@
+"""The thread in which a node runs, from its start to its end."""
+
+import contextlib
+import os
+import resource
+import threading
+from collections.abc import AsyncIterator, Iterator
+from typing import Final
+
+import trio
+from loguru import logger
+
+from cluster.assembly.boots import Boots, leaves_of, shut_down
+from cluster.assembly.node import Node
+from cluster.config import Config
+from cluster.environment import MachineClock
+from cluster.errors import ClusterError, NodeFailed
+from cluster.process.descriptors import BUDGET_MAX, ConnectionBudget, share_out
+from cluster.process.otlp import check_exporter
+
+START_TIMEOUT_S: Final = 120.0
+END_TIMEOUT_S: Final = 60.0
+"""Longer than all timeouts of a clean shutdown together."""
+
+
+class NodeThread(threading.Thread):
+    """Runs one node. Other threads call its methods. It does not keep the program from ending."""
+
+    def __init__(self, config: Config, *, log: bool) -> None:
+        super().__init__(name=f"cluster.local {config.node_id}", daemon=True)
+        self._config: Final = config
+        self._log: Final = log
+        self._addresses = ("", "", "")
+        self._listens: Final = threading.Event()
+        self._serves: Final = threading.Event()
+        """Both are also set when the thread ends."""
+        self._failure: BaseException | None = None
+        self._token: trio.lowlevel.TrioToken | None = None
+        self._is_to_end = False
+        self._told_to_end: Final = trio.Event()
+
+    def wait_listening(self) -> tuple[str, str, str]:
+        """Return the addresses for clients, HTTP and Redis, or raise why there are none."""
+        self._wait(self._listens, "listen")
+        return self._addresses
+
+    def wait_serving(self) -> None:
+        """Return when the node serves, or raise why it does not."""
+        self._wait(self._serves, "find its cluster")
+
+    def end(self) -> None:
+        """Shut the node down, and raise its failure unless that was raised before."""
+        self._is_to_end = True  # for a thread that has no token yet
+        if self._token is not None:
+            with contextlib.suppress(trio.RunFinishedError):
+                self._token.run_sync_soon(self._told_to_end.set)
+        if self.is_alive():
+            self.join(END_TIMEOUT_S)
+        if self.is_alive():
+            raise NodeFailed(f"node {self._config.node_id} did not end in {END_TIMEOUT_S:g} s")
+        self._raise_failure()
+
+    def _wait(self, event: threading.Event, what: str) -> None:
+        if not event.wait(START_TIMEOUT_S):
+            raise NodeFailed(f"node {self._config.node_id} did not {what} in {START_TIMEOUT_S:g} s")
+        self._raise_failure()
+
+    def _raise_failure(self) -> None:
+        failure, self._failure = self._failure, None
+        if failure is not None:
+            raise failure
+
+    def run(self) -> None:
+        """Run the node, and keep its failure for the thread that waits."""
+        try:
+            with _LOG.wanted(self._log):
+                trio.run(self._serve, clock=MachineClock())
+        except BaseException as error:  # noqa: BLE001 - raised in the other thread
+            self._failure = _for_people(error)
+        finally:
+            self._listens.set()
+            self._serves.set()
+
+    async def _serve(self) -> None:
+        self._token = trio.lowlevel.current_trio_token()
+        if self._is_to_end:
+            return
+        if self._config.otlp is not None:
+            check_exporter()
+        with contextlib.closing(await Boots.open(self._config, _budget())) as boots:
+            node = await boots.run(self._attend)
+        if node.unsaved:
+            raise NodeFailed(node.unsaved)
+
+    @contextlib.asynccontextmanager
+    async def _attend(self, node: Node) -> AsyncIterator[trio.Nursery]:
+        async def stop_at(event: trio.Event) -> None:
+            await event.wait()
+            await shut_down(node)
+
+        async def announce() -> None:
+            await node.bound.wait()
+            self._addresses = node.address, node.http_address, node.resp_address
+            self._listens.set()
+            await node.serving.wait()
+            self._serves.set()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(stop_at, self._told_to_end)
+            nursery.start_soon(stop_at, node.drained)
+            nursery.start_soon(announce)
+            yield nursery
+
+
+def _for_people(error: BaseException) -> BaseException:
+    """Return one plain error for what a person can mend; any other stays as it is."""
+    first, *others = leaves_of(error)
+    if others or not isinstance(first, OSError | ClusterError):
+        return error
+    return NodeFailed(first.strerror or str(first)) if isinstance(first, OSError) else first
+
+
+def _budget() -> ConnectionBudget:
+    """Divide the descriptors that the program has; its limit is not ours to raise."""
+    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return BUDGET_MAX if limit == resource.RLIM_INFINITY else share_out(limit)
+
+
+class _Log:
+    """Switches off the lines of this package while nodes run and none of them wants a log.
+
+    Loguru has one logger for a process, which by default prints everything.
+    """
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._wishes: list[bool] = []
+        self._is_off = False
+
+    @contextlib.contextmanager
+    def wanted(self, wish: bool) -> Iterator[None]:
+        with self._lock:
+            self._wishes.append(wish)
+            self._switch()
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._wishes.remove(wish)
+                self._switch()
+
+    def forked(self) -> None:
+        """Forget the nodes: a forked process has none of their threads."""
+        self._lock, self._wishes = threading.Lock(), []
+        self._switch()
+
+    def _switch(self) -> None:
+        was_off, self._is_off = self._is_off, bool(self._wishes) and not any(self._wishes)
+        if self._is_off != was_off:
+            (logger.disable if self._is_off else logger.enable)("cluster")
+
+
+_LOG: Final = _Log()
+os.register_at_fork(after_in_child=_LOG.forked)

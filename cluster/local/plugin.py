@@ -1,0 +1,70 @@
+"""Fixtures for the tests of other projects: each test gets nodes of its own, in threads.
+
+Pytest loads this module in every run of an environment that has the package. So it imports nothing
+more before a fixture is used, and all its fixtures begin with `hypercache`.
+"""
+
+from collections.abc import Iterator
+from importlib.util import find_spec
+from typing import TYPE_CHECKING, Any, Final
+
+import pytest
+
+from cluster import local
+
+if TYPE_CHECKING:
+    from cluster.client.blocking import Cache
+
+PARTITIONS: Final = 256
+"""The fewest that a node allows. Each one adds to the time of its start."""
+
+TIMEOUT_S: Final = 30.0
+"""For each call of the client: a busy machine must not fail a test."""
+
+
+@pytest.fixture
+def hypercache_options() -> dict[str, Any]:
+    """Arguments of `cluster.local.node` for the nodes of a test; override this to give some."""
+    return {}
+
+
+@pytest.fixture
+def hypercache_node(hypercache_options: dict[str, Any]) -> Iterator["local.ThreadNode"]:
+    """An empty HyperCache node for this test, which can `stop` and `start` it."""
+    with local.node(**_usual() | hypercache_options) as node:
+        yield node
+
+
+@pytest.fixture
+def hypercache(hypercache_node: "local.ThreadNode") -> Iterator["Cache"]:
+    """A blocking client of an empty HyperCache store: that of `hypercache_node`."""
+    from cluster.client.blocking import connect  # noqa: PLC0415 - see above
+
+    with connect(hypercache_node.address, timeout=TIMEOUT_S) as cache:
+        yield cache
+
+
+@pytest.fixture
+def hypercache_address(hypercache_node: "local.ThreadNode") -> str:
+    """The address of `hypercache_node`, for `connect` of any client."""
+    return hypercache_node.address
+
+
+@pytest.fixture
+def hypercache_redis_url(hypercache_node: "local.ThreadNode") -> str:
+    """The URL of `hypercache_node` for clients of Redis; needs the extra `redis`."""
+    from cluster.gateway.redis.parsing import check_parser  # noqa: PLC0415 - see above
+
+    check_parser()
+    return hypercache_node.redis_url
+
+
+@pytest.fixture
+def hypercache_cluster(hypercache_options: dict[str, Any]) -> Iterator["local.ThreadCluster"]:
+    """An empty HyperCache cluster of three `nodes`, which the test can `stop` and `start`."""
+    with local.nodes(3, **_usual() | hypercache_options) as cluster:
+        yield cluster
+
+
+def _usual() -> dict[str, Any]:
+    return {"virtual_nodes": PARTITIONS, "resp": find_spec("hiredis") is not None}
