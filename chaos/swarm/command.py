@@ -150,7 +150,7 @@ def _playable(kinds: tuple[str, ...]) -> tuple[str, ...]:
     """
     if "redis" not in kinds or all(map(find_spec, ("hiredis", "lupa"))):
         return kinds
-    why = "the kind redis needs pip install 'hypercache-cluster[redis,lua]'"
+    why = "the kind redis needs pip install hiredis lupa"
     if kinds == ("redis",):
         raise ValueError(why)
     sys.stderr.write(f"no Redis clients take part: {why}\n")

@@ -245,9 +245,7 @@ async def _set_aside(config: Config, journal: LoadedJournal) -> None:
 
 def _check_compression(config: Config) -> None:
     if config.compression != "none" and not offered():
-        raise ConfigError(
-            "--compression: zstd needs Python 3.14, or pip install 'hypercache-cluster[zstd]'"
-        )
+        raise ConfigError("--compression: zstd needs Python 3.14, or pip install zstandard")
 
 
 def _certificates(config: Config) -> Certificates | None:

@@ -36,7 +36,10 @@ def check_exporter() -> None:
     except ModuleNotFoundError:
         found = None
     if found is None:
-        raise ConfigError("--otlp: needs the extra `otel`: pip install 'hypercache-cluster[otel]'")
+        raise ConfigError(
+            "--otlp: needs the extra `otel`: pip install opentelemetry-sdk "
+            "opentelemetry-exporter-otlp-proto-http"
+        )
 
 
 @asynccontextmanager

@@ -70,7 +70,19 @@ def test_the_readme_sets_everything_up_in_two_commands():
     lines = shell_lines(README)
     assert sum("pip install" in line for line in lines) == 2
     (cluster,) = [line for line in lines if line.endswith("dev --nodes 3")]
-    assert cluster.startswith("python3.11 -m venv .venv && ")
+    assert cluster.startswith("python3 -m venv .venv && ")
+    assert " -e '.[redis,lua]' " in cluster
+
+
+def test_nothing_advises_to_install_this_package_by_its_name():
+    """It is on no index, where anybody could publish something else under this name."""
+    sources = [
+        path for top in ("actors", "cluster", "chaos") for path in (ROOT / top).rglob("*.py")
+    ]
+    advice = re.compile(
+        r"\b(install|add)( -\S+)* ['\"]?hypercache(-cluster)?(\[\S*\])?(['\"`]|$)", re.MULTILINE
+    )
+    assert [path for path in (*PAGES, *sources) if advice.search(path.read_text())] == []
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))

@@ -124,7 +124,7 @@ async def run_compression(plan: CompressionPlan, begin: Begin) -> Findings:
         ClusterError: an operation failed.
     """
     if not offered():
-        raise ConfigError("zstandard is missing: pip install 'hypercache-cluster[zstd]'")
+        raise ConfigError("zstandard is missing: pip install zstandard")
     found = plan.findings("Compression")
     chance = Data.make(KEYS, plan.value_bytes, plan.value_bytes, SEED)
     text = attrs.evolve(chance, values=[_text(number, plan.value_bytes) for number in range(KEYS)])

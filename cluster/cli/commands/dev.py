@@ -15,6 +15,7 @@ import tempfile
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Final
 
@@ -61,7 +62,7 @@ INSTEAD: Final = {
     "--http": "use --base-port",
     "--seed": "the nodes are the seeds of each other",
     "--bootstrap-expect": "use --nodes",
-    "--resp": "write --resp before the --",
+    "--resp": "use --base-port",
     "--data-dir": "use --keep",
     "--tls-cert": "use --tls",
     "--tls-key": "use --tls",
@@ -95,7 +96,8 @@ def add_commands(commands: Commands) -> None:
     dev.add_argument(
         "--resp",
         action="store_true",
-        help=f"also serve clients of Redis, {RESP_OFFSET} above the websocket port",
+        help=f"fail if clients of Redis cannot be served, {RESP_OFFSET} above the websocket port "
+        "(default: serve them if possible)",
     )
     dev.add_argument(
         "--keep",
@@ -125,7 +127,7 @@ async def run(arguments: argparse.Namespace) -> int:
         ConfigError: an option is bad, or a port is taken.
     """
     binds = pick_binds(arguments.nodes, arguments.base_port)
-    resp = pick_resp(arguments.nodes, arguments.base_port) if arguments.resp else []
+    resp, no_resp = pick_resp(arguments.nodes, arguments.base_port, is_required=arguments.resp)
     check_options(arguments.options)
     kept = check_kept(arguments.keep, arguments.nodes)
     log_dir = None if arguments.log_dir is None else Path(arguments.log_dir)
@@ -153,7 +155,7 @@ async def run(arguments: argparse.Namespace) -> int:
                 )
                 async with launched as local:
                     nodes = local.nodes
-                    _introduce(local, files, kept)
+                    _introduce(local, files, kept, no_resp)
                     await _watch(local, options, files, restarts=arguments.restart)
             except ClusterError as error:
                 sys.stderr.write(f"hypercache: {error}\n")
@@ -224,19 +226,23 @@ def pick_binds(nodes: int, base_port: int) -> list[tuple[str, str]]:
     return [(f"{HOST}:{port}", f"{HOST}:{port + HTTP_OFFSET}") for port in ports]
 
 
-def pick_resp(nodes: int, base_port: int) -> list[str]:
-    """Choose the address of each node for clients of Redis.
+def pick_resp(nodes: int, base_port: int, *, is_required: bool) -> tuple[list[str], str]:
+    """Choose the address of each node for clients of Redis; or none, and say why.
 
     Raises:
-        ConfigError: a port is taken, or the extra `redis` is not installed.
+        ConfigError: they are required, but a port is taken or the extra `redis` is not installed.
     """
-    check_parser()
-    if base_port == 0:
-        return [f"{HOST}:0"] * nodes
-    ports = range(base_port + RESP_OFFSET, base_port + RESP_OFFSET + nodes)
-    for port in ports:
-        _check_free(port)
-    return [f"{HOST}:{port}" for port in ports]
+    first = base_port + RESP_OFFSET
+    ports = range(first, first + nodes) if base_port else [0] * nodes
+    try:
+        check_parser()
+        for port in ports:
+            _check_free(port)
+    except ConfigError as error:
+        if is_required:
+            raise
+        return [], f"not served ({error})"
+    return [f"{HOST}:{port}" for port in ports], ""
 
 
 def _check_free(port: int) -> None:
@@ -287,7 +293,7 @@ def start_line(node: NodeProcess, options: Sequence[str]) -> str:
     return f"{_program()} {shlex.join([*words, *seeds, *own])}"
 
 
-def _introduce(local: LocalCluster, files: TlsFiles, kept: str | None) -> None:
+def _introduce(local: LocalCluster, files: TlsFiles, kept: str | None, no_resp: str) -> None:
     first, program = local.nodes[0], _program()
     target = "" if first.ws == f"{HOST}:{BASE_PORT}" else f" --target {first.ws}"
     scheme = "https" if files.ca else "http"
@@ -299,8 +305,9 @@ def _introduce(local: LocalCluster, files: TlsFiles, kept: str | None) -> None:
         f"  {program} set{target} greeting hello",
         f"  {program} get{target} greeting",
         f"  {program} status{target}",
-        f"Watch it in a browser: {scheme}://{first.http}/",
-        *_for_redis(local.nodes, files),
+        f"Python client: {' '.join(node.ws for node in local.nodes)}",
+        f"Clients of Redis: {no_resp or _for_redis(local.nodes, files)}",
+        f"Console, in a browser: {scheme}://{first.http}/",
         f"Logs: {local.log_dir}. Ctrl-C ends it"
         + (f"; {kept} keeps its data." if kept else ", and its data with it."),
         "",
@@ -309,11 +316,11 @@ def _introduce(local: LocalCluster, files: TlsFiles, kept: str | None) -> None:
     sys.stdout.flush()
 
 
-def _for_redis(nodes: Sequence[NodeProcess], files: TlsFiles) -> list[str]:
-    """Return the lines that tell clients of Redis where to connect."""
+def _for_redis(nodes: Sequence[NodeProcess], files: TlsFiles) -> str:
+    """Return where clients of Redis connect."""
     scheme = "rediss" if files.ca else "redis"
-    urls = [f"{scheme}://{node.resp}" for node in nodes if node.resp]
-    return [f"Clients of Redis: {' '.join(urls)}"] if urls else []
+    lack = "" if find_spec("lupa") else " (scripts need the extra `lua`: pip install lupa)"
+    return " ".join(f"{scheme}://{node.resp}" for node in nodes) + lack
 
 
 async def _watch(

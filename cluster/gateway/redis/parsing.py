@@ -55,7 +55,7 @@ def check_parser() -> None:
     try:
         import hiredis  # noqa: F401, PLC0415 - an extra
     except ImportError:
-        raise ConfigError("--resp: needs pip install 'hypercache-cluster[redis]'") from None
+        raise ConfigError("--resp: needs the extra `redis`: pip install hiredis") from None
 
 
 @attrs.define

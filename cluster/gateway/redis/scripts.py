@@ -49,7 +49,7 @@ PAUSE_MAX_S: Final = 0.1
 """Pauses after others have changed the key."""
 
 _NO_SCRIPT: Final = "NOSCRIPT No matching script. Please use EVAL."
-_NO_LUA: Final = "ERR scripts need pip install 'hypercache-cluster[lua]' at this node"
+_NO_LUA: Final = "ERR scripts need the extra `lua` at this node: pip install lupa"
 _UNHEARD: Final = (
     "ERR the script was executed as if PUBLISH had answered 0: it may return that number here, but "
     "not write or publish depending on it"

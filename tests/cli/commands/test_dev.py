@@ -1,10 +1,18 @@
 import shutil
+import socket
 import sys
 from pathlib import Path
 
 import pytest
 
-from cluster.cli.commands.dev import attend, check_kept, check_options, start_line
+from cluster.cli.commands.dev import (
+    RESP_OFFSET,
+    attend,
+    check_kept,
+    check_options,
+    pick_resp,
+    start_line,
+)
 from cluster.cli.main import parse_line
 from cluster.errors import ConfigError
 from cluster.launch import NodeProcess
@@ -66,6 +74,19 @@ def test_kept_data_needs_at_least_as_many_nodes_as_before(tmp_path):
         assert check_kept(str(tmp_path), 3) == str(tmp_path)  # also after an interrupted start
     with pytest.raises(ConfigError, match="has the data of 3 nodes: use --nodes 3, or another"):
         check_kept(str(tmp_path), 2)
+
+
+def test_clients_of_redis_are_served_if_possible_and_else_the_reason_is_told(monkeypatch):
+    assert pick_resp(2, 0, is_required=False) == (["127.0.0.1:0"] * 2, "")
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        base_port = taken.getsockname()[1] - RESP_OFFSET
+        addresses, why = pick_resp(1, base_port, is_required=False)
+        assert not addresses
+        assert "is taken" in why
+        with pytest.raises(ConfigError, match="is taken"):
+            pick_resp(1, base_port, is_required=True)
+    monkeypatch.setitem(sys.modules, "hiredis", None)
+    assert "pip install hiredis" in pick_resp(1, 0, is_required=False)[1]
 
 
 class Node(NodeProcess):
