@@ -4,7 +4,7 @@ name: hypercache
 
 x-node: &node
   image: hypercache
-  build: {context: ../.., dockerfile: docs/deploy/Dockerfile}
+  pull_policy: never  # n1 builds it; several builds of one tag would race
   restart: unless-stopped
   stop_grace_period: 30s  # a clean shutdown takes up to 10 s
   healthcheck:  # healthy: ready to serve
@@ -23,6 +23,7 @@ x-options: &options
 services:
   n1:
     <<: *node
+    build: {context: ../.., dockerfile: docs/deploy/Dockerfile}
     environment: {<<: *options, HYPERCACHE_NODE_ID: n1, HYPERCACHE_ADVERTISE: "n1:7946"}
     volumes: ["n1:/var/lib/hypercache"]
   n2:

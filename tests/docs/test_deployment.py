@@ -4,6 +4,7 @@ import base64
 import json
 import re
 import runpy
+import ssl
 import sys
 import time
 import tomllib
@@ -50,6 +51,7 @@ def test_the_services_of_compose_are_one_cluster_with_a_volume_each():
         [(port, path)] = ASKED.findall(service["healthcheck"]["test"][-1])
         assert port == str(port_of(config.http))
         assert path in HEALTH_CHECKS
+    assert sum("build" in service for service in compose["services"].values()) == 1
     assert set(compose["volumes"]) == set(configs)
     assert {config.founders for config in configs.values()} == {len(configs)}
     assert {len(config.seeds) for config in configs.values()} == {len(configs)}
@@ -94,6 +96,8 @@ def test_a_pod_of_kubernetes_is_a_node_that_finds_the_others():
     ports = {each["name"]: each["containerPort"] for each in container["ports"]}
     assert ports == {"cache": port_of(config.bind), "http": port_of(config.http)}
     assert container["readinessProbe"]["httpGet"] == {"path": "/readyz", "port": "http"}
+    spread = spec["template"]["spec"]["topologySpreadConstraints"]
+    assert {each["nodeTaintsPolicy"] for each in spread} == {"Honor"}
     assert "livenessProbe" not in container
     [claim] = spec["volumeClaimTemplates"]
     mounts = {each["name"]: each["mountPath"] for each in container["volumeMounts"]}
@@ -140,7 +144,7 @@ def pod_script(monkeypatch):
     ],
 )
 def test_a_pod_leaves_the_ring_only_if_it_does_not_come_back(
-    pod, replicas, commands, pod_script, monkeypatch
+    pod, replicas, commands, pod_script, monkeypatch, capsys
 ):
     ran = []
     script = pod_script(
@@ -151,6 +155,10 @@ def test_a_pod_leaves_the_ring_only_if_it_does_not_come_back(
     monkeypatch.setenv("HYPERCACHE_NODE_ID", pod)
     script["main"]()
     assert ran == commands
+    advice = capsys.readouterr().err.partition("run: hypercache ")[2]
+    assert bool(advice) == (replicas is None)
+    if advice:
+        parse_line(advice.split())
     for each in commands:
         parse_line(each.split())
 
@@ -186,7 +194,11 @@ def test_a_set_is_gone_if_it_or_its_account_was_deleted(
 ):
     """An expired token says nothing: the pod may take an hour to move its copies."""
 
-    def refuse(request, **_):
+    strict = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    strict.verify_flags |= ssl.VERIFY_X509_STRICT  # as from Python 3.13 on
+
+    def refuse(request, context, **_):
+        assert not context.verify_flags & ssl.VERIFY_X509_STRICT, "some clusters do not meet it"
         raise urllib.error.HTTPError(request.full_url, code, "", {}, None)
 
     claims = json.dumps({"exp": time.time() + left_s}).encode()
@@ -194,7 +206,7 @@ def test_a_set_is_gone_if_it_or_its_account_was_deleted(
     (tmp_path / "namespace").write_text("shop")
     (tmp_path / "token").write_text(f"head.{token}.signature")
     monkeypatch.setattr("urllib.request.urlopen", refuse)
-    monkeypatch.setattr("ssl.create_default_context", lambda **_: None)
+    monkeypatch.setattr("ssl.create_default_context", lambda **_: strict)
     assert pod_script(ACCOUNT=tmp_path)["find_replicas"]("hypercache") == replicas
 
 

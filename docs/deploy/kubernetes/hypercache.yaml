@@ -32,10 +32,12 @@ spec:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor  # a machine that takes no pods does not count as an empty one
           labelSelector: {matchLabels: {app: hypercache}}
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
           whenUnsatisfiable: ScheduleAnyway
+          nodeTaintsPolicy: Honor
           labelSelector: {matchLabels: {app: hypercache}}
       containers:
         - name: node
@@ -60,7 +62,8 @@ spec:
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           # No liveness probe: a node that fails exits by itself, and one that waits or recovers has to stay
           readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2, timeoutSeconds: 3}
-          lifecycle: {preStop: {exec: {command: [python, /etc/pod/pod.py, stop]}}}
+          lifecycle:  # Kubernetes drops the output of a hook, so it goes to the log of the node
+            preStop: {exec: {command: [sh, -c, "python /etc/pod/pod.py stop 2>&1 | tee -a /proc/1/fd/2"]}}
           ports: [{name: cache, containerPort: 7946}, {name: http, containerPort: 8946}]
           volumeMounts: [{name: pod, mountPath: /etc/pod}, {name: data, mountPath: /var/lib/hypercache}]
       volumes: [{name: pod, configMap: {name: hypercache-pod}}]

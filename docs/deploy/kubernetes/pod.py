@@ -36,7 +36,10 @@ def main() -> None:
             os.environ["HYPERCACHE_BOOTSTRAP_EXPECT"] = str(replicas)
         os.execvp("hypercache", ["hypercache", "node"])  # noqa: S606, S607 - the image has one
     commands = [["drain", pod, "--timeout", "10m"]]
-    if replicas is not None and replicas <= int(ordinal):
+    if replicas is None:
+        advice = f"if it does not come back, run: hypercache plan remove {pod} --commit"
+        print(f"{pod} stays in the ring; {advice}", file=sys.stderr)  # noqa: T201
+    elif replicas <= int(ordinal):
         commands.insert(0, ["plan", "leave", pod, "--commit", "--wait"])
     if replicas == 0 or not all(run(each, stateful_set) for each in commands):
         run(["drain", pod, "--force"])
@@ -69,6 +72,8 @@ def find_replicas(stateful_set: str) -> int | None:
             headers={"Authorization": f"Bearer {token}"},
         )
         trust = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
+        # The authorities of MicroK8s and older EKS lack a key usage, which Python 3.13 requires
+        trust.verify_flags &= ~ssl.VERIFY_X509_STRICT
         with urllib.request.urlopen(request, timeout=API_TIMEOUT_S, context=trust) as answer:  # noqa: S310
             found = json.load(answer)
     except urllib.error.HTTPError as error:
