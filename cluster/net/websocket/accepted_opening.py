@@ -21,7 +21,11 @@ HEAD_BYTES_MAX: Final = 16 * 1024
 
 _END: Final = re.compile(rb"\n\r?\n")
 _HTTP: Final = re.compile(rb"[A-Z]{1,20}( |\Z)")
-_UPGRADE: Final = re.compile(rb"^upgrade:[ \t]*websocket[ \t]*\r?$", re.IGNORECASE | re.MULTILINE)
+_UPGRADE: Final = re.compile(
+    rb"^upgrade:(?:[^\n]*,)?[ \t]*websocket[ \t]*(?:,|\r?$)", re.IGNORECASE | re.MULTILINE
+)
+_GET: Final = re.compile(rb"GET \S+ HTTP/1\.[1-9]\r?\n")
+_HOST: Final = re.compile(rb"^host:", re.IGNORECASE | re.MULTILINE)
 _ORIGIN: Final = re.compile(rb"^origin:", re.IGNORECASE | re.MULTILINE)
 _KEY: Final = re.compile(
     rb"^sec-websocket-key:[ \t]*([^ \t\r\n]+)[ \t]*\r?$", re.IGNORECASE | re.MULTILINE
@@ -87,9 +91,9 @@ _WRONG_VERSION: Final = Refusal(
     "Upgrade: websocket\r\nConnection: Upgrade, close\r\nSec-WebSocket-Version: 13\r\n",
 )
 _HALF_REQUEST: Final = Refusal(
-    "its request for a websocket is no GET, or lacks Sec-WebSocket-Key",
+    "its request for a websocket is no GET of HTTP/1.1, or lacks Sec-WebSocket-Key or Host",
     "400 Bad Request",
-    "A request for a websocket is a GET with Sec-WebSocket-Key.",
+    "A request for a websocket is a GET of HTTP/1.1 with Host and Sec-WebSocket-Key.",
 )
 WITH_TLS: Final = Refusal(
     "it speaks TLS, and this port does not: let it connect without, or give this node --tls-cert",
@@ -126,7 +130,7 @@ def objection(head: bytes) -> Refusal | None:
         return _WEB_PAGE
     if not _VERSION.search(head, 0, end.end()):
         return _WRONG_VERSION
-    is_whole = head.startswith(b"GET ") and _KEY.search(head, 0, end.end())
+    is_whole = _GET.match(head) and all(each.search(head, 0, end.end()) for each in (_HOST, _KEY))
     return None if is_whole else _HALF_REQUEST
 
 

@@ -256,8 +256,8 @@ class WebSocketProtocol:
             self._fail_frame(first)
             return
         if first == FIN | CLOSE:
-            if len(payload) == 1:
-                self._fail(CLOSE_PROTOCOL_ERROR, "half a code in a close frame")
+            if payload and not _is_close_code(int.from_bytes(payload[:_CODE_BYTES], "big")):
+                self._fail(CLOSE_PROTOCOL_ERROR, "no valid code in a close frame")
                 return
             self.ended = _reason_of(payload)
             self.close()
@@ -306,6 +306,11 @@ _CONTROL: Final = frozenset((FIN | CLOSE, FIN | PING, FIN | PONG))
 _DATA: Final = frozenset((CONTINUED, TEXT, BINARY))
 _FIRST_BYTES: Final = _CONTROL | _DATA | {FIN | opcode for opcode in _DATA}
 """Valid first bytes of a frame."""
+
+
+def _is_close_code(code: int) -> bool:
+    """Whether a close frame may carry this code (RFC 6455, section 7.4, and IANA's registry)."""
+    return code in range(1000, 1004) or code in range(1007, 1015) or code in range(3000, 5000)
 
 
 def _reason_of(payload: bytes | bytearray) -> str:

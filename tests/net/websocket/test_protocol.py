@@ -72,6 +72,7 @@ def test_messages_and_pings_arrive_however_the_bytes_are_cut(stream):
         (b"\x82\x05plain", 1002),
         (b"\x80\x80" + bytes(4), 1002),
         (b"\x88\x81" + bytes(4) + b"\x01", 1002),
+        *((b"\x88\x82" + bytes(4) + code.to_bytes(2), 1002) for code in (999, 1005, 2999, 5000)),
         (b"\x89\xfe\x00\xc8" + bytes(204), 1002),
         (b"\x81\x84" + bytes(4) + b"text", 1003),
         (b"\x82\xff" + (LIMIT + 1).to_bytes(8, "big"), 1009),

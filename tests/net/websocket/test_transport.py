@@ -14,6 +14,7 @@ import trio
 from cluster.errors import ConnectionLost
 from cluster.net.interface import BadFrame
 from cluster.net.websocket import pending_handshakes
+from cluster.net.websocket.accepted_opening import objection
 from cluster.net.websocket.link_connection import _Reader
 from cluster.net.websocket.transport import WebSocketTransport
 from tests.net.worlds import DIAL_S, LIMITS, TEST_TIMEOUT_S, echo, never
@@ -205,6 +206,8 @@ STRANGERS = {
     ),
     "a long head": (b"GET /" + b"a" * 20_000, b"HTTP/1.1 431 ", "more than 16384 bytes"),
     "a bad upgrade": (UPGRADE.replace(b"GET", b"PUT"), b"HTTP/1.1 400 ", "is no GET"),
+    "HTTP/1.0": (UPGRADE.replace(b"/1.1", b"/1.0"), b"HTTP/1.1 400 ", "no GET of HTTP/1.1"),
+    "no host": (UPGRADE.replace(b"Host: x\r\n", b""), b"HTTP/1.1 400 ", "or Host"),
     "no key": (UPGRADE.replace(b"-Key", b"-Kay"), b"HTTP/1.1 400 ", "lacks Sec-WebSocket-Key"),
     "an old websocket": (UPGRADE.replace(b": 13", b": 8"), b"HTTP/1.1 426 ", "another version"),
 }
@@ -220,6 +223,12 @@ async def test_any_valid_name_of_a_node_opens_a_websocket(transport):
                     await stream.send_all(UPGRADE.replace(b"Host: x", named))
                     assert (await stream.receive_some()).startswith(b"HTTP/1.1 101 "), name
         nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("offer", [b"websocket, h2c", b"h2c,WebSocket", b"a, websocket ,b"])
+def test_a_websocket_may_be_one_of_several_offered_protocols(offer):
+    assert objection(UPGRADE.replace(b"websocket", offer)) is None
+    assert objection(UPGRADE.replace(b"websocket", offer.replace(b"ocket", b"ockets"))) is not None
 
 
 @pytest.mark.parametrize("name", STRANGERS)

@@ -131,7 +131,7 @@ async def _answer(
 ) -> bool:
     target = request.target
     if not target.startswith((b"/", b"*")):  # http://host/path, as for a proxy
-        target = b"/" + target.partition(b"://")[2].partition(b"/")[2]
+        target = b"/" + re.sub(rb"^[^/?#]*/?", b"", target.partition(b"://")[2])
     await trio.lowlevel.checkpoint()  # many small requests may have arrived at once
     version = request.http_version.decode()
     scope = {

@@ -736,6 +736,9 @@ async def test_http_1_0_and_requests_as_for_a_proxy():
         assert answer.startswith(b"HTTP/1.1 400")
         answer = await say(served, request(f"http://{served.address}/refuse", "GET", CLOSE))
         assert b"Refused" in answer
+        answer = await say(served, request(f"http://{served.address}?x=/refuse", "GET", CLOSE))
+        assert answer.startswith(b"HTTP/1.1 ")
+        assert b"Refused" not in answer
 
 
 async def test_addresses_that_are_not_ascii_are_taken_as_they_are_meant():
