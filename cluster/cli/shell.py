@@ -15,7 +15,7 @@ from cluster.core.values import Level
 from cluster.errors import ConfigError
 from cluster.parsing.option_table import option, resolve, switch
 from cluster.parsing.url import PORT_DEFAULT, ClusterUrl, cluster_url
-from cluster.parsing.values import choice, duration_s, either, host_fixed_port, path
+from cluster.parsing.values import choice, completed, duration_s, either, host_fixed_port, path
 
 TARGET_DEFAULT: Final = f"127.0.0.1:{PORT_DEFAULT}"
 TIMEOUT_S_MAX: Final = 3600.0
@@ -37,16 +37,18 @@ def _target(text: str) -> str:
     if "@" in text or text.startswith(("hypercache://", "hypercaches://")):  # may have a token
         raise ValueError("takes host:port; give a URL with --url or HYPERCACHE_URL")
     try:
-        return host_fixed_port(text)
+        return completed(host_fixed_port, PORT_DEFAULT)(text)
     except ValueError as refusal:
         scheme, found, rest = text.rpartition("://")
+        if not found:
+            raise
         host = rest.partition("/")[0]
         meant = host if re.search(r":\d+$", host) else f"{host}:{PORT_DEFAULT}"
         try:
             host_fixed_port(meant)
         except ValueError:
             raise refusal from None
-    hint = "; not the port for HTTP, but that of --bind" if found and "http" in scheme else ""
+    hint = "; not the port for HTTP, but that of --bind" if "http" in scheme else ""
     raise ValueError(f"{text!r} is no address; write host:port, as in {meant}{hint}")
 
 

@@ -4,7 +4,7 @@ import attrs
 
 from cluster.core.ring.ring_spec import MEMBERS_MAX
 from cluster.parsing.option_table import count, option, switch
-from cluster.parsing.values import OFF, either, host_fixed_port, host_port, name, one_of
+from cluster.parsing.values import OFF, completed, either, host_fixed_port, host_port, name, one_of
 
 
 @attrs.frozen(kw_only=True, slots=False)
@@ -31,7 +31,7 @@ class JoiningOptions:
 
     bind: str = option(
         "bind",
-        host_port,
+        completed(host_port, 7946),
         "HOST:PORT",
         "127.0.0.1:7946",
         "address at which peers and clients connect; port 0 picks a free one",
@@ -41,7 +41,7 @@ class JoiningOptions:
 
     advertise: str = option(
         "advertise",
-        host_port,
+        completed(host_port, 0),
         "HOST:PORT",
         None,
         "address at which other nodes and clients reach this node",
@@ -54,7 +54,7 @@ class JoiningOptions:
 
     seeds: tuple[str, ...] = option(
         "seed",
-        host_fixed_port,
+        completed(host_fixed_port, 7946),
         "HOST:PORT",
         None,
         "another node of the cluster; repeatable",
@@ -83,12 +83,16 @@ class JoiningOptions:
     ring."""
 
     http: str | None = option(
-        "http", either(OFF, host_port), "HOST:PORT", "127.0.0.1:8946", "management port, or off"
+        "http",
+        either(OFF, completed(host_port, 8946)),
+        "HOST:PORT",
+        "127.0.0.1:8946",
+        "management port, or off",
     )
 
     resp: str | None = option(
         "resp",
-        either(OFF, host_port),
+        either(OFF, completed(host_port, 6379)),
         "HOST:PORT",
         None,
         "also serve clients of Redis, at this address",

@@ -161,13 +161,11 @@ def choice(kind: type[E]) -> Callable[[str], E]:
     return _known({each.name.lower(): each for each in kind}, [each.name for each in kind])
 
 
-truth: Final = _known(
-    {
-        **dict.fromkeys(("true", "yes", "on", "1"), True),
-        **dict.fromkeys(("false", "no", "off", "0"), False),
-    },
-    ("true", "false"),
-)
+_TRUTHS: Final = {
+    **dict.fromkeys(("true", "yes", "on", "1"), True),
+    **dict.fromkeys(("false", "no", "off", "0"), False),
+}
+truth: Final = _known(_TRUTHS, ("true", "false"))
 
 
 def either(words: Mapping[str, S], parse: Callable[[str], T]) -> Callable[[str], S | T]:
@@ -243,6 +241,20 @@ def host_port(text: str) -> str:
     elif not _HOST.fullmatch(host):
         raise ValueError(f"{text!r:.80} has no host name; write host:port, as in 127.0.0.1:7946")
     return text
+
+
+def completed(parse: Callable[[str], str], port: int) -> Callable[[str], str]:
+    """Let a parser of addresses take a port alone, on loopback, and a host alone, with `port`."""
+
+    def parse_completed(text: str) -> str:
+        if text.lower() in _TRUTHS:  # meant to switch something on or off
+            raise ValueError(f"{text!r} is no address; write host:port, as in 127.0.0.1:{port}")
+        if re.fullmatch(r"[0-9]+", text):
+            return parse(f"127.0.0.1:{text}")
+        is_host = _HOST.fullmatch(text) or (text.startswith("[") and text.endswith("]"))
+        return parse(f"{text}:{port}" if is_host else text)
+
+    return parse_completed
 
 
 def host(text: str) -> str:

@@ -9,7 +9,9 @@ from cluster.cli import foreign_commands
 from cluster.cli import main as cli
 from cluster.cli.commands.dev import pick_binds
 from cluster.cli.main import parse_line
+from cluster.cli.shell import ClientOptions
 from cluster.errors import ConfigError
+from cluster.parsing.option_table import resolve
 
 NO_DURATIONS = ("-1", "soon", "nan", "inf", "1w")
 
@@ -41,9 +43,7 @@ def no_variables(monkeypatch):
         ),
         (["get"], "KEY"),
         (["get", "k", "--fast"], "--fast"),
-        (["get", "k", "--target", "nowhere"], "--target: 'nowhere' is no address"),
-        (["get", "k", "--target", "localhost"], "write host:port, as in localhost:7946"),
-        (["get", "k", "--target", "[::1]"], "write host:port, as in [::1]:7946"),
+        (["get", "k", "--target", "nowhere:"], "--target: 'nowhere:' is no address"),
         (["get", "k", "--target", "ws://h:5/x"], "write host:port, as in h:5"),
         (["get", "k", "--target", "http://h:8946"], "not the port for HTTP, but that of --bind"),
         (["get", "k", "--target", "a!b"], "'a!b'"),
@@ -169,3 +169,8 @@ def test_a_tilde_is_the_home_directory_for_the_folders_of_dev(monkeypatch):
     monkeypatch.setenv("HOME", "/home/ada")
     parsed = parse_line(["dev", "--keep=~/data", "--log-dir=~"])
     assert (parsed.keep, parsed.log_dir) == ("/home/ada/data", "/home/ada")
+
+
+def test_a_target_may_be_a_port_or_a_host_alone():
+    options = resolve(ClientOptions, {}, {"HYPERCACHE_TARGET": "7947,localhost,[::1]"})
+    assert options.targets == ("127.0.0.1:7947", "localhost:7946", "[::1]:7946")

@@ -147,7 +147,7 @@ def test_lists(tmp_path):
         ("node-id", "a b", "no name"),
         ("node-id", "x" * 65, "no name"),
         ("cluster-name", "ü", "no name"),
-        ("bind", "127.0.0.1", "host:port"),
+        ("bind", "127.0.0.1:", "host:port"),
         ("bind", "127.0.0.1:65536", "host:port"),
         ("bind", "::1:7946", "[::1]:7946"),
         ("bind", "[zz]:1", "IPv6"),
@@ -285,9 +285,9 @@ def test_a_node_that_other_machines_cannot_reach_is_doubted(arguments, doubted):
 def test_one_start_tells_the_first_five_mistakes_and_where_each_was_made(tmp_path):
     file = tmp_path / "node.toml"
     file.write_text('weight = true\nnodeid = 1\n[a]\nzone = "a b"\njion = true\ncodec = "xml"')
-    told = refusal(["--config", str(file), "--seed", "a"], {"HYPERCACHE_CODEC": "pickle"})
+    told = refusal(["--config", str(file), "--seed", "a:"], {"HYPERCACHE_CODEC": "pickle"})
     assert [each.partition("; ")[0].removeprefix(str(tmp_path)) for each in told.split(" | ")] == [
-        "--seed: 'a' is no address",
+        "--seed: 'a:' is no address",
         "HYPERCACHE_CODEC: 'pickle' is none of msgpack, json",
         "/node.toml: [a]: zone: 'a b' is no name",
         "/node.toml: weight: takes text or a number, not true",
@@ -582,3 +582,15 @@ def test_records_in_a_folder_named_tilde_are_not_passed_over(home):
 def test_a_tilde_without_a_home_directory_is_refused(monkeypatch):
     monkeypatch.setattr("os.path.expanduser", lambda text: text)
     assert "needs a home directory" in refusal(["--data-dir", "~/data"])
+
+
+def test_a_port_alone_is_on_loopback_and_a_host_alone_has_the_usual_port():
+    config = load(["--bind", "7000", "--http", "8000", "--resp", "6380"], {})
+    assert (config.bind, config.http) == ("127.0.0.1:7000", "127.0.0.1:8000")
+    assert config.resp == "127.0.0.1:6380"
+    hosts = ["--bind", "a", "--advertise", "b", "--seed", "[::1]", "--http", "c", "--resp", "d"]
+    config = load(hosts, {})
+    assert (config.bind, config.advertise, config.seeds) == ("a:7946", "b:0", ("[::1]:7946",))
+    assert (config.http, config.resp) == ("c:8946", "d:6379")
+    for switch in ("1", "true"):
+        assert "as in 127.0.0.1:6379" in refusal([], {"HYPERCACHE_RESP": switch})
