@@ -47,7 +47,7 @@ def run(
         ),
         connect=partial(connect, tls=context, token=options.token),
         ask_node=partial(ask_node, trust=trust, token=options.token),
-        read_input=_read_input,
+        open_input=_standard_input,
         wall_s=time.time,  # noqa: TID251 - a program for people, never simulated
     )
     return _alone(command, shell, arguments)
@@ -81,7 +81,7 @@ def _standard_output() -> BinaryIO:
     return open(os.devnull, "wb") if sys.stdout is None else sys.stdout.buffer  # noqa: PTH123
 
 
-def _read_input() -> bytes:
+def _standard_input() -> BinaryIO:
     if sys.stdin is None:
         raise ConfigError("standard input is closed")
-    return sys.stdin.buffer.read()
+    return sys.stdin.buffer

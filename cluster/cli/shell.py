@@ -6,7 +6,7 @@ The two ways are fields, so that a test can replace the cluster by a dict.
 import re
 from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager
-from typing import Any, Final, Protocol
+from typing import Any, BinaryIO, Final, Protocol
 
 import attrs
 
@@ -201,8 +201,8 @@ class Shell:
     connect: Callable[..., AbstractAsyncContextManager[Any]]
     """`cluster.client.connect`, or its replacement in a test."""
     ask_node: AskNode
-    read_input: Callable[[], bytes]
-    """Reads all of standard input."""
+    open_input: Callable[[], BinaryIO]
+    """Returns standard input."""
     wall_s: Callable[[], float]
     """Returns seconds since the epoch."""
 

@@ -1,1 +1,1 @@
-"""The work of `export`, `import` and `restore`: moves keys between files and a cluster."""
+"""The work of `export`, `import` and `restore`: moves keys into and out of a cluster."""

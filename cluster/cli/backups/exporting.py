@@ -3,13 +3,13 @@
 The keys of each page are read at level QUORUM.
 """
 
-from collections.abc import Callable
 from functools import partial
 from typing import Final
 
 import attrs
 import trio
 
+from cluster.cli.backups.formats import ExportWriter
 from cluster.cli.backups.retrying import Retry
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.progress import Show
@@ -22,14 +22,12 @@ from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.storage.record import is_lease, is_visible
 from cluster.errors import ClusterError, ConfigError
 from cluster.gateway.redis.records.store import RecordStore
-from cluster.services.journal.exports import START, check_start, frame_of, parts_of
+from cluster.services.journal.exports import PART_BYTES, check_start, parts_of
 
 KEYS_FIRST: Final = 16
 """Keys that are read first, while it is unknown how large values are."""
 FEWER: Final = 8
 """By how much fewer keys are read together after an error: it may have been a timeout."""
-READ_BYTES: Final = 4 << 20
-"""Bytes that are read together, if the next values are like the last ones."""
 LEASE_SUFFIXES: Final = (LOCK_SUFFIX, LOADING_SUFFIX)
 """The endings of the keys that clients lease. Values of other keys may only look like leases."""
 
@@ -44,7 +42,7 @@ class Place:
     """How far an export has come.
 
     Attributes:
-        end: bytes of the file that are written.
+        end: bytes of the file that an earlier run has written.
         keys: number of keys that are written.
         cursor: where the next page begins; None: all keys are written.
         listed: keys of the last page. Nodes may list some of them again.
@@ -87,7 +85,7 @@ class Exporter:
         shell: the surroundings of the command.
         control: asks nodes for their keys.
         store: reads records.
-        write: appends to the file.
+        writer: of the file.
         place: how far an earlier run has come.
         prefix: of the wanted keys.
     """
@@ -97,14 +95,14 @@ class Exporter:
         shell: Shell,
         control: Control,
         store: RecordStore,
-        write: Callable[[bytes], None],
+        writer: ExportWriter,
         place: Place,
         prefix: bytes = b"",
     ) -> None:
         self._shell: Final = shell
         self._listing: Final = KeyListing(control, OwnerPoll(), prefix)
         self._store: Final = store
-        self._write: Final = write
+        self._put: Final = writer.put
         self._prefix: Final = prefix
         self._keys_read = KEYS_FIRST
         self.place: Final = place
@@ -121,9 +119,7 @@ class Exporter:
         """
         place = self.place
         if not place.end:
-            self._put(START)
-            wall_ms = int(self._shell.wall_s() * 1000)
-            self._put(frame_of(place.end, wall_ms=wall_ms, prefix=self._prefix))
+            self._put(wall_ms=int(self._shell.wall_s() * 1000), prefix=self._prefix)
         page = None
         if place.cursor is not None:
             page = await retry(partial(self._list, place.cursor))
@@ -131,7 +127,7 @@ class Exporter:
             next_page = await self._copy_and_list(page, retry)
             show(page.partitions, page.partitions - page.partition, "")
             page = next_page
-        self._put(frame_of(place.end, total=place.keys))
+        self._put(total=place.keys)
 
     async def _list(self, cursor: str) -> ListedPage:
         page = await self._listing.page(cursor, LISTED_KEYS_MAX)
@@ -168,11 +164,7 @@ class Exporter:
             new = new[await retry(partial(self._copy_some, new)) :]
         place.cursor, place.listed = page.after, set(page.keys)
         if page.after is not None:
-            self._put(frame_of(place.end, cursor=page.after))
-
-    def _put(self, data: bytes) -> None:
-        self._write(data)
-        self.place.end += len(data)
+            self._put(cursor=page.after)
 
     async def _copy_some(self, keys: list[bytes]) -> int:
         """Read and write the first of these keys; returns how many. After an error, try fewer."""
@@ -183,10 +175,9 @@ class Exporter:
             self._keys_read = max(1, count // FEWER)
             raise
         size = sum(map(len, records.values()))
-        self._keys_read = max(1, min(LISTED_KEYS_MAX, READ_BYTES * count // max(1, size)))
+        self._keys_read = max(1, min(LISTED_KEYS_MAX, PART_BYTES * count // max(1, size)))
         if records:
-            fields = {"keys": list(records), "records": list(records.values())}
-            self._put(frame_of(self.place.end, **fields))
+            self._put(keys=list(records), records=list(records.values()))
             self.place.keys += len(records)
         return count
 

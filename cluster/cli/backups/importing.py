@@ -21,11 +21,12 @@ from cluster.cli.terminal.quoting import quoted_key
 from cluster.client.drivers.base import Driver
 from cluster.client.machine.operation import AtomicOperation, BatchOperation, WriteOperation
 from cluster.client.values import has_stamp
-from cluster.core.journal.frames import Damage, Stored
+from cluster.core.journal.frames import Damage
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.redis.calls import body_of_calls
 from cluster.core.replication.admission import TTL_MS_MAX
-from cluster.core.storage.record import body_of, expiry_of, is_visible, value_of
+from cluster.core.storage.clock import STAMP_BYTES
+from cluster.core.storage.record import body_of, expiry_of, is_visible, make, value_of
 from cluster.core.values import VALUE_BYTES_MAX, Level, Stamp
 from cluster.errors import (
     ClusterError,
@@ -36,7 +37,7 @@ from cluster.errors import (
     ValueTooLarge,
     WrongValue,
 )
-from cluster.services.journal.exports import ExportPart, parts_of
+from cluster.services.journal.exports import ExportPart
 
 WRITES_AT_ONCE: Final = 100
 """Requests in flight. Keys that expire at the same moment share one."""
@@ -44,6 +45,11 @@ NAMED_MAX: Final = 20
 """Most keys that are named in messages; further ones are only counted."""
 OF_ONE_KEY: Final = (InvalidKey, InvalidValue, LevelConflict, WrongValue)
 """Errors that say nothing about the other keys, as does `ValueTooLarge`."""
+
+
+def record_of(body: bytes, expiry_ms: int) -> bytes:
+    """Return a record to import; its stamp means nothing, since each write gets a new one."""
+    return make(bytes(STAMP_BYTES), body, expiry_ms)
 
 
 @attrs.define
@@ -56,6 +62,7 @@ class Imported:
         existing: keys that were left as they are in the cluster.
         too_large: keys with larger values than this cluster stores.
         refused: keys that the nodes have refused for another reason.
+        left_out: bad lines, and keys of Redis that nodes cannot hold.
         damaged: places of the file that are unreadable.
         total: keys that the file had when it was written; None: its end is missing.
         read: keys that were read from the file.
@@ -67,6 +74,7 @@ class Imported:
     existing: int = 0
     too_large: int = 0
     refused: int = 0
+    left_out: int = 0
     damaged: int = 0
     total: int | None = None
     read: int = 0
@@ -74,7 +82,7 @@ class Imported:
 
     def counts(self) -> dict[str, int]:
         """Return the numbers of keys by what has become of them."""
-        names = ("written", "expired", "existing", "too_large", "refused")
+        names = ("written", "expired", "existing", "too_large", "refused", "left_out")
         return {name: getattr(self, name) for name in names}
 
     def lacks(self, *, from_start: bool) -> str:
@@ -108,7 +116,7 @@ class Importer:
     ) -> None:
         self._shell: Final = shell
         self._driver: Final = driver
-        self._prefix: Final = prefix
+        self.prefix: Final = prefix
         self._skip_existing: Final = skip_existing
         self._named = 0
         self._records: Final[dict[bytes, bytes]] = {}
@@ -117,12 +125,19 @@ class Importer:
         """Stamp and true expiry of stored values that live longer than a write can say."""
         self.done: Final = Imported()
 
-    async def run(self, data: Stored, begin: int, show: Show, retry: Retry) -> None:
-        """Write the keys of a file, beginning at an offset.
+    @property
+    def value_max(self) -> int:
+        """Most bytes of a value that the nodes store."""
+        return int(min(self._driver.core.value_bytes_max, VALUE_BYTES_MAX))
+
+    async def run(
+        self, parts: Iterable[ExportPart | Damage], size: int, show: Show, retry: Retry
+    ) -> None:
+        """Write the keys of a file.
 
         Args:
-            data: the file.
-            begin: the offset, at which a frame must begin.
+            parts: of the file.
+            size: its bytes.
             show: displays the progress.
             retry: repeats a step while the cluster does not answer.
 
@@ -130,8 +145,8 @@ class Importer:
             ClusterError: the cluster does not store them. `done.end` is how far this has come.
         """
         done = self.done
-        done.end = begin
-        for part in parts_of(data, begin):
+        for part in parts:
+            await trio.lowlevel.checkpoint()
             if isinstance(part, Damage):
                 done.damaged += 1
                 continue
@@ -141,13 +156,13 @@ class Importer:
             if part.total is not None:
                 done.total = part.total
             done.end = part.end
-            show(len(data), len(data) - part.end, "")
+            show(size, size - part.end, "")
 
     async def write(self, part: ExportPart, retry: Retry) -> None:
         """Store the keys of one part that are wanted, fit and have not expired."""
-        wall_ms, value_max = self._wall_ms(), self._driver.core.value_bytes_max
+        wall_ms, value_max = self.wall_ms(), self.value_max
         for key, record in zip(part.keys, part.records, strict=True):
-            if not key.startswith(self._prefix):
+            if not key.startswith(self.prefix):
                 continue
             if not is_visible(record, wall_ms):
                 self.done.expired += 1
@@ -169,7 +184,7 @@ class Importer:
     def _writing(self, expiry_ms: int, keys: list[bytes], deadline: float) -> BatchOperation:
         """Return the operation that stores keys with the same expiry (0: never)."""
         bodies = [body_of(self._records[key]) for key in keys]
-        ttl_ms = min(max(1, expiry_ms - self._wall_ms()), TTL_MS_MAX) if expiry_ms else 0
+        ttl_ms = min(max(1, expiry_ms - self.wall_ms()), TTL_MS_MAX) if expiry_ms else 0
         if self._skip_existing:
             kind = AtomicKind.ADD
             return AtomicOperation(Level.LINEARIZABLE, deadline, keys, kind, bodies, ttl_ms=ttl_ms)
@@ -238,27 +253,36 @@ class Importer:
         errors: list[ClusterError] = []
         limit = trio.CapacityLimiter(WRITES_AT_ONCE)
 
-        async def run(make: Callable[[float], BatchOperation]) -> None:
+        async def run(maker: Callable[[float], BatchOperation]) -> None:
             async with limit:
-                operation = make(self._driver.deadline(self._shell.options.timeout_s))
+                operation = maker(self._driver.deadline(self._shell.options.timeout_s))
                 await self._driver.run(operation)
             for key, outcome in zip(operation.keys, operation.outcomes, strict=True):
                 if not settle(operation, key, outcome):
                     errors.append(outcome)
 
         async with trio.open_nursery() as nursery:
-            for make in makers:
-                nursery.start_soon(run, make)
+            for maker in makers:
+                nursery.start_soon(run, maker)
         if errors:
             raise errors[0]
 
+    def leave_out(self, what: str, why: str, count: int = 1) -> None:
+        """Count and report something of the source that cannot be stored."""
+        self.done.left_out += count
+        self._report(f"{what} is left out: {why}")
+
     def _name(self, key: bytes, why: str) -> None:
         """Report a key that is not restored."""
+        self._report(f"{quoted_key(key)} is not restored: {why}")
+
+    def _report(self, line: str) -> None:
         self._named += 1
         if self._named <= NAMED_MAX:
-            self._shell.output.remark(f"{quoted_key(key)} is not restored: {why}")
+            self._shell.output.remark(line)
         elif self._named == NAMED_MAX + 1:
             self._shell.output.remark("further keys that are not restored are only counted")
 
-    def _wall_ms(self) -> int:
+    def wall_ms(self) -> int:
+        """Return the wall clock."""
         return int(self._shell.wall_s() * 1000)

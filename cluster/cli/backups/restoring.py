@@ -1,17 +1,18 @@
 """Gathers the keys for `hypercache restore` from the journals that nodes have set aside."""
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 import attrs
 
-from cluster.cli.backups.exporting import READ_BYTES, is_lock
+from cluster.cli.backups.exporting import is_lock
+from cluster.cli.backups.formats import ExportWriter
 from cluster.cli.terminal.quoting import harmless
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.storage.record import is_tombstone, is_visible
 from cluster.diagnosis.answers import time_text
 from cluster.errors import ConfigError
-from cluster.services.journal.exports import START, ExportPart, frame_of
+from cluster.services.journal.exports import PART_BYTES, ExportPart
 from cluster.services.journal.set_aside import SetAsideJournal, journals_in, merge_journal
 
 
@@ -43,17 +44,15 @@ class SetAsideRecords:
                 text += "; parts are damaged or missing, so keys may be absent or out of date"
             yield harmless(f"{each.file}: {text}")
 
-    def export(self, write: Callable[[bytes], None], wall_ms: int) -> dict[str, int]:
+    def export(self, writer: ExportWriter, wall_ms: int) -> dict[str, int]:
         """Write the values that have not expired by now as an export; returns the counts."""
         until_ms = max(each.until_ms for each in self.journals)
-        head = START + frame_of(len(START), wall_ms=until_ms, prefix=self.prefix)
-        write(head)
-        end, total = len(head), 0
+        writer.put(wall_ms=until_ms, prefix=self.prefix)
+        total = 0
         for part in parts_with(x for x in self.records.items() if is_visible(x[1], wall_ms)):
-            frame = frame_of(end, keys=part.keys, records=part.records)
-            write(frame)
-            end, total = end + len(frame), total + len(part.keys)
-        write(frame_of(end, total=total))
+            writer.put(keys=part.keys, records=part.records)
+            total += len(part.keys)
+        writer.put(total=total)
         return {"keys": total, "expired": len(self.records) - total}
 
 
@@ -98,7 +97,7 @@ def parts_with(records: Iterable[tuple[bytes, bytes]]) -> Iterator[ExportPart]:
         part.keys.append(key)
         part.records.append(record)
         size += len(record)
-        if len(part.keys) >= LISTED_KEYS_MAX or size >= READ_BYTES:
+        if len(part.keys) >= LISTED_KEYS_MAX or size >= PART_BYTES:
             yield part
             part, size = ExportPart(), 0
     if part.keys:

@@ -1,14 +1,15 @@
 """`hypercache export` and `import`: all keys of a cluster in one file, and back.
 
-`hypercache restore` does the same with the records that nodes have set aside.
+`import` also copies a running Redis. `hypercache restore` imports the records that nodes have set
+aside.
 """
 
 import argparse
 import fcntl
-import mmap
 import os
 import signal
-from collections.abc import Iterator
+import stat
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
@@ -19,7 +20,11 @@ import trio
 
 from cluster.cli.asking import first_answer
 from cluster.cli.backups.exporting import Exporter, Place, place_in
+from cluster.cli.backups.formats import BINARY, FORMATS, LINES, ExportWriter, format_of
+from cluster.cli.backups.from_redis import RedisCopy
 from cluster.cli.backups.importing import Importer
+from cluster.cli.backups.json_lines import is_json_lines, parts_in
+from cluster.cli.backups.redis_link import is_url, linked, parse_url
 from cluster.cli.backups.restoring import SetAsideRecords, parts_with, read_set_aside
 from cluster.cli.backups.retrying import retrying
 from cluster.cli.exits import DONE, INTERRUPTED, NOT_FOUND
@@ -32,10 +37,11 @@ from cluster.core.journal.frames import Stored
 from cluster.core.values import CoreError
 from cluster.errors import ClusterError, ConfigError, Unavailable
 from cluster.gateway.redis.records.store import RecordStore
-from cluster.parsing.values import between, path, whole
-from cluster.services.journal.exports import START, check_start
+from cluster.parsing.values import between, one_of, path, whole
+from cluster.services.journal.exports import PART_BYTES, START, check_start, is_export, parts_of
+from cluster.services.journal.paged_file import PagedFile
 from cluster.services.journal.syncing import sync_directory, sync_file
-from cluster.services.journal.unpacking import unpacked
+from cluster.services.journal.unpacking import START_BYTES, spooled, unpacked
 
 STREAM: Final = "-"
 """In place of a file: standard output or input."""
@@ -55,6 +61,13 @@ def add_commands(commands: Commands) -> None:
         without_level="it reads each key at QUORUM",
     )
     export.add_argument("file", type=checked(path), metavar="FILE", help="- is standard output")
+    export.add_argument(
+        "--format",
+        type=checked(one_of(*FORMATS)),
+        metavar="FORMAT",
+        help=f"{', '.join(FORMATS)}: binary or JSON Lines, with or without gzip "
+        f"(default: by the ending of FILE, else {BINARY})",
+    )
     export.add_argument("--force", action="store_true", help="replace FILE if it exists")
     export.add_argument(
         "--resume", action="store_true", help=f"continue the FILE{PARTIAL} of an interrupted export"
@@ -70,14 +83,15 @@ def add_commands(commands: Commands) -> None:
     load = commands.add(
         "import",
         _import,
-        "store the keys of an export, in place of their present values",
+        "store the keys of a file or a running Redis, in place of their present values",
         without_level="it writes each key at QUORUM, with --skip-existing at LINEARIZABLE",
     )
     load.add_argument(
         "file",
         type=checked(path),
-        metavar="FILE",
-        help="may be compressed with gzip; - is standard input",
+        metavar="SOURCE",
+        help="an export or JSON Lines, which may be compressed with gzip; - is standard input; or "
+        "redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]",
     )
     load.add_argument(
         "--skip-existing",
@@ -95,7 +109,7 @@ def add_commands(commands: Commands) -> None:
         "--from-byte",
         type=checked(between(whole, "0", str(OFFSET_MAX))),
         metavar="N",
-        default=len(START),
+        default=0,
         help="continue an interrupted import at the place that it named",
     )
 
@@ -131,21 +145,24 @@ def add_commands(commands: Commands) -> None:
 
 
 async def _export(shell: Shell, arguments: argparse.Namespace) -> int:
+    kind = arguments.format or format_of(arguments.file)
     if arguments.file == STREAM:
         if arguments.resume or arguments.force:
             raise ConfigError("export: --force and --resume need a FILE, not standard output")
-        if shell.output.for_people:
+        if shell.output.for_people and kind != LINES:
             raise ConfigError("export: a terminal cannot show this; name a FILE, or use a pipe")
-        await _write_keys(shell, arguments, shell.output.data, Place())
+        await _write_keys(shell, arguments, shell.output.data, kind, Place())
         return DONE
+    if arguments.resume and kind != BINARY:
+        raise ConfigError(f"export: --resume needs --format {BINARY}; begin a {kind} file again")
     with _written(_new_file(arguments.file, replace=arguments.force)) as (file, partly):
         place = _place(file, arguments) if arguments.resume else Place()
         file.truncate(place.end)
         file.seek(place.end)
         try:
-            exporter = await _write_keys(shell, arguments, file, place)
+            exporter = await _write_keys(shell, arguments, file, kind, place)
         except ClusterError:
-            if place.keys:
+            if place.keys and kind == BINARY:
                 shell.output.remark(f"{place.keys} keys are in {partly}; continue with --resume")
             else:
                 partly.unlink()
@@ -206,21 +223,19 @@ def _locked(path: Path) -> Iterator[IO[bytes]]:
 
 def _place(file: IO[bytes], arguments: argparse.Namespace) -> Place:
     """Return how far an earlier export has come; the beginning if there was none."""
-    with _mapped(file) as data:
-        if not data:
-            return Place()
-        try:
-            return place_in(data, arguments.prefix)
-        except CoreError as error:
-            raise ConfigError(f"export: {arguments.file}{PARTIAL}: {error}") from None
+    data = PagedFile(file.fileno())
+    try:
+        return place_in(data, arguments.prefix) if data else Place()
+    except CoreError as error:
+        raise ConfigError(f"export: {arguments.file}{PARTIAL}: {error}") from None
 
 
 async def _write_keys(
-    shell: Shell, arguments: argparse.Namespace, file: IO[bytes], place: Place
+    shell: Shell, arguments: argparse.Namespace, file: IO[bytes], kind: str, place: Place
 ) -> Exporter:
     async with _connected(shell) as cache:
-        store, append = _store(shell, cache), partial(write, file)
-        exporter = Exporter(shell, cache.control, store, append, place, arguments.prefix)
+        store, writer = _store(shell, cache), ExportWriter(partial(write, file), kind, place.end)
+        exporter = Exporter(shell, cache.control, store, writer, place, arguments.prefix)
         with _progress(shell, "export") as show:
             await exporter.run(show, retrying(shell.output.remark))
     for name, why in exporter.silent.items():
@@ -232,89 +247,143 @@ async def _write_keys(
 
 
 async def _import(shell: Shell, arguments: argparse.Namespace) -> int:
-    is_whole = arguments.from_byte == len(START)
+    if is_url(arguments.file):
+        return await _import_redis(shell, arguments)
     try:
-        with _read(shell, arguments.file) as data:
-            check_start(data)
-            if not len(START) <= arguments.from_byte <= len(data):
-                raise ConfigError(f"import: --from-byte: the file has {len(data)} bytes")
-            async with _connected(shell) as cache:
-                importer = Importer(
-                    shell,
-                    cache._driver,  # noqa: SLF001 - as in `_store`
-                    prefix=arguments.prefix,
-                    skip_existing=arguments.skip_existing,
-                )
-                is_interrupted = await _run_import(shell, importer, data, arguments)
+        with _read(shell, arguments.file) as (data, is_lines):
+            return await _import_file(shell, arguments, data, is_lines=is_lines)
     except CoreError as error:
         raise ConfigError(f"import: {arguments.file}: {error}") from None
-    if is_interrupted:
-        return INTERRUPTED
-    done = importer.done
-    _tell(shell, done.counts())
-    lacking = done.lacks(from_start=is_whole)
-    if lacking:
+
+
+async def _import_file(
+    shell: Shell, arguments: argparse.Namespace, data: Stored, *, is_lines: bool
+) -> int:
+    first = 0 if is_lines else len(START)
+    begin = max(first, arguments.from_byte)
+    if begin > len(data):
+        raise ConfigError(f"import: --from-byte: the file has {len(data)} bytes")
+    async with _connected(shell) as cache:
+        importer = _importer(shell, cache, arguments)
+        importer.done.end = begin
+        parts = (
+            parts_in(data, begin, importer.value_max, importer.wall_ms, importer.leave_out)
+            if is_lines
+            else parts_of(data, begin)
+        )
+        with _progress(shell, "import") as show:
+            work = partial(importer.run, parts, len(data), show, retrying(shell.output.remark))
+            ended = await _until_interrupted(work)
+    if ended is not None:
+        return _stopped(shell, importer, ended, f"continue with --from-byte {importer.done.end}")
+    code = _imported(shell, importer)
+    if lacking := importer.done.lacks(from_start=begin == first):
         shell.output.remark(f"{lacking}; everything else is imported")
-    return NOT_FOUND if lacking or done.too_large or done.refused else DONE
+    return NOT_FOUND if lacking else code
 
 
-async def _run_import(
-    shell: Shell, importer: Importer, data: Stored, arguments: argparse.Namespace
-) -> bool:
-    """Import a file; returns whether Ctrl-C has ended this."""
-    is_interrupted = False
+async def _import_redis(shell: Shell, arguments: argparse.Namespace) -> int:
+    url = parse_url(arguments.file)
+    if arguments.from_byte:
+        raise ConfigError("import: --from-byte needs a file")
+    async with _connected(shell) as cache, linked(url) as link:
+        importer = _importer(shell, cache, arguments)
+        with _progress(shell, "import") as show:
+            copy = RedisCopy(link, importer, show, retrying(shell.output.remark))
+            ended = await _until_interrupted(partial(copy.run, url.database))
+    if isinstance(ended, ClusterError) and not importer.done.written:
+        raise ended
+    if ended is not None:
+        return _stopped(shell, importer, ended, "run it again for the rest")
+    code = _imported(shell, importer)
+    if copy.is_shard:
+        shell.output.remark("a node of a Redis Cluster has only its own keys: import each master")
+    return code
+
+
+def _importer(shell: Shell, cache: Any, arguments: argparse.Namespace) -> Importer:
+    driver = cache._driver  # noqa: SLF001 - as in `_store`
+    return Importer(shell, driver, prefix=arguments.prefix, skip_existing=arguments.skip_existing)
+
+
+async def _until_interrupted(
+    work: Callable[[], Awaitable[None]],
+) -> ClusterError | CoreError | OSError | int | None:
+    """Do some work; returns its error, `INTERRUPTED` after Ctrl-C, or None if it is done."""
+    ended: ClusterError | CoreError | OSError | int | None = INTERRUPTED
 
     async def watch(scope: trio.CancelScope) -> None:
-        nonlocal is_interrupted
         with trio.open_signal_receiver(signal.SIGINT) as signals:
             async for _ in signals:
-                is_interrupted = True
                 scope.cancel()
 
-    failures: list[ClusterError] = []
     async with trio.open_nursery() as nursery:
         nursery.start_soon(watch, nursery.cancel_scope)
-        with _progress(shell, "import") as show:
-            try:
-                await importer.run(data, arguments.from_byte, show, retrying(shell.output.remark))
-            except ClusterError as error:
-                failures.append(error)
+        try:
+            await work()
+            ended = None
+        except (ClusterError, CoreError, OSError) as error:
+            ended = error
         nursery.cancel_scope.cancel()
-    if is_interrupted or failures:
-        shell.output.remark(
-            f"{importer.done.written} keys were imported; continue with --from-byte "
-            f"{importer.done.end}"
-        )
-    if failures:
-        raise failures[0]
-    return is_interrupted
+    return ended
+
+
+def _stopped(shell: Shell, importer: Importer, ended: Exception | int, advice: str) -> int:
+    """Say how an import can go on; raises the error that has ended it, or returns the exit code."""
+    shell.output.remark(f"{importer.done.written} keys were imported; {advice}")
+    if isinstance(ended, Exception):
+        raise ended
+    return ended
+
+
+def _imported(shell: Shell, importer: Importer) -> int:
+    """Print the counts of an import, and return its exit code."""
+    done = importer.done
+    _tell(shell, done.counts())
+    return NOT_FOUND if done.too_large or done.refused or done.left_out else DONE
 
 
 @contextmanager
-def _read(shell: Shell, name: str) -> Iterator[Stored]:
-    """Give the unpacked content of a file, without reading it into memory if that is possible."""
+def _read(shell: Shell, name: str) -> Iterator[tuple[Stored, bool]]:
+    """Give the unpacked content of a file, which stays on a disk, and whether it is JSON Lines."""
+
+    def is_lines(start: bytes) -> bool:
+        """Recognise the format by the content, and else by the name."""
+        if not is_export(start) and (is_json_lines(start) or format_of(name).startswith(LINES)):
+            return True
+        if not is_export(start):
+            raise CoreError(
+                "it does not begin like a file of hypercache export or like JSON Lines; if it is "
+                "compressed other than by gzip, unpack it first; for a dump of Redis, start a "
+                "server with it and import its redis:// URL"
+            )
+        check_start(start)
+        return False
+
+    damages = list[str]()
     try:
         with ExitStack() as stack:
+            file = (
+                shell.open_input() if name == STREAM else stack.enter_context(Path(name).open("rb"))
+            )
             data: Stored
-            if name == STREAM:
-                data = shell.read_input()
+            if name != STREAM and stat.S_ISREG(os.fstat(file.fileno()).st_mode):
+                data = PagedFile(file.fileno())
             else:
-                data = stack.enter_context(_mapped(stack.enter_context(Path(name).open("rb"))))
-            yield stack.enter_context(unpacked(data, shell.output.remark))
+                data = stack.enter_context(spooled(iter(partial(file.read, PART_BYTES), b"")))
+            try:
+                data = stack.enter_context(unpacked(data, damages.append, is_lines))
+                has_lines = is_lines(data[:START_BYTES])
+            finally:
+                for line in damages:
+                    shell.output.remark(line)
+            if has_lines and damages:  # lines have no digests
+                raise CoreError(
+                    "nothing is imported, since any value may be wrong; unpack and check it"
+                )
+            yield data, has_lines
     except OSError as error:
         raise ConfigError(f"import: {name}: {error.strerror}") from error
-
-
-@contextmanager
-def _mapped(file: IO[bytes]) -> Iterator[Stored]:
-    """Give the content of an open file; it is read only if it is empty or a pipe."""
-    try:
-        data: Any = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
-    except (OSError, ValueError):
-        yield file.read()
-        return
-    with data:
-        yield data
 
 
 # ------------------------------------------------------------------ restore
@@ -333,7 +402,8 @@ async def _restore(shell: Shell, arguments: argparse.Namespace) -> int:
     else:
         with _written(Path(name)) as (file, _):
             file.truncate()
-            counts = found.export(partial(write, file), int(shell.wall_s() * 1000))
+            writer = ExportWriter(partial(write, file), format_of(name))
+            counts = found.export(writer, int(shell.wall_s() * 1000))
     counts["locks_left_out"] = found.locks
     _tell(shell, counts, journals=[attrs.asdict(each) for each in found.journals])
     is_whole = all(each.is_whole for each in found.journals)

@@ -328,7 +328,7 @@ def _value(shell: Shell, arguments: argparse.Namespace) -> str | bytes:
     if arguments.stdin == (arguments.value is not None):
         raise ConfigError(f"{arguments.command}: give either VALUE or --stdin")
     if arguments.stdin or arguments.value == FROM_INPUT:
-        return shell.read_input()
+        return shell.open_input().read()
     return _text(arguments.value)
 
 
@@ -344,7 +344,7 @@ def _lines(shell: Shell) -> list[str]:
 
     Files from other systems may begin with a byte order mark and end their lines with CR LF.
     """
-    text = shell.read_input().removeprefix(codecs.BOM_UTF8)
+    text = shell.open_input().read().removeprefix(codecs.BOM_UTF8)
     lines = (line.removesuffix(b"\r") for line in text.split(b"\n"))
     return [os.fsdecode(line) for line in lines if line]
 

@@ -67,10 +67,11 @@ def readable(value: Any) -> str:
         return harmless(value)
     if isinstance(value, bytes):
         return quoted(value)
-    return "-" if value is None else _json(value)
+    return "-" if value is None else json_text(value)
 
 
-def _json(value: Any) -> str:
+def json_text(value: Any) -> str:
+    """Return a value as JSON on one line, which cannot control a terminal."""
     import json  # noqa: PLC0415 - most commands print texts
 
     sys.setrecursionlimit(max(sys.getrecursionlimit(), _RECURSION))
@@ -102,7 +103,7 @@ class Printer:
 
     def json(self, value: Any) -> None:
         """Print one JSON document on a line of its own."""
-        self.line(_json(value))
+        self.line(json_text(value))
 
     def line(self, text: str) -> None:
         """Print a line of data."""
@@ -145,7 +146,7 @@ class Printer:
                 shown["keys"] = {
                     key: f"{type(each).__name__}: {each}" for key, each in error.errors.items()
                 }
-            self.remarks.write(_json(shown) + "\n")
+            self.remarks.write(json_text(shown) + "\n")
         else:
             # Mistakes in the command line need no error name.
             kind = "" if isinstance(error, ConfigError) else f"{type(error).__name__}: "

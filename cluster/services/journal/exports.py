@@ -36,6 +36,8 @@ PREFIX: Final = b"hypercache export "
 VERSION: Final = 1
 START: Final = PREFIX + VERSION.to_bytes(4, "big") + b"\n"
 """The first bytes of an export."""
+PART_BYTES: Final = 4 << 20
+"""Bytes of values that are read or written together."""
 
 
 class NotAnExportError(CoreError):

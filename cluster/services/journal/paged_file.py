@@ -15,11 +15,11 @@ PIECE_BYTES: Final = 4 << 20
 class PagedFile:
     """The content of a file, as it was when this was made. All methods may raise `OSError`."""
 
-    def __init__(self, path: Path, piece_bytes: int = PIECE_BYTES) -> None:
-        """Look up the size of the file, and read nothing yet."""
+    def __init__(self, path: Path | int, piece_bytes: int = PIECE_BYTES) -> None:
+        """Look up the size of the file, which may be an open descriptor, and read nothing yet."""
         self._path: Final = path
         self._piece_bytes: Final = piece_bytes
-        self._size: Final = path.stat().st_size
+        self._size: Final = os.stat(path).st_size  # noqa: PTH116 - or a descriptor
         self._at = 0
         self._piece = b""
 
@@ -56,12 +56,14 @@ class PagedFile:
         left = min(max(end, start + self._piece_bytes), self._size) - start
         self._at, self._piece = start, b""
         pieces = []
-        with self._path.open("rb", buffering=0) as file:
+        is_path = isinstance(self._path, Path)
+        with open(self._path, "rb", buffering=0, closefd=is_path) as file:
             file.seek(start)
             while left > 0:
                 data = os.read(file.fileno(), left)
                 if not data:
-                    raise OSError(0, f"{self._path} has become shorter while it was read")
+                    name = self._path if is_path else "it"
+                    raise OSError(0, f"{name} has become shorter while it was read")
                 pieces.append(data)
                 left -= len(data)
         self._piece = b"".join(pieces)

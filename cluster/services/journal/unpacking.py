@@ -3,29 +3,35 @@
 The content goes to a temporary file without a name, since readers of frames look ahead and back.
 """
 
-import mmap
 import tempfile
 import zlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
+from itertools import chain
 from typing import Final
 
 from cluster.core.journal.frames import Stored
-from cluster.services.journal.exports import START, check_start
+from cluster.services.journal.exports import check_start
+from cluster.services.journal.paged_file import PagedFile
 
 GZIP_START: Final = b"\x1f\x8b"
 PIECE_BYTES: Final = 16 << 10
 """Compressed bytes that are unpacked at a time. They give at most 17 MB."""
-_GZIP: Final = 16 + zlib.MAX_WBITS
+START_BYTES: Final = 4096
+"""Bytes by which the format of a file is recognised."""
+GZIP: Final = 16 + zlib.MAX_WBITS
 
 
 @contextmanager
-def unpacked(data: Stored, warn: Callable[[str], object]) -> Iterator[Stored]:
+def unpacked(
+    data: Stored, warn: Callable[[str], object], check: Callable[[bytes], object] = check_start
+) -> Iterator[Stored]:
     """Give the content of a compressed export; any other file is given as it is.
 
     Args:
         data: the whole file.
         warn: called with a line if it is damaged. The content before the damage is given.
+        check: called with the beginning of the content, before a wrong file fills the disk.
 
     Raises:
         CoreError: the content is no export that this release reads.
@@ -34,11 +40,25 @@ def unpacked(data: Stored, warn: Callable[[str], object]) -> Iterator[Stored]:
     if data[: len(GZIP_START)] != GZIP_START:
         yield data
         return
+    pieces, start = _pieces(data, warn), b""
+    for piece in pieces:
+        start += piece
+        if len(start) >= START_BYTES:
+            break
+    check(start[:START_BYTES])
+    with spooled(chain((start,), pieces)) as content:
+        yield content
+
+
+@contextmanager
+def spooled(pieces: Iterable[bytes]) -> Iterator[Stored]:
+    """Give some bytes as a temporary file.
+
+    Raises:
+        OSError: it cannot be written.
+    """
     with tempfile.TemporaryFile(buffering=0) as file:
-        start = b""
-        for piece in _pieces(data, warn):
-            if len(start) < len(START) <= len(start := start + piece[: len(START)]):
-                check_start(start)  # before a wrong file fills the disk
+        for piece in pieces:
             rest = memoryview(piece)
             try:
                 while rest:
@@ -46,19 +66,17 @@ def unpacked(data: Stored, warn: Callable[[str], object]) -> Iterator[Stored]:
             except OSError as error:
                 where = f"cannot be unpacked in {tempfile.gettempdir()} (set TMPDIR)"
                 raise OSError(error.errno, f"{where}: {error.strerror}") from error
-        check_start(start)
-        with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
-            yield content
+        yield PagedFile(file.fileno())
 
 
 def _pieces(data: Stored, warn: Callable[[str], object]) -> Iterator[bytes]:
     """Yield the content of all gzip members in a file, up to its end or the first damage."""
-    member = zlib.decompressobj(_GZIP)
+    member = zlib.decompressobj(GZIP)
     for at in range(0, len(data), PIECE_BYTES):
         rest = data[at : at + PIECE_BYTES]
         while rest:
             if member.eof:
-                member = zlib.decompressobj(_GZIP)
+                member = zlib.decompressobj(GZIP)
             before = member.copy()
             try:
                 yield member.decompress(rest)

@@ -318,7 +318,7 @@ async def test_fewer_values_are_read_together_if_they_take_too_long(tmp_path, mo
         return await read(self, keys)
 
     monkeypatch.setattr(exporting.Exporter, "_read", slow)
-    monkeypatch.setattr(exporting, "READ_BYTES", 1)
+    monkeypatch.setattr(exporting, "PART_BYTES", 1)
     async with memory_cluster(1) as cluster, cluster.client() as cache:
         await cache.set_many({f"k{number}": number for number in range(20)})
         ran = await run(cluster, "export", tmp_path / "backup")

@@ -160,7 +160,7 @@ class World:
             output=Printer(out, err, options.as_json, for_people),
             connect=self.cache.connect,
             ask_node=self.ask,
-            read_input=lambda: self.stdin,
+            open_input=lambda: io.BytesIO(self.stdin),
             wall_s=lambda: NOW_S,
         )
         code = await run_command(shell, parsed)

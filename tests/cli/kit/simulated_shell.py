@@ -3,6 +3,8 @@
 import io
 from contextlib import asynccontextmanager
 
+import trio
+
 from cluster.cli.main import parse_line, run_command
 from cluster.cli.shell import Shell, client_options
 from cluster.cli.terminal.output import Printer
@@ -16,7 +18,8 @@ class SimulatedShell:
 
     def __init__(self, cluster, token=None):
         self.cluster = cluster
-        self.environment = cluster._environment("shell", "shell")
+        stream = f"shell at {trio.current_time()}"  # else all commands would have one session id
+        self.environment = cluster._environment(stream, "shell")
         self.token = token
         self.stdin = b""
 
@@ -39,7 +42,7 @@ class SimulatedShell:
             output=Printer(out, err, options.as_json, for_people=False),
             connect=self.connect,
             ask_node=self.ask,
-            read_input=lambda: self.stdin,
+            open_input=lambda: io.BytesIO(self.stdin),
             wall_s=lambda: self.environment.wall_ms() / 1000,
         )
 

@@ -1,0 +1,48 @@
+"""The formats in which keys are exported: the binary one or JSON Lines, plain or with gzip."""
+
+import zlib
+from collections.abc import Callable
+from typing import Any, Final
+
+from cluster.cli.backups.json_lines import line_of
+from cluster.services.journal.exports import START, frame_of
+from cluster.services.journal.unpacking import GZIP
+
+BINARY: Final = "hc"
+LINES: Final = "jsonl"
+FORMATS: Final = (BINARY, f"{BINARY}.gz", LINES, f"{LINES}.gz")
+
+
+def format_of(name: str) -> str:
+    """Return the format that the name of a file stands for."""
+    plain = name.lower().removesuffix(".gz")
+    kind = LINES if plain.endswith((".jsonl", ".ndjson", ".json")) else BINARY
+    return kind if plain == name.lower() else f"{kind}.gz"
+
+
+class ExportWriter:
+    """Writes the parts of an export in one of `FORMATS`.
+
+    Args:
+        write: appends to the file.
+        kind: the format.
+        end: bytes that the file has already; only the plain binary format can be continued.
+    """
+
+    def __init__(self, write: Callable[[bytes], None], kind: str, end: int = 0) -> None:
+        self._write: Final = write
+        self._is_lines: Final = kind.startswith(LINES)
+        self._gzip: Final = zlib.compressobj(wbits=GZIP) if kind.endswith(".gz") else None
+        self._end = end
+
+    def put(self, **fields: Any) -> None:
+        """Write some fields of `ExportPart`; `total` ends the file."""
+        if self._is_lines:
+            data = b"".join(map(line_of, fields.get("keys", ()), fields.get("records", ())))
+        else:
+            data = b"" if self._end else START
+            data += frame_of(self._end + len(data), **fields)
+        self._end += len(data)
+        if self._gzip is not None:
+            data = self._gzip.compress(data) + (self._gzip.flush() if "total" in fields else b"")
+        self._write(data)

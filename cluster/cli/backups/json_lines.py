@@ -1,0 +1,259 @@
+"""Keys as JSON Lines: one object on each line, which people and other programs read and write.
+
+    {"key": "user:1", "value": {"name": "Ada"}, "expires_at": 1767225600.5}
+
+`type` says how to store a value that JSON cannot tell from others; see docs/operating/backups.md.
+A value is written in a readable form only if that gives the same bytes again.
+
+This is stored data: every later release has to read it.
+"""
+
+import base64
+import datetime as dt
+import io
+import json
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+import msgpack
+
+from cluster.cli.backups.importing import record_of
+from cluster.cli.terminal.output import json_text
+from cluster.core.journal.frames import Stored
+from cluster.core.key_limits import LISTED_KEYS_MAX
+from cluster.core.redis.packed import (
+    Collection,
+    Hash,
+    NoCollectionError,
+    Set,
+    SortedSet,
+    body_of_collection,
+    collection_of,
+)
+from cluster.core.storage import record as rec
+from cluster.core.values import WALL_MS_MAX, CoreError, check_key
+from cluster.services.journal.exports import PART_BYTES, ExportPart
+from cluster.wire.formats.msgpack_format import flaw_of
+
+FIELDS: Final = ("key", "type", "value", "expires_at", "ttl")
+ESCAPED_MAX: Final = 8
+"""Most characters of a line for each byte that is stored."""
+_ENCODINGS: Final = {"bytes": rec.BYTES, "serializer": rec.CUSTOM, "msgpack": rec.MSGPACK}
+_NAMES: Final = {encoding: name for name, encoding in _ENCODINGS.items()}
+_COLLECTIONS: Final = {list: "list", Hash: "hash", Set: "set", SortedSet: "zset"}
+_UNFIT: Final = (ValueError, TypeError, OverflowError, RecursionError, CoreError)
+
+
+def is_json_lines(start: bytes) -> bool:
+    """Whether a file begins with JSON, in any Unicode encoding."""
+    text = start.decode(json.detect_encoding(start), errors="replace")
+    return text.lstrip()[:1] in {"{", "["}
+
+
+# ------------------------------------------------------------------ writing
+
+
+def line_of(key: bytes, record: bytes) -> bytes:
+    """Return the line of a record that has a value."""
+    expiry_ms, body = rec.expiry_of(record), rec.body_of(record)
+    expiry = {"expires_at": expiry_ms / 1000} if expiry_ms else {}
+    if body[0] in {rec.STR, rec.MSGPACK}:
+        with suppress(*_UNFIT):  # it has no readable form
+            line = json_text({"key": key, **_readable(body), **expiry})
+            if body[0] == rec.STR or _body_in(json.loads(line)) == body:
+                return f"{line}\n".encode()
+    value = body[1:] if body[0] != rec.MSGPACK else {"b64": base64.b64encode(body[1:]).decode()}
+    fields = {"key": key, "type": _NAMES.get(body[0], "bytes"), "value": value, **expiry}
+    return f"{json_text(fields)}\n".encode()
+
+
+def _readable(body: bytes) -> dict[str, Any]:
+    if body[0] == rec.STR:
+        return {"value": body[1:].decode()}
+    try:
+        found = collection_of(body)
+    except NoCollectionError:
+        if flaw := flaw_of(body[1:], strict=False, what="it"):
+            raise ValueError(flaw) from None
+        value = msgpack.unpackb(body[1:])
+        json.dumps(value)  # refuses bytes, timestamps and the like
+        return {"value": value}
+    return {"type": _COLLECTIONS[type(found)], "value": [*found] if type(found) is Set else found}
+
+
+# ------------------------------------------------------------------ reading
+
+
+def parts_in(
+    data: Stored,
+    begin: int,
+    value_max: int,
+    wall_ms: Callable[[], int],
+    leave_out: Callable[[str, str], None],
+) -> Iterator[ExportPart]:
+    """Yield the keys of a file in the parts that an export would have.
+
+    Args:
+        data: the whole file.
+        begin: lines that end before this offset are passed over.
+        value_max: most bytes of a value; much longer lines are not read.
+        wall_ms: the clock, from which a `ttl` counts.
+        leave_out: called with the name of each bad line, and the reason.
+    """
+    records, size, total, done = dict[bytes, bytes](), 0, 0, begin
+
+    def part() -> ExportPart:
+        return ExportPart(keys=[*records], records=[*records.values()], end=done)
+
+    for number, (line, end) in enumerate(_lines(data, ESCAPED_MAX * value_max + PART_BYTES), 1):
+        if end <= begin:
+            continue
+        found = None
+        try:
+            found = _parsed(line, wall_ms)
+        except _UNFIT as error:
+            leave_out(f"line {number}", _reason(error))
+        is_again = found is not None and found[0] in records
+        if is_again or size >= PART_BYTES or number % LISTED_KEYS_MAX == 0:
+            yield part()
+            records, size = {}, 0
+        if found is not None:
+            records[found[0]] = found[1]
+            size, total = size + len(found[1]), total + 1
+        done = end
+    yield part()
+    yield ExportPart(total=total, end=len(data))
+
+
+class _Reader(io.RawIOBase):
+    """Reads a stored file from its beginning."""
+
+    def __init__(self, data: Stored) -> None:
+        self._data, self._at = data, 0
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        piece = self._data[self._at : self._at + len(buffer)]
+        buffer[: len(piece)] = piece
+        self._at += len(piece)
+        return len(piece)
+
+
+def _lines(data: Stored, chars_max: int) -> Iterator[tuple[str | None, int]]:
+    """Yield each line, or None if it is too long, and the offset of its end.
+
+    Raises:
+        CoreError: a file in UTF-16 or UTF-32 is damaged.
+    """
+    start = data[:4]
+    encoding = json.detect_encoding(start).removesuffix("-sig")
+    if encoding in {"utf-16", "utf-32"}:  # so that the byte order mark is counted once
+        encoding += "-le" if start.startswith(b"\xff") else "-be"
+    errors = "surrogateescape" if encoding == "utf-8" else "strict"
+    end, is_long = 0, False
+    with io.TextIOWrapper(io.BufferedReader(_Reader(data)), encoding, errors, newline="") as text:
+        try:
+            for line in iter(partial(text.readline, chars_max), ""):
+                end += len(line.encode(encoding, errors))
+                if len(line) == chars_max and not line.endswith(("\n", "\r")) and end < len(data):
+                    is_long = True
+                    continue
+                yield None if is_long else line, end
+                is_long = False
+        except UnicodeDecodeError:
+            raise CoreError(f"it is no {encoding.upper()} after byte {end}") from None
+
+
+def _parsed(line: str | None, wall_ms: Callable[[], int]) -> tuple[bytes, bytes] | None:
+    """Return the key and record of a line; None if it is empty."""
+    if line is None:
+        raise ValueError("it is longer than that of any value that the nodes store (--value-max)")
+    line = line.removeprefix("\ufeff").rstrip()  # files that were joined have several marks
+    if not line:
+        return None
+    line.encode()  # refuses bytes of another encoding
+    fields = json.loads(line)
+    if type(fields) is list:
+        raise ValueError("it is a list; write one object on each line, as jq -c '.[]' does")
+    if type(fields) is not dict or "key" not in fields or "value" not in fields:
+        raise ValueError('it is no object with "key" and "value"')
+    for name in fields:
+        if name not in FIELDS:
+            raise ValueError(f"the field {name!r:.80} is none of {', '.join(FIELDS)}")
+    key = _bytes(fields["key"], "the key")
+    check_key(key)
+    return key, record_of(_body_in(fields), _expiry_in(fields, wall_ms))
+
+
+def _reason(error: Exception) -> str:
+    if isinstance(error, json.JSONDecodeError):
+        return f"it is no whole JSON object (column {error.colno}: {error.msg})"
+    if isinstance(error, UnicodeError):
+        return "it has characters that are not in UTF-8; save the file as UTF-8"
+    return "it is nested too deeply" if isinstance(error, RecursionError) else str(error)
+
+
+def _body_in(fields: dict[str, Any]) -> bytes:
+    kind, value = fields.get("type"), fields["value"]
+    if kind is None:
+        if type(value) is str:
+            return bytes((rec.STR,)) + value.encode()
+        packed: bytes = msgpack.packb(value)
+        return bytes((rec.MSGPACK,)) + packed
+    known = (*_ENCODINGS, *_COLLECTIONS.values())
+    if kind not in known:
+        raise ValueError(f"the type {kind!r:.80} is none of {', '.join(known)}")
+    if kind in _ENCODINGS:
+        return bytes((_ENCODINGS[kind],)) + _bytes(value, f"a value of type {kind}")
+    return body_of_collection(_collection(kind, value))
+
+
+def _collection(kind: str, value: Any) -> Collection:
+    is_list = kind in {"list", "set"}
+    if not value or type(value) not in ({list} if is_list else {dict}):
+        raise ValueError(f"a {kind} is {'a list' if is_list else 'an object'} that is not empty")
+    if is_list:
+        members = [_bytes(each, f"a member of a {kind}") for each in value]
+        return members if kind == "list" else Set(dict.fromkeys(members))
+    if kind == "hash":
+        return Hash({name.encode(): _bytes(each, "a field") for name, each in value.items()})
+    if any(type(each) not in {int, float} or each != each for each in value.values()):  # noqa: PLR0124 - NaN
+        raise ValueError("the scores of a zset are numbers")
+    return SortedSet({name.encode(): float(each) for name, each in value.items()})
+
+
+def _bytes(value: Any, what: str) -> bytes:
+    if type(value) is str:
+        return value.encode()
+    if type(value) is dict and [*value] == ["b64"] and type(value["b64"]) is str:
+        with suppress(ValueError):
+            return base64.b64decode(value["b64"], validate=True)
+    raise ValueError(f'{what} is a text in quotes, or {{"b64": ...}} with base64')
+
+
+def _expiry_in(fields: dict[str, Any], wall_ms: Callable[[], int]) -> int:
+    """Return the expiry in milliseconds since the epoch; 0: never."""
+    at: Any = fields.get("expires_at")
+    ttl = fields.get("ttl")
+    if ttl is not None:
+        if at is not None:
+            raise ValueError('it has both "expires_at" and "ttl"')
+        if type(ttl) not in {int, float} or not 0 < ttl * 1000 <= WALL_MS_MAX - wall_ms():
+            raise ValueError(f'"ttl" is seconds above 0, or null, not {ttl!r:.80}')
+        return wall_ms() + max(1, round(float(ttl) * 1000))
+    if at is None:
+        return 0
+    if isinstance(at, str):
+        with suppress(ValueError):
+            moment = dt.datetime.fromisoformat(at)
+            at = moment.timestamp() if moment.tzinfo else at
+    if isinstance(at, bool) or not isinstance(at, int | float) or not 0 < at <= WALL_MS_MAX / 1000:
+        raise ValueError(
+            '"expires_at" is seconds since 1970, a time with its zone such as '
+            f'"2030-01-31T12:00:00Z", or null, not {at!r:.80}'
+        )
+    return max(1, round(float(at) * 1000))

@@ -1,0 +1,227 @@
+"""A connection to the Redis server that `hypercache import` copies from, and its URL.
+
+It speaks RESP2 by itself, so that copying needs no extra, and so that it can drop an answer that is
+too large while that arrives.
+"""
+
+import os
+import re
+import ssl
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
+from typing import Any, Final, TypeAlias
+from urllib.parse import parse_qsl, unquote, urlsplit
+
+import attrs
+import trio
+
+from cluster.cli.secret_arguments import hide_argument
+from cluster.errors import ConfigError, Unauthorized, Unavailable
+from cluster.net.tls.files import TlsFiles, dialling_context
+from cluster.parsing.values import host_fixed_port, host_of, port_of, with_home
+
+PORT: Final = 6379
+SILENCE_S: Final = 30.0
+"""How long the server may say nothing while it owes an answer."""
+LINE_BYTES_MAX: Final = 64 << 10
+PIECE_BYTES: Final = 256 << 10
+ANSWER_BYTES_MAX: Final = 64 << 20
+"""Limit of answers that hold no value."""
+DEPTH_MAX: Final = 2
+"""Lists within each other, as in the answer to SCAN."""
+
+_SCHEMES: Final = {"redis": False, "rediss": True, "valkey": False, "valkeys": True}
+_URL: Final = re.compile(r"([A-Za-z][A-Za-z0-9+]*)://")
+
+Command: TypeAlias = Sequence[bytes]
+
+
+@attrs.frozen
+class Refused:
+    """An error that the server has answered."""
+
+    text: str
+
+
+TOO_LARGE: Final = Refused("its value is larger than the nodes store (--value-max)")
+
+
+@attrs.frozen
+class RedisUrl:
+    """What a URL says; `database` is None for all."""
+
+    address: str
+    database: int | None
+    user: str
+    password: str = attrs.field(repr=False)
+    tls: TlsFiles | None
+
+
+def is_url(text: str) -> bool:
+    """Whether a text names a server, not a file."""
+    return _URL.match(text) is not None
+
+
+def parse_url(text: str) -> RedisUrl:
+    """Read a URL as redis-cli and redis-py do. Messages do not show it: it may have a password.
+
+    Raises:
+        ConfigError: it is no URL of Redis.
+    """
+    hide_argument(text)
+    scheme = text.partition(":")[0].lower()
+    if scheme not in _SCHEMES:
+        raise ConfigError(f"import: reads files, redis:// and rediss://, but not {scheme}://")
+    try:
+        url = urlsplit(text)
+        query, host = dict(parse_qsl(url.query)), url.hostname or ""
+        host = f"[{host}]" if ":" in host else host
+        address = host_fixed_port(f"{host}:{PORT if url.port is None else url.port}")
+        number = query.get("db") or url.path.strip("/")
+        database = int(number) if number else None
+    except ValueError:
+        raise ConfigError(
+            "import: write the URL as redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]; in a "
+            "password, write / ? # as %2F %3F %23"
+        ) from None
+    user, password = unquote(url.username or ""), unquote(url.password or "")
+    password = password or query.get("password") or os.environ.get("REDISCLI_AUTH", "")
+    if user and not password and url.password is None:  # redis://PASSWORD@host
+        user, password = "", user
+    names = ("ssl_certfile", "ssl_keyfile", "ssl_ca_certs")
+    tls = TlsFiles(*(with_home(query.get(name, "")) for name in names))
+    if tls.paths and not _SCHEMES[scheme]:
+        raise ConfigError("import: certificates need TLS: begin the URL with rediss://")
+    user = user or query.get("username", "")
+    return RedisUrl(address, database, user, password, tls if _SCHEMES[scheme] else None)
+
+
+class RedisLink:
+    """Sends commands and reads their answers. All methods may raise `Unavailable`."""
+
+    def __init__(self, stream: trio.abc.Stream, address: str) -> None:
+        self._stream: Final = stream
+        self._address: Final = address
+        self._data, self._at = b"", 0
+        self._room = 0
+        """Bytes that the current answer may still have."""
+
+    async def ask(self, commands: Sequence[Command]) -> list[Any]:
+        """Return the answers to some commands."""
+        await self.send(commands)
+        return [await self.answer() for _ in commands]
+
+    async def send(self, commands: Iterable[Command]) -> None:
+        """Send commands; the caller reads an answer for each."""
+        data = bytearray()
+        for words in commands:
+            data += b"*%d\r\n" % len(words)
+            for word in words:
+                data += b"$%d\r\n%b\r\n" % (len(word), word)
+        if data:
+            with _failures(self._address):
+                await self._stream.send_all(data)
+
+    async def answer(self, bytes_max: int = ANSWER_BYTES_MAX) -> Any:
+        """Return the next answer: bytes, an int, None, a list, `Refused` or `TOO_LARGE`."""
+        self._room = bytes_max
+        found = await self._item(0)
+        return found if self._room >= 0 else TOO_LARGE
+
+    async def _item(self, depth: int) -> Any:
+        while (end := self._data.find(b"\r\n", self._at)) < 0:
+            if len(self._data) - self._at > LINE_BYTES_MAX:
+                raise self._no_redis()
+            self._data, self._at = self._data[self._at :] + await self._receive(), 0
+        kind, text = self._data[self._at : self._at + 1], self._data[self._at + 1 : end]
+        self._at = end + 2
+        if kind == b"+":
+            return text
+        if kind == b"-":
+            return Refused(f"Redis answers {text.decode(errors='replace'):.200}")
+        if kind not in b":$*" or not text.removeprefix(b"-")[:20].isdigit() or depth > DEPTH_MAX:
+            raise self._no_redis()
+        number = int(text[:21])
+        if kind == b":":
+            return number
+        if number < 0:
+            return None
+        return await (self._text(number) if kind == b"$" else self._list(number, depth))
+
+    async def _list(self, count: int, depth: int) -> list[Any]:
+        items = []
+        for _ in range(count):
+            self._room -= 1
+            item = await self._item(depth + 1)
+            if self._room >= 0:
+                items.append(item)
+        return items
+
+    async def _text(self, size: int) -> bytes:
+        self._room -= size
+        pieces, left = [], size + 2
+        while True:
+            piece = self._data[self._at : self._at + left]
+            self._at, left = self._at + len(piece), left - len(piece)
+            if self._room >= 0:
+                pieces.append(piece)
+            if not left:
+                return b"".join(pieces)[:size]
+            self._data, self._at = await self._receive(), 0
+
+    async def _receive(self) -> bytes:
+        with _failures(self._address):
+            data = await self._stream.receive_some(PIECE_BYTES)
+            if not data:
+                raise trio.BrokenResourceError("it has closed the connection")
+        return bytes(data)
+
+    def _no_redis(self) -> Unavailable:
+        return Unavailable(f"the server at {self._address} does not answer as Redis does")
+
+
+@contextmanager
+def _failures(address: str) -> Iterator[None]:
+    """Limit the time of a step, and raise its failure as `Unavailable`."""
+    try:
+        with trio.fail_after(SILENCE_S):
+            yield
+    except trio.TooSlowError:
+        raise Unavailable(f"Redis at {address} has been silent for {SILENCE_S:.0f} s") from None
+    except (OSError, trio.BrokenResourceError) as error:
+        cause: BaseException = error.__cause__ or error
+        while isinstance(cause, BaseExceptionGroup):
+            cause = cause.exceptions[0]
+        hint = ""
+        if isinstance(cause, ssl.SSLCertVerificationError):
+            hint = "; name its certificate authority by ?ssl_ca_certs=FILE in the URL"
+        elif isinstance(cause, ConnectionResetError):
+            hint = "; if it speaks TLS, use rediss://"
+        raise Unavailable(f"Redis at {address}: {cause}{hint}") from error
+
+
+@asynccontextmanager
+async def linked(url: RedisUrl) -> AsyncIterator[RedisLink]:
+    """Connect to a server and authenticate.
+
+    Raises:
+        Unavailable: it cannot be reached.
+        Unauthorized: it wants another password.
+    """
+    context = None if url.tls is None else dialling_context(url.tls, "ssl_ca_certs")
+    host = host_of(url.address)
+    with _failures(url.address):
+        stream: trio.abc.Stream = await trio.open_tcp_stream(host, port_of(url.address))
+    if context is not None:
+        stream = trio.SSLStream(stream, context, server_hostname=host, https_compatible=True)
+    try:
+        link = RedisLink(stream, url.address)
+        if url.password or url.user:
+            words = ["AUTH", url.user, url.password] if url.user else ["AUTH", url.password]
+            (answer,) = await link.ask([[os.fsencode(word) for word in words]])
+            if isinstance(answer, Refused):
+                why = answer.text.replace(url.password, "***") if url.password else answer.text
+                raise Unauthorized(f"{url.address} does not take user and password: {why}")
+        yield link
+    finally:
+        await trio.aclose_forcefully(stream)

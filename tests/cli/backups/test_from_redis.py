@@ -1,0 +1,189 @@
+"""`hypercache import redis://...`, from a fake server."""
+
+import hiredis
+import pytest
+import trio
+import trio.testing
+
+from actors.testing import virtual
+from cluster.cli.backups.redis_link import TOO_LARGE, RedisLink, parse_url
+from cluster.errors import ConfigError, Unavailable
+from tests.cli.backups.test_backup import execute, run
+from tests.cluster.kit.memory_cluster import memory_cluster
+
+URL = "redis://127.0.0.1"
+
+
+def encoded(answer):
+    if isinstance(answer, list):
+        return b"*%d\r\n" % len(answer) + b"".join(map(encoded, answer))
+    if isinstance(answer, bytes):
+        return b"$%d\r\n%b\r\n" % (len(answer), answer)
+    if isinstance(answer, str):
+        return f"-{answer}\r\n".encode()
+    return b"$-1\r\n" if answer is None else b":%d\r\n" % answer
+
+
+class Redis:
+    """A server with databases of `key: (type, answer to the read, ms to live)`."""
+
+    def __init__(self, monkeypatch, databases, **answers):
+        self.databases, self.answers, self.asked = databases, answers, []
+        self.keys = {}
+        monkeypatch.setattr(trio, "open_tcp_stream", self.connect)
+        monkeypatch.delenv("REDISCLI_AUTH", raising=False)
+
+    async def connect(self, *_):
+        self.keys = self.databases.get(0, {})
+        reader, back = hiredis.Reader(), trio.testing.MemoryReceiveStream()
+
+        async def serve():
+            reader.feed(there.get_data_nowait())
+            while command := reader.gets():
+                self.asked.append(command)
+                back.put_data(encoded(self.answer(command[0].decode(), *command[1:])))
+
+        there = trio.testing.MemorySendStream(send_all_hook=serve)
+        return trio.StapledStream(there, back)
+
+    def answer(self, name, first=b"", *_):
+        if name in self.answers:
+            return self.answers[name]
+        kind, value, left_ms = self.keys.get(first, (b"none", None, -2))
+        if name == "INFO":
+            lines = (
+                b"db%d:keys=%d,subexpiry=1\r\n" % (n, len(x)) for n, x in self.databases.items()
+            )
+            return b"# Keyspace\r\n" + b"".join(lines) if first == b"keyspace" else b""
+        if name == "SELECT":
+            self.keys = self.databases.get(int(first), {})
+            return b"OK" if int(first) < 20 else "ERR DB index is out of range"
+        if name == "SCAN":
+            end = int(first) + 3
+            return [b"%d" % end if end < len(self.keys) else b"0", [*self.keys][end - 3 : end]]
+        size = len(value or ()) // (2 if kind in {b"hash", b"zset"} else 1)
+        return {
+            **dict.fromkeys(("STRLEN", "LLEN", "HLEN", "SCARD", "ZCARD"), size),
+            **dict.fromkeys(("GET", "LRANGE", "HGETALL", "SMEMBERS", "ZRANGE", "HKEYS"), value),
+            "TYPE": kind, "PTTL": left_ms, "DBSIZE": len(self.keys), "AUTH": b"OK",
+            "HPTTL": [5 if first == b"fading" else -1],
+        }[name]  # fmt: skip
+
+
+@virtual()
+@pytest.mark.parametrize(
+    "answers", [{}, {"INFO": "NOPERM no permissions"}], ids=["info", "no-info"]
+)
+async def test_all_databases_and_types_are_copied_and_the_rest_is_named(monkeypatch, answers):
+    text = (b"string", b"v", -1)
+    first = {
+        b"stream": (b"stream", None, -1),
+        b"huge": (b"set", [b"m"] * 10_001, -1),
+        b"long": (b"string", bytes(5000), -1),
+        b"fading": (b"hash", [b"f", b"v"], -1),
+        b"": text,
+        b"redis-db2:k": text,
+        b"gone": (b"string", b"v", -2),
+        b"count": (b"string", b"41", 60_000),
+        b"list": (b"list", [b"a", b"\r\n", b"a"], -1),
+        b"hash": (b"hash", [b"f", b""], -1),
+        b"set": (b"set", [b"m"], -1),
+        b"zset": (b"zset", [b"a", b"-inf", b"b", b"1.5"], -1),
+    }
+    redis = Redis(
+        monkeypatch, {0: first, 2: {b"k": (b"string", b"", -1)}, 17: {b"k": text}}, **answers
+    )
+    async with memory_cluster(3, value_max_bytes=4096) as cluster, cluster.client() as cache:
+        ran = await run(cluster, "import", URL)
+        assert (ran.code, ran.out) == (1, b"6 written, 1 expired, 7 left out\n")
+        for name in ("stream", "huge", "long", "fading", "redis-db2:k"):
+            assert f": {name} of database 0 is left out: " in ran.err
+        assert "database 17 with 1 keys is left out" in ran.err
+        assert [b"GET", b"long"] not in redis.asked
+        assert [b"SMEMBERS", b"huge"] not in redis.asked
+        assert await cache.get_many(["list", "hash", "set", "zset", "redis-db2:k"]) == {
+            "list": [b"a", b"\r\n", b"a"], "hash": {b"f": b""}, "set": {b"m": None},
+            "zset": {b"a": float("-inf"), b"b": 1.5}, "redis-db2:k": b"",
+        }  # fmt: skip
+        assert await execute(cache, b"count", b"incr") == 42
+        assert 55 < await execute(cache, b"count", b"ttl") <= 60
+        assert (await cache.get_entry("list")).expires_at is None
+        ran = await run(cluster, "import", URL, "--prefix", "count", "--skip-existing")
+        assert ran.out.startswith(b"1 existing")
+        ran = await run(cluster, "import", f"{URL}/2")
+        assert (ran.code, ran.out, ran.err) == (0, b"1 written\n", "")
+
+
+@virtual()
+@pytest.mark.parametrize(
+    ("answers", "code", "text"),
+    [
+        ({"AUTH": "WRONGPASS not sesame"}, 4, "WRONGPASS"),
+        (dict.fromkeys(("INFO", "DBSIZE"), "NOAUTH required"), 4, "set REDISCLI_AUTH"),
+        (dict.fromkeys(("INFO", "SELECT"), "NOPERM no"), 4, "end the URL with /0"),
+        ({"INFO": b"redis_mode:sentinel"}, 2, "its master"),
+        ({"INFO": b"cluster_enabled:1"}, 0, "import each master"),
+        ({"SCAN": "LOADING wait"}, 3, "LOADING"),
+        ({"GET": "WRONGTYPE changed"}, 1, "k of database 0 is left out"),
+    ],
+)
+async def test_what_redis_refuses_is_told_in_one_line(monkeypatch, answers, code, text):
+    Redis(monkeypatch, {0: {b"k": (b"string", b"v", -1)}}, **answers)
+    async with memory_cluster(1) as cluster:
+        ran = await run(cluster, "import", "redis://:sesame@127.0.0.1")
+    assert (ran.code, ran.err.count("\n")) == (code, 1)
+    assert text in ran.err
+    assert "sesame" not in ran.err
+
+
+class Trickle:
+    """A stream that gives one byte at a time, and then ends or stays silent."""
+
+    def __init__(self, data, *, ends=True):
+        self.data, self.ends = data, ends
+
+    async def receive_some(self, _):
+        if not (self.data or self.ends):
+            await trio.sleep_forever()
+        first, self.data = self.data[:1], self.data[1:]
+        return first
+
+
+async def test_answers_may_come_in_pieces_and_large_ones_are_dropped():
+    answers = [[b"0", [b"a\r\n", b""]], None, -2]
+    link = RedisLink(Trickle(b"".join(map(encoded, [[bytes(60)] * 2, *answers]))), "a:1")
+    assert await link.answer(100) is TOO_LARGE
+    assert [await link.answer(100) for _ in answers] == answers
+
+
+@pytest.mark.parametrize(
+    ("stream", "text"),
+    [
+        (Trickle(b"$5\r\nab"), "has closed"),
+        (Trickle(b"$5\r\nab", ends=False), "silent for 30 s"),
+        (Trickle(b"HTTP/1.1 400\r\n"), "does not answer as Redis"),
+    ],
+)
+async def test_a_broken_connection_is_an_error(stream, text, autojump_clock):
+    with pytest.raises(Unavailable, match=text):
+        await RedisLink(stream, "a:1").answer()
+
+
+def test_urls_are_read_as_by_the_clients_of_redis(monkeypatch):
+    monkeypatch.delenv("REDISCLI_AUTH", raising=False)
+    url = parse_url("rediss://ada:a%2Fb@[::1]:7000/3?ssl_ca_certs=ca.pem&retry_on_timeout=yes")
+    assert (url.address, url.database, url.user, url.password) == ("[::1]:7000", 3, "ada", "a/b")
+    assert url.tls.ca == "ca.pem"
+    url = parse_url("redis://sesame@old/")
+    assert (url.address, url.database, url.user, url.password) == ("old:6379", None, "", "sesame")
+    monkeypatch.setenv("REDISCLI_AUTH", "other")
+    assert parse_url("redis://ada@old").password == "other"
+    for wrong in (
+        "redis://:sesame/x@old",
+        "http://:sesame@old",
+        "redis://:sesame@old/x",
+        "redis://",
+    ):
+        with pytest.raises(ConfigError) as refused:
+            parse_url(wrong)
+        assert "sesame" not in str(refused.value)

@@ -1,0 +1,160 @@
+"""Export and import as JSON Lines, and with gzip."""
+
+import gzip
+import json
+import math
+import re
+from pathlib import Path
+
+import msgpack
+import pytest
+
+from actors.testing import virtual
+from cluster.cli.backups import json_lines
+from cluster.cli.backups.importing import record_of
+from cluster.core.storage.record import body_of, expiry_of
+from cluster.core.values import WALL_MS_MAX
+from tests.cli.backups.test_backup import NUMBERED, bodies, run
+from tests.cluster.kit.memory_cluster import memory_cluster
+
+NOW_MS = 1_800_000_000_000
+TEXT = '{"key": "a", "value": "é\u2028"}\n{"key": "b", "value": [1], "ttl": 60}\n'
+OF_TEXT = [(b"a", "\2é\u2028".encode(), 0), (b"b", b"\3\x91\1", NOW_MS + 60_000)]
+
+
+def read(data, begin=0):
+    """Return the key, body and expiry of each good line, and the reasons by bad lines."""
+    bad = {}
+    parts = list(json_lines.parts_in(data, begin, 100, lambda: NOW_MS, bad.__setitem__))
+    pairs = [pair for part in parts for pair in zip(part.keys, part.records, strict=True)]
+    return [(key, body_of(record), expiry_of(record)) for key, record in pairs], bad
+
+
+def packed(value, **options):
+    return b"\3" + msgpack.packb(value, **options)
+
+
+@pytest.mark.parametrize(
+    ("body", "kind"),
+    [
+        (b"\2a\n\x1b\x7f", None),
+        (b"\1text", "bytes"),
+        (b"\1\xff", "bytes"),
+        (b"\1", "bytes"),
+        (b"\4\x80pickle", "serializer"),
+        *((packed(each), None) for each in (None, True, -0.0, 2**64 - 1, [], {"b64": "AA=="})),
+        (packed([b"a", b"\xff"]), "list"),
+        (packed({b"a": b"\xff"}), "hash"),
+        (packed({b"\xff": None}), "set"),
+        (packed({b"a": 1.0}), "zset"),
+        *((packed(each), "msgpack") for each in ("a", b"a", {1: 2}, {"a": b"b"}, math.nan)),
+        *((packed(each), "msgpack") for each in ({b"\xff": b"a"}, {b"a": math.inf})),
+        (packed(msgpack.Timestamp(1)), "msgpack"),
+        (packed(1.5, use_single_float=True), "msgpack"),
+        (b"\3\xc1", "msgpack"),
+        pytest.param(b"\3" + b"\x91" * 5000 + b"\1", "msgpack", id="deep"),
+    ],
+)
+def test_each_kind_of_value_comes_back_byte_for_byte(body, kind):
+    for key, expiry_ms in ((b"k", 0), (b"\xff\n", NOW_MS + 1), (b"k", WALL_MS_MAX)):
+        line = json_lines.line_of(key, record_of(body, expiry_ms))
+        assert json.loads(line).get("type") == kind
+        assert read(line) == ([(key, body, expiry_ms)], {})
+
+
+def test_the_lines_of_the_manual_are_read_and_written_as_they_stand():
+    page = (Path(__file__).parents[3] / "docs/operating/backups.md").read_text()
+    (text,) = re.findall(r"^```json\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)
+    found, _ = read(text.encode())
+    lines = [json_lines.line_of(key, record_of(*rest)) for key, *rest in found]
+    assert b"".join(lines).decode() == text
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r", " \n\n\t\n"])
+def test_files_are_read_as_people_save_them(encoding, end):
+    data = (end + TEXT.replace("\n", end)).rstrip().encode(encoding)
+    assert json_lines.is_json_lines(data)
+    assert read(data) == (OF_TEXT, {})
+    *_, last, _ = json_lines.parts_in(data, 0, 100, lambda: NOW_MS, print)
+    assert last.end == len(data)
+
+
+@pytest.mark.parametrize(
+    ("line", "reason"),
+    [
+        (b'{"key": "x", "value": ', "no whole JSON object"),
+        (b'[{"key": "x", "value": 1}]', "one object on each line"),
+        (b'{"key": "x"}', 'with "key" and "value"'),
+        (b'{"key": 1, "value": 1}', "the key is a text"),
+        (b'{"key": "", "value": 1}', "1 to 1024 bytes"),
+        (b'{"key": "\xe9", "value": 1}', "save the file as UTF-8"),
+        (b'{"key": "x", "value": 1, "expires": 5}', "'expires' is none of"),
+        (b'{"key": "x", "value": 1, "ttl": 0}', "seconds above 0"),
+        (b'{"key": "x", "value": 1, "ttl": 1, "expires_at": 1}', "both"),
+        (b'{"key": "x", "value": 1, "expires_at": 1800000000000}', "seconds since 1970"),
+        (b'{"key": "x", "value": 1, "expires_at": "2030-01-31 12:00"}', "with its zone"),
+        (b'{"key": "x", "value": 99999999999999999999}', "out of range"),
+        (b'{"key": "x", "value": 1, "type": "stream"}', "'stream' is none of"),
+        (b'{"key": "x", "value": [], "type": "set"}', "not empty"),
+        (b'{"key": "x", "value": {"a": NaN}, "type": "zset"}', "numbers"),
+        (b'{"key": "x", "value": {"b64": "?"}, "type": "bytes"}', "base64"),
+        pytest.param(b"[" * 100_000, "nested too deeply", id="deep"),
+        pytest.param(b"x" * (5 << 20), "longer than", id="long"),
+    ],
+)
+def test_a_bad_line_is_named_by_its_number_and_the_others_are_read(line, reason):
+    found, bad = read(b"\n" + line + b"\r\n" + TEXT.encode())
+    assert found == OF_TEXT
+    assert list(bad) == ["line 2"]
+    assert reason in bad["line 2"]
+
+
+def test_reading_goes_on_at_the_end_of_any_part():
+    lines = [b'{"key": "%d", "value": 1}\n' % number for number in range(2500)]
+    data, count = b"".join(lines) + b"bad", 0
+    for part in list(json_lines.parts_in(data, 0, 100, int, lambda *_: None))[:2]:
+        assert 0 < len(part.keys) <= 1000
+        count += len(part.keys)
+        rest, bad = read(data, part.end)
+        assert (rest[0][0], len(rest), list(bad)) == (b"%d" % count, 2500 - count, ["line 2501"])
+
+
+@virtual()
+async def test_the_name_chooses_the_format_and_the_content_is_recognised(tmp_path):
+    starts = {"a.jsonl": b'{"key"', "a.NDJSON.gz": b'{"key"', "a.gz": b"hypercache export"}
+    keys = [key.encode() for key in NUMBERED]
+    async with memory_cluster(1) as cluster, cluster.client() as cache:
+        await cache.set_many(NUMBERED, ttl=3600)
+        before = await bodies(cluster, *keys)
+        for name, start in starts.items():
+            assert (await run(cluster, "export", tmp_path / name)).out == b"2500 keys\n"
+            data = (tmp_path / name).read_bytes()
+            assert (gzip.decompress(data) if name.endswith("gz") else data).startswith(start)
+            await cache.delete_many(keys)
+            ran = await run(cluster, "import", "-", stdin=data)
+            assert (ran.code, ran.out, ran.err) == (0, b"2500 written\n", "")
+            assert await bodies(cluster, *keys) == before
+        assert (await cache.get_entry("n1")).expires_at is not None
+        ran = await run(cluster, "export", "-", "--format", "jsonl", "--prefix", "n2499")
+        assert json.loads(ran.out)["value"] == "v2499"
+        ran = await run(cluster, "export", tmp_path / "b.gz", "--resume")
+        assert "--resume needs --format hc" in ran.err
+        # Earlier releases wrote the binary format under any name.
+        await run(cluster, "export", tmp_path / "old.jsonl", "--format", "hc")
+        assert (await run(cluster, "import", tmp_path / "old.jsonl")).out == b"2500 written\n"
+
+
+@virtual()
+async def test_an_import_counts_bad_lines_and_refuses_damaged_compression(tmp_path):
+    file = tmp_path / "a.jsonl"
+    file.write_text("title\n" + TEXT + '{"key": "b", "value": 2}\n', encoding="utf-8")
+    async with memory_cluster(1) as cluster, cluster.client() as cache:
+        ran = await run(cluster, "import", "-", stdin=gzip.compress(TEXT.encode())[:-8] + bytes(8))
+        assert (ran.code, await cache.get("a")) == (2, None)
+        ran = await run(cluster, "import", file)
+        assert (ran.code, ran.out) == (1, b"3 written, 1 left out\n")
+        assert ran.err.startswith("hypercache: line 1 is left out: ")
+        assert await cache.get("b") == 2
+        file.write_bytes(b"")
+        assert (await run(cluster, "import", file)).code == 0
