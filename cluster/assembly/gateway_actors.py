@@ -9,6 +9,7 @@ from actors import ChildSpec, SupervisorSpec
 from cluster.assembly.membership_actors import is_first
 from cluster.assembly.wiring import Wiring, advertised
 from cluster.client.drivers.limits import SESSION_ID_BITS
+from cluster.core.values import Level
 from cluster.environment import Environment
 from cluster.gateway.access.client_slots import ClientSlots
 from cluster.gateway.control.api import ControlApi
@@ -23,6 +24,7 @@ from cluster.gateway.redis.keyspace import Keyspace
 from cluster.gateway.redis.port import RespPort
 from cluster.gateway.redis.publisher import Publisher
 from cluster.gateway.redis.records.local_requests import LocalRequests
+from cluster.gateway.redis.records.own_copy import OwnCopy
 from cluster.gateway.redis.records.store import RecordStore
 from cluster.gateway.redis.reports import Reports, settings_of
 from cluster.gateway.redis.scripts import Scripts
@@ -123,15 +125,23 @@ def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort) -> RedisActor:
         int.from_bytes(environment.entropy(SESSION_ID_BITS // 8)),  # `rng` repeats at a restart
         config.request_timeout_s,
         wiring.node.actor("front_door"),
+        own=OwnCopy(wiring.copy_reader, wiring.registry, environment.wall_ms),
+        registry=wiring.registry,
     )
+    # Where the own copy cannot answer, a read has to see the writes. The session of the client
+    # knows only those at ONE, since this node coordinates the others itself.
+    reads_own = config.read_consistency is Level.ONE
+    needs_quorum = reads_own and config.write_consistency is not Level.ONE
     store = RecordStore(
         client.driver,
         config.request_timeout_s,
-        config.read_consistency,
+        Level.QUORUM if needs_quorum else config.read_consistency,
         config.write_consistency,
         local,
         lambda: ask(wiring.node, "peers", GetMembers(), config.request_timeout_s),
     )
+    if reads_own:
+        store.expect_own_reads()
     places = ClientSlots(config.node_id, gateway.budget.resp, wiring.access_control.usages)
     address = advertised(config.resp or "", port.address)
     services = Services(
@@ -157,6 +167,7 @@ def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort) -> RedisActor:
         ),
         value_max=config.value_max_bytes,
         wall_ms=environment.wall_ms,
+        reads_own=reads_own,
     )
     may_fill = bool(config.memory_max_bytes) and config.eviction == "none"
     return RedisActor(

@@ -105,5 +105,6 @@ def _replicator(
             known_boots=wiring.known_boots,
             sync_interval_ms=0 if config.no_anti_entropy else round(config.sync_interval_s * 1000),
             journal=wiring.journal,
+            copy_reader=wiring.copy_reader,
         ),
     )

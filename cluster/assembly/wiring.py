@@ -22,6 +22,7 @@ from cluster.gateway.access.identity_file import Identities
 from cluster.net.addresses import format_address, parse_address
 from cluster.services.node_clock import NodeClock
 from cluster.services.node_context import NodeContext
+from cluster.services.replicator.copy_reader import CopyReader
 from cluster.services.spans import Spans
 from cluster.wire.formats.limits import FrameLimits
 from cluster.wire.handshake import LocalNode
@@ -52,6 +53,7 @@ class Wiring:
         self.hint_ledger: Final = HintLedger()
         self.journal: Final = journal
         self.known_boots: Final = KnownBoots() if journal is None else journal.known_boots
+        self.copy_reader: Final = CopyReader()
         self.limits: Final = FrameLimits(frame_bytes_max=config.frame_max_bytes)
         self.log: Final = logger.bind(node=config.node_id)
         self._lines: Final = LogThrottle(all_matter=True)

@@ -22,10 +22,10 @@ class RequestOptions:
         choice(Level),
         "LEVEL",
         "QUORUM",
-        "level of HTTP reads that name none",
+        "level of Redis reads, and of HTTP reads that name none",
     )
     """Level of `GET /v1/cache/{key}` without `?consistency=`. Requests over the websocket always
-    name a level: clients have their own default."""
+    name a level: clients have their own default. With `ONE`, Redis clients begin as `READONLY`."""
 
     write_consistency: Level = option(  # noqa: RUF009 - as above
         "write-consistency",

@@ -14,13 +14,11 @@ DIRECT_BATCH_KEYS_MAX: Final = 1000
 """Of a batch on the direct path. They cost an owner what half as many cost a coordinator."""
 DIRECT_SHARED_KEYS_MAX: Final = 64
 """For each node, on average, in a round of the direct path that several operations share."""
-REDIS_REQUEST_KEYS_MAX: Final = 500
-"""In a request of the Redis port to its own node."""
-PIPELINE_KEYS_MAX: Final = 128
-"""Most commands of a Redis pipeline that are executed at the same time, and most of their keys."""
+REDIS_REQUEST_KEYS_MAX: Final = 1000
+"""In a request of the Redis port to its own node, and in the commands that it executes together."""
 LISTED_KEYS_MAX: Final = 1000
 """In one page of a node's keys. With the longest keys, a page is 1 MiB."""
 
 assert BUNDLE_KEYS_MAX <= CLIENT_REQUEST_KEYS_MAX <= ROUND_KEYS_MAX <= REQUEST_KEYS_MAX
 assert DIRECT_SHARED_KEYS_MAX <= DIRECT_BATCH_KEYS_MAX <= REQUEST_KEYS_MAX
-assert PIPELINE_KEYS_MAX <= REDIS_REQUEST_KEYS_MAX <= ROUND_KEYS_MAX
+assert REDIS_REQUEST_KEYS_MAX <= REQUEST_KEYS_MAX

@@ -7,6 +7,8 @@ from actors.testing import virtual
 from cluster.core.telemetry.metrics import COUNT_BOUNDS, SECONDS_BOUNDS, SERIES_MAX
 from cluster.gateway.http.server.server import CONNECTIONS_TOTAL
 from cluster.gateway.redis.actor import ENDED_TOTAL
+from cluster.gateway.redis.records.local_requests import SLOW_TOTAL
+from cluster.gateway.redis.records.own_copy import OWN_READS_TOTAL
 from cluster.gateway.redis.transactions.execution import TRANSACTIONS_TOTAL
 from cluster.net.tls.certificates import EXPIRY
 from cluster.net.tls.plain_connections import PLAIN_HOSTS
@@ -56,6 +58,8 @@ async def test_the_page_lists_every_metric_of_a_node_that_has_worked():
             }
             of_processes[CONNECTIONS_TOTAL] = ("counter", ("outcome",))  # they have no HTTP
             of_processes[ENDED_TOTAL] = ("counter", ("outcome",))  # and no clients of Redis
+            of_processes[OWN_READS_TOTAL] = ("counter", ("outcome",))
+            of_processes[SLOW_TOTAL] = ("counter", ())
             of_processes[TRANSACTIONS_TOTAL] = ("counter", ("scope", "outcome"))
             assert not of_processes.keys() & families.keys()
             assert families | of_processes == documented()

@@ -8,13 +8,14 @@ Bytes are cut into frames at random places, so commands and answers arrive in pi
 import random
 import zlib
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import trio
 
 from cluster.core.telemetry.metrics import Counter
 from cluster.errors import ConnectionLost
-from cluster.gateway.redis.port import Handle
+from cluster.gateway.redis.port import Handle, RespStream
 from cluster.net.close_codes import CLOSE_NORMAL
 from cluster.net.interface import Connection, Transport
 from cluster.net.simulation.connection import MemoryConnection
@@ -34,7 +35,7 @@ class MemoryStream:
 
     def __init__(self, end: Connection, rng: random.Random) -> None:
         assert isinstance(end, MemoryConnection), "the network is simulated"
-        self._end: Final = end
+        self.end: Final = end
         self._rng: Final = rng
         self.remote: Final = end.remote
         self._sent = 0
@@ -48,7 +49,7 @@ class MemoryStream:
         """Accept nothing, so that the caller waits in `send_all`, or send a few bytes at once."""
         if len(data) > FRAME_BYTES_MAX or self._rng.random() < CUT_RATE:
             return False
-        is_sent = self._end.send_now(_frame(self._sent, data))
+        is_sent = self.end.send_now(_frame(self._sent, data))
         self._sent += is_sent
         return is_sent
 
@@ -64,27 +65,49 @@ class MemoryStream:
     async def _send(self, data: bytes) -> None:
         self._sent += 1
         try:
-            await self._end.send(_frame(self._sent - 1, data))
+            await self.end.send(_frame(self._sent - 1, data))
         except ConnectionLost as lost:
             raise self._error(str(lost)) from None
 
     async def receive_some(self, bytes_max: int) -> bytes:
         """Return the next bytes; none at the end of the stream."""
         with trio.CancelScope() as self._receiving:
-            while not self._unread and not self._is_at_end:
+            while not self.has_buffered:
                 await self._receive()
-            data, self._unread = self._unread[:bytes_max], self._unread[bytes_max:]
-            return data
+            return self._take(bytes_max)
         raise trio.ClosedResourceError("the receiver was woken")
+
+    def receive_now(self, bytes_max: int) -> bytes | None:
+        """Return the next bytes as `receive_some` does, or None if none have come."""
+        while not self.has_buffered:
+            try:
+                frame = self.end.receive_now()
+            except ConnectionLost as lost:
+                raise self._error(str(lost)) from None
+            if frame is None:
+                return None
+            self._add(frame)
+        return self._take(bytes_max)
+
+    @property
+    def has_buffered(self) -> bool:
+        """Whether there is something to receive that `end` does not report."""
+        return bool(self._unread) or self._is_at_end
+
+    def _take(self, bytes_max: int) -> bytes:
+        data, self._unread = self._unread[:bytes_max], self._unread[bytes_max:]
+        return data
 
     async def _receive(self) -> None:
         try:
-            frame = await self._end.receive()
+            self._add(await self.end.receive())
         except ConnectionLost as lost:
             raise self._error(str(lost)) from None
+
+    def _add(self, frame: bytes) -> None:
         number, data = int.from_bytes(frame[:_FIELD_BYTES]), frame[2 * _FIELD_BYTES :]
         if frame != _frame(number, data) or number > self._received:
-            self._end.shut("reset", CLOSE_NORMAL)
+            self.end.shut("reset", CLOSE_NORMAL)
             raise self._error("bytes were lost on the way")
         if number == self._received:
             self._received += 1
@@ -106,12 +129,49 @@ class MemoryStream:
     def close(self) -> None:
         """Close at once."""
         self._is_closed = True
-        self._end.shut("", CLOSE_NORMAL)
+        self.end.shut("", CLOSE_NORMAL)
 
 
 def _frame(number: int, data: bytes) -> bytes:
     head = number.to_bytes(_FIELD_BYTES)
     return head + zlib.crc32(head + data).to_bytes(_FIELD_BYTES) + data
+
+
+class MemoryPoller:
+    """A `Poller` of simulated connections. Like a system, it does not see what streams buffer."""
+
+    def __init__(self) -> None:
+        self._readable: dict[MemoryStream, None] = {}
+        """The watched streams that may have data, in the order of its arrival."""
+        self._has_news = trio.Event()
+
+    def add(self, stream: RespStream) -> None:
+        """Watch a stream."""
+        assert isinstance(stream, MemoryStream), "this port has made it"
+        stream.end.on_readable = partial(self._note, stream)
+        if stream.end.is_readable:
+            self._note(stream)
+
+    def _note(self, stream: MemoryStream) -> None:
+        self._readable[stream] = None
+        self._has_news.set()
+
+    def remove(self, stream: RespStream) -> None:
+        """Stop to watch a stream."""
+        assert isinstance(stream, MemoryStream), "this port has made it"
+        stream.end.on_readable = None
+        self._readable.pop(stream, None)
+
+    async def wait(self) -> list[RespStream]:
+        """Wait for streams that have data or have ended."""
+        await self._has_news.wait()
+        self._readable = {each: None for each in self._readable if each.end.is_readable}
+        if not self._readable:
+            self._has_news = trio.Event()
+        return [*self._readable]
+
+    def close(self) -> None:
+        """Do nothing: it holds nothing of the system."""
 
 
 class MemoryPort:
@@ -153,6 +213,10 @@ class MemoryPort:
             is_over.set()
             if not open_ends:
                 serving.cancel()
+
+    def poller(self) -> MemoryPoller:
+        """Return a new poller for the connections of this port."""
+        return MemoryPoller()
 
     def refuse(self) -> None:
         """Do nothing: connections are only accepted while `accept` runs."""

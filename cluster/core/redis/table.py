@@ -255,6 +255,8 @@ _ALL: Final = (
     _other("auth", -2, "connection", "authenticates"),
     _other("select", 2, "connection", "chooses one of 16 databases"),
     _other("client", -2, "connection", "names this connection, and tells about it"),
+    _other("readonly", 1, "connection", "lets the node answer reads from its own copy"),
+    _other("readwrite", 1, "connection", "ends that"),
     _other("reset", 1, "connection", "makes the connection as new"),
     _other("quit", -1, "connection", "closes the connection"),
     _other("command", -1, "server", "the commands of this table"),

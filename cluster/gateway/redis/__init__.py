@@ -2,5 +2,6 @@
 
 `parsing` splits what arrives into commands, `batches` executes those about keys, `keyspace` those
 about all keys, `transactions` those between MULTI and EXEC, and `connection` all others. `actor`
-listens on the port. The commands themselves are in `core.redis`.
+listens on the port, and `lone_commands` serves plain commands that arrive alone. The commands
+themselves are in `core.redis`, and `records` is their way to the cluster.
 """

@@ -4,6 +4,7 @@ As for HTTP, the code that builds the node opens the listening sockets once, and
 actor. Each connection has a task that reads what has arrived, executes it and writes the answers.
 It executes further commands only once the answers are sent, so a client that does not read its
 answers delays only itself. The rest of a long pipeline is received meanwhile (`pipelines`).
+While it has nothing to do, it leaves the connection to the one task of `lone_commands`.
 """
 
 from contextlib import suppress
@@ -24,7 +25,8 @@ from cluster.gateway.own_client import OwnDriver
 from cluster.gateway.redis.client import RespClient
 from cluster.gateway.redis.connection import RespConnection
 from cluster.gateway.redis.handlers import Services
-from cluster.gateway.redis.parsing import RequestParser, bytes_max
+from cluster.gateway.redis.lone_commands import LoneCommands
+from cluster.gateway.redis.parsing import Parsed, RequestParser, bytes_max
 from cluster.gateway.redis.pipelines import (
     RECEIVE_BYTES,
     ROOM_FACTOR,
@@ -63,6 +65,8 @@ OVERRUN_S: Final = 3.0
 """How long a client whose pipeline has no room may take to send the rest, and to read why."""
 STRANGERS_COMMANDS: Final = 20
 """Commands of a client that has not authenticated, before other tasks run."""
+LONG_COMMANDS: Final = 32
+"""After this many commands in one read, it pays to look for more before they are executed."""
 ENDED_TOTAL: Final = "hypercache_dist_resp_connections_total"
 MAX_CLIENTS: Final = b"-ERR max number of clients reached\r\n"
 SPEAKS_TLS: Final = b"-ERR this port speaks TLS: connect by rediss://, or with --tls\r\n"
@@ -113,6 +117,7 @@ class RedisActor(Behaviour[Any]):
     ) -> None:
         self._client: Final = client
         self._local: Final = local
+        self._lone: Final = LoneCommands(services, local, port.poller())
         self._port: Final = port
         self._places: Final = places
         self._connections_max: Final = connections_max
@@ -149,6 +154,8 @@ class RedisActor(Behaviour[Any]):
         """Start to accept; if that fails, this actor crashes."""
         ctx.start_task(self._client.run, name="client")
         ctx.start_task(self._local.run, ctx.ref, name="requests")
+        ctx.start_task(self._local.own.run, self._services.store.read, name="own_copy")
+        ctx.start_task(self._lone.run, name="lone_commands")
         ctx.start_task(self._services.publisher.watch, name="channels")
         ctx.start_task(self._transactions.watches.run, name="watches")
         ctx.start_task(self._serve, name="server")
@@ -171,7 +178,7 @@ class RedisActor(Behaviour[Any]):
                 client.remote,
                 "" if client.principal is None else client.principal.name,
                 now - since,
-                int(self._open[number] is None),
+                int((stream := self._open[number]) is None or self._lone.is_busy(stream)),
                 "redis",
             )
             for number, (client, since) in reversed(self._clients.items())
@@ -199,6 +206,7 @@ class RedisActor(Behaviour[Any]):
                 for waiting in self._open.values():
                     if waiting is not None:
                         waiting.wake_receiver()
+                self._lone.stop()
                 connections.cancel_scope.deadline = trio.current_time() + GRACE_S
         finally:
             self._stopped.set()
@@ -280,7 +288,7 @@ class RedisActor(Behaviour[Any]):
             stream.certificate_names,
             take_place,
         )
-        await client.enter()
+        await client.enter(reads_own=self._services.reads_own)
         self._clients[number] = client, trio.current_time()
         async with trio.open_nursery() as nursery:
 
@@ -303,6 +311,7 @@ class RedisActor(Behaviour[Any]):
             except OverrunError:
                 problem = f"ERR {self._why_overrun()}"
             finally:
+                self._lone.forget(stream)
                 connection.close()
                 pipeline.close()
             await pipeline.stop()
@@ -337,18 +346,85 @@ class RedisActor(Behaviour[Any]):
     ) -> str:
         """Answer commands until the connection has to end; returns the error to send, if any."""
         parser, problem = RequestParser(self._services.value_max), ""
-        may_be_tls = self._certificates is None
+        is_first = True
         while not problem and not client.is_leaving and not self._stop.is_set():
-            data = await self._receive(client, pipeline, stream)
-            if not data or (may_be_tls and data.startswith(_TLS_BEGINS)):
-                break
-            may_be_tls = False  # later bytes may be part of a value
-            problem = await _execute(client, connection, parser, data)
+            if (
+                is_first
+                or parser.unfinished_bytes
+                or not (connection.is_plain and pipeline.is_idle)
+            ):
+                data = await self._receive(client, pipeline, stream)
+                may_be_tls = is_first and self._certificates is None  # later bytes may be a value
+                if not data or (may_be_tls and data.startswith(_TLS_BEGINS)):
+                    break
+                if len(data) == RECEIVE_BYTES:  # else the next read waits, and lets others run
+                    await trio.lowlevel.checkpoint()
+                is_first, parsed = False, _feed(client, parser, data)
+            else:
+                left = await self._leave_to_lone(client, connection, parser, stream)
+                if left is None:
+                    break
+                parsed = left
+            problem = await self._execute(client, connection, parser, pipeline, parsed)
             if parser.unfinished_bytes >= KEPT_BYTES_MIN and not problem:
                 problem = await self._finish(client, connection, parser, pipeline)
-            if len(data) == RECEIVE_BYTES:  # else the next read waits, and lets others run
-                await trio.lowlevel.checkpoint()
         return problem
+
+    async def _leave_to_lone(
+        self,
+        client: RespClient,
+        connection: RespConnection,
+        parser: RequestParser,
+        stream: RespStream,
+    ) -> Parsed | None:
+        """Wait until `lone_commands` gives the connection back, and finish what it has begun.
+
+        Returns the commands that are left; None if the connection ends.
+        """
+        self._open[client.number] = stream
+        try:
+            rest = await self._lone.serve(client, stream, parser, connection.own_since())
+        finally:
+            self._open[client.number] = None
+        if rest.unsent or stream.has_unsent:
+            await connection.send(rest.unsent)
+        if rest.read is not None:
+            connection.reader.begun, rest.read = rest.read, None
+            await connection.answer(rest.parsed.commands)
+            return Parsed([])
+        return None if rest.is_end else rest.parsed
+
+    async def _execute(
+        self,
+        client: RespClient,
+        connection: RespConnection,
+        parser: RequestParser,
+        pipeline: PipelineStream,
+        parsed: Parsed,
+    ) -> str:
+        """Execute what has arrived; returns why the connection has to end, or nothing.
+
+        The parts of a pipeline that arrive meanwhile share its batches.
+        """
+        turns = count(1)
+        while True:
+            if parsed.commands:
+                await connection.take(parsed.commands)
+            if parsed.problem or client.is_leaving:
+                break
+            data = b""
+            if not parsed.has_more:
+                unfinished_bytes = parser.unfinished_bytes
+                may_go_on = unfinished_bytes or len(parsed.commands) >= LONG_COMMANDS
+                if may_go_on and unfinished_bytes < KEPT_BYTES_MIN and not self._stop.is_set():
+                    data = pipeline.receive_now()
+                if not data:
+                    break
+            if client.principal is not None or not next(turns) % STRANGERS_COMMANDS:
+                await trio.lowlevel.checkpoint()
+            parsed = _feed(client, parser, data)
+        await connection.answer()
+        return parsed.problem
 
     async def _receive(
         self, client: RespClient, pipeline: PipelineStream, stream: RespStream
@@ -397,7 +473,8 @@ class RedisActor(Behaviour[Any]):
                     if not data:
                         return "ERR Protocol error: the rest of a command did not come"
                     is_executing = True
-                    problem = await _execute(client, connection, parser, data)
+                    parsed = _feed(client, parser, data)
+                    problem = await self._execute(client, connection, parser, pipeline, parsed)
                     is_executing = False
                     await trio.lowlevel.checkpoint()
             if is_executing:  # no error is true of it, and an answer may be sent in part
@@ -407,21 +484,9 @@ class RedisActor(Behaviour[Any]):
         return problem
 
 
-async def _execute(
-    client: RespClient, connection: RespConnection, parser: RequestParser, data: bytes
-) -> str:
-    """Execute what has arrived; returns why the connection has to end, or nothing."""
-    turns = count(1)
-    while True:
-        parser.is_known = client.principal is not None
-        parsed = parser.feed(data)
-        if parsed.commands:
-            await connection.answer(parsed.commands)
-        if parsed.problem or not parsed.has_more or client.is_leaving:
-            return parsed.problem
-        data = b""
-        if parser.is_known or not next(turns) % STRANGERS_COMMANDS:
-            await trio.lowlevel.checkpoint()
+def _feed(client: RespClient, parser: RequestParser, data: bytes) -> Parsed:
+    parser.is_known = client.principal is not None
+    return parser.feed(data)
 
 
 async def _end(stream: RespStream, last_words: bytes = b"") -> None:

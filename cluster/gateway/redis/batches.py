@@ -9,8 +9,10 @@ depends on its commands alone:
   value is computed here and written like a `set` of any client;
 * otherwise they are executed by the coordinator of the key, in the key's one order.
 
-If the answers of commands that only read are large, they are dropped, and each command reads its
-keys again when the node has room for its answer (`CommandBatch.apart`).
+A batch takes up to 1,000 plain writes, and as many reads if the client's last answers were small.
+It takes fewer commands that a coordinator executes: they cost more, and their answers have to be
+kept. If the answers of commands that only read are large, they are dropped, and each command reads
+its keys again when the node has room for its answer (`CommandBatch.apart`).
 """
 
 from collections import deque
@@ -20,7 +22,7 @@ from typing import Any, Final, TypeAlias
 import attrs
 import trio
 
-from cluster.core.key_limits import PIPELINE_KEYS_MAX
+from cluster.core.key_limits import REDIS_REQUEST_KEYS_MAX
 from cluster.core.redis.answers import OK, Answer, Problem, bytes_in
 from cluster.core.redis.calls import TOO_MUCH, Call, body_of_calls, condition_of, execute
 from cluster.core.redis.cell import KeyCell, cell_of
@@ -32,14 +34,22 @@ from cluster.errors import ClusterError
 from cluster.gateway.redis.records.local_requests import LEFT_OUT, LocalCall
 from cluster.gateway.redis.records.store import RecordStore, problem_of
 
-BATCH_COMMANDS_MAX: Final = 64
+BATCH_WEIGHT_MAX: Final = REDIS_REQUEST_KEYS_MAX
+EXECUTED_WEIGHT: Final = 8
+KEPT_WEIGHT: Final = 16
+"""A plain write of a key weighs 1. These are the weights of a call that a coordinator executes, and
+of one whose answer may be large and cannot be made again."""
+BATCH_WORDS_MAX: Final = 8_000
+"""With their lengths, these still fit into one step of a key."""
 
 KEYS_AT_ONCE: Final = 500
 """Most keys of a command that are asked for at the same time, so that others have their turn."""
 
 READS_AT_ONCE: Final = 64
 SMALL_BYTES: Final = 4 * 1024
-"""Only `READS_AT_ONCE` keys are read at once, until their values are seen to be this small."""
+"""Only `READS_AT_ONCE` keys are read at once, unless their values were seen to be this small."""
+FIRST_READS: Final = 125
+"""Keys that are read at once before any value was seen."""
 
 HANDLED_AT_ONCE: Final = 5_000
 READ_AT_ONCE_BYTES: Final = 1 << 20
@@ -49,6 +59,14 @@ LARGE_BYTES: Final = 256 * 1024
 """Answers with fewer bytes do not count among what the node keeps for clients."""
 ANSWERED_AT_ONCE_BYTES: Final = 2 << 20
 """Most bytes of the answers to the reads of a pipeline, if they are not to be made one by one."""
+
+SPELLED: Final[Mapping[bytes, RedisCommand]] = {
+    word: each
+    for each in COMMANDS.values()
+    if each.function is not None
+    for word in (each.word, each.word.upper())
+}
+"""Commands on keys, as nearly all clients write them."""
 
 IN_PART: Final = "ERR the command was executed in part, so that some keys are written: "
 TOO_LONG: Final = "ERR the answer would have more bytes than nodes hold for it: ask for fewer keys"
@@ -112,6 +130,27 @@ class AnswerRoom:
             self._unkept_bytes = 0
 
 
+@attrs.define(eq=False)
+class Reader:
+    """How the batches of one client read.
+
+    Attributes:
+        own_since: returns the argument of `RecordStore.begin_read`.
+        weight: of a read in a batch, by the size of the last answers.
+        begun: a read of the keys of the next batch that is done already.
+    """
+
+    own_since: Callable[[], float | None] = lambda: None
+    weight: int = BATCH_WEIGHT_MAX // FIRST_READS
+    begun: LocalCall | None = None
+
+    def note(self, records: Sequence[Any]) -> None:
+        """Let the next batch take as many reads as fill half of the room for their answers."""
+        largest = max([len(each) for each in records if type(each) is bytes], default=0)
+        weight = 1 + 2 * largest * BATCH_WEIGHT_MAX // ANSWERED_AT_ONCE_BYTES
+        self.weight = KEPT_WEIGHT if LEFT_OUT in records else min(weight, KEPT_WEIGHT)
+
+
 class CommandBatch:
     """Commands that are executed together; see the module.
 
@@ -119,6 +158,7 @@ class CommandBatch:
         store: the cluster.
         value_max: most bytes of a value.
         wall_ms: the wall clock.
+        reader: of the client; None: a new one.
         room: for the answers to commands that read; None if the batch is small.
         is_apart: whether this is one of the batches that `apart` returns.
     """
@@ -128,10 +168,12 @@ class CommandBatch:
         store: RecordStore,
         value_max: int,
         wall_ms: Callable[[], int],
+        reader: Reader | None = None,
         *,
         room: AnswerRoom | None = None,
         is_apart: bool = False,
     ) -> None:
+        self._reader: Final = reader or Reader()
         self._room: Final = room
         self._is_apart: Final = is_apart
         self._leaves_out: Final = room is None and not is_apart
@@ -141,7 +183,7 @@ class CommandBatch:
         self._wall_ms: Final = wall_ms
         self._steps: Final[dict[bytes, KeyStep]] = {}
         self._jobs: Final[list[Job]] = []
-        self._size_bytes = 0
+        self._size_bytes = self._words = self._weight = 0
         self._left_out: dict[bytes, int] = {}
         """Keys whose commands have no answers, since all would be too large, and the sizes of their
         records."""
@@ -164,28 +206,50 @@ class CommandBatch:
         Returns:
             Whether it was added.
         """
-        size_bytes = self._size_bytes + sum(map(len, words))
-        if self._jobs and (
-            len(self._jobs) >= BATCH_COMMANDS_MAX
-            or len(self._steps) + len(words) > PIPELINE_KEYS_MAX
-            or size_bytes > self._value_max
-        ):
+        if command.last < 0:
+            return self._add_several(command, words, prefix)
+        key, call = prefix + words[1], [command.word, *words[2:]]
+        if not self._takes(words, self._weigh(command, key, call)):
             return False
-        self._size_bytes = size_bytes
-        if command.join is Join.ONE:
-            self._jobs.append(self._place(command, prefix + words[1], words[2:]))
-            return True
-        step = command.step
-        places = [
-            self._place(command, prefix + words[at], words[at + 1 : at + step])
-            for at in range(command.first, len(words), step)
-        ]
-        self._jobs.append(Several(command, places))
+        self._jobs.append(self._place(command, key, call))
         return True
 
-    def _place(self, command: RedisCommand, key: bytes, arguments: Sequence[bytes]) -> Place:
+    def _add_several(self, command: RedisCommand, words: Sequence[bytes], prefix: bytes) -> bool:
+        step = command.step
+        calls = [
+            (prefix + words[at], [command.word, *words[at + 1 : at + step]])
+            for at in range(command.first, len(words), step)
+        ]
+        if not self._takes(words, sum([self._weigh(command, *each) for each in calls])):
+            return False
+        self._jobs.append(Several(command, [self._place(command, *each) for each in calls]))
+        return True
+
+    def _takes(self, words: Sequence[bytes], weight: int) -> bool:
+        """Count a command if there is room for it."""
+        size_bytes, count = self._size_bytes + sum(map(len, words)), self._words + len(words)
+        weight += self._weight
+        is_full = weight > BATCH_WEIGHT_MAX or count > BATCH_WORDS_MAX
+        if (is_full or size_bytes > self._value_max) and self._jobs:
+            return False
+        self._size_bytes, self._words, self._weight = size_bytes, count, weight
+        return True
+
+    def _weigh(self, command: RedisCommand, key: bytes, call: Call) -> int:
+        step = self._steps.get(key)
+        if not command.is_write:
+            return KEPT_WEIGHT if step is not None and step.is_write else self._reader.weight
+        if (len(call) == _PLAIN and call[0] in _SETS_ALWAYS) or replaces(call[0], call[1:]):
+            weight = 1
+        else:
+            weight = KEPT_WEIGHT if _may_answer_much(call) else EXECUTED_WEIGHT
+        if step is not None and not step.is_write:  # the reads before it cannot be repeated now
+            weight += KEPT_WEIGHT * len(step.calls)
+        return weight
+
+    def _place(self, command: RedisCommand, key: bytes, call: Call) -> Place:
         """Add a call of a command on one key."""
-        step, call = self._steps.get(key), [command.word, *arguments]
+        step = self._steps.get(key)
         if step is None:
             self._steps[key] = step = KeyStep(key, [call], command.is_write)
             return step, 0
@@ -200,7 +264,8 @@ class CommandBatch:
         """
         steps = [item for item in self._steps.items() if not item[1].answers]
         while steps:
-            size = KEYS_AT_ONCE if self._room is None else self._room.keys_at_once or READS_AT_ONCE
+            room = self._room
+            size = REDIS_REQUEST_KEYS_MAX if room is None else room.keys_at_once or FIRST_READS
             await self._run_some(steps[:size])
             steps = steps[size:]
         if self._left_out:
@@ -209,21 +274,29 @@ class CommandBatch:
             job[0].answers[job[1]] if type(job) is tuple else answer_of(job) for job in self._jobs
         ]
 
-    def apart(self) -> Iterator[tuple["CommandBatch", int]]:
+    def apart(self) -> Iterator[tuple["CommandBatch", int | None]]:
         """Drop all answers that can be made again.
 
         Yields:
             For each command, a batch that has yet to run, and about how many bytes it answers.
+            For very many commands, shorter batches with None, which may have to go apart again.
         """
-        batches = deque(map(self._alone, self._jobs))
-        self._jobs.clear()
+        jobs, batches = self._jobs, deque[tuple[CommandBatch, int | None]]()
+        if len(jobs) > READS_AT_ONCE:
+            for at in range(0, len(jobs), READS_AT_ONCE):
+                batches.append((self._again(jobs[at : at + READS_AT_ONCE], False)[0], None))
+        else:
+            batches += (self._again([job], True) for job in jobs)
+        jobs.clear()
         self._steps.clear()
         while batches:
             yield batches.popleft()  # so that its answer is not held any longer than needed
 
-    def _alone(self, job: Job) -> tuple["CommandBatch", int]:
-        """A batch that answers one command; only the keys that were just read are read again."""
-        batch = CommandBatch(self._store, self._value_max, self._wall_ms, is_apart=True)
+    def _again(self, jobs: Sequence[Job], is_apart: bool) -> tuple["CommandBatch", int]:
+        """A batch that answers some commands; only the keys that were just read are read again."""
+        batch = CommandBatch(
+            self._store, self._value_max, self._wall_ms, self._reader, is_apart=is_apart
+        )
         size_bytes = 0
 
         def moved(place: Place) -> Place:
@@ -237,10 +310,11 @@ class CommandBatch:
             own.calls.append(step.calls[at])
             return own, len(own.calls) - 1
 
-        if isinstance(job, Several):
-            batch._jobs.append(Several(job.command, list(map(moved, job.places))))
-        else:
-            batch._jobs.append(job if isinstance(job, Problem) else moved(job))
+        for job in jobs:
+            if isinstance(job, Several):
+                batch._jobs.append(Several(job.command, list(map(moved, job.places))))
+            else:
+                batch._jobs.append(job if isinstance(job, Problem) else moved(job))
         return batch, size_bytes
 
     async def _run_some(self, steps: Sequence[tuple[bytes, KeyStep]]) -> None:
@@ -258,10 +332,10 @@ class CommandBatch:
                 writes.setdefault(new[0], {})[key] = new[1]
             elif not step.answers:
                 executed.append(key)
-        # All begin before any is awaited, so that they share one round of messages.
         store = self._store
-        reading = store.begin_read(reads, is_alone=self._is_apart) if reads else None
-        writing = {ttl_ms: store.begin_write(new, ttl_ms) for ttl_ms, new in writes.items()}
+        with store.together():
+            reading = self._begin_read(reads) if reads else None
+            writing = {ttl_ms: store.begin_write(new, ttl_ms) for ttl_ms, new in writes.items()}
         if executed:
             await self._execute(executed)
         if reads:
@@ -271,6 +345,13 @@ class CommandBatch:
 
     # ------------------------------------------------------------------ how keys are asked
 
+    def _begin_read(self, keys: Sequence[bytes]) -> LocalCall | None:
+        reader = self._reader
+        begun, reader.begun = reader.begun, None
+        if begun is not None and begun.keys == keys:
+            return begun
+        return self._store.begin_read(keys, is_alone=self._is_apart, own_since=reader.own_since())
+
     async def _read(self, keys: Sequence[bytes], begun: LocalCall | None) -> None:
         """Wait for the records of keys, and execute the calls on them, unless that is too much."""
         records: Sequence[Any]
@@ -278,6 +359,7 @@ class CommandBatch:
             records = await self._store.records(keys, begun, leaves_out=self._leaves_out)
         except ClusterError as error:  # this node does not take part now
             records = [error] * len(keys)
+        self._reader.note(records)
         if begun is not None and not begun.has_all and LEFT_OUT in records:
             self._leave_out(keys, records)
         else:
@@ -293,8 +375,12 @@ class CommandBatch:
             room.keys_at_once = KEYS_AT_ONCE if is_small else READS_AT_ONCE
         for key, record in zip(keys, records, strict=True):
             step = self._steps[key]
-            if leaves_out and step.calls == GET_CALLS and is_simple(record):  # nearly all are such
+            has_room = leaves_out or room is None or room.problem is None
+            if has_room and step.calls in _GET_CALLS and is_simple(record):  # nearly all are such
                 step.answers = [record and record[HEADER_BYTES:]]
+                if room is not None and not leaves_out:
+                    room.add(step.answers[0])
+                    step.answers = step.answers if room.problem is None else [room.problem]
                 continue
             if isinstance(record, ClusterError):
                 step.answers = [problem_of(record)] * len(step.calls)
@@ -406,11 +492,7 @@ async def execute_each(
     async def ask(keys: Sequence[bytes]) -> None:
         wanted = {} if versions is None else {key: versions.get(key, b"") for key in keys}
         bodies = {key: body_of_calls(calls[key], value_max, wanted.get(key)) for key in keys}
-        found: Sequence[Any]
-        try:
-            found = await store.execute(bodies, [*map(condition_of, wanted.values())])
-        except ClusterError as error:  # this node does not take part now
-            found = [error] * len(bodies)
+        found = await store.execute(bodies, [*map(condition_of, wanted.values())])
         outcomes.update(zip(bodies, found, strict=True))
 
     together = list[bytes]()
@@ -551,6 +633,6 @@ _ANSWER_MUCH: Final = frozenset(
 ).union(each.word for each in COMMANDS.values() if each.function is not None and not each.is_write)
 """Commands that may answer with what the key holds, besides SET with GET."""
 _STORED: Final[Sequence[Answer]] = (OK,)
-GET_CALLS: Final = [[b"get"]]
+_GET_CALLS: Final = ([[b"get"]], [[b"mget"]])
 _TEXTS: Final = frozenset((BYTES, STR))
 """Flags of records that hold a text and have no expiry."""

@@ -31,10 +31,12 @@ class RespClient:
         principal: who the client is; None while it has not authenticated.
         protocol: the version that it has chosen.
         database: that it has chosen.
+        reads_own: whether the own copy of this node may answer its reads.
         name: which it has given to this connection.
         library: name and version of its library, if it has sent them.
         is_leaving: whether the connection ends with the answers so far.
-        entered_at: when it connected, or gave up its identity by RESET.
+        connected_at: when it connected.
+        entered_at: the same, or when it gave up its identity by RESET.
         subscriptions: returns to how many channels and patterns it listens.
     """
 
@@ -54,10 +56,11 @@ class RespClient:
         self.principal: Principal | None = None
         self.protocol = RESP2
         self.database = 0
+        self.reads_own = False
         self.name = b""
         self.library: dict[bytes, bytes] = {}
         self.is_leaving = False
-        self.entered_at = self._connected_at = trio.current_time()
+        self.entered_at = self.connected_at = trio.current_time()
         self.subscriptions: Callable[[], tuple[int, int]] = lambda: (0, 0)
         self._shown: tuple[bytes, bytes] | None = None
         """User and password that it has authenticated with."""
@@ -73,12 +76,12 @@ class RespClient:
         """Whether it may read every key."""
         return self.principal is not None and self.principal.may((Scope.READ,), (b"",))
 
-    async def enter(self) -> None:
+    async def enter(self, *, reads_own: bool = False) -> None:
         """Begin as new: known by its certificate, or anonymous, if that is enough."""
         if self.principal is not None:  # a stranger gets no more time by RESET
             self.entered_at = trio.current_time()
         self.protocol, self.database, self.name, self.principal = RESP2, 0, b"", None
-        self._shown = None
+        self.reads_own, self._shown = reads_own, None
         names, access_control = self._certificate_names, self._access_control
         if names or access_control.authority.accepts_anonymous():
             with suppress(Unauthorized, Overloaded, Unavailable):
@@ -147,8 +150,8 @@ class RespClient:
             "id": self.number,
             "addr": self.remote,
             "name": self.name.decode("latin-1"),
-            "age": int(trio.current_time() - self._connected_at),
-            "flags": "P" if channels or patterns else "N",
+            "age": int(trio.current_time() - self.connected_at),
+            "flags": "P" * bool(channels or patterns) + "r" * self.reads_own or "N",
             "db": self.database,
             "sub": channels,
             "psub": patterns,

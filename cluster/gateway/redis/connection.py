@@ -2,10 +2,10 @@
 
 Commands on keys that have arrived together are executed as one batch (`batches`). Each other
 command waits until those before it are done. Between MULTI and EXEC, commands are only noted
-(`transactions`).
+(`transactions`). Most commands that arrive alone never get here (`lone_commands`).
 """
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import Final
@@ -13,7 +13,6 @@ from typing import Final
 import trio
 
 from cluster.core.identity.identity import Scope
-from cluster.core.key_limits import PIPELINE_KEYS_MAX
 from cluster.core.redis.answers import (
     OK,
     RESP2,
@@ -24,22 +23,21 @@ from cluster.core.redis.answers import (
     encoded,
     pieces,
 )
-from cluster.core.redis.calls import execute
-from cluster.core.redis.cell import CommandError, cell_of
+from cluster.core.redis.cell import CommandError
 from cluster.core.redis.strings import replaces
 from cluster.core.redis.syntax import help_of
-from cluster.core.redis.table import COMMANDS, Join, RedisCommand
-from cluster.core.storage.record import BYTES, HEADER_BYTES
+from cluster.core.redis.table import COMMANDS, RedisCommand
 from cluster.errors import ClusterError, Forbidden, Unauthorized
 from cluster.gateway.access.permissions import Keys, Permission
 from cluster.gateway.control.channels import ChannelListener
 from cluster.gateway.redis.batches import (
-    GET_CALLS,
+    BATCH_WEIGHT_MAX,
     LARGE_BYTES,
+    SPELLED,
     AnswerRoom,
     CommandBatch,
+    Reader,
     is_large,
-    is_simple,
     run_large,
 )
 from cluster.gateway.redis.client import RespClient
@@ -47,7 +45,6 @@ from cluster.gateway.redis.handlers import HANDLERS, TEXT_CHARS_MAX, Services, w
 from cluster.gateway.redis.keyspace import prefix_of
 from cluster.gateway.redis.parsing import bytes_max
 from cluster.gateway.redis.port import SendingStream
-from cluster.gateway.redis.records.local_requests import ELSEWHERE, LEFT_OUT
 from cluster.gateway.redis.records.store import problem_of
 from cluster.gateway.redis.scripts import keys_of_script
 from cluster.gateway.redis.transactions.commands import UNQUEUED, TransactionCommands
@@ -63,12 +60,6 @@ WORDS_MAX: Final = 10_000
 SLOW: Final = "it took its answers slowly, and others needed the room"
 SAID: Final = "said"
 """Stands for answers that were written already."""
-_PLAIN_SET: Final = 3
-"""Words of a SET without options."""
-_PLAIN_GET: Final = 2
-_GETS: Final = frozenset((b"GET", b"get"))
-_BYTES: Final = bytes((BYTES,))
-"""The first byte of a body that holds bytes."""
 _WHILE_LISTENING: Final = frozenset(
     ("ping", "psubscribe", "punsubscribe", "quit", "reset", "subscribe", "unsubscribe")
 )
@@ -79,14 +70,6 @@ _NO_AUTH: Final = frozenset(("auth", "hello", "quit", "reset"))
 """Commands for clients that have not authenticated."""
 _ATTACKS: Final = frozenset(("post", "host:"))
 """Words by which Redis recognises that a web page makes a browser talk to it."""
-
-_SPELLED: Final[Mapping[bytes, RedisCommand]] = {
-    word: each
-    for each in COMMANDS.values()
-    if each.function is not None
-    for word in (each.word, each.word.upper())
-}
-"""Commands on keys, as nearly all clients write them."""
 
 _READS: Final = Permission(frozenset((Scope.READ,)), Keys.ONE)
 _WRITES: Final = Permission(frozenset((Scope.WRITE,)), Keys.ONE)
@@ -102,6 +85,9 @@ class RespConnection:
         client: its protocol, database and identity.
         stream: takes the answers.
         start: runs `pass_on`; called when the client listens to its first channel.
+
+    Attributes:
+        reader: how its batches read.
     """
 
     def __init__(
@@ -118,6 +104,7 @@ class RespConnection:
         self._start: Callable[[], object] | None = start
         self._out: list[bytes] = []
         self._out_bytes = 0
+        self.reader: Final = Reader(self.own_since)
         self._batch = self._new_batch()
         self._transaction: Final = TransactionCommands(
             services, transactions, client, self._refusal, self._handle
@@ -141,29 +128,48 @@ class RespConnection:
             "watch": self._transaction.watch,
         }
 
-    async def answer(self, requests: Sequence[Sequence[bytes]]) -> None:
-        """Execute commands that have arrived together, and send the answers."""
+    @property
+    def is_plain(self) -> bool:
+        """Whether commands on keys mean what they say, and no other task sends to the client."""
+        has_listened = self._start is None
+        return not (has_listened or self._client.principal is None or self._transaction.is_open)
+
+    def own_since(self) -> float | None:
+        """When the client has connected, if the own copy of this node may answer its reads.
+
+        It may not after WATCH, or a transaction would be based on an older value than it watches.
+        """
+        client = self._client
+        return (
+            client.connected_at if client.reads_own and not self._transaction.is_watching else None
+        )
+
+    async def answer(self, requests: Sequence[Sequence[bytes]] = ()) -> None:
+        """Execute the commands that `take` has left, and then these, and send the answers."""
+        if requests:
+            await self.take(requests)
+        await self._flush()
+        self.reader.begun = None
+        await self._send_out()
+
+    async def take(self, requests: Sequence[Sequence[bytes]]) -> None:
+        """Begin commands. The last ones on keys wait for further ones, or for `answer`."""
         self._services.reports.commands += len(requests)
         if self._client.has_password:
             await self._client.reauthenticate()
         is_free, prefix = self._is_free(), prefix_of(self._client.database)
-        if is_free and (
-            await self._is_done_alone(requests[0])
-            if len(requests) == 1
-            else await self._are_done_as_gets(requests)
-        ):
-            return
         for words in requests:
-            command = _SPELLED.get(words[0])
+            command = SPELLED.get(words[0])
             if is_free and command is not None and command.takes(len(words)):
-                if command.join is not Join.ONE or not self._batch.add(command, words, prefix):
+                if command.last < 0 or not self._batch.add(command, words, prefix):
                     await self._add(command, words)
             elif self._client.is_leaving:
                 break
             else:
                 await self._answer_checked(words)
                 is_free, prefix = self._is_free(), prefix_of(self._client.database)
-        await self._flush()
+        if len(self._batch) > BATCH_WEIGHT_MAX:  # refused commands weigh nothing
+            await self._flush()
         await self._send_out()
 
     async def _answer_checked(self, words: Sequence[bytes]) -> None:
@@ -187,85 +193,6 @@ class RespConnection:
         """Whether a transaction takes a command with a key without its value; EXEC refuses it."""
         count = len(words)
         return self._transaction.is_open and command.has_arity(count) and not command.takes(count)
-
-    async def _is_done_alone(self, words: Sequence[bytes]) -> bool:
-        """Execute a command that arrived alone, if it is a plain read or SET of one key.
-
-        Most commands are of this kind. Returns False for all others, and if this node cannot
-        coordinate the command now.
-        """
-        command = _SPELLED.get(words[0])
-        if command is None or command.join is not Join.ONE or not command.takes(len(words)):
-            return False
-        services, key = self._services, prefix_of(self._client.database) + words[1]
-        if not command.is_write:
-            begun = services.store.begin_read((key,))
-        elif (
-            command.word == b"set"
-            and len(words) == _PLAIN_SET
-            and len(words[2]) <= services.value_max
-            and not services.store.is_contended(key)
-        ):
-            begun = services.store.begin_write({key: _BYTES + words[2]}, 0)
-        else:
-            return False
-        (outcome,) = (ELSEWHERE,) if begun is None else begun.outcomes or await begun.wait()
-        if outcome is ELSEWHERE or outcome is LEFT_OUT:
-            return False
-        answer: Answer = OK
-        if isinstance(outcome, ClusterError):
-            answer = problem_of(outcome)
-        elif not command.is_write:
-            cell = cell_of(
-                outcome, services.wall_ms(), services.value_max, next(services.store.seeds)
-            )
-            (answer,) = execute([[command.word, *words[2:]]], cell).answers
-        if (size_bytes := bytes_in(answer)) >= LARGE_BYTES:
-            if not services.access_control.kept.has_room(self._party, size_bytes):
-                return False  # the batch reads it again once there is room
-            await self._tell_kept([answer], size_bytes)
-        elif isinstance(answer, list | dict | frozenset):
-            await self._tell(answer)
-            await self._send_out()
-        else:
-            await self._send(encoded(answer, self._client.protocol))
-        return True
-
-    async def _are_done_as_gets(self, requests: Sequence[Sequence[bytes]]) -> bool:
-        """Execute a pipeline of nothing but GET, in fewer steps than a batch needs.
-
-        Returns False for all others, if the answers are large, and if this node cannot read all
-        keys now. Then no command is answered.
-        """
-        if not 0 < len(requests) <= PIPELINE_KEYS_MAX:
-            return False
-        for words in requests:
-            if len(words) != _PLAIN_GET or words[0] not in _GETS:
-                return False
-        services, prefix = self._services, prefix_of(self._client.database)
-        keys = [prefix + words[1] for words in requests]
-        if len(set(keys)) < len(keys):  # a request has each key once
-            return False
-        begun = services.store.begin_read(keys)
-        records = () if begun is None else begun.outcomes or await begun.wait()
-        if (
-            not records
-            or sum([len(each) for each in records if type(each) is bytes]) >= LARGE_BYTES
-        ):
-            return False
-        answers = list[Answer]()
-        for record in records:
-            if is_simple(record):
-                answers.append(record and record[HEADER_BYTES:])
-            elif type(record) is bytes:
-                answers += execute(
-                    GET_CALLS, cell_of(record, services.wall_ms(), services.value_max)
-                ).answers
-            else:
-                return False
-        protocol = self._client.protocol
-        await self._send(b"".join([encoded(answer, protocol) for answer in answers]))
-        return True
 
     def _is_free(self) -> bool:
         """Whether commands on keys can be executed without a further look at the client."""
@@ -324,8 +251,9 @@ class RespConnection:
     # ------------------------------------------------------------------ answers
 
     def _new_batch(self, *, room: AnswerRoom | None = None) -> CommandBatch:
+        services = self._services
         return CommandBatch(
-            self._services.store, self._services.value_max, self._services.wall_ms, room=room
+            services.store, services.value_max, services.wall_ms, self.reader, room=room
         )
 
     def _say(self, answer: Answer) -> None:
@@ -335,9 +263,11 @@ class RespConnection:
 
     async def _flush(self) -> None:
         """Execute the commands on keys that wait, and note their answers."""
-        if not len(self._batch):
-            return
-        batch, self._batch = self._batch, self._new_batch()
+        if len(self._batch):
+            batch, self._batch = self._batch, self._new_batch()
+            await self._run(batch)
+
+    async def _run(self, batch: CommandBatch) -> None:
         answers = await batch.run()
         if answers is not None:
             size_bytes = sum([bytes_in(answer) for answer in answers if answer is not OK])
@@ -345,13 +275,15 @@ class RespConnection:
                 protocol = self._client.protocol
                 self._out += [encoded(answer, protocol) for answer in answers]
                 self._out_bytes += size_bytes
+                if self._out_bytes >= SENT_AT_BYTES:
+                    await self._send_out()
                 return
             if self._services.access_control.kept.has_room(self._party, size_bytes):
                 await self._tell_kept(answers, size_bytes)
                 return
         del answers
-        for each, size_bytes in batch.apart():
-            await self._tell_kept(each, size_bytes)
+        for each, part_bytes in batch.apart():
+            await (self._run(each) if part_bytes is None else self._tell_kept(each, part_bytes))
             await trio.lowlevel.checkpoint()  # others may get the room
 
     async def _tell_kept(self, answers: Sequence[Answer] | CommandBatch, size_bytes: int) -> None:
@@ -427,14 +359,14 @@ class RespConnection:
     async def _send_out(self) -> None:
         if self._out:
             out, self._out, self._out_bytes = b"".join(self._out), [], 0
-            await self._send(out)
+            await self.send(out)
             if len(out) >= SENT_AT_BYTES:  # copying it has taken a while
                 await trio.lowlevel.checkpoint()
 
-    async def _send(self, data: bytes) -> None:
+    async def send(self, data: bytes) -> None:
         """Send answers or messages; waits only if the client is slow."""
         stream = self._stream
-        if not self._turn.locked() and stream.send_now(data):
+        if data and not self._turn.locked() and stream.send_now(data):
             data = b""
         if data or stream.has_unsent:
             async with self._turn:

@@ -50,6 +50,7 @@ class Services:
         publisher: passes messages on to clients that listen.
         value_max: most bytes of a value.
         wall_ms: returns the wall clock.
+        reads_own: whether connections begin as if they had sent READONLY.
     """
 
     store: RecordStore
@@ -60,6 +61,7 @@ class Services:
     publisher: Publisher
     value_max: int
     wall_ms: Callable[[], int]
+    reads_own: bool = False
 
 
 Handler: TypeAlias = Callable[[Services, RespClient, Sequence[bytes]], Awaitable[Answer]]
@@ -89,9 +91,20 @@ async def _quit(_: Services, client: RespClient, __: Sequence[bytes]) -> Answer:
     return OK
 
 
-async def _reset(_: Services, client: RespClient, __: Sequence[bytes]) -> Answer:
-    await client.enter()
+async def _reset(services: Services, client: RespClient, _: Sequence[bytes]) -> Answer:
+    await client.enter(reads_own=services.reads_own)
     return "RESET"
+
+
+async def _readonly(services: Services, client: RespClient, _: Sequence[bytes]) -> Answer:
+    services.store.expect_own_reads()
+    client.reads_own = True
+    return OK
+
+
+async def _readwrite(_: Services, client: RespClient, __: Sequence[bytes]) -> Answer:
+    client.reads_own = False
+    return OK
 
 
 async def _select(_: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
@@ -443,6 +456,8 @@ HANDLERS: Final[Mapping[str, Handler]] = {
     "pubsub": _pubsub,
     "quit": _quit,
     "randomkey": _randomkey,
+    "readonly": _readonly,
+    "readwrite": _readwrite,
     "reset": _reset,
     "role": _role,
     "scan": _scan,

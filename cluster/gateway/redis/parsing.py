@@ -3,8 +3,8 @@
 A command is a list of bulk strings, or a line of words that a person has typed (an inline command).
 hiredis reads the lists. But it was made for clients: it accepts strings of any length, and numbers
 and lists as parts of a command. So this module checks lengths and types before it passes a command
-to hiredis. A few small commands are the exception: hiredis reads them at once, and its result
-counts if they turn out to be written exactly as clients write them.
+to hiredis. Small commands are the exception: hiredis reads some kilobytes of them at once, and its
+result counts if they turn out to be written exactly as clients write them.
 """
 
 import re
@@ -113,18 +113,28 @@ class RequestParser:
         client has not authenticated, this returns one command at a time: any of them may
         authenticate the client, and so change its limits.
         """
-        if self.is_known and not self._buffer and self._words is None:
-            commands = self._read_at_once(data)
-            if commands is not None:
-                return Parsed(commands)
         buffer, parsed = self._buffer, Parsed([])
-        buffer += data
+        if self.is_known and not buffer and self._words is None:
+            parsed.commands, size_bytes = self._read_at_once(data[: self._at_once_max])
+            if size_bytes == len(data):
+                return parsed
+            buffer += data[size_bytes:]
+        else:
+            buffer += data
         self._left = WORDS_AT_ONCE
+        is_quick = self.is_known
         try:
             while buffer:
                 if self._left <= 0 or (parsed.commands and not self.is_known):
                     parsed.has_more = True
                     break
+                if is_quick and self._words is None:
+                    commands, size_bytes = self._read_at_once(bytes(buffer[: self._at_once_max]))
+                    del buffer[:size_bytes]
+                    parsed.commands += commands
+                    self._left -= sum(map(len, commands))
+                    is_quick = bool(commands)  # else further attempts would be wasted, too
+                    continue
                 is_list = self._words is not None or buffer[0] == _LIST
                 command = self._list() if is_list else self._line()
                 if command is None:
@@ -136,13 +146,13 @@ class RequestParser:
             parsed.problem = f"ERR Protocol error: {error}"
         return parsed
 
-    def _read_at_once(self, data: bytes) -> list[list[bytes]] | None:
-        """Read the commands in data that is safe for hiredis; None if it has to be checked first.
+    def _read_at_once(self, data: bytes) -> tuple[list[list[bytes]], int]:
+        """Read the first commands without checks; returns them, and how many bytes they take.
 
-        The data is safe if its commands, written as clients write them, are the same bytes.
+        That is safe if these commands, written as clients write them, are the same bytes.
         """
-        if len(data) > self._at_once_max or not data.startswith(b"*"):
-            return None
+        if not data.startswith(b"*"):
+            return [], 0
         reader, commands, written = self._reader, list[list[bytes]](), list[bytes]()
         reader.feed(data)
         try:
@@ -152,12 +162,13 @@ class RequestParser:
                     written += (b"$%d\r\n" % len(word), word, _END)
                 if words:
                     commands.append(words)
-            if b"".join(written) == data:
-                return commands
+            whole = b"".join(written)
         except (TypeError, self._error):
-            pass
+            whole = b""
+        if whole == data:
+            return commands, len(data)
         self._reader = self._new_reader()
-        return None
+        return (commands, len(whole)) if whole and data.startswith(whole) else ([], 0)
 
     @property
     def unfinished_bytes(self) -> int:

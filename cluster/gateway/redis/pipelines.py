@@ -119,8 +119,7 @@ class PipelineStream:
         if self._ahead is not None and not self._chunks:
             await self.stop()
         if self._chunks:
-            self._count(-len(self._chunks[0]) - CHUNK_BYTES)
-            data = self._chunks.popleft()
+            data = self._next_chunk()
         elif self._error is not None:
             raise self._error
         else:
@@ -132,6 +131,31 @@ class PipelineStream:
         if len(data) >= LONG_BYTES or self._sending_since < inf:
             self._start()
         return data
+
+    def receive_now(self) -> bytes:
+        """Return the next bytes if they have arrived. An error is left to `receive_some`."""
+        if self._chunks:
+            return self._next_chunk()
+        if self._ahead is not None or self._error is not None:
+            return b""
+        try:
+            data = self._stream.receive_now(RECEIVE_BYTES) or b""
+        except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
+            self._error = error
+            return b""
+        if len(data) >= LONG_BYTES:
+            self._start()
+        return data
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether nothing is received ahead, so that another task may read the stream."""
+        is_held = self._chunks or self._stream.has_buffered
+        return self._ahead is None and self._error is None and not is_held
+
+    def _next_chunk(self) -> bytes:
+        self._count(-len(self._chunks[0]) - CHUNK_BYTES)
+        return self._chunks.popleft()
 
     async def stop(self) -> None:
         """Stop to receive ahead, so that the stream can be read directly."""

@@ -1,5 +1,6 @@
 """Where the connections of Redis clients come from: sockets, or a simulated network."""
 
+import selectors
 import socket
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
@@ -10,6 +11,7 @@ import trio
 from cluster.core.telemetry.metrics import Counter
 from cluster.net.tcp.accept_loop import Listeners
 from cluster.net.tcp.bind import bound_address, open_port
+from cluster.net.tls.stream import ByteStream
 
 BACKLOG: Final = 511
 """Most connections that the system queues until they are accepted, as at Redis."""
@@ -39,6 +41,11 @@ class RespStream(SendingStream, Protocol):
 
     async def receive_some(self, bytes_max: int, /) -> bytes: ...  # noqa: D102
 
+    def receive_now(self, bytes_max: int, /) -> bytes | None: ...  # noqa: D102
+
+    @property
+    def has_buffered(self) -> bool: ...  # noqa: D102
+
     def wake_receiver(self) -> None: ...  # noqa: D102
 
     async def linger(self) -> None: ...  # noqa: D102
@@ -48,6 +55,22 @@ class RespStream(SendingStream, Protocol):
 
 Handle: TypeAlias = Callable[[RespStream], Awaitable[None]]
 """Serves one connection, and closes it. Raises no `Exception`."""
+
+
+class Poller(Protocol):
+    """Lets one task wait for many connections."""
+
+    def add(self, stream: RespStream) -> None:
+        """Watch a connection; this is cheap if it is watched already."""
+
+    def remove(self, stream: RespStream) -> None:
+        """Stop to watch a connection, if it is watched. It may be closed already."""
+
+    async def wait(self) -> Sequence[RespStream]:
+        """Wait until connections have unread data or have ended, and return them, or none."""
+
+    def close(self) -> None:
+        """Stop to watch any connection."""
 
 
 class RespPort(Protocol):
@@ -60,8 +83,47 @@ class RespPort(Protocol):
     async def accept(self, connections: trio.Nursery, handle: Handle, failures: Counter) -> None:
         """Start `handle` in the nursery for each connection, until cancelled."""
 
+    def poller(self) -> Poller:
+        """Return a new poller for the connections of this port."""
+
     def refuse(self) -> None:
         """Refuse all further connections, so that clients find another node."""
+
+
+class SocketPoller:
+    """A `Poller` by epoll or kqueue, whose descriptor is readable when one of the sockets is."""
+
+    def __init__(self) -> None:
+        self._selector: Final = selectors.DefaultSelector()
+        self._watched: Final[dict[RespStream, int]] = {}
+        """The descriptor that each stream had when it was added."""
+
+    def add(self, stream: RespStream) -> None:
+        """Watch a connection; this is cheap if it is watched already."""
+        if stream in self._watched:
+            return
+        assert isinstance(stream, ByteStream), "this port has made it"
+        descriptor = stream.fileno()
+        if closed := self._selector.get_map().get(descriptor):  # the system has reused the number
+            self.remove(closed.data)
+        self._selector.register(descriptor, selectors.EVENT_READ, stream)
+        self._watched[stream] = descriptor
+
+    def remove(self, stream: RespStream) -> None:
+        """Stop to watch a connection, if it is watched. It may be closed already."""
+        if stream in self._watched:
+            self._selector.unregister(self._watched.pop(stream))
+
+    async def wait(self) -> Sequence[RespStream]:
+        """Wait until connections have unread data or have ended, and return them, or none."""
+        await trio.lowlevel.wait_readable(self._selector)
+        return [key.data for key, _ in self._selector.select(0)]
+
+    def close(self) -> None:
+        """Stop to watch any connection."""
+        self._watched.clear()
+        trio.lowlevel.notify_closing(self._selector)
+        self._selector.close()
 
 
 class SocketPort:
@@ -79,6 +141,10 @@ class SocketPort:
                 # trio closes the sockets that it is given.
                 own = trio.SocketListener(trio.socket.from_stdlib_socket(each.dup()))
                 accepting.start_soon(acceptor.run, own, connections, handle)
+
+    def poller(self) -> Poller:
+        """Return a new poller for the connections of this port."""
+        return SocketPoller()
 
     def refuse(self) -> None:
         """Shut down the listening sockets, so that clients find another node."""

@@ -210,7 +210,7 @@ class Scripts:
         delays = RetryDelays(PAUSE_FIRST_S, PAUSE_MAX_S, self._rng)
         until = trio.current_time() + self._timeout_s
         while True:
-            record = (await self._store.read([key]))[0]
+            record = (await self._store.read_to_change([key]))[0]
             if isinstance(record, ClusterError):
                 raise record
             cell = self._cell(record)

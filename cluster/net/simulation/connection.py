@@ -5,6 +5,7 @@ outside of any task. A task that waits is woken.
 """
 
 from collections import deque
+from collections.abc import Callable
 from typing import Final, Protocol
 
 import trio
@@ -64,6 +65,8 @@ class MemoryConnection:
         self._inbox: deque[bytes] = deque()
         self._reader: trio.lowlevel.Task | None = None
         """The task that waits for a frame or the end; None if there is none."""
+        self.on_readable: Callable[[], object] | None = None
+        """Called when a frame or the end has come, for users that wait for several connections."""
         self._room: trio.Event | None = None
         self._unreceived_bytes = 0
         self._ended: str | None = None
@@ -119,11 +122,22 @@ class MemoryConnection:
         """Waits for the next frame; see `Connection.receive`."""
         if self._inbox:
             await trio.lowlevel.checkpoint()  # waiting for the event below is a checkpoint, too
-        while self._deaf or not self._inbox:
-            if self._ended is not None:
-                raise self._lost()
+        while (frame := self.receive_now()) is None:
             self._reader = trio.lowlevel.current_task()
             await trio.lowlevel.wait_task_rescheduled(self._leave)
+        return frame
+
+    @property
+    def is_readable(self) -> bool:
+        """Whether a frame or the end has come."""
+        return bool(self._inbox) or self._ended is not None
+
+    def receive_now(self) -> bytes | None:
+        """Returns the next frame, or None if none has come; raises as `receive`."""
+        if self._deaf or not self._inbox:
+            if self._ended is not None:
+                raise self._lost()
+            return None
         frame = self._inbox.popleft()
         self.peer.received(frame)
         return frame
@@ -179,7 +193,7 @@ class MemoryConnection:
         """Ends without sending anything or waking any task, as the host was killed."""
         self._ended = "the host was killed"
         self._deaf = True
-        self._reader = self._room = None
+        self._reader = self._room = self.on_readable = None
 
     def _end(self, reason: str, reason_there: str = "dropped by the other side") -> None:
         if self._ended is None:
@@ -189,6 +203,8 @@ class MemoryConnection:
             self._wake()
 
     def _wake(self) -> None:
+        if self.on_readable is not None:
+            self.on_readable()
         if self._reader is not None:
             trio.lowlevel.reschedule(self._reader)
             self._reader = None

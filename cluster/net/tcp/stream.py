@@ -185,25 +185,37 @@ class TcpStream:
             trio.ClosedResourceError: this stream was closed.
         """
         limit = max_bytes or RECEIVE_BYTES_DEFAULT
-        if self._put_back:
-            data, self._put_back = self._put_back[:limit], self._put_back[limit:]
-            return data
         while True:
-            if self._closed:
-                raise trio.ClosedResourceError("the stream was closed")
-            if self._drained:
+            if self._drained and not (self._put_back or self._closed):
                 await trio.lowlevel.wait_readable(self._socket)
-                self._drained = False
-                continue
-            try:
-                data = self._socket.recv(limit)
-            except BlockingIOError:
-                self._drained = True
-                continue
-            except OSError as error:
-                raise trio.BrokenResourceError(f"the connection broke: {error}") from error
-            self._drained = 0 < len(data) < limit
+            if (data := self.receive_now(limit)) is not None:
+                return data
+
+    def receive_now(self, max_bytes: int) -> bytes | None:
+        """Reads as `receive_some` does, but returns None instead of waiting."""
+        if self._put_back:
+            data, self._put_back = self._put_back[:max_bytes], self._put_back[max_bytes:]
             return data
+        if self._closed:
+            raise trio.ClosedResourceError("the stream was closed")
+        try:
+            data = self._socket.recv(max_bytes)
+        except BlockingIOError:
+            self._drained = True
+            return None
+        except OSError as error:
+            raise trio.BrokenResourceError(f"the connection broke: {error}") from error
+        self._drained = 0 < len(data) < max_bytes
+        return data
+
+    @property
+    def has_buffered(self) -> bool:
+        """Whether there is something to receive that the socket does not report."""
+        return bool(self._put_back)
+
+    def fileno(self) -> int:
+        """The descriptor of the socket, to wait for several of them at once."""
+        return self._socket.fileno()
 
     def wake_receiver(self) -> None:
         """Interrupt the task that receives, with `ClosedResourceError`; the stream stays open.

@@ -54,23 +54,28 @@ class TlsStream:
     async def receive_some(self, max_bytes: int | None = None) -> bytes:
         """Reads the available data; see `TcpStream.receive_some`."""
         limit = max_bytes or RECEIVE_BYTES_DEFAULT
-        while not self._plain:
-            if self._session.has_ended:
-                return b""
-            sealed = await self._tcp.receive_some(max(limit, RECORD_BYTES))
-            try:
-                self._plain = self._session.receive(sealed)
-            except TlsFailed as error:
-                self.trouble = str(error)
-                raise trio.BrokenResourceError(self.trouble) from None
-            finally:
-                self._answer()
+        while not (self._plain or self._session.has_ended):
+            self._open(await self._tcp.receive_some(max(limit, RECORD_BYTES)))
             if not self._plain:
                 await trio.lowlevel.checkpoint()  # let other tasks run between TLS messages
-        data, self._plain = self._plain, b""
-        if len(data) > limit:
-            data, self._plain = data[:limit], data[limit:]
-        return data
+        return self._take(limit)
+
+    def receive_now(self, max_bytes: int) -> bytes | None:
+        """Reads as `receive_some` does, but returns None instead of waiting."""
+        if not (self._plain or self._session.has_ended):
+            sealed = self._tcp.receive_now(max(max_bytes, RECORD_BYTES))
+            if sealed is not None:
+                self._open(sealed)
+        return self._take(max_bytes) if self._plain or self._session.has_ended else None
+
+    @property
+    def has_buffered(self) -> bool:
+        """Whether there is something to receive that the socket does not report."""
+        return bool(self._plain) or self._session.has_ended or self._tcp.has_buffered
+
+    def fileno(self) -> int:
+        """The descriptor of the socket; see `TcpStream.fileno`."""
+        return self._tcp.fileno()
 
     def wake_receiver(self) -> None:
         """Interrupt the task that receives; see `TcpStream.wake_receiver`."""
@@ -96,6 +101,19 @@ class TlsStream:
         """Closes at once; a checkpoint."""
         self.close()
         await trio.lowlevel.checkpoint()
+
+    def _open(self, sealed: bytes) -> None:
+        try:
+            self._plain = self._session.receive(sealed)
+        except TlsFailed as error:
+            self.trouble = str(error)
+            raise trio.BrokenResourceError(self.trouble) from None
+        finally:
+            self._answer()
+
+    def _take(self, limit: int) -> bytes:
+        data, self._plain = self._plain[:limit], self._plain[limit:]
+        return data
 
     def _seal(self, data: bytes | bytearray | memoryview) -> bytes:
         try:

@@ -9,6 +9,7 @@ from cluster.core.journal.ledger import JournalLedger
 from cluster.core.owners.known_boots import KnownBoots
 from cluster.core.replication.context import Settings
 from cluster.environment import Environment
+from cluster.services.replicator.copy_reader import CopyReader
 
 BUGGIFIED_RESEND_S: Final = 0.001
 BUGGIFIED_BYTES_MAX: Final = 256
@@ -32,6 +33,7 @@ class ReplicatorOptions:
         known_boots: takes the boots of other nodes that this one learns of.
         journal: what was on this node's disk, and what has to be saved there; None: there is none.
         sync_interval_ms: the interval of this node's comparisons of copies; 0: it begins none.
+        copy_reader: gets access to the records.
     """
 
     settings: Settings
@@ -44,6 +46,7 @@ class ReplicatorOptions:
     known_boots: KnownBoots = attrs.field(factory=KnownBoots)
     sync_interval_ms: int = 0
     journal: JournalLedger | None = None
+    copy_reader: CopyReader = attrs.field(factory=CopyReader)
 
 
 def buggified(settings: Settings, environment: Environment) -> Settings:

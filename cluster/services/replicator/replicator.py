@@ -160,6 +160,7 @@ class Replicator(Behaviour[Any]):
             repair_actors=lambda: node.present("hint_queue", "anti_entropy"),
         )
         self._metrics: Final = ReplicatorMetrics(node.registry, self._coordinator.counters)
+        options.copy_reader.attach(self._context, self._metrics, self._journal)
         self._reply_routes: Final = ReplyRoutes()
         self._held: Final = (
             HeldReplies(self._journal, node.actor("journal"))

@@ -15,11 +15,13 @@ from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.keyspace import Keyspace
 from cluster.gateway.redis.publisher import Publisher
 from cluster.gateway.redis.records.local_requests import LocalRequests
+from cluster.gateway.redis.records.own_copy import OwnCopy
 from cluster.gateway.redis.records.store import RecordStore
 from cluster.gateway.redis.reports import Reports
 from cluster.gateway.redis.scripts import Scripts
 from cluster.gateway.redis.transactions.execution import Transactions
 from cluster.services.asking import ask
+from cluster.services.replicator.copy_reader import CopyReader
 from tests.cluster.kit.memory_cluster import generator
 
 VALUE_MAX = 1 << 20
@@ -46,7 +48,10 @@ async def local_requests(cluster, name="n1"):
     node = cluster[name].node
     replicator, session_id = node._wiring.actor("replicator"), generator(3).getrandbits(64)
     door = node._wiring.actor("front_door")
-    local = LocalRequests(replicator, node.environment.now, session_id, 5.0, door)
+    own = OwnCopy(node._wiring.copy_reader, node.registry, node.environment.wall_ms)
+    local = LocalRequests(
+        replicator, node.environment.now, session_id, 5.0, door, own=own, registry=node.registry
+    )
     port = ChildSpec("port", lambda: Port(local))
     system = ActorSystem("port", SupervisorSpec("", (port,)), rng=generator(4))
     async with trio.open_nursery() as nursery:
@@ -54,6 +59,24 @@ async def local_requests(cluster, name="n1"):
         await trio.lowlevel.checkpoint()
         yield local
         system.stop()
+
+
+class NoCopies(CopyReader):
+    """The copies of a node that owns no key."""
+
+    def peek(self, _):
+        return None
+
+    def may_own(self, _):
+        return False
+
+    is_first_owner = may_own
+
+
+def requests_to(replicator, timeout_s=5.0):
+    """Return local requests for a replicator that is a fake."""
+    own = OwnCopy(NoCopies(), Registry(), int)
+    return LocalRequests(replicator, trio.current_time, 1, timeout_s, own=own, registry=Registry())
 
 
 def services_on(cluster, cache, identities=None, name="n1", local=None):

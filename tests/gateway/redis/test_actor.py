@@ -19,7 +19,6 @@ from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.keyspace import Keyspace
 from cluster.gateway.redis.port import SocketPort, open_resp
 from cluster.gateway.redis.publisher import Publisher
-from cluster.gateway.redis.records.local_requests import LocalRequests
 from cluster.gateway.redis.records.store import RecordStore
 from cluster.gateway.redis.reports import Reports
 from cluster.gateway.redis.scripts import Scripts
@@ -31,7 +30,7 @@ from tests.client.kit.fake_cluster import town_of
 from tests.cluster.kit.memory_cluster import generator
 from tests.gateway.kit.fake_node import WALL_MS, fake_node
 from tests.gateway.kit.identities import known
-from tests.gateway.redis.talk import scan_at
+from tests.gateway.redis.talk import requests_to, scan_at
 from tests.kit.certificates import local_files
 
 VALUE_MAX = 1000
@@ -59,7 +58,7 @@ async def port(connections_max=10, certificates=None, identities=None):
                     value_max=VALUE_MAX,
                     wall_ms=lambda: WALL_MS,
                 )
-                local = LocalRequests(node.context.actor("replicator"), trio.current_time, 1, 30.0)
+                local = requests_to(node.context.actor("replicator"), 30.0)
                 local.is_closed = True  # the keys are in the town
                 return RedisActor(
                     services,
@@ -285,6 +284,8 @@ async def test_clients_speak_tls_where_the_node_does():
         def use():
             with redis.Redis(**tls, **shown) as client:
                 assert client.set("k", "v" * 900)
+                names = [f"{number:01000}" for number in range(12)]  # one record, two reads
+                assert client.mget(["k", *names]) == [b"v" * 900, *[None] * 12]
                 with client.pipeline(transaction=False) as pipeline:
                     for _ in range(500):
                         pipeline.get("k")

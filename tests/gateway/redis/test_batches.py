@@ -1,18 +1,24 @@
 """Commands with several keys: their portions, and their errors."""
 
+from contextlib import nullcontext
 from itertools import count
 
 import pytest
 
+from actors.testing import virtual
+from chaos.clients.redis import stream as streams
+from cluster.core.key_limits import REDIS_REQUEST_KEYS_MAX
 from cluster.core.redis.answers import Problem
 from cluster.core.redis.table import COMMANDS
 from cluster.errors import Timeout, Unavailable
-from cluster.gateway.redis.batches import IN_PART, KEYS_AT_ONCE, CommandBatch
+from cluster.gateway.redis.batches import IN_PART, CommandBatch
+from tests.gateway.redis.ports import key_with, ports, requests_at, say
 
 
 class Store:
     has_contended = False
     seeds = count()
+    together = nullcontext
 
     def __init__(self):
         self.sizes = []
@@ -27,10 +33,10 @@ class Store:
 async def test_a_command_with_many_keys_lets_others_have_their_turn():
     store = Store()
     batch = CommandBatch(store, 100, lambda: 1)
-    keys = [b"%d" % number for number in range(2 * KEYS_AT_ONCE + 5)]
+    keys = [b"%d" % number for number in range(2 * REDIS_REQUEST_KEYS_MAX + 5)]
     batch.add(COMMANDS["mget"], [b"mget", *keys])
     assert await batch.run() == [[None] * len(keys)]
-    assert store.sizes == [KEYS_AT_ONCE, KEYS_AT_ONCE, 5]
+    assert store.sizes == [REDIS_REQUEST_KEYS_MAX, REDIS_REQUEST_KEYS_MAX, 5]
 
 
 async def test_a_key_that_cannot_be_read_is_not_answered_as_absent():
@@ -66,3 +72,59 @@ async def test_a_write_of_several_keys_says_that_nothing_was_done_only_if_so(out
     batch = CommandBatch(Broken(), 100, lambda: 1)
     batch.add(COMMANDS["mset"], [b"mset", b"a", b"1", b"b", b"2"])
     assert await batch.run() == [Problem(answer)]
+
+
+@pytest.mark.parametrize("nodes", [3, 12])
+@virtual()
+async def test_a_pipeline_is_one_request_to_the_own_node(monkeypatch, nodes):
+    monkeypatch.setattr(streams, "CUT_RATE", 0.0)
+    names = [f"k{number}" for number in range(1000)]
+    async with ports(nodes) as (cluster, connect):
+        link = await connect("n1")
+        for commands, answers in (
+            ([["MGET", *names[:100]]], [[None] * 100]),
+            ([["SET", name, name] for name in names], ["OK"] * 1000),
+            ([["GET", name] for name in names], names),
+        ):
+            here, anywhere = await requests_at(cluster, "n1"), await requests_at(cluster)
+            assert await link.ask(commands, 9) == answers
+            assert await requests_at(cluster, "n1") - here == 1
+            assert await requests_at(cluster) - anywhere == 1
+
+
+@virtual()
+async def test_a_long_pipeline_keeps_the_order_on_each_key():
+    async with ports() as (_, connect):
+        commands, answers = [], []
+        for number in range(3000):
+            key = f"k{number % 700}"
+            commands += [["GET", key], ["SET", key, number], ["INCR", key]][: 2 + number % 2]
+            last = number - 700
+            answers += [str(last + last % 2) if last >= 0 else None, "OK", number + 1][
+                : 2 + number % 2
+            ]
+        assert await (await connect("n1")).ask(commands, 60) == answers
+
+
+@virtual()
+async def test_large_values_after_small_ones_are_not_read_one_by_one():
+    names, value = [f"k{number}" for number in range(1000)], "x" * 3000
+    async with ports() as (cluster, connect):
+        link = await connect("n1")
+        await link.ask([*(["SET", name, value] for name in names), ["GET", "absent"]], 60)
+        await say(link, "MGET absent")
+        before = await requests_at(cluster)
+        assert await link.ask([["GET", name] for name in names], 60) == [value] * 1000
+        assert await requests_at(cluster) - before <= 20
+
+
+@virtual()
+async def test_the_first_owner_of_a_key_executes_commands_without_its_client():
+    async with ports() as (cluster, connect):
+        link = await connect("n1")
+        for first, clients in ("n1", 0), ("n2", 1):
+            key = await key_with(cluster, lambda owners, first=first: owners[0] == first)
+            before = await requests_at(cluster, first)
+            assert [await say(link, f"INCR {key}") for _ in range(3)] == [1, 2, 3]
+            assert await requests_at(cluster, first) - before == 3
+            assert cluster["n1"].counter("hypercache_dist_connections", kind="client") == clients

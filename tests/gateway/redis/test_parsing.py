@@ -31,6 +31,17 @@ def test_commands_arrive_in_any_pieces(commands, cuts):
     assert found == commands
 
 
+def test_a_long_pipeline_is_checked_wherever_it_is_cut():
+    commands = [[b"SET", b"%d" % number, b"x" * (number % 90)] for number in range(600)]
+    data, reader, found = b"".join(map(packed, commands)) + b"*1\r\n:1\r\n", parser(), []
+    parsed = reader.feed(data)
+    while parsed.has_more:
+        found += parsed.commands
+        parsed = reader.feed(b"")
+    assert found + parsed.commands == commands
+    assert parsed.problem.endswith("expected '$', got ':'")
+
+
 def test_others_run_while_many_words_are_read():
     command, count = [b"DEL", *[b"k"] * 2000], 1500
     reader, found, pauses = parser(), [], 0

@@ -9,7 +9,7 @@ import trio
 from actors.testing import virtual
 from cluster.core.redis import calls
 from cluster.core.redis.answers import Problem
-from cluster.errors import Timeout, Unavailable
+from cluster.errors import ClusterError, Timeout, Unavailable
 from cluster.gateway.redis.batches import TOO_LONG
 from cluster.gateway.redis.transactions import watches
 from cluster.gateway.redis.transactions.execution import IN_PART, TRANSACTIONS_TOTAL
@@ -45,7 +45,10 @@ def before_step(say, number, action):
     async def later(bodies, conditions=()):
         steps.append(bodies)
         if len(steps) == number:
-            await action()
+            try:
+                await action()
+            except ClusterError as error:
+                return [error] * len(bodies)
         return await execute(bodies, conditions)
 
     store.execute = later

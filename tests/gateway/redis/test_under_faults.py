@@ -1,39 +1,17 @@
 """The real port on a simulated network: errors say what was done, whatever has failed."""
 
-from contextlib import AsyncExitStack, asynccontextmanager
-
 import pytest
 import trio
 
 from actors.testing import virtual
-from chaos.clients.redis.link import RedisLink, _encoded
+from chaos.clients.redis.link import _encoded
 from cluster.errors import ConnectionLost
 from cluster.gateway.redis import actor
 from cluster.gateway.redis.client import RespClient
-from tests.cluster.kit.memory_cluster import generator, memory_cluster
+from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.gateway.kit.identities import known
+from tests.gateway.redis.ports import ports, say
 from tests.gateway.redis.talk import services_on
-
-
-@asynccontextmanager
-async def ports(nodes=3):
-    """Yield a cluster, and a function that connects a host to a node."""
-    async with memory_cluster(nodes, resp="0.0.0.0:6379") as cluster, AsyncExitStack() as stack:
-        hosts = {}
-
-        async def connect(node, host="c1"):
-            hosts[host] = hosts.get(host) or cluster.network.transport(host)
-            link = RedisLink(hosts[host], tuple, generator(1))
-            await link.open(node)
-            stack.push_async_callback(link.close)
-            return link
-
-        yield cluster, connect
-
-
-async def say(link, *lines):
-    """Send commands as a pipeline, and return the last answer."""
-    return (await link.ask([line.split() for line in lines], 60))[-1]
 
 
 @pytest.mark.parametrize("commands", [["FLUSHDB"], ["MULTI", "FLUSHDB", "PUBLISH ch x", "EXEC"]])

@@ -1,10 +1,14 @@
 """Reads and writes of Redis clients that this node coordinates.
 
 They reach the replicator as the requests of a client's frame do, but without a connection in
-between. The replies come back to the actor of this port. While no request is pending, the next one
-leaves at once. Those that come before its reply wait for that, or for `GATHER_S`, and leave
-together as one request of many keys. So the busier the port is, the fewer messages each key costs,
-at this node and at the owners.
+between. The replies come back to the actor of this port. If the last request is answered, the next
+one leaves at once. Calls that come before its reply wait for that, or until it is `GATHER_S` old,
+and leave together as one request of many keys. So the busier the port is, the fewer messages each
+key costs, at this node and at the owners.
+
+A request is answered as a whole, so one slow key holds up all its calls. If that lasts `SLOW_S`,
+its reads are asked again separately, and for `APART_S` each call gets a request of its own. Those
+still share frames. Writes are never asked again, since they may have taken effect.
 
 If the node refuses a request because it cannot execute it now, nothing was done. The request then
 goes through an ordinary client of the cluster, which waits or asks another node (`store`).
@@ -12,8 +16,9 @@ goes through an ordinary client of the cluster, which waits or asks another node
 
 import enum
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from itertools import count
+from math import inf
 from typing import Any, Final, TypeAlias
 
 import attrs
@@ -22,6 +27,9 @@ import trio
 from actors import Ref
 from cluster.core.key_limits import REDIS_REQUEST_KEYS_MAX
 from cluster.core.messages.operations import (
+    Atomic,
+    AtomicKind,
+    AtomicReply,
     ClientReply,
     ClientRequest,
     Delete,
@@ -36,15 +44,23 @@ from cluster.core.messages.operations import (
     WriteReply,
 )
 from cluster.core.telemetry.hot_keys import HotKeys
+from cluster.core.telemetry.metrics import Registry
 from cluster.core.values import Level
 from cluster.errors import Timeout, error_for
+from cluster.gateway.redis.records.own_copy import OwnCopy
 from cluster.services.messages.front_door import KeysUsed
 from cluster.services.messages.replicator import ClientBatch, ClientGone
 from cluster.wire.client_messages import FrameHeader
 
+SLOW_TOTAL: Final = "hypercache_dist_resp_slow_requests_total"
 GATHER_S: Final = 0.005
 """How long calls wait for the reply to an earlier request, at most, so that they leave together.
 Replies of a busy cluster take some milliseconds, and ending the wait costs more than a command."""
+SLOW_S: Final = 0.1
+APART_S: Final = 5.0
+APART_MAX: Final = 100
+"""Most requests of single calls that leave together. Further calls share requests, so that a node
+that is slow for lack of processor time gets little more work."""
 BYTES_MAX: Final = 256 * 1024
 """Most bytes of values in one request, unless a single call has more."""
 LATE_S: Final = 1.0
@@ -71,7 +87,10 @@ LEFT_OUT: Final = _NoOutcome.LEFT_OUT
 """Stands for a record for which the reply had no room, so that it has to be read alone."""
 
 Outcome: TypeAlias = Any
-"""A record or None, the stamp of a write, a `ClusterError`, `ELSEWHERE` or `LEFT_OUT`."""
+"""A record or None, the stamp of a write, stamp and record of an `Atomic`, a `ClusterError`,
+`ELSEWHERE` or `LEFT_OUT`."""
+_Kind: TypeAlias = type[Read | Write | Delete | Atomic]
+_Reply: TypeAlias = ReadReply | WriteReply | AtomicReply | Refused
 
 _NOTHING_DONE: Final = frozenset(
     (
@@ -100,6 +119,7 @@ class LocalCall:
         outcomes: one for each key; None until they are known.
         has_all: whether each outcome is a record, None or a stamp; then no look at them is needed.
         deadline: of the request, if some of its keys have failed.
+        on_done: called when the outcomes are known, for a caller that does not wait.
     """
 
     keys: Sequence[bytes]
@@ -107,6 +127,7 @@ class LocalCall:
     deadline: float = 0.0
     has_all: bool = False
     outcomes: Sequence[Outcome] | None = None
+    on_done: "Callable[[LocalCall], None] | None" = None
     _task: trio.lowlevel.Task | None = None
     """The caller while it waits."""
 
@@ -124,6 +145,8 @@ class LocalCall:
         if self._task is not None:
             trio.lowlevel.reschedule(self._task)
             self._task = None
+        elif self.on_done is not None:
+            self.on_done(self)
 
     def _leave(self, _: Any) -> trio.lowlevel.Abort:
         self._task = None
@@ -138,7 +161,7 @@ class _Request:
     key only the last one is stored, as if it had replaced the others at once.
     """
 
-    kind: type[Read | Write | Delete]
+    kind: _Kind
     level: Level
     ttl_ms: int
     calls: list[LocalCall] = attrs.field(factory=list)
@@ -147,10 +170,9 @@ class _Request:
     bodies: list[bytes] = attrs.field(factory=list)
     size_bytes: int = 0
     deadline: float = 0.0
-
-    def is_like(self, other: "_Request") -> bool:
-        """Whether both do the same with their keys."""
-        return self.kind is other.kind and self.ttl_ms == other.ttl_ms and self.level == other.level
+    conditions: Sequence[bytes] = ()
+    slow_at: float = inf
+    """When it counts as slow; never if it was not gathered, or has counted already."""
 
     def takes(self, call: LocalCall) -> bool:
         """Whether a call can join."""
@@ -162,22 +184,26 @@ class _Request:
     def add(self, call: LocalCall) -> None:
         """Add the keys of a call."""
         self.calls.append(call)
-        places = self.places
-        for key in call.keys:
-            places.setdefault(key, len(places))
-        if call.bodies:
-            self.bodies += [b""] * (len(places) - len(self.bodies))
-            for key, body in zip(call.keys, call.bodies, strict=True):
-                self.bodies[places[key]] = body
-                self.size_bytes += len(body)
+        places, bodies = self.places, self.bodies
+        if not call.bodies:
+            for key in call.keys:
+                places.setdefault(key, len(places))
+            return
+        for key, body in zip(call.keys, call.bodies, strict=True):
+            place = places.setdefault(key, len(places))
+            bodies[place : place + 1] = (body,)
+            self.size_bytes += len(body)
 
-    def message(self, request_id: int, deadline: float) -> Read | Write | Delete:
+    def message(self, request_id: int) -> ClientRequest:
         """The request as the replicator gets it."""
-        keys = list(self.places)
+        head = request_id, self.level, self.deadline, list(self.places)
+        if self.kind is Read:
+            return Read(*head)
         if self.kind is Write:
-            return Write(request_id, self.level, deadline, keys, self.bodies, self.ttl_ms)
-        kind: type[Read | Delete] = Read if self.kind is Read else Delete
-        return kind(request_id, self.level, deadline, keys)
+            return Write(*head, self.bodies, self.ttl_ms)
+        if self.kind is Atomic:
+            return Atomic(*head, AtomicKind.COMMAND, self.bodies, list(self.conditions))
+        return Delete(*head)
 
     def complete(self, outcomes: Sequence[Outcome]) -> None:
         """Pass each call the outcomes of its keys."""
@@ -188,9 +214,15 @@ class _Request:
         for call in self.calls:
             call.complete([outcomes[places[key]] for key in call.keys])
 
+    def fail(self, outcome: Outcome) -> None:
+        """Pass all calls the same outcome for each key."""
+        self.complete([outcome] * len(self.places))
+
 
 class LocalRequests:
     """The requests of one incarnation of the port; see the module.
+
+    Calls that begin within a `with` block of this object leave together at its end.
 
     Args:
         replicator: of this node.
@@ -198,6 +230,8 @@ class LocalRequests:
         session_id: random bits that no client has.
         timeout_s: for each request.
         front_door: learns which keys are used most; None does without that.
+        own: learns the outcomes of writes.
+        registry: for the metric.
 
     Attributes:
         is_closed: whether all requests go elsewhere from now on, since this node stops.
@@ -210,7 +244,14 @@ class LocalRequests:
         session_id: int,
         timeout_s: float,
         front_door: Ref[Any] | None = None,
+        *,
+        own: OwnCopy,
+        registry: Registry,
     ) -> None:
+        self.own: Final = own
+        self._slow: Final = registry.counter(
+            SLOW_TOTAL, "Requests that held up the commands of several Redis clients."
+        ).labels()
         self._front_door: Final = front_door
         self._distances: Final = HotKeys()
         self._until_noted = 1
@@ -223,6 +264,17 @@ class LocalRequests:
         self._new_id: Final = count(1).__next__
         self._gathered: Final[deque[_Request]] = deque()
         """Requests that leave later."""
+        self._joinable: Final[dict[tuple[_Kind, Level, int], _Request]] = {}
+        """The latest of these for each kind, level and time to live."""
+        self._is_held = False
+        """Whether this is within a `with` block."""
+        self._is_gathering = False
+        """Whether the task of `run` has been woken to hand over the gathered requests."""
+        self._last = 0, -inf
+        """The id of the last gathered request that has left, and until when others wait for it."""
+        self._apart_until = 0.0
+        """Until when each call gets a request of its own; 0: they share requests."""
+        self._has_open = trio.Event()
         self._open: Final[dict[int, _Request]] = {}
         """Requests without a reply, by id."""
         self._worker: trio.lowlevel.Task | None = None
@@ -240,7 +292,7 @@ class LocalRequests:
         self._reply_to = reply_to
         try:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._end_late)
+                nursery.start_soon(self._watch_open)
                 await self._hand_over_gathered()
         finally:
             self._reply_to = None
@@ -248,26 +300,52 @@ class LocalRequests:
 
     async def _hand_over_gathered(self) -> None:
         while True:
+            self._is_gathering = bool(self._gathered)
             if not self._gathered:
                 await self._wait()
-                continue
-            if self._open:
-                with trio.move_on_after(GATHER_S):
+            if wait_s := self._left_to_wait_s():
+                with trio.move_on_after(wait_s):
                     await self._wait()
             else:
                 await trio.lowlevel.checkpoint()
-            self._hand_over(self._next())
+            self._hand_over_next()
 
-    async def _end_late(self) -> None:
-        """End requests whose replies do not come."""
+    def _left_to_wait_s(self) -> float:
+        request_id, until = self._last
+        return max(0.0, until - self._now()) if request_id in self._open else 0.0
+
+    async def _watch_open(self) -> None:
+        """Take slow requests apart, and end those whose replies do not come."""
         while True:
-            await trio.sleep(LATE_S)
-            while self._open:
-                request_id, request = next(iter(self._open.items()))  # the oldest one
-                if request.deadline + LATE_S > self._now():
-                    break
-                del self._open[request_id]
-                request.complete([Timeout(_LOST)] * len(request.places))
+            await self._has_open.wait()
+            began = self._now()
+            await trio.sleep(SLOW_S / 2)
+            now = self._now()
+            was_stalled = now - began > SLOW_S  # then replies may wait to be read
+            for request_id, request in [*self._open.items()]:
+                if request_id not in self._open:  # a reply came in this loop
+                    continue
+                if request.deadline + LATE_S <= now:
+                    self._open.pop(request_id).fail(Timeout(_LOST))
+                elif request.slow_at <= now and not was_stalled:
+                    self._take_apart(request_id, request)
+            if not self._open:
+                self._has_open = trio.Event()
+
+    def _take_apart(self, request_id: int, request: _Request) -> None:
+        self._apart_until, request.slow_at = self._now() + APART_S, inf
+        if len(request.calls) == 1:
+            return
+        self._slow.add()
+        if request.kind is Read:
+            del self._open[request_id]
+            parts = [
+                _Request(Read, request.level, 0, deadline=request.deadline)
+                for _ in request.calls[:APART_MAX]
+            ]
+            for number, call in enumerate(request.calls):
+                parts[number % APART_MAX].add(call)
+            self._hand_over(parts)
 
     async def _wait(self) -> None:
         self._worker = trio.lowlevel.current_task()
@@ -282,17 +360,29 @@ class LocalRequests:
             trio.lowlevel.reschedule(self._worker)
             self._worker = None
 
-    def _next(self) -> list[_Request]:
-        """Take gathered requests that leave together."""
-        requests, keys = list[_Request](), 0
+    def _hand_over_next(self) -> None:
+        """Hand over the gathered requests that leave together."""
+        requests, keys, now = list[_Request](), 0, self._now()
         while self._gathered and (
             not keys or keys + len(self._gathered[0].places) <= REDIS_REQUEST_KEYS_MAX
         ):
-            requests.append(self._gathered.popleft())
-            keys += len(requests[-1].places)
-        return requests
+            request = self._gathered.popleft()
+            requests.append(request)
+            keys += len(request.places)
+            slot = request.kind, request.level, request.ttl_ms
+            if self._joinable.get(slot) is request:
+                del self._joinable[slot]
+            request.slow_at = now + SLOW_S
+        self._last = self._hand_over(requests), now + GATHER_S
 
     # ------------------------------------------------------------------ callers
+
+    def __enter__(self) -> None:
+        self._is_held = True
+
+    def __exit__(self, *_: object) -> None:
+        self._is_held = False
+        self._send()
 
     def read(self, keys: Sequence[bytes], level: Level) -> LocalCall:
         """Begin to read the keys of one request."""
@@ -306,7 +396,7 @@ class LocalRequests:
             level: consistency.
             deadline: of the request; 0: as for all requests.
         """
-        return self._begin(Read, LocalCall(keys, deadline=deadline), level, is_alone=True)
+        return self._begin_alone(_Request(Read, level, 0, deadline=deadline), LocalCall(keys))
 
     def write(
         self, keys: Sequence[bytes], bodies: Sequence[bytes], ttl_ms: int, level: Level
@@ -316,83 +406,127 @@ class LocalRequests:
 
     def delete(self, keys: Sequence[bytes], level: Level) -> LocalCall:
         """Begin to delete keys, in a request of their own that leaves at once."""
-        return self._begin(Delete, LocalCall(keys), level, is_alone=True)
+        return self._begin_alone(_Request(Delete, level, 0), LocalCall(keys))
 
-    def _begin(
-        self,
-        kind: type[Read | Write | Delete],
-        call: LocalCall,
-        level: Level,
-        ttl_ms: int = 0,
-        *,
-        is_alone: bool = False,
-    ) -> LocalCall:
-        if self._reply_to is None or self.is_closed or level not in LEVELS:
+    def execute(self, bodies: Mapping[bytes, bytes], conditions: Sequence[bytes]) -> LocalCall:
+        """Begin calls of commands, see `RecordStore.execute`, if this node is first for all keys.
+
+        All nodes send such calls to the first owner of the key, so that they do not compete.
+        """
+        call = LocalCall([*bodies], [*bodies.values()])
+        if len(bodies) <= REDIS_REQUEST_KEYS_MAX and all(
+            map(self.own.reader.is_first_owner, bodies)
+        ):
+            request = _Request(Atomic, Level.LINEARIZABLE, 0, conditions=conditions)
+            return self._begin_alone(request, call)
+        call.outcomes = [ELSEWHERE] * len(bodies)
+        return call
+
+    def _begin_alone(self, request: _Request, call: LocalCall) -> LocalCall:
+        is_fit = request.level in LEVELS or request.kind is Atomic
+        if self._reply_to is None or self.is_closed or not is_fit:
             call.outcomes = [ELSEWHERE] * len(call.keys)
-        elif (self._open or self._gathered) and not is_alone:
-            self._gather(_Request(kind, level, ttl_ms), call)
         else:
-            request = _Request(kind, level, ttl_ms, deadline=call.deadline)
             request.add(call)
             self._hand_over([request])
         return call
 
-    def _gather(self, new: _Request, call: LocalCall) -> None:
+    def _begin(self, kind: _Kind, call: LocalCall, level: Level, ttl_ms: int = 0) -> LocalCall:
         """Add a call to a waiting request of the same kind, or else to a new one."""
-        if not self._gathered:
+        if self._reply_to is None or self.is_closed or level not in LEVELS:
+            call.outcomes = [ELSEWHERE] * len(call.keys)
+            return call
+        request = self._joinable.get((kind, level, ttl_ms))
+        if request is None or not request.takes(call) or (self._apart_until and self._is_apart()):
+            request = self._joinable[kind, level, ttl_ms] = _Request(kind, level, ttl_ms)
+            self._gathered.append(request)
+        request.add(call)
+        if not self._is_held:
+            self._send()
+        return call
+
+    def _is_apart(self) -> bool:
+        if self._apart_until <= self._now():
+            self._apart_until = 0.0
+        return bool(self._apart_until) and len(self._gathered) < APART_MAX
+
+    def _send(self) -> None:
+        """Let gathered requests leave: at once, or else by the task of `run`."""
+        if self._is_gathering or not self._gathered:
+            return
+        if not self._left_to_wait_s():
+            self._hand_over_next()
+        if self._gathered:
+            self._is_gathering = True
             self._wake()
-        for request in self._gathered:
-            if request.is_like(new) and request.takes(call):
-                request.add(call)
-                return
-        new.add(call)
-        self._gathered.append(new)
 
     # ------------------------------------------------------------------ the replicator
 
-    def _hand_over(self, requests: Sequence[_Request]) -> None:
+    def _hand_over(self, requests: Sequence[_Request]) -> int:
+        """Pass requests to the replicator; returns the id of the last one."""
         assert self._reply_to is not None, "requests are only taken while this runs"
         deadline, size_bytes = self._now() + self._timeout_s, 0
         messages: list[ClientRequest | DirectRequest | Settled] = []
         ids = []
         for request in requests:
-            self._until_noted -= 1
-            if not self._until_noted:
-                self._note_keys(request)
+            if self._is_sampled():
+                self._report([key for call in request.calls for key in call.keys], request.kind)
             request_id = self._new_id()
             ids.append(request_id)
             request.deadline = request.deadline or deadline
             self._open[request_id] = request
-            messages.append(request.message(request_id, request.deadline))
+            messages.append(request.message(request_id))
             size_bytes += request.size_bytes
             if not request_id % SETTLED_EVERY:
                 messages.append(Settled(next(iter(self._open))))
+        self._has_open.set()
         batch = ClientBatch(
             self._session_id, self._reply_to, _HEADER, messages, size_bytes, _CONNECTION
         )
         if not self._replicator.hand_over(batch):  # its mailbox is full
             for request_id in ids:
-                request = self._open.pop(request_id)
-                request.complete([ELSEWHERE] * len(request.places))
+                self._open.pop(request_id).fail(ELSEWHERE)
+        return ids[-1]
 
     def take(self, replies: Sequence[ClientReply | ReplicaReply]) -> None:
         """Pass replies on to the callers that wait for them."""
         for reply in replies:
-            assert isinstance(reply, ReadReply | WriteReply | Refused), "nothing else was asked"
+            assert isinstance(reply, _Reply), "nothing else was asked"
             request = self._open.pop(reply.request_id, None)
             if request is None:
                 continue
-            if not isinstance(reply, Refused) and reply.contended:
+            if isinstance(reply, Refused):
+                request.fail(_failed(request, reply.code, reply.message))
+                continue
+            if not isinstance(reply, AtomicReply) and reply.contended:
                 self._note_contended([*request.places], reply.contended)
-            request.complete(_outcomes(request, reply))
-        if self._gathered:
+            outcomes = _outcomes(request, reply)
+            if isinstance(reply, WriteReply):
+                self.own.wrote(request.places, outcomes)
+            request.complete(outcomes)
+        if self._is_gathering:
             self._wake()
 
-    def _note_keys(self, request: _Request) -> None:
+    def read_own(self, keys: Sequence[bytes], since: float) -> LocalCall | None:
+        """Read keys from the own copy, if it may answer for all; see `OwnCopy.read`."""
+        records = self.own.read(keys, since)
+        if records is None:
+            return None
+        if self._is_sampled():
+            self._report([*keys], Read)
+        return LocalCall(keys, has_all=True, outcomes=records)
+
+    def _is_sampled(self) -> bool:
+        """Count a request; returns whether its keys stand for those of the requests before."""
+        self._until_noted -= 1
+        if self._until_noted:
+            return False
         self._until_noted = self._distances.next_wait()
+        return True
+
+    def _report(self, keys: list[bytes], kind: _Kind) -> None:
         if self._front_door is not None:
-            keys = [key for call in request.calls for key in call.keys]
-            self._front_door.tell(KeysUsed(keys, is_write=request.kind is not Read))
+            self._front_door.tell(KeysUsed(keys, is_write=kind is not Read))
 
     @property
     def has_contended(self) -> bool:
@@ -414,15 +548,15 @@ class LocalRequests:
         lost = list(self._open.values())
         self._open.clear()
         for request in lost:
-            request.complete([Timeout(_LOST)] * len(request.places))
+            request.fail(Timeout(_LOST))
 
 
-def _outcomes(request: _Request, reply: ReadReply | WriteReply | Refused) -> Sequence[Outcome]:
+def _outcomes(request: _Request, reply: ReadReply | WriteReply | AtomicReply) -> Sequence[Outcome]:
     """The outcome of each key of a request."""
-    if isinstance(reply, Refused):
-        return [_failed(request, reply.code, reply.message)] * len(request.places)
     if isinstance(reply, ReadReply):
         outcomes: list[Outcome] = reply.records
+    elif isinstance(reply, AtomicReply):
+        outcomes = list(zip(reply.stamps, reply.records, strict=True))
     else:
         outcomes = [reply.stamp] * len(request.places)
         for index, stamp in reply.restamped:

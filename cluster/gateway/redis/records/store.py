@@ -1,12 +1,13 @@
 """The cluster as commands use it: records of keys, and calls that a key's coordinator executes.
 
-Plain reads and writes are coordinated by this node (`local_requests`). Everything else, and
-requests that this node cannot execute now, go through an ordinary client of the cluster
-(`own_client`), which finds the owners of each key. So the same rules apply as for all other
-clients.
+This node coordinates plain reads and writes, and calls on the keys whose first owner it is
+(`local_requests`). Everything else, and requests that it cannot execute now, go through an ordinary
+client of the cluster (`own_client`), which finds the owners of each key. So the same rules apply as
+for all other clients.
 """
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from itertools import count
 from typing import Any, Final
 
@@ -104,6 +105,22 @@ class RecordStore:
             records += await self.records(some, self.begin_read(some))
         return records
 
+    async def read_to_change(self, keys: Sequence[bytes]) -> Sequence[Any]:
+        """The same for scripts and transactions: their clients never read anything older again."""
+        records = await self.read(keys)
+        if self._local is not None:
+            self._local.own.saw(keys, records)
+        return records
+
+    def expect_own_reads(self) -> None:
+        """Note that a client wants to read the own copy of this node; see `OwnCopy.expect`."""
+        if self._local is not None:
+            self._local.own.expect()
+
+    def together(self) -> AbstractContextManager[None]:
+        """Return a block whose reads and writes share one round of messages."""
+        return self._local or nullcontext()
+
     async def look_at(self, keys: Sequence[bytes]) -> AsyncGenerator[tuple[bytes, Any], None]:
         """The record of each key, or None; few are held at a time, since values may be large.
 
@@ -126,14 +143,20 @@ class RecordStore:
             stamps += await self.stamps(piece, ttl_ms, self.begin_write(piece, ttl_ms))
         return stamps
 
-    def begin_read(self, keys: Sequence[bytes], *, is_alone: bool = False) -> LocalCall | None:
+    def begin_read(
+        self, keys: Sequence[bytes], *, is_alone: bool = False, own_since: float | None = None
+    ) -> LocalCall | None:
         """Begin to read keys at this node, if it can coordinate that; see `records`.
 
-        This and `begin_write` take the keys of one request. Keys with large records are read alone,
-        so that small ones do not wait for them.
+        Args:
+            keys: those of one request, as for `begin_write`.
+            is_alone: whether their records are large, so that small ones should not wait for them.
+            own_since: when the client has connected, if the own copy may answer it.
         """
         if self._local is None:
             return None
+        if own_since is not None and (call := self._local.read_own(keys, own_since)) is not None:
+            return call
         read = self._local.read_alone if is_alone else self._local.read
         return read(keys, self._read_level)
 
@@ -194,6 +217,7 @@ class RecordStore:
         bodies = [values[key] for key in keys]
         operation = WriteOperation(self._write_level, deadline, keys, bodies, ttl_ms)
         await driver.run(operation)
+        self._wrote(keys, operation.outcomes)
         return _filled(outcomes, operation.outcomes)
 
     def begin_delete(self, keys: Sequence[bytes]) -> LocalCall | None:
@@ -212,7 +236,12 @@ class RecordStore:
         deadline = driver.deadline(self._timeout_s)
         operation = DeleteOperation(self._write_level, deadline, _left(keys, outcomes))
         await driver.run(operation)
+        self._wrote(operation.keys, operation.outcomes)
         return _filled(outcomes, operation.outcomes)
+
+    def _wrote(self, keys: Sequence[bytes], stamps: Sequence[Any]) -> None:
+        if self._local is not None:
+            self._local.own.wrote(keys, stamps)
 
     def _pieces(self, keys: Sequence[bytes]) -> Sequence[Sequence[bytes]]:
         """Split keys into as many as this node coordinates at a time; the driver takes all."""
@@ -233,29 +262,37 @@ class RecordStore:
             conditions: for each key what it must hold, see `operations.Atomic`; none: anything.
 
         Returns:
-            The answers for each key; None if it does not meet its condition.
+            The answers or the error for each key; None if it does not meet its condition.
         """
-        driver = await self._driver()
-        operation = AtomicOperation(
-            Consistency.LINEARIZABLE,
-            driver.deadline(self._timeout_s),
-            list(bodies),
-            AtomicKind.COMMAND,
-            list(bodies.values()),
-            list(conditions),
-        )
-        await driver.run(operation)
-        return [_answers(outcome) for outcome in operation.outcomes]
+        keys = [*bodies]
+        begun = None if self._local is None else self._local.execute(bodies, conditions)
+        outcomes = () if begun is None else begun.outcomes or await begun.wait()
+        if not _is_done(begun, outcomes):
+            left = _left(keys, outcomes)
+            try:
+                driver = await self._driver()
+            except ClusterError as error:  # this node does not take part now
+                outcomes = _filled(outcomes, [error] * len(left))
+            else:
+                operation = AtomicOperation(
+                    Consistency.LINEARIZABLE,
+                    driver.deadline(self._timeout_s),
+                    left,
+                    AtomicKind.COMMAND,
+                    [bodies[key] for key in left],
+                    _left(conditions, outcomes) if conditions else [],
+                )
+                await driver.run(operation)
+                outcomes = _filled(outcomes, operation.outcomes)
+        self._wrote(keys, [each[0] if type(each) is tuple else each for each in outcomes])
+        return [_answers(outcome) for outcome in outcomes]
 
     async def execute_together(self, key: bytes, calls: Sequence[Call]) -> StepOutcome:
         """Execute calls on a key in one step, maybe with those of other clients."""
         return await self._steps.execute(key, calls)
 
     async def _execute_step(self, key: bytes, calls: Sequence[Call]) -> StepOutcome:
-        try:
-            (outcome,) = await self.execute({key: body_of_calls(calls, _ANY_SIZE)})
-        except ClusterError as error:  # this node does not take part now
-            return error
+        (outcome,) = await self.execute({key: body_of_calls(calls, _ANY_SIZE)})
         assert outcome is not None, "it has no condition"
         return outcome
 

@@ -107,6 +107,11 @@ class TransactionCommands:
         self._shared.watches.end(self._watch)
         self._watch = Watch()
 
+    @property
+    def is_watching(self) -> bool:
+        """Whether any key is watched."""
+        return bool(self._watch.versions)
+
     def refuse(self, name: str, problem: Problem) -> Problem:
         """Take note of a command that was refused; returns its answer."""
         if name == "exec":

@@ -272,7 +272,7 @@ class Execution:
     async def _records(self, keys: Sequence[bytes]) -> Sequence[bytes | None]:
         records: Sequence[Any]
         try:
-            records = await self._services.store.read(keys)
+            records = await self._services.store.read_to_change(keys)
         except ClusterError as error:  # this node does not take part now
             records = [error]
         for record in records:
@@ -416,7 +416,8 @@ class Execution:
         for step in steps:
             if step.value is not None:
                 values.setdefault(step.value[0], {})[step.key] = step.value[1]
-        begun = {ttl_ms: store.begin_write(new, ttl_ms) for ttl_ms, new in values.items()}
+        with store.together():
+            begun = {ttl_ms: store.begin_write(new, ttl_ms) for ttl_ms, new in values.items()}
         if calls := {step.key: step.sent for step in steps if step.value is None}:
             versions = {step.key: step.version for step in steps}
             found = await execute_each(store, calls, self._services.value_max, versions)

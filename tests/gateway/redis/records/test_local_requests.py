@@ -9,17 +9,10 @@ from cluster.core.messages.operations import Failure, FailureCode, ReadReply
 from cluster.core.storage.record import value_of
 from cluster.core.values import Level
 from cluster.errors import Timeout
-from cluster.gateway.redis.records.local_requests import ELSEWHERE, LEFT_OUT, LocalRequests
-from cluster.services.asking import ask
-from cluster.services.messages.replicator import GetReplicatorStatistics
+from cluster.gateway.redis.records.local_requests import ELSEWHERE, LEFT_OUT
 from tests.cluster.kit.memory_cluster import generator, memory_cluster
-from tests.gateway.redis.talk import local_requests, services_on, talker
-
-
-async def requests_at(cluster, name="n1"):
-    """Return how many requests a node has coordinated."""
-    node = cluster[name].node._wiring.node
-    return (await ask(node, "replicator", GetReplicatorStatistics(), 5.0))["requests"]
+from tests.gateway.redis.ports import requests_at
+from tests.gateway.redis.talk import local_requests, requests_to, services_on, talker
 
 
 @virtual()
@@ -51,7 +44,7 @@ async def test_commands_of_many_clients_leave_together():
     ):
         services = services_on(cluster, own, local=local)
         clients = [await talker(services, number) for number in range(1, 51)]
-        before = await requests_at(cluster)
+        before = await requests_at(cluster, "n1")
 
         async def use(number, say):
             assert await say(f"SET own:{number} {number}") == "OK"
@@ -60,7 +53,7 @@ async def test_commands_of_many_clients_leave_together():
         async with trio.open_nursery() as nursery:
             for number, say in enumerate(clients):
                 nursery.start_soon(use, number, say)
-        assert await requests_at(cluster) - before <= 10
+        assert await requests_at(cluster, "n1") - before <= 10
 
 
 @virtual()
@@ -89,10 +82,10 @@ async def test_a_node_that_stops_coordinates_nothing_more():
         local_requests(cluster) as local,
     ):
         say = await talker(services_on(cluster, own, local=local))
-        before = await requests_at(cluster)
+        before = await requests_at(cluster, "n1")
         local.is_closed = True
         assert [await say("SET k 1"), await say("GET k")] == ["OK", b"1"]
-        assert await requests_at(cluster) == before
+        assert await requests_at(cluster, "n1") == before
 
 
 @virtual()
@@ -116,7 +109,7 @@ async def test_a_call_without_a_reply_ends_after_its_deadline():
     system = ActorSystem(
         "mute", SupervisorSpec("", (ChildSpec("replicator", Mute),)), rng=generator(1)
     )
-    local = LocalRequests(system.ref("/mute/replicator"), trio.current_time, 1, 5.0)
+    local = requests_to(system.ref("/mute/replicator"))
     async with trio.open_nursery() as nursery:
         await nursery.start(system.run)
         nursery.start_soon(local.run, system.ref("/mute/replicator"))
@@ -136,13 +129,14 @@ async def test_values_of_a_key_that_others_write_are_stored_by_its_coordinator()
         local_requests(cluster) as local,
     ):
         say = await talker(services_on(cluster, own, local=local))
+        assert (await cluster.ask("n1", "ring", key="n"))["owners"][0] != "n1"
         assert await say("SET n 1") == "OK"
         local._note_contended([b"n"], [0])
-        before = await requests_at(cluster)
+        before = await requests_at(cluster, "n1")
         assert [await say("SET n 5"), await say("INCR n")] == ["OK", 6]
         answers = await say.many([b"SET", b"n", b"7"], [b"GET", b"n"])
         assert answers == ["OK", b"7"]
-        assert await requests_at(cluster) == before
+        assert await requests_at(cluster, "n1") == before
         await trio.sleep(61)
         assert not local.is_contended(b"n")
 
@@ -171,7 +165,7 @@ async def test_commands_on_thousands_of_keys_let_others_run_in_between():
     ):
         say = await talker(services_on(cluster, own, local=local))
         words = [b"%d" % number for number in range(10_000)]
-        before, turns = await requests_at(cluster), 0
+        before, turns = await requests_at(cluster, "n1"), 0
 
         async def take_turns():
             nonlocal turns
@@ -183,11 +177,11 @@ async def test_commands_on_thousands_of_keys_let_others_run_in_between():
             nursery.start_soon(take_turns)
             assert await say("MSET", *words) == "OK"
             assert turns > 5
-            assert await requests_at(cluster) - before <= 10
+            assert await requests_at(cluster, "n1") - before <= 10
             nursery.cancel_scope.cancel()
-        before = await requests_at(cluster)
+        before = await requests_at(cluster, "n1")
         assert await say("FLUSHDB") == "OK"
-        assert await requests_at(cluster) - before <= 30
+        assert await requests_at(cluster, "n1") - before <= 30
         assert [await say("DBSIZE"), await say("SET 7 8 NX"), await say("INCR 7")] == [0, "OK", 9]
 
 
@@ -262,7 +256,7 @@ async def test_keys_left_out_of_a_full_reply_are_read_with_the_same_deadline():
     replicator, keys = Replicator(), (b"a", b"b")
     full = [Failure(1, FailureCode.OVERLOADED, "the reply is full")]
     async with memory_cluster(3) as cluster, cluster.client() as cache:
-        local = LocalRequests(replicator, trio.current_time, 1, 5.0)
+        local = requests_to(replicator)
         store = services_on(cluster, cache, local=local).store
         await cache.set("b", b"1")
         async with trio.open_nursery() as nursery:

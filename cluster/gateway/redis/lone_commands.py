@@ -1,0 +1,313 @@
+"""One task reads from all connections that wait for their next command.
+
+Most clients send one command and wait for its answer. Waking the task of each connection for that
+costs more than the command. So this task reads what has arrived, and begins it if it is
+
+* a command that reads one key, or some GETs;
+* or a command that stores a value whatever its key holds.
+
+The calls of all connections leave together (`local_requests`), and each is answered when its reply
+comes. This task never waits for a reply or for a client. Everything else goes back to the task of
+the connection, with the part of the work that is done (`Leftover`).
+
+A connection has one call under way at most, and nothing is read from it meanwhile: that keeps its
+commands in order. In each turn it gets one short read, so none can starve the others.
+"""
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+from typing import Any, Final
+
+import attrs
+import trio
+
+from cluster.core.identity.identity import Scope
+from cluster.core.redis.answers import Answer, bytes_in, encoded
+from cluster.core.redis.calls import execute
+from cluster.core.redis.cell import cell_of
+from cluster.core.redis.table import Join, RedisCommand
+from cluster.core.storage.record import HEADER_BYTES
+from cluster.errors import ClusterError, Unauthorized
+from cluster.gateway.redis.batches import (
+    FIRST_READS,
+    LARGE_BYTES,
+    SMALL_BYTES,
+    SPELLED,
+    KeyStep,
+    is_simple,
+    replaced,
+)
+from cluster.gateway.redis.client import RespClient
+from cluster.gateway.redis.handlers import Services
+from cluster.gateway.redis.keyspace import prefix_of
+from cluster.gateway.redis.parsing import AT_ONCE_BYTES_MAX, Parsed, RequestParser
+from cluster.gateway.redis.port import Poller, RespStream
+from cluster.gateway.redis.records.local_requests import ELSEWHERE, LocalCall, LocalRequests
+from cluster.gateway.redis.records.store import problem_of
+
+TURN_BYTES: Final = 32 * 1024
+"""Bytes of commands that are read before other tasks run."""
+READ_BYTES: Final = 128
+"""What a read costs in addition, as bytes of commands."""
+
+_GETS: Final = frozenset((b"GET", b"get"))
+_GET_WORDS: Final = 2
+_PICKS: Final = frozenset((b"hrandfield", b"srandmember", b"zrandmember"))
+"""Commands that can make much work out of a small record."""
+_READS: Final = (Scope.READ,)
+_WRITES: Final = (Scope.WRITE,)
+
+
+@attrs.define
+class Leftover:
+    """What the task of a connection has to do.
+
+    Attributes:
+        parsed: commands to execute.
+        read: the finished read of their keys, if there was one.
+        unsent: answers to send; if empty, the stream may still have to send the rest of some.
+        is_end: whether the client has closed the connection, or the port stops.
+    """
+
+    parsed: Parsed = attrs.field(factory=lambda: Parsed([]))
+    read: LocalCall | None = None
+    unsent: bytes = b""
+    is_end: bool = False
+
+
+@attrs.define(eq=False)
+class _Served:
+    """A connection whose task waits; meanwhile, no command can change the state of its client."""
+
+    client: RespClient
+    stream: RespStream
+    parser: RequestParser
+    prefix: bytes
+    own_since: float | None
+    is_over: trio.Event = attrs.field(factory=trio.Event)
+    outcome: Leftover | Exception | None = None
+    parsed: Parsed | None = None
+    """The commands that are under way."""
+    stored: Answer = None
+    """The answer to a write that succeeds; None for reads."""
+
+
+class LoneCommands:
+    """Serves the connections of one incarnation of the port; see the module.
+
+    Args:
+        services: of the node.
+        local: lets the calls of one turn leave together.
+        poller: tells which connections have data; it is closed when `run` ends.
+    """
+
+    def __init__(self, services: Services, local: LocalRequests, poller: Poller) -> None:
+        self._services: Final = services
+        self._local: Final = local
+        self._poller: Final = poller
+        self._served: Final[dict[RespStream, _Served]] = {}
+        self._is_stopping = False
+
+    async def serve(
+        self,
+        client: RespClient,
+        stream: RespStream,
+        parser: RequestParser,
+        own_since: float | None,
+    ) -> Leftover:
+        """Have commands executed until there is work for the caller. Raises what the stream does.
+
+        Args:
+            client: has authenticated, and is in no transaction.
+            stream: holds no received data, and no other task uses it. It stays with the poller,
+                which saves system calls, so call `forget` at its end.
+            parser: holds no part of a command.
+            own_since: see `RecordStore.begin_read`.
+        """
+        parser.is_known = True
+        served = _Served(client, stream, parser, prefix_of(client.database), own_since)
+        self._poller.add(stream)
+        self._served[stream] = served
+        try:
+            await served.is_over.wait()
+        finally:
+            self._served.pop(stream, None)
+        if isinstance(served.outcome, Exception):
+            raise served.outcome
+        assert served.outcome is not None, "it is set before the event"
+        return served.outcome
+
+    def forget(self, stream: RespStream) -> None:
+        """Stop to watch a connection that ends."""
+        self._poller.remove(stream)
+
+    def is_busy(self, stream: RespStream) -> bool:
+        """Whether a command of this connection is under way here."""
+        served = self._served.get(stream)
+        return served is not None and served.parsed is not None
+
+    def stop(self) -> None:
+        """End each connection that is served here, after the answer that it waits for."""
+        self._is_stopping = True
+        for served in [*self._served.values()]:
+            if served.parsed is None:
+                self._give_back(served, Leftover(is_end=True))
+
+    async def run(self) -> None:
+        """Read and begin commands until cancelled."""
+        try:
+            while True:
+                ready = iter(await self._poller.wait())
+                while self._take_turn(ready):
+                    await trio.lowlevel.checkpoint()
+        finally:
+            self._poller.close()
+
+    def _take_turn(self, ready: Iterator[RespStream]) -> bool:
+        """Read from connections; returns whether some may be left for another turn."""
+        left_bytes = TURN_BYTES
+        with self._local:
+            for stream in ready:
+                served = self._served.get(stream)
+                if served is None or served.parsed is not None:
+                    self._poller.remove(stream)  # or it would be reported again and again
+                    continue
+                try:
+                    left_bytes -= READ_BYTES + self._receive(served)
+                except Exception as error:  # noqa: BLE001 - the task of the connection raises it
+                    self._give_back(served, error)
+                if left_bytes <= 0:
+                    return True
+        return False
+
+    def _give_back(self, served: _Served, outcome: Leftover | Exception) -> None:
+        self._served.pop(served.stream, None)
+        served.outcome = outcome
+        served.is_over.set()
+
+    # ------------------------------------------------------------------ commands
+
+    def _receive(self, served: _Served) -> int:
+        """Begin what a client has sent; returns how many bytes that was."""
+        data = served.stream.receive_now(AT_ONCE_BYTES_MAX)
+        if not data:
+            if data is not None:
+                self._give_back(served, Leftover(is_end=True))
+            return 0
+        served.parsed = parsed = served.parser.feed(data)
+        is_whole = not (parsed.problem or parsed.has_more or served.parser.unfinished_bytes)
+        call = self._begin(served, parsed.commands) if is_whole and parsed.commands else None
+        if call is None:
+            self._give_back(served, Leftover(parsed))
+        elif call.outcomes is None:
+            call.on_done = partial(self._on_done, served)
+        else:
+            self._answer(served, call)
+        return len(data)
+
+    def _begin(self, served: _Served, commands: Sequence[Sequence[bytes]]) -> LocalCall | None:
+        """Begin commands; None if they are not for this task, and nothing was done."""
+        words, prefix, served.stored = commands[0], served.prefix, None
+        if len(commands) == 1:
+            command = SPELLED.get(words[0])
+            if command is None or command.join is not Join.ONE or not command.takes(len(words)):
+                return None
+            if command.is_write:
+                return self._begin_write(served, command, words)
+            if command.word in _PICKS:
+                return None
+            keys = [prefix + words[1]]
+        else:
+            keys = [
+                prefix + each[1]
+                for each in commands
+                if len(each) == _GET_WORDS and each[0] in _GETS
+            ]
+            if not len(keys) == len(commands) <= FIRST_READS:
+                return None
+        if not _may(served.client, _READS, keys):
+            return None
+        return self._services.store.begin_read(keys, own_since=served.own_since)
+
+    def _begin_write(
+        self, served: _Served, command: RedisCommand, words: Sequence[bytes]
+    ) -> LocalCall | None:
+        services, key = self._services, served.prefix + words[1]
+        step = KeyStep(key, [[command.word, *words[2:]]])
+        new = replaced(step, services.wall_ms, services.value_max)
+        if (
+            new is None
+            or services.store.is_contended(key)
+            or not _may(served.client, _WRITES, (key,))
+        ):
+            return None
+        served.stored = step.answers[0]
+        return services.store.begin_write({key: new[1]}, new[0])
+
+    # ------------------------------------------------------------------ answers
+
+    def _on_done(self, served: _Served, call: LocalCall) -> None:
+        if self._served.get(served.stream) is served:  # else its task was cancelled
+            try:
+                self._answer(served, call)
+            except Exception as error:  # noqa: BLE001 - the task of the connection raises it
+                self._give_back(served, error)
+
+    def _answer(self, served: _Served, call: LocalCall) -> None:
+        parsed, outcomes, stream = served.parsed, call.outcomes, served.stream
+        assert parsed is not None, "its commands are under way"
+        assert outcomes is not None, "the call is done"
+        if served.stored is None:
+            data = self._read_answers(parsed.commands[0], outcomes, served.client.protocol)
+            if data is None:
+                self._give_back(served, Leftover(parsed, call))
+                return
+        elif outcomes[0] is ELSEWHERE:  # only then is it sure that nothing was written
+            self._give_back(served, Leftover(parsed))
+            return
+        else:
+            is_failed = isinstance(outcomes[0], ClusterError)
+            answer = problem_of(outcomes[0]) if is_failed else served.stored
+            data = encoded(answer, served.client.protocol)
+        self._services.reports.commands += len(outcomes)
+        served.parsed = None
+        if not stream.send_now(data):
+            self._give_back(served, Leftover(unsent=data))
+        elif stream.has_unsent or stream.has_buffered or self._is_stopping:
+            self._give_back(served, Leftover())
+        else:
+            self._poller.add(stream)
+
+    def _read_answers(
+        self, words: Sequence[bytes], records: Sequence[Any], protocol: int
+    ) -> bytes | None:
+        """Answer reads like `words`, one for each record; None if one has failed, or it is much."""
+        services, is_get = self._services, words[0] in _GETS
+        parts, left_bytes = list[bytes](), LARGE_BYTES if is_get else SMALL_BYTES
+        for record in records:
+            if record is not None:
+                if type(record) is not bytes:
+                    return None
+                left_bytes -= len(record)
+                if left_bytes <= 0:
+                    return None
+            answer: Answer
+            if is_get and is_simple(record):  # nearly all are such
+                answer = record and record[HEADER_BYTES:]
+            else:
+                seed = next(services.store.seeds)
+                cell = cell_of(record, services.wall_ms(), services.value_max, seed)
+                (answer,) = execute([[words[0].lower(), *words[2:]]], cell).answers
+                if bytes_in(answer) >= LARGE_BYTES:
+                    return None
+            parts.append(encoded(answer, protocol))
+        return b"".join(parts)
+
+
+def _may(client: RespClient, scopes: Sequence[Scope], keys: Sequence[bytes]) -> bool:
+    """Whether a client may use keys. If not, its task refuses it, or checks its password again."""
+    assert client.principal is not None, "only clients that have authenticated are served"
+    try:
+        return client.principal.identity.is_free or client.principal.may(scopes, keys)
+    except Unauthorized:
+        return False

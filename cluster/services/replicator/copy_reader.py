@@ -1,0 +1,59 @@
+"""Lets the Redis port look at the replicator's records without a message.
+
+A request costs ten times as much as the lookup. The replicator never waits in a handler, so other
+tasks never see half of a change. Nothing here changes a record.
+"""
+
+from collections.abc import Sequence
+
+from cluster.core.journal.ledger import JournalLedger
+from cluster.core.replication.context import CoordinatorContext
+from cluster.core.values import KEY_BYTES_MAX, partition_of
+from cluster.services.replicator.metrics import ReplicatorMetrics
+
+
+class CopyReader:
+    """Reads the copies of this node. The replicator calls `attach` before a port is opened."""
+
+    def attach(
+        self, context: CoordinatorContext, metrics: ReplicatorMetrics, journal: JournalLedger | None
+    ) -> None:
+        """Read the table of this replicator from now on."""
+        self._context, self._metrics = context, metrics
+        self._strict = journal if journal is not None and journal.is_strict else None
+
+    def read(self, keys: Sequence[bytes]) -> Sequence[bytes | None] | None:
+        """Return the records of keys for a client, or None unless all their copies here vote.
+
+        Like a reply, this reveals nothing that a strict disk does not have yet.
+        """
+        context, strict = self._context, self._strict
+        if not context.is_clock_sure or (strict and strict.next_saved > strict.saved_turn):
+            return None
+        for key in keys:
+            route = context.routes.of_key(key)
+            route = route.current_only or route
+            if not (route.local and route.votes and 0 < len(key) <= KEY_BYTES_MAX):
+                return None
+        return context.table.get_many(keys)
+
+    def count(self, records: Sequence[bytes | None], wall_ms: int) -> None:
+        """Count records that a client has got as hits and misses."""
+        self._metrics.read(records, wall_ms)
+
+    def peek(self, key: bytes) -> bytes | None:
+        """Return the record of a key; that counts as no use of it."""
+        return self._context.table.get(key)
+
+    def may_own(self, key: bytes) -> bool:
+        """Whether this node is a current or target owner of a key, or has no ring to tell."""
+        routes = self._context.routes
+        return routes.view is None or routes.of_key(key).local
+
+    def is_first_owner(self, key: bytes) -> bool:
+        """Whether clients choose this node to coordinate a key that they share."""
+        context = self._context
+        view = context.routes.view
+        if view is None or view.is_changing:
+            return False
+        return view.table.rows[partition_of(key, view.shift)][0] == context.settings.node_id
