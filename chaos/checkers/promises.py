@@ -28,6 +28,7 @@ from chaos.checkers.reads_and_writes import (
     invented,
     monotonic,
     near,
+    own_writes,
     regularity,
     resurrection,
     sessions,
@@ -133,6 +134,7 @@ def _found(
     yield from linearizability.check(operations, clock_error_s=clock_error_s)
     yield from fencing.check(operations)
     yield from watches.check(operations)
+    yield from own_writes.check(operations)
     by_key = histories(simple, clock_error_s, restarts_s)
     for check in _TIMED:
         for history in by_key:

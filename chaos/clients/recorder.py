@@ -77,6 +77,10 @@ class RecordingClient:
         """Return the chain id of the last request; 0: unknown."""
         return 0
 
+    def _connection(self) -> int:
+        """Return the number of the open connection, if each one is a session; else 0."""
+        return 0
+
     def new_value(self) -> str:
         """Return a value that no other call writes."""
         self._values += 1
@@ -103,6 +107,7 @@ class RecordingClient:
             raise ScenarioError("values are text, so that they can be told apart in the history")
         recorder, timeout_s = self._recorder, timeout_s or self._timeout_s
         calls = RecordedCall(self.name, self._last_chain, recorder, action, Level[level], timeout_s)
+        asked["connection"] = self._connection()
         written: Sequence[str | None] = values or [None] * len(keys)
         for key, value in zip(keys, written, strict=True):
             fields = {"at_s": recorder.now_s(), "level": level, "value": value, **asked}

@@ -76,6 +76,8 @@ class WorkloadPlan:
         redis: whether they are Redis clients; see `redis.client`. These have no levels, near
             cache, tasks or touch.
         subscribers: how many further Redis clients listen to what these publish.
+        readonly: whether Redis clients mostly ask for the copy of their node, by READONLY, and
+            often read a key right after they have written it.
     """
 
     clients: int = attrs.field(default=5, validator=_positive)
@@ -94,6 +96,7 @@ class WorkloadPlan:
     burst_s: float = 0.0
     redis: bool = False
     subscribers: int = 0
+    readonly: bool = False
 
     def __attrs_post_init__(self) -> None:
         unknown = [kind for kind in self.mix if kind not in KINDS]
@@ -109,6 +112,8 @@ class WorkloadPlan:
             raise ScenarioError("workload: Redis clients have no near_s, tasks or touch")
         if self.subscribers and not self.redis:
             raise ScenarioError("workload: subscribers need redis=True")
+        if self.readonly and not self.redis:
+            raise ScenarioError("workload: readonly needs redis=True")
 
     def draw_kind(self, rng: random.Random) -> str:
         """Draw the kind of the next operation."""
@@ -296,8 +301,17 @@ async def _perform(
     if is_apart and (kind == "incr" or (kind == "get" and plan.counts and choices.random() < HALF)):
         prefix = COUNTER_PREFIX
     key = plan.draw_key(keys, prefix, first)
-    if level == ATOMIC and await _perform_atomic(plan, client, choices, kind, key):
-        return
+    if level != ATOMIC or not await _perform_atomic(plan, client, choices, kind, key):
+        await _perform_ordinary(plan, client, choices, kind, key, level)
+    if plan.readonly and kind != "get" and choices.random() < HALF:
+        assert isinstance(client, RedisClient), "checked by the plan"
+        await client.read_back(key)
+
+
+async def _perform_ordinary(
+    plan: WorkloadPlan, client: AnyClient, choices: random.Random, kind: str, key: str, level: str
+) -> None:
+    """Perform an operation on one key that exists at all levels."""
     match kind:
         case "get":
             await client.get(key, level=level)

@@ -95,6 +95,7 @@ class Operation:
         near_s: how long the client keeps values in its own memory, in seconds, if this read may
             have been served from there; else 0.
         watched_s: when WATCH was answered, if it is a write of a transaction that watched the key.
+        connection: the number of the connection of a Redis client, from 1; each is a session.
     """
 
     number: int
@@ -119,6 +120,7 @@ class Operation:
     final: bool = False
     near_s: float = 0.0
     watched_s: float = 0.0
+    connection: int = 0
 
     @property
     def is_write(self) -> bool:
@@ -173,6 +175,7 @@ class History:
         final: bool = False,
         near_s: float = 0.0,
         watched_s: float = 0.0,
+        connection: int = 0,
     ) -> int:
         """Record that a client invokes an operation, and return its number.
 
@@ -206,6 +209,7 @@ class History:
             "final": final,
             "near_s": near_s,
             "watched_s": watched_s,
+            "connection": connection,
         }
         return self._count
 

@@ -1,7 +1,7 @@
 """Redis clients use transactions, WATCH, scripts, pipelines and channels while nodes fail.
 
 Each key keeps one order, nil and refusals mean that nothing was written, and a subscriber gets
-every message or loses its connection.
+every message or loses its connection. A client that reads the copy of its node sees its own writes.
 """
 
 from chaos.world import World
@@ -18,7 +18,7 @@ LOAD = {"redis": True, "clients": 3, "keys": 3, "mixed": True, "levels": ("QUORU
 async def scenario(world: World) -> None:
     """Delay frames, cut a node off from the others, pause a node, and restart one."""
     async with (
-        world.workload(**LOAD, rate=40, mix=TEXTS, subscribers=3),
+        world.workload(**LOAD, rate=40, mix=TEXTS, subscribers=3, readonly=True),
         world.workload(**LOAD, rate=20, mix={"get": 1, "incr": 3}, key_prefix="count"),
     ):
         await world.sleep(2)

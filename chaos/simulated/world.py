@@ -38,7 +38,7 @@ from cluster.client.entry import Stamp
 from cluster.config import Config
 from cluster.core.storage import record as records
 from cluster.core.storage.clock import STAMP_BYTES
-from cluster.core.values import quorum
+from cluster.core.values import Level, quorum
 from cluster.environment import SimulatedEnvironment
 from cluster.errors import InternalError, NodeFailed
 from cluster.net.simulation.fault_rules import FaultRule
@@ -131,6 +131,7 @@ class SimulatedWorld(World):
         self.may_evict = bool(options.get("memory_max_bytes"))
         self.has_disks = options.get("data_dir") is not None
         self.has_redis = options.get("resp") is not None
+        self.begins_readonly = options.get("read_consistency") == Level.ONE
         self.sync_interval_s = options.get("sync_interval_s", self.sync_interval_s)
         defaults = Config()
         self._interval_s: Final = options.get("fsync_interval_s", defaults.fsync_interval_s)

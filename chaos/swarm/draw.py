@@ -23,6 +23,7 @@ from chaos.swarm.large import (
     large_size,
 )
 from chaos.swarm.plan import ENDS_A_NODE, SAFETY_S, SMALL_NODES_MAX, Load, Outcast, Plan, PlanStep
+from cluster.core.values import Level
 from cluster.environment import random_stream
 
 SITES: Final = (
@@ -87,6 +88,14 @@ UNPACED_SHARE: Final = 0.2
 
 NEAR_SHARE: Final = 0.25
 """Part of the plans in which some clients have a near cache."""
+
+CROWD_SHARE: Final = 0.4
+"""Part of the plans with Redis clients in which many of them share the requests of a node."""
+
+READONLY_SHARE: Final = 0.6
+READ_AT_ONE_SHARE: Final = 0.2
+"""Parts of the plans with Redis clients in which these send READONLY, and in which nodes have
+`--read-consistency ONE`."""
 
 BESIDE_REDIS_SHARE: Final = 0.5
 """Part of their usual rate at which the other clients work beside Redis clients."""
@@ -183,6 +192,7 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Pla
         large = random_stream(seed, "plan/large")
         loads = _slower([large.choice(loads)], LARGE_LOAD_SHARE)
         loads += large_loads(large, has_redis="redis" in on)
+    loads = _with_own_reads(random_stream(seed, "plan/readonly"), loads, options)
     if has_disks:
         loads = _slower(loads, DISK_LOAD_SHARE) + _cold(random_stream(seed, "plan/cold"))
     return Plan(
@@ -352,9 +362,41 @@ def _redis(rng: random.Random) -> list[dict[str, Any]]:
         "batch": (2, 3),
         "timeout_s": rng.choice((0.5, 2.0, 6.0)),
     }
-    if "incr" in mix or rng.random() < 0.5:  # noqa: PLR2004 - a share
-        return [load]
-    return [load, keys | {"clients": 2, "rate": 10, "levels": ("QUORUM",)}]
+    loads = [load]
+    if "incr" not in mix and rng.random() >= 0.5:  # noqa: PLR2004 - a share
+        loads.append(keys | {"clients": 2, "rate": 10, "levels": ("QUORUM",)})
+    if rng.random() < CROWD_SHARE:
+        crowd = {"clients": 24, "keys": 12, "key_prefix": "crowd", "rate": 24, "burst_s": 1.0}
+        plain = {"redis": True, "mix": {"get": 1, "set": 1}, "levels": ("QUORUM",)}
+        loads.append(crowd | plain | {"timeout_s": 2.5})
+    return loads
+
+
+def _with_own_reads(
+    rng: random.Random, loads: list[dict[str, Any]], options: dict[str, Any]
+) -> list[dict[str, Any]]:
+    """Often let Redis clients read the copy of their node, by a command or by an option.
+
+    Some get keys that change slowly, since nodes do not answer from a copy that has just changed.
+    """
+    if "resp" not in options:
+        return loads
+    if rng.random() < READ_AT_ONE_SHARE:
+        options["read_consistency"] = Level.ONE
+    if rng.random() >= READONLY_SHARE:
+        return loads
+    calm = {
+        "redis": True,
+        "clients": 3,
+        "keys": 5,
+        "key_prefix": "own",
+        "fresh_s": rng.choice((0.0, 4.0)),
+        "mixed": True,
+        "rate": 20,
+        "mix": {"get": 8, "set": 2, "delete": 1, rng.choice(("replace", "incr")): 2},
+        "levels": ("QUORUM+LINEARIZABLE",),
+    }
+    return [load | {"readonly": True} if "redis" in load else load for load in (*loads, calm)]
 
 
 def _cold(rng: random.Random) -> list[dict[str, Any]]:

@@ -47,6 +47,8 @@ RARE_PATHS: Final[Mapping[str, str]] = {
     "hypercache_dist_copies_dropped_total": "the ring changes, and a node drops what others own",
     "hypercache_dist_transfer_throttled_total": "copies move slower, for clients or by option",
     "hypercache_dist_resp_transactions_total": "a Redis client executes a transaction",
+    "hypercache_dist_resp_own_reads_total": "a Redis client wants to read the copy of its node",
+    "hypercache_dist_resp_slow_requests_total": "a slow key holds up several Redis clients",
 }
 """Counters, with what has happened if they are above 0."""
 

@@ -185,7 +185,7 @@ class World(Faults, Changes, Settling):
 
         Args:
             options: fields of `clients.workload.WorkloadPlan`: clients, keys, rate, mix, levels,
-                ttl_s, batch, timeout_s, key_prefix, redis, subscribers.
+                ttl_s, batch, timeout_s, key_prefix, redis, subscribers, readonly.
 
         Raises:
             ScenarioError: one of them is unknown or makes no sense.
@@ -200,15 +200,24 @@ class World(Faults, Changes, Settling):
         if not plan.redis:
             return Workload(plan, clients, self.seed, self.client, self.spawn)
         listen = [partial(self._listen, self.new_client(), n) for n in range(plan.subscribers)]
-        return Workload(plan, clients, self.seed, self._redis_client, self.spawn, listen)
+        client = partial(self._redis_client, readonly=plan.readonly)
+        return Workload(plan, clients, self.seed, client, self.spawn, listen)
 
     @asynccontextmanager
     async def _redis_client(
-        self, *, name: str, timeout_s: float, **_: Any
+        self, *, name: str, timeout_s: float, readonly: bool, **_: Any
     ) -> AsyncIterator[RedisClient]:
         async with self.redis_link(name) as link:
             ways = random_stream(self.seed, f"ways/{name}")
-            yield RedisClient(name, link, self._recorder, ways, timeout_s)
+            yield RedisClient(
+                name,
+                link,
+                self._recorder,
+                ways,
+                timeout_s,
+                readonly=readonly,
+                begins_readonly=self.begins_readonly,
+            )
 
     async def _listen(self, name: str, number: int, stopping: trio.Event) -> None:
         async with self.redis_link(name) as link:

@@ -104,6 +104,8 @@ class WorldBase(abc.ABC):
         """Whether nodes have disks, so that they are not empty after a restart."""
         self.has_redis = False
         """Whether nodes serve Redis clients."""
+        self.begins_readonly = False
+        """Whether their connections begin as if they had sent READONLY."""
         self.sync_interval_s = SYNC_INTERVAL_S
         """The longest time between two comparisons of copies."""
         self._recorder: Final = Recorder(self.history, self.now_s)

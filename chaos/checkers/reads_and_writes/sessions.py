@@ -3,6 +3,7 @@
 A read at ONE asks one owner, which may be outdated. But within one session of a client it answers
 nothing older than what that session has written or read before, at any level. Other checkers hold
 reads at QUORUM and ALL to stricter promises, except that these reads may miss writes at ONE.
+The connections of Redis clients are judged by `own_writes`.
 """
 
 from chaos.checkers.key_history import KeyHistory, is_of_register
@@ -18,7 +19,8 @@ def check(history: KeyHistory) -> list[Violation]:
     found: list[Violation] = []
     sessions: dict[str, list[Operation]] = {}
     for operation in history.operations:
-        sessions.setdefault(operation.client, []).append(operation)
+        if not operation.connection:
+            sessions.setdefault(operation.client, []).append(operation)
     for own in sessions.values():
         if any(map(_is_read_at_one, own)):
             found += _of_session(history, own)

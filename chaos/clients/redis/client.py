@@ -33,6 +33,11 @@ PIPELINE: Final = "pipeline"
 
 ORDINARY: Final = "QUORUM"
 """The level of reads, and of writes that do not depend on what a key holds."""
+OWN_COPY: Final = "ONE"
+"""The level of reads that the copy of the node may answer."""
+MODES: Final = ("READONLY",) * 6 + ("READWRITE", "RESET")
+MODE_RATE: Final = 0.3
+"""Probability that a client with `readonly` sends one of these commands before a read."""
 PUBLISH_RATE: Final = 0.4
 MOVE_RATE: Final = 0.02
 """Probability that a client moves to another node before a call."""
@@ -70,10 +75,20 @@ class RedisClient(RecordingClient):
         recorder: takes the operations.
         rng: chooses the ways.
         timeout_s: for each round of commands.
+        readonly: whether it often asks for the copy of its node.
+        begins_readonly: whether nodes treat new connections as if they had asked.
     """
 
     def __init__(
-        self, name: str, link: RedisLink, recorder: Recorder, rng: random.Random, timeout_s: float
+        self,
+        name: str,
+        link: RedisLink,
+        recorder: Recorder,
+        rng: random.Random,
+        timeout_s: float,
+        *,
+        readonly: bool = False,
+        begins_readonly: bool = False,
     ) -> None:
         super().__init__(name, recorder, ORDINARY, timeout_s)
         self._link: Final = link
@@ -81,6 +96,27 @@ class RedisClient(RecordingClient):
         self._seen: Final[dict[str, str]] = {}
         self._loaded: Final[set[str]] = set()
         self._is_watching = False
+        self._asks_readonly: Final = readonly
+        self._begins_readonly: Final = begins_readonly
+        self._mode = 0, "RESET"
+        """The last of `MODES` that it has sent, and on which connection."""
+
+    def _connection(self) -> int:
+        return self._link.count
+
+    async def _read_level(self, way: str) -> str:
+        """Maybe change how the connection reads; returns the level of a read in this way."""
+        if self._asks_readonly and self._rng.random() < MODE_RATE:
+            mode = self._rng.choice(MODES)
+            self._expect(await self._one([mode]), "OK", "RESET")
+            self._mode = self._link.count, mode
+        return self._level_of(way)
+
+    def _level_of(self, way: str) -> str:
+        connection, mode = self._mode
+        is_as_new = connection != self._link.count or mode == "RESET"
+        is_readonly = self._begins_readonly if is_as_new else mode == "READONLY"
+        return OWN_COPY if is_readonly and way in (PLAIN, PIPELINE) else ORDINARY
 
     def seen(self, key: str) -> str | None:
         """Return the last value that this client has read by a single-key call."""
@@ -92,12 +128,17 @@ class RedisClient(RecordingClient):
         """Read a key; None if it is absent."""
         way = await self._begin(PLAIN, PLAIN, TRANSACTION, SCRIPT)
         command = await self._script(_READ, key) if way == SCRIPT else ["GET", key]
-        with self._calls(Action.GET, [key]) as call:
+        with self._calls(Action.GET, [key], await self._read_level(way)) as call:
             value: str | None = await self._one(command, is_queued=way == TRANSACTION)
             call.ok(key, value=value)
         if value is not None:
             self._seen[key] = value
         return value
+
+    async def read_back(self, key: str) -> None:
+        """Read a key at once, before the copy of the node may have the last write."""
+        with self._calls(Action.GET, [key], self._level_of(PLAIN)) as call:
+            call.ok(key, value=await self._one(["GET", key]))
 
     async def set(self, key: str, value: str, ttl_s: float | None = None, **_: Any) -> None:
         """Write a key."""
@@ -197,7 +238,8 @@ class RedisClient(RecordingClient):
     async def get_many(self, keys: Sequence[str], **_: Any) -> None:
         """Read several keys."""
         way = await self._begin(PLAIN, PIPELINE, TRANSACTION)
-        with self._calls(Action.GET, keys, batch=self._recorder.next_batch()) as call:
+        level = await self._read_level(way)
+        with self._calls(Action.GET, keys, level, batch=self._recorder.next_batch()) as call:
             if way == PLAIN:
                 answers = await self._one(["MGET", *keys])
             else:

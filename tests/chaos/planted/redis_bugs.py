@@ -6,6 +6,7 @@ from unittest.mock import patch
 from cluster.core.redis import calls
 from cluster.gateway.control.channels import Channels
 from cluster.gateway.redis import batches, scripts
+from cluster.gateway.redis.records.own_copy import OwnCopy
 from cluster.gateway.redis.transactions import commands, execution, watches
 from cluster.gateway.redis.transactions.commands import TransactionCommands
 from cluster.gateway.redis.transactions.execution import Execution
@@ -67,3 +68,8 @@ def subscribers_stay():
 def scripts_write_on_any_value():
     """A script writes although its key has changed since it ran."""
     return patch.object(scripts, "unchanged", lambda *_: b"")
+
+
+def own_copy_forgets_writes():
+    """The own copy answers READONLY clients though it lacks what they have written."""
+    return patch.object(OwnCopy, "wrote", lambda *_: None)

@@ -105,7 +105,7 @@ def is_mixed(load):
 
 
 def is_for_redis(load):
-    return load.options.get("key_prefix") == "r"
+    return "redis" in load.options or load.options.get("key_prefix") == "r"
 
 
 def is_cold(load):
@@ -131,11 +131,11 @@ def test_in_the_other_plans_all_levels_meet_on_the_same_keys():
 
 
 def test_a_third_of_the_plans_has_redis_clients_and_most_of_these_have_subscribers():
-    redis = [
-        one.options for seed in SMALL_SEEDS for one in draw(seed).loads if "redis" in one.options
-    ]
+    plans = [[one.options for one in draw(seed).loads] for seed in SMALL_SEEDS]
+    redis = [load for loads in plans for load in loads if "subscribers" in load]
     assert 0.25 < len(redis) / len(SMALL_SEEDS) < 0.45
     assert sum(load["subscribers"] > 0 for load in redis) > len(redis) / 2
+    assert 0.45 < sum("readonly" in load for load in redis) / len(redis) < 0.75
 
 
 def test_in_a_third_of_the_plans_nothing_ends_and_in_some_touches_outlive_values():
