@@ -138,6 +138,8 @@ hello [version [AUTH username password] [SETNAME name]]
 auth [username] password
 select index
 client (ID | INFO | LIST [...] | GETNAME | SETNAME name | SETINFO attribute value | NO-EVICT ON)
+readonly
+readwrite
 reset
 quit
 command [COUNT | LIST | INFO [name ...] | DOCS [name ...] | GETKEYS command [arg ...]]
