@@ -15,7 +15,6 @@ Every key begins with `KEY_PREFIX` and a colon; `clear` deletes the keys that do
 """
 
 import functools
-import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, TypeVar
 
@@ -31,12 +30,12 @@ from django.utils.module_loading import import_string
 from cluster.client import blocking
 from cluster.client.adapters.clearing import delete_prefixed
 from cluster.client.adapters.framework_store import FrameworkStore, loaded
+from cluster.client.adapters.location import Location, Startable, nodes_in
 from cluster.client.adapters.objects import Objects
-from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT
 from cluster.client.methods.error_log import warn
 from cluster.client.values import Serializer
 from cluster.core.values import Level
-from cluster.errors import BatchError, ClusterError
+from cluster.errors import BatchError, ClusterError, ConfigError
 
 __all__ = ["Cache"]
 
@@ -58,7 +57,8 @@ class Cache(BaseCache):
     """One of the `CACHES` of a project.
 
     Args:
-        location: addresses of nodes, as a list or with commas between them.
+        location: addresses of nodes, as a list or with commas between them; the URL of a cluster;
+            or `cluster.local.shared(directory)`. Empty: the URL in `HYPERCACHE_URL`.
         params: Django's settings of this cache. Its `OPTIONS` are the arguments of
             `cluster.client.blocking.connect`, a `serializer` (class or dotted path), and
             `ignore_errors`. With the latter, reads find nothing and writes are dropped while the
@@ -66,7 +66,7 @@ class Cache(BaseCache):
             their errors, since callers rely on their results.
     """
 
-    def __init__(self, location: str | Iterable[str], params: dict[str, Any]) -> None:
+    def __init__(self, location: str | Startable | Iterable[str], params: dict[str, Any]) -> None:
         super().__init__(params)
         options = dict(params.get("OPTIONS", {}))
         for name in ("MAX_ENTRIES", "CULL_FREQUENCY"):  # every backend has to accept them
@@ -76,8 +76,7 @@ class Cache(BaseCache):
         level = options.get("consistency")
         if isinstance(level, str) and level in Level.__members__:
             options["consistency"] = Level[level]
-        nodes = re.split("[;,]", location) if isinstance(location, str) else location
-        self._nodes = tuple(node.strip() for node in nodes)
+        self._nodes = nodes_in(location)
         self._options = tuple(sorted(options.items()))
         try:
             hash(self._options)
@@ -90,7 +89,10 @@ class Cache(BaseCache):
 
     @property
     def _store(self) -> FrameworkStore:
-        return _store_of(self._nodes, self._options)
+        try:
+            return _location_of(self._nodes, self._options).store
+        except ConfigError as error:  # of a shared node; it names the directory
+            raise ImproperlyConfigured(f"CACHES, LOCATION: {error}") from None
 
     @property
     def _client(self) -> blocking.Cache:
@@ -253,12 +255,13 @@ def _make_serializer(serializer: Any) -> Serializer | None:
 
 
 @functools.cache
-def _store_of(nodes: tuple[str, ...], options: tuple[tuple[str, Any], ...]) -> FrameworkStore:
-    """Return the store that this process shares; Django makes a backend per thread and request."""
-    named = dict(options)
+def _location_of(
+    nodes: tuple[str | Startable, ...], options: tuple[tuple[str, Any], ...]
+) -> Location:
+    """Return the one that this process shares; Django makes a backend per thread and request."""
     try:
-        client = blocking.connect(*nodes, required=False, **named)
+        return Location(nodes, dict(options))
     except (ClusterError, TypeError) as error:
-        where = f"LOCATION {', '.join(nodes)!r}"
-        raise ImproperlyConfigured(f"CACHES with {where}: {error}") from error
-    return FrameworkStore(client, named.get("timeout", TIMEOUT_S_DEFAULT))
+        said = ", ".join(map(str, nodes))
+        shown = "" if "@" in said or "://" in said else f" {said!r}"  # a URL may have a token
+        raise ImproperlyConfigured(f"CACHES with LOCATION{shown}: {error}") from error

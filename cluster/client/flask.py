@@ -15,8 +15,8 @@ from cachelib import BaseCache
 from cluster.client import blocking
 from cluster.client.adapters.clearing import delete_prefixed
 from cluster.client.adapters.framework_store import FrameworkStore, loaded
+from cluster.client.adapters.location import Location, Startable, nodes_in
 from cluster.client.adapters.objects import Objects
-from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT
 from cluster.errors import ConfigError
 
 __all__ = ["Cache", "caching"]
@@ -31,7 +31,7 @@ class Cache(BaseCache):
     """A cache of cachelib; errors of the cluster are raised.
 
     Args:
-        nodes: addresses of nodes.
+        nodes: addresses of nodes, the URL of a cluster, or `cluster.local.shared(directory)`.
         default_timeout: seconds until a value expires that is stored without a timeout; 0: never.
         key_prefix: begins every key; `clear` deletes the keys that begin with it.
         ignore_delete_many_errors: an argument of cachelib's caches, without effect here.
@@ -41,7 +41,7 @@ class Cache(BaseCache):
 
     def __init__(
         self,
-        *nodes: str,
+        *nodes: str | Startable,
         default_timeout: int | dt.timedelta = 300,
         key_prefix: str = "flask_cache_",
         ignore_delete_many_errors: bool = True,
@@ -53,8 +53,15 @@ class Cache(BaseCache):
             raise ConfigError("the cache needs a key_prefix, to know its keys from those of others")
         self._front = key_prefix
         self._objects = Objects(options.pop("serializer", None))
-        self._client = blocking.connect(*nodes, required=False, **options)
-        self._store = FrameworkStore(self._client, options.get("timeout", TIMEOUT_S_DEFAULT))
+        self._location = Location(nodes, options)
+
+    @property
+    def _store(self) -> FrameworkStore:
+        return self._location.store
+
+    @property
+    def _client(self) -> blocking.Cache:
+        return self._store.client
 
     def _ttl(self, timeout: Timeout) -> int | None:
         """Return the seconds until a value expires; None: never."""
@@ -123,12 +130,12 @@ def _seconds(timeout: int | dt.timedelta) -> int:
     return int(timeout.total_seconds()) if isinstance(timeout, dt.timedelta) else timeout
 
 
-def caching(_app: object, config: dict[str, Any], nodes: list[str] | str, options: Any) -> Cache:
+def caching(
+    _app: object, config: dict[str, Any], nodes: list[str | Startable] | str, options: Any
+) -> Cache:
     """Make the cache of an application; Flask-Caching calls this.
 
-    Its `CACHE_ARGS` are addresses of nodes, as a list or with commas between them, and its
-    `CACHE_OPTIONS` other arguments of `Cache`.
+    Its `CACHE_ARGS` are the `nodes` of `Cache`, as a list or with commas between them, and its
+    `CACHE_OPTIONS` the other arguments.
     """
-    nodes = nodes.split(",") if isinstance(nodes, str) else nodes
-    nodes = [node.strip() for node in nodes]
-    return Cache(*nodes, **{"key_prefix": config["CACHE_KEY_PREFIX"], **options})
+    return Cache(*nodes_in(nodes), **{"key_prefix": config["CACHE_KEY_PREFIX"], **options})

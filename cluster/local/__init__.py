@@ -4,7 +4,7 @@
         cache = connect(node.address)
 
     node = cluster.local.shared("/var/lib/shop/cache")  # one process for all workers of a machine
-    cache = connect(node.address, token=node.token)
+    cache = connect(node.url)
 
 Each name is imported when it is first used: pytest loads this package in every run, for `plugin`,
 and the users of a shared node do without trio.
@@ -15,14 +15,17 @@ from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
     from cluster.local.in_thread import ThreadCluster, ThreadNode, node, nodes
+    from cluster.local.shared_node import SharedNode, shared
 
-__all__ = ["ThreadCluster", "ThreadNode", "node", "nodes"]
+__all__ = ["SharedNode", "ThreadCluster", "ThreadNode", "node", "nodes", "shared"]
 
 _HOMES: Final = {
+    "SharedNode": "shared_node",
     "ThreadCluster": "in_thread",
     "ThreadNode": "in_thread",
     "node": "in_thread",
     "nodes": "in_thread",
+    "shared": "shared_node",
 }
 
 

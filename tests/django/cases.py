@@ -101,6 +101,7 @@ class AwayTests(SimpleTestCase):
     def test_settings_that_cannot_work_are_named(self):
         for location, options, named in (
             ("", {}, "LOCATION ''"),
+            ("hypercache://secret@127.0.0.1:1/path", {}, "LOCATION: (?!.*secret)"),
             ("nowhere", {}, "LOCATION 'nowhere'"),
             ("127.0.0.1:1", {"timout": 1}, "'timout'"),
             ("127.0.0.1:1", {"serializer": "json"}, "OPTIONS, serializer: json"),

@@ -25,6 +25,7 @@ from cluster.client import trio as on_trio
 from cluster.errors import ConfigError, NodeFailed, WrongContext
 from cluster.net.addresses import parse_address
 from cluster.services.replicator.replicator import Replicator
+from tests.local.kit.watching import once_back
 from tests.process.kit.raw import PATIENCE_S
 
 
@@ -103,7 +104,7 @@ def test_a_node_starts_again_at_its_address_with_its_disk(tmp_path):
         node.stop()
         assert not node.running
         node.start()
-        assert cache.get("k") == 1
+        assert once_back(cache.get, "k") == 1
 
 
 @pytest.mark.parametrize(

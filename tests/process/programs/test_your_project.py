@@ -54,9 +54,10 @@ async def test_a_service_starts_and_serves_without_the_cache(tmp_path):
     assert done.stderr == b""
 
 
-async def test_a_script_needs_no_server():
-    done = await run("-c", SCRIPTS[0], env=environment())
-    assert (done.stdout, done.stderr) == (b"hello\n", b"")
+async def test_a_script_needs_no_server(tmp_path):
+    script = "".join(SCRIPTS).replace("/var/lib/shop", str(tmp_path))
+    done = await run("-c", script, env=environment())
+    assert (done.stdout, done.stderr) == (b"hello\n1\n", b"")
 
 
 def test_the_fixtures_give_tests_nodes(tmp_path):

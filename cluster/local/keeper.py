@@ -1,0 +1,281 @@
+"""The small process that starts a shared node, restarts it, and ends it after its last user.
+
+A user runs this module with the directory and the node's options. That process ends once a node
+serves, or prints why none does. The keeper is forked off from it, so it is no child of a worker,
+and gets no signal that is meant for workers. See `directory` for the locks.
+"""
+
+import fcntl
+import json
+import os
+import re
+import select
+import signal
+import socket
+import subprocess
+import sys
+import time
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import IO, Final
+
+from cluster.client.drivers import host
+from cluster.core.identity.proofs import TOKEN_PREFIX, digest_of
+from cluster.errors import ConfigError
+from cluster.local import directory as files
+from cluster.local.flags import FREE_PORT, flags_of
+from cluster.net.addresses import parse_address
+from cluster.process.starting import kept_port
+
+TICK_S: Final = 0.2
+"""How often the keeper looks for users."""
+
+LINGER_S: Final = 5.0
+"""How long a node stays after its last user has exited: the next worker may be starting."""
+
+RESTARTS_MAX: Final = 5
+"""Most attempts in a row to start a node again. The pause before each is twice the last one."""
+
+END_TIMEOUT_S: Final = 30.0
+"""Longer than all timeouts of a clean shutdown together."""
+
+LOG_BYTES_MAX: Final = 8 << 20
+"""A longer log is cut down to its last quarter."""
+
+_SECRET_BYTES: Final = 32
+_EXIT_USAGE: Final = 2
+_PORTS: Final = {"bind": "ws", "http": "http", "resp": "resp"}
+"""The options for ports, with their names in the node's `listening` line."""
+_LOG_PREFIX: Final = re.compile(r"^(hypercache: |\S+ \S+ [A-Z]+ +\S+ \S+: )")
+
+
+class Keeper:
+    """Keeps the node of one directory.
+
+    Args:
+        directory: of the node.
+        options: of the node; see `flags.texts_of`.
+        release: the version of the user that has started this keeper.
+        node_lock: the descriptor of `node.lock`, which is held.
+        starter: a pipe that is closed when the node first serves; or it gets the reason why not.
+    """
+
+    def __init__(
+        self,
+        directory: Path,
+        options: dict[str, list[str]],
+        release: str,
+        node_lock: int,
+        starter: IO[bytes],
+    ) -> None:
+        self._directory: Final = directory
+        self._options: Final = options
+        self._release: Final = release
+        self._node_lock: Final = node_lock
+        self._starter: Final = starter
+        self._users: Final = files.open_lock(directory / files.USERS_LOCK)
+        self._log: Final = (directory / files.LOG).open("a+b", buffering=0)
+        self._used_at = host.now()
+        self._is_over = False
+        for stream in (1, 2):
+            os.dup2(self._log.fileno(), stream)
+
+    def run(self) -> None:
+        """Run one node after the other, until there is no user or no node starts any more."""
+        for number in (signal.SIGTERM, signal.SIGINT):
+            signal.signal(number, lambda *_: setattr(self, "_is_over", True))
+        _write_identities(self._directory)
+        failures = 0
+        while True:
+            logged = self._log.seek(0, os.SEEK_END)
+            code, has_served = self._run_node(pause_s=TICK_S * (2**failures - 1))
+            if not self._starter.closed:
+                self._log.seek(logged)
+                lines = self._log.read().decode(errors="replace").splitlines()
+                why = _LOG_PREFIX.sub("", lines[-1]) if lines else f"it ended with code {code}"
+                _tell(self._starter, why, is_usage=code == _EXIT_USAGE)
+                return
+            failures = 0 if has_served else failures + 1
+            if self._is_over:
+                return
+            then = "starting it again" if failures < RESTARTS_MAX else "giving up"
+            with suppress(OSError):  # a full disk must not keep the node from starting
+                self._log.write(f"the node has ended with code {code}: {then}\n".encode())
+            if failures >= RESTARTS_MAX:
+                return
+
+    def _run_node(self, pause_s: float) -> tuple[int, bool]:
+        """Run a node until it ends, or has to. Returns its exit code, and whether it has served."""
+        with ExitStack() as reserved:
+            options = self._with_last_ports(reserved)
+            time.sleep(pause_s)
+            process = subprocess.Popen(  # noqa: S603 - the options of this user
+                [sys.executable, "-P", "-m", "cluster.local.kept_node", *flags_of(options)],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                bufsize=0,
+                pass_fds=[self._node_lock],
+            )
+            with process:
+                try:
+                    has_served = self._watch(process, reserved)
+                finally:
+                    _end(process)
+        return process.returncode, has_served
+
+    def _watch(self, process: "subprocess.Popen[bytes]", reserved: ExitStack) -> bool:
+        """Publish the node's address while it serves and has users. Returns whether it served."""
+        assert process.stdout is not None
+        addresses: dict[str, str] = {}
+        has_served = False
+        with ExitStack() as published:
+            while self._is_needed():
+                self._limit_log()
+                if not select.select([process.stdout], [], [], TICK_S)[0]:
+                    continue
+                line = process.stdout.readline().decode(errors="replace")
+                if not line:
+                    with suppress(subprocess.TimeoutExpired):  # it is exiting: keep its code
+                        published.close()
+                        process.wait(END_TIMEOUT_S)
+                    break
+                if line.startswith("listening "):
+                    fields = dict(each.split("=", 1) for each in line.split()[1:])
+                    found = {option: fields.get(name, "off") for option, name in _PORTS.items()}
+                    addresses = {option: at for option, at in found.items() if at != "off"}
+                    reserved.close()
+                elif line.startswith("ready ") and not has_served:
+                    published.callback(os.close, self._publish(addresses, process.pid))
+                    has_served = True
+                    self._starter.close()
+        return has_served
+
+    def _publish(self, addresses: dict[str, str], pid: int) -> int:
+        said = {
+            "layout": files.LAYOUT,
+            "release": self._release,
+            "options": self._options,
+            "addresses": addresses,
+            "pids": {"keeper": os.getpid(), "node": pid},  # for people
+        }
+        return files.write_private(self._directory / files.ADDRESS, json.dumps(said) + "\n")
+
+    def _with_last_ports(self, reserved: ExitStack) -> dict[str, list[str]]:
+        """Return all options, with the ports that clients know unless these are taken by now."""
+        options = {"node_id": ["local"], "bind": [FREE_PORT], "http": ["off"], **self._options}
+        for option, last in files.read_address(self._directory)[0].get("addresses", {}).items():
+            if options.get(option) == [FREE_PORT] and _is_free(last):
+                reserved.enter_context(kept_port(last))
+                options[option] = [last]
+        options["data_dir"] = [str(self._directory / files.JOURNAL)]
+        options["auth_file"] = [str(self._directory / files.IDENTITIES)]
+        return options
+
+    def _is_needed(self) -> bool:
+        """Whether the node has to go on. If it lacks users, new ones now wait for its end."""
+        if self._is_over or not files.is_at(self._users, self._directory / files.USERS_LOCK):
+            self._is_over = True
+        elif files.try_lock(self._users, fcntl.LOCK_EX):
+            self._is_over = host.now() - self._used_at >= LINGER_S
+        elif files.try_lock(self._users, fcntl.LOCK_SH):
+            self._used_at = host.now()
+        else:  # the last user has closed, and waits
+            self._is_over = True
+        if not self._is_over:
+            fcntl.flock(self._users, fcntl.LOCK_UN)
+        return not self._is_over
+
+    def _limit_log(self) -> None:
+        if self._log.seek(0, os.SEEK_END) > LOG_BYTES_MAX:
+            self._log.seek(-LOG_BYTES_MAX // 4, os.SEEK_END)
+            kept = self._log.read().partition(b"\n")[2]
+            self._log.truncate(0)
+            self._log.write(kept)
+
+
+def _is_free(address: str) -> bool:
+    """Whether a node can listen at this address, and it is one of the loopback."""
+    try:
+        place = parse_address(address)
+        if place[0] != parse_address(FREE_PORT)[0]:
+            return False
+        socket.create_server(place).close()
+    except (OSError, ValueError):
+        return False
+    return True
+
+
+def _end(process: "subprocess.Popen[bytes]") -> None:
+    process.terminate()
+    try:
+        process.wait(END_TIMEOUT_S)
+    except subprocess.TimeoutExpired:
+        process.kill()
+
+
+def _write_identities(directory: Path) -> None:
+    """Write the files for access control. Secrets stay, unless they are damaged or exposed."""
+    token = _kept_secret(directory / files.TOKEN, TOKEN_PREFIX)
+    _kept_secret(directory / files.SECRET, "")
+    text = (
+        f'[peer]\nsecret_file = "{files.SECRET}"\n\n[[token]]\nid = "local"\n'
+        f'sha256 = "{digest_of(token).hex()}"\nscopes = ["read", "write", "admin"]\n'
+    )
+    os.close(files.write_private(directory / files.IDENTITIES, text))
+
+
+def _kept_secret(path: Path, prefix: str) -> str:
+    with suppress(FileNotFoundError):
+        secret = path.read_text(errors="replace").strip()
+        is_whole = re.fullmatch(f"{prefix}[0-9a-f]{{{2 * _SECRET_BYTES}}}", secret)
+        if is_whole and not path.stat().st_mode & 0o077:
+            return secret
+    secret = prefix + host.entropy(_SECRET_BYTES).hex()
+    os.close(files.write_private(path, secret + "\n"))
+    return secret
+
+
+def _tell(starter: IO[bytes], why: str, *, is_usage: bool) -> None:
+    with suppress(BrokenPipeError):  # it has not waited
+        starter.write(json.dumps({"why": why, "is_usage": is_usage}).encode())
+
+
+def _part_from_user() -> None:
+    """Keep nothing of a web server: neither its listening sockets nor its way with signals."""
+    os.closerange(3, max(int(each.name) for each in Path("/dev/fd").iterdir()) + 1)
+    for number in (signal.SIGCHLD, signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, signal.SIG_DFL)
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
+    os.umask(0o077)
+
+
+def main(directory: Path, options: dict[str, list[str]], release: str) -> None:
+    """Start a keeper unless there is one, and wait until its node serves."""
+    _part_from_user()
+    user = os.getppid()
+    starter: IO[bytes] = sys.stdout.buffer
+    try:
+        node_lock = files.open_lock(directory / files.NODE_LOCK)
+        while not files.try_lock(node_lock, fcntl.LOCK_EX):
+            if files.read_address(directory)[1] or os.getppid() != user:
+                return
+            time.sleep(files.POLL_S)
+        reading, writing = os.pipe()
+        if os.fork():
+            os.close(writing)
+            os.close(node_lock)
+            with os.fdopen(reading, "rb") as report:
+                starter.write(report.read())
+            return
+        os.setsid()
+        os.close(reading)
+        starter = os.fdopen(writing, "wb", buffering=0)
+        Keeper(directory, options, release, node_lock, starter).run()
+    except (OSError, ConfigError) as error:
+        if starter.closed:
+            raise  # into the log
+        _tell(starter, str(error), is_usage=True)
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]), json.loads(sys.argv[2]), sys.argv[3])

@@ -1,0 +1,236 @@
+"""One node process for all programs that name a directory, as such a program sees it.
+
+This side has no thread, and holds no lock but that of a user. So a program may fork at any moment,
+or be patched by gevent. `keeper` runs the node, and `directory` explains the files.
+"""
+
+import fcntl
+import json
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Final, Self
+
+from cluster.client.drivers import host
+from cluster.client.methods.error_log import warn
+from cluster.errors import ConfigError, NodeFailed
+from cluster.local import directory as files
+from cluster.local.flags import redis_url, texts_of
+from cluster.parsing.option_table import release
+from cluster.process.starting import node_environment
+
+START_TIMEOUT_S: Final = 120.0
+END_TIMEOUT_S: Final = 60.0
+"""Longer than the keeper waits for its node."""
+
+_LOOKS: Final = 3
+"""Attempts at a lock that the keeper takes for a moment now and then."""
+
+
+class SharedNode:
+    """The node of a directory; made by `shared`. Reading an address or the token calls `start`.
+
+    Attributes:
+        directory: has the node's records, its token and its log.
+    """
+
+    def __init__(self, directory: Path, options: dict[str, list[str]]) -> None:
+        self.directory: Final = directory
+        self._options: Final = options
+        self._held: Final[list[int]] = []
+        """Descriptors that hold the lock of a user: one, unless threads began together."""
+        self._is_compared = False
+
+    def __repr__(self) -> str:
+        return f"shared({str(self.directory)!r})"
+
+    @property
+    def address(self) -> str:
+        """`host:port` for `connect`, which also needs the `token`."""
+        return self._addresses()["bind"]
+
+    @property
+    def token(self) -> str:
+        """The token for all ports; only the owner of the directory can read it."""
+        self.start()
+        try:
+            return (self.directory / files.TOKEN).read_text().strip()
+        except OSError as error:
+            raise self._unusable(error) from None
+
+    @property
+    def url(self) -> str:
+        """Address and token in one text, for `connect` and `HYPERCACHE_URL`."""
+        return f"hypercache{'s' * ('tls_cert' in self._options)}://{self.token}@{self.address}"
+
+    @property
+    def http_address(self) -> str:
+        """The address of the management port; empty without the option `http`."""
+        return self._addresses().get("http", "")
+
+    @property
+    def redis_url(self) -> str:
+        """The URL for clients of Redis; raises `ConfigError` without the option `resp`."""
+        address = self._addresses().get("resp", "")
+        return redis_url(address, is_encrypted="tls_cert" in self._options, token=self.token)
+
+    def start(self) -> Self:
+        """Make this process a user, and wait until the node serves; it is started if need be.
+
+        Raises:
+            ConfigError: the directory cannot be used, or an option is wrong.
+            NodeFailed: a port is taken, or the node did not serve in time.
+        """
+        self._addresses()
+        return self
+
+    def close(self) -> None:
+        """Stop being a user, as at the exit of the process. The last one waits for the node's end.
+
+        Raises:
+            NodeFailed: the node did not end in time.
+        """
+        path, was_user = self.directory / files.USERS_LOCK, False
+        while self._held:
+            if files.is_at(descriptor := self._held.pop(), path):
+                os.close(descriptor)  # without unlocking: forked processes share this lock
+                was_user = True
+        if was_user:
+            self._end_if_unused()
+
+    def __enter__(self) -> Self:
+        return self.start()
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def _addresses(self) -> dict[str, str]:
+        deadline = host.now() + START_TIMEOUT_S
+        was_user = bool(self._held)
+        try:
+            self._become_user(deadline)
+            while not (found := files.read_address(self.directory))[1]:
+                self._start_keeper(deadline)
+        except BaseException as error:
+            while self._held and not was_user:  # else it would keep the node of others running
+                os.close(self._held.pop())
+            if isinstance(error, OSError):
+                raise self._unusable(error) from None
+            raise
+        self._compare(found[0])
+        addresses: dict[str, str] = found[0]["addresses"]
+        return addresses
+
+    def _become_user(self, deadline: float) -> None:
+        path = self.directory / files.USERS_LOCK
+        # The directory may have been deleted, and a daemon closes all its descriptors.
+        if any(files.is_at(each, path) for each in self._held):
+            return
+        files.prepare(self.directory)
+        descriptor = files.open_lock(path)
+        try:
+            self._wait(lambda: files.try_lock(descriptor, fcntl.LOCK_SH), deadline, "start")
+        except BaseException:
+            os.close(descriptor)
+            raise
+        self._held.append(descriptor)
+
+    def _start_keeper(self, deadline: float) -> None:
+        """Run `keeper`, which returns when a node has begun to serve."""
+        arguments = [str(self.directory), json.dumps(self._options), release()]
+        # No pipe, not even the one that `close_fds` brings: if another thread forked meanwhile,
+        # its child would keep that open.
+        with tempfile.TemporaryFile(dir=self.directory, prefix=".") as output:
+            try:
+                code = subprocess.call(  # noqa: S603 - the options of this program
+                    [_python(), "-P", "-m", "cluster.local.keeper", *arguments],
+                    stdin=subprocess.DEVNULL,
+                    stdout=output,
+                    stderr=output,
+                    env=node_environment(),
+                    close_fds=False,
+                    timeout=deadline - host.now(),
+                )
+            except subprocess.TimeoutExpired:
+                raise self._late("start") from None
+            output.seek(0)
+            lines = output.read().decode(errors="replace").splitlines() or [""]
+        failed = f"the node of {self.directory} did not start"
+        if lines[-1].startswith("{"):
+            said = json.loads(lines[-1])
+            raise (ConfigError if said["is_usage"] else NodeFailed)(f"{failed}: {said['why']}")
+        if code:
+            raise NodeFailed(f"{failed}: {lines[-1] or f'its keeper ended with code {code}'}")
+
+    def _compare(self, running: dict[str, Any]) -> None:
+        """Warn once if the node is not the one that this program would have started."""
+        if self._is_compared:
+            return
+        self._is_compared = True
+        theirs, ours = running["options"], self._options
+        other = [f"release {running['release']}"] if running["release"] != release() else []
+        other += [f"another {key}" for key in theirs | ours if theirs.get(key) != ours.get(key)]
+        if other:
+            warn(
+                f"the node of {self.directory} runs with {' and '.join(other)}; that changes only "
+                "after all its users have ended"
+            )
+
+    def _end_if_unused(self) -> None:
+        users = files.open_lock(self.directory / files.USERS_LOCK)
+        node = files.open_lock(self.directory / files.NODE_LOCK)
+        try:
+            for _ in range(_LOOKS):
+                if files.try_lock(users, fcntl.LOCK_EX):
+                    deadline = host.now() + END_TIMEOUT_S
+                    self._wait(lambda: files.try_lock(node, fcntl.LOCK_EX), deadline, "end")
+                    return
+                time.sleep(files.POLL_S)
+        finally:
+            for descriptor in (node, users):
+                fcntl.flock(descriptor, fcntl.LOCK_UN)  # also for a process forked meanwhile
+                os.close(descriptor)
+
+    def _wait(self, is_done: Callable[[], bool], deadline: float, what: str) -> None:
+        while not is_done():
+            if host.now() > deadline:
+                raise self._late(what)
+            time.sleep(files.POLL_S)
+
+    def _late(self, what: str) -> NodeFailed:
+        return NodeFailed(f"the node of {self.directory} did not {what} in time: see {files.LOG}")
+
+    def _unusable(self, error: OSError) -> ConfigError:
+        return ConfigError(f"cannot use {error.filename or self.directory}: {error.strerror}")
+
+
+def shared(directory: str | os.PathLike[str], **options: object) -> SharedNode:
+    """Return the node that all processes share that name this directory.
+
+    Nothing happens before its first use, so this may stand in the settings of a program.
+
+    Args:
+        directory: on a local disk; it is created if there is none.
+        options: as for `node`. Those of the process that starts the node count.
+
+    Raises:
+        ConfigError: no directory is named, or an option is one that the directory decides.
+    """
+    if not os.fspath(directory):
+        raise ConfigError("shared needs the path of a directory, not an empty text")
+    texts = texts_of(options)
+    for each in ("data_dir", "auth_file"):
+        if each in texts:
+            raise ConfigError(f"{each}: a shared node has that in its directory; leave it out")
+    return SharedNode(Path(directory).expanduser().absolute(), texts)
+
+
+def _python() -> str:
+    """Return the interpreter of this environment; in uWSGI, `sys.executable` is the server."""
+    if Path(sys.executable or "").name.lower().startswith("python"):
+        return sys.executable
+    return str(Path(sys.prefix, "bin", f"python{sys.version_info.major}.{sys.version_info.minor}"))

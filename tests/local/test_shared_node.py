@@ -1,0 +1,178 @@
+"""A shared node: its life, its crashes, and directories that cannot be used."""
+
+import json
+import os
+import shutil
+import signal
+import socket
+import stat
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+import redis
+
+from cluster.client import blocking, flask
+from cluster.client.adapters import location
+from cluster.core.journal.frames import PREFIX
+from cluster.errors import ConfigError, NodeFailed, Unauthorized
+from cluster.local import directory as files
+from cluster.local import shared, shared_node
+from cluster.net.addresses import parse_address
+from tests.local.kit.watching import has_ended, once_back, pids, until
+from tests.process.kit.raw import PATIENCE_S
+
+
+def connect(node):
+    return blocking.connect(node.url, mutual_auth=True, timeout=PATIENCE_S)
+
+
+def refusal(kind, node):
+    with pytest.raises(kind) as raised:
+        node.start()
+    assert "\n" not in str(raised.value)
+    return str(raised.value)
+
+
+def test_nothing_happens_before_the_first_use(directory):
+    node = shared(directory)
+    flask.Cache(node)
+    node.close()
+    assert not directory.exists()
+
+
+@pytest.mark.parametrize("option", ["data_dir", "auth_file"])
+def test_the_directory_decides_on_disk_and_access(directory, option):
+    with pytest.raises(ConfigError, match=option):
+        shared(directory, **{option: "elsewhere"})
+
+
+def test_a_directory_that_is_not_for_this_node_is_left_as_it_is(directory, monkeypatch):
+    directory.write_text("")
+    assert "is a file" in refusal(ConfigError, shared(directory))
+    assert "Not a directory" in refusal(ConfigError, shared(directory / "below"))
+    directory.unlink()
+    directory.mkdir()
+    directory.chmod(0o777)
+    assert "chmod go-w" in refusal(ConfigError, shared(directory))
+    directory.chmod(0o755)
+    (directory / "notes.txt").write_text("")
+    assert "such as 'notes.txt'" in refusal(ConfigError, shared(directory))
+    monkeypatch.setattr(os, "geteuid", lambda: directory.stat().st_uid + 1)
+    assert "belongs to user" in refusal(ConfigError, shared(directory))
+    assert [each.name for each in directory.iterdir()] == ["notes.txt"]
+
+
+def test_the_files_of_a_release_with_other_rules_are_refused(directory):
+    directory.mkdir(0o700)
+    (directory / files.ADDRESS).write_text(json.dumps({"layout": 2, "release": "9.0"}))
+    assert "belongs to release 9.0" in refusal(ConfigError, shared(directory))
+
+
+@pytest.mark.process
+def test_users_share_one_node_that_ends_with_the_last_and_keeps_its_records(
+    directory, monkeypatch, caplog
+):
+    monkeypatch.setenv("HYPERCACHE_MISSPELT", "of another node")
+    users = [shared(directory, resp=True) for _ in range(3)]
+    with ThreadPoolExecutor(3) as threads:
+        (address,) = set(threads.map(lambda each: each.address, users))
+    first, running = users[0], pids(directory)
+    with connect(first) as cache, redis.Redis.from_url(first.redis_url) as other:
+        assert (cache.incr("n"), other.incr("n")) == (1, 2)
+    with pytest.raises(Unauthorized):
+        blocking.connect(address, timeout=PATIENCE_S)
+    modes = [each.stat().st_mode for each in (directory, *directory.rglob("*"))]
+    assert not any(mode & (stat.S_IRWXG | stat.S_IRWXO) for mode in modes)
+
+    assert caplog.text == ""
+    monkeypatch.setattr(shared_node, "release", lambda: "9.0")
+    shared(directory).start().close()
+    assert f"runs with release {files.read_address(directory)[0]['release']}" in caplog.text
+    assert "and another resp" in caplog.text
+
+    for each in users:
+        assert pids(directory) == running
+        each.close()
+    assert has_ended(directory)
+
+    # Its files are stale now, its port is taken, and its token was exposed.
+    exposed = (directory / files.TOKEN).read_text().strip()
+    (directory / files.TOKEN).chmod(0o644)
+    with socket.create_server(parse_address(address)), first, connect(first) as cache:
+        assert cache.get("n") == 2
+        assert first.token != exposed
+    assert has_ended(directory)
+
+
+@pytest.mark.process
+def test_a_node_comes_back_after_each_kind_of_crash(directory, monkeypatch):
+    monkeypatch.setattr(location, "CHECK_EVERY_S", 0.0)
+    directory.mkdir(0o700)
+    (directory / files.ADDRESS).write_text('{"layout": 1, "addr')
+    with shared(directory, fsync_interval=0) as node, connect(node) as cache:
+        framework = flask.Cache(node, timeout=PATIENCE_S)
+        assert framework.inc("n") == 1
+        cache.set("k", "kept")
+
+        os.kill(pids(directory)["node"], signal.SIGKILL)  # its keeper starts another
+        assert once_back(cache.get, "k") == "kept"
+
+        os.kill(until(lambda: pids(directory))["keeper"], signal.SIGKILL)
+        until(lambda: has_ended(directory))  # no node is left without a keeper
+        assert once_back(framework.get, "n") == 1
+        assert once_back(cache.get, "k") == "kept"  # at the same address
+
+        before = pids(directory)
+        shutil.rmtree(directory)
+        assert framework.get("n") is None
+        assert pids(directory) != before
+        framework._client.close()
+    assert has_ended(directory)
+
+
+@pytest.mark.process
+def test_a_node_that_cannot_start_is_one_line_and_leaves_no_process(directory):
+    assert "is it --memory-max" in refusal(ConfigError, shared(directory, memory_mx="1GiB"))
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        node = shared(directory, bind=f"127.0.0.1:{taken.getsockname()[1]}")
+        assert refusal(NodeFailed, node).endswith("choose another port with --bind")
+    later = PREFIX + (99).to_bytes(4, "big") + b"\nof a later release"
+    segment = directory / files.JOURNAL / "journal-0000000001"
+    segment.write_bytes(later)
+    assert "use the release that wrote it" in refusal(ConfigError, shared(directory))
+    assert segment.read_bytes() == later
+    until(lambda: has_ended(directory))
+
+
+@pytest.mark.process
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+def test_processes_that_are_forked_during_the_start_are_users(directory):
+    node, children = shared(directory), []
+    cache = flask.Cache(node, timeout=PATIENCE_S)
+    ours, theirs = socket.socketpair()
+    try:
+        with ThreadPoolExecutor(1) as thread:
+            counted = thread.submit(cache.inc, "n")
+            for name in (files.USERS_LOCK, files.NODE_LOCK, files.JOURNAL):
+                until((directory / name).exists)
+                if not (child := os.fork()):
+                    try:
+                        theirs.send(b"%d" % cache.inc("n"))
+                        theirs.close()
+                        signal.pause()
+                    finally:
+                        os._exit(1)
+                children.append(child)
+        theirs.close()
+        with ours.makefile() as answers:
+            assert sorted(answers.read() + str(counted.result())) == list("1234")
+        running = pids(directory)
+        cache._client.close()
+        node.close()
+        assert pids(directory) == running
+    finally:
+        ours.close()
+        for child in children:
+            os.kill(child, signal.SIGKILL)
+            os.waitpid(child, 0)
+    until(lambda: has_ended(directory))
