@@ -67,8 +67,9 @@ LIKELY: Final = {
     "client_prefers_no_owner": 0.5,
     "client_asks_owners": 0.5,
     "bad_disks": 0.15,
+    "lost_writes": 0.0,
 }
-"""Probabilities of kinds and sites that are on more often than others.
+"""Probabilities of kinds and sites that differ from the others; see also `LARGE_LIKELY`.
 
 `skew` needs `client_prefers_no_owner`: a node whose clock is behind gives too low stamps only to
 keys that it knows little about, and these are the keys that it does not own.

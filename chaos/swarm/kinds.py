@@ -107,6 +107,25 @@ def _lost_votes(scene: Scene) -> list[PlanStep]:
     return [PlanStep(method="drop", subjects=ends, options=options, for_s=scene.span())]
 
 
+def _lost_writes(scene: Scene) -> list[PlanStep]:
+    """Let a third of the nodes miss many writes, from coordinators and on the direct path.
+
+    In a large cluster, a fault of one node or link leaves hardly any key of a batch behind.
+    """
+    behind = tuple(sorted(scene.rng.sample(scene.names, len(scene.names) // 3)))
+    rate, for_s = scene.rate(0.3, 0.8), scene.span(3.0, 8.0)
+    return [
+        PlanStep(
+            method="drop",
+            subjects=(senders, behind),
+            options={"rate": rate, "message": message},
+            at_s=-for_s / 2,
+            for_s=for_s,
+        )
+        for senders, message in ((NODES, "ReplicaWrite"), (CLIENTS, "DirectWrite"))
+    ]
+
+
 def _delay(scene: Scene) -> list[PlanStep]:
     ends, low_ms = scene.ends(), scene.whole(1, 300)
     shape = scene.rng.choice(("uniform", "exponential", "pareto"))
@@ -384,6 +403,7 @@ KINDS: Final[Mapping[str, Callable[[Scene], list[PlanStep]]]] = {
     "outage": _outage,
     "bad_disks": _bad_disks,
     "redis": _redis,
+    "lost_writes": _lost_writes,
 }
 """Functions that draw a fault, by kind, in the order in which they are called."""
 

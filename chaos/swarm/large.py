@@ -16,9 +16,9 @@ LARGE_REMAINDER: Final = 7
 
 LARGE_NODES: Final = (8, 10, 12, 12, 12)
 
-LARGE_LIKELY: Final = {"redis": 0.5, "client_asks_owners": 1.0}
-"""Probabilities of kinds and sites. Where that site is on, about half of the clients use the direct
-path, and the others a coordinator."""
+LARGE_LIKELY: Final = {"lost_writes": 0.8, "redis": 0.5, "client_asks_owners": 1.0}
+"""Probabilities of kinds and sites. With `client_asks_owners`, about half of the clients use the
+direct path, and the others a coordinator."""
 
 LARGE_LOAD_SHARE: Final = 0.3
 """Beside its own loads, a large cluster has one of the usual ones, at this part of its rate. Each
@@ -49,13 +49,13 @@ def large_loads(rng: random.Random, *, has_redis: bool) -> list[dict[str, Any]]:
     Batches and bursts use the same keys. There are few enough of them that calls meet.
     """
     ends = rng.choice((0, 1, 1))
-    batches = {"get_many": 3, "set_many": 3, "delete_many": ends}
+    batches = {"get_many": 5, "set_many": 3, "delete_many": ends}
     singles = {"get": 4, "set": 4, "delete": ends}
-    ordinary = _keys(rng, "wide", (24, 48)) | {"levels": rng.choice(LEVELS), "mixed": True}
+    ordinary = _keys(rng, "wide", (24, 36)) | {"levels": rng.choice(LEVELS), "mixed": True}
     atomic = _keys(rng, "wide", (12, 24)) | {"levels": ("LINEARIZABLE",)}
     steps = {"get": 2, "replace": 2, "incr": 2}
     loads = [
-        ordinary | {"clients": 3, "tasks": 2, "rate": 4, "mix": batches, "batch": (6, 24)},
+        ordinary | {"clients": 3, "tasks": 2, "rate": 7, "mix": batches, "batch": (6, 24)},
         ordinary | {"tasks": 10, "rate": 30, "mix": singles, "burst_s": 1.0},
         atomic | {"clients": 1, "tasks": 2, "rate": 1.5, "mix": batches, "batch": (4, 12)},
         atomic | {"clients": 1, "tasks": 10, "rate": 12, "mix": steps, "burst_s": 1.0},

@@ -1,6 +1,7 @@
 """Plans with a large cluster: which seeds have one, what their clients send, and what they find."""
 
 from collections import Counter
+from unittest.mock import patch
 
 import attrs
 import pytest
@@ -11,13 +12,13 @@ from chaos.swarm.draw import draw
 from chaos.swarm.judge import judge, play_plan
 from chaos.swarm.kinds import DEFAULT_KINDS
 from chaos.swarm.plan import SMALL_NODES_MAX, Outcast, PlanStep
+from cluster.core.replication.shares import MixedRead, Shares
 from cluster.wire.dissect import message_names
-from tests.chaos.planted import bugs
 
 
-def only_large_loads(plan, *steps):
+def only_large_loads(plan):
     loads = tuple(load for load in plan.loads if load.options.get("key_prefix") == "wide")
-    return attrs.evolve(plan, loads=loads, steps=steps, outcast=None)
+    return attrs.evolve(plan, loads=loads, outcast=None)
 
 
 def test_two_of_the_seeds_of_ci_have_twelve_nodes_and_one_of_these_has_redis_clients():
@@ -49,7 +50,7 @@ def test_clients_send_batches_and_bursts_on_the_direct_path_and_to_coordinators(
         original(cluster, at, source, target, frame)
 
     monkeypatch.setattr(SimulatedCluster, "_on_frame", on_frame)
-    played = play_plan(only_large_loads(draw(7, nodes=8)))
+    played = play_plan(attrs.evolve(only_large_loads(draw(7, nodes=8)), steps=()))
     assert not judge(played).failed
     assert sent >= {"DirectWrite", "DirectRead", "Write", "Read"}
     operations = [each for each in played.run.history.operations if each.invoke_s < 10]
@@ -61,20 +62,32 @@ def test_clients_send_batches_and_bursts_on_the_direct_path_and_to_coordinators(
 
 
 @pytest.mark.swarm
-def test_these_clients_alone_find_a_quorum_that_is_too_small():
-    lost = {"rate": 0.7, "message": "ReplicaWrite"}
-    step = PlanStep(
-        number=1, at_s=1.0, for_s=9.0, method="drop", subjects=("n*", "n*"), options=lost
-    )
-    with bugs.a_quorum_of_one():
-        result = judge(play_plan(only_large_loads(draw(7, nodes=8), step)))
-    assert REGULAR_READS in result.signature
-
-
-@pytest.mark.swarm
 def test_a_batch_has_to_work_in_the_healed_core():
     steps = (PlanStep(number=1, at_s=1.0, method="crash", subjects=("n1",)),)
     outcast = Outcast(node="n2", how="isolate")
     plan = attrs.evolve(draw(7, nodes=8), loads=(), steps=steps, outcast=outcast)
     failures = judge(play_plan(plan)).failures
     assert any(each.property == LIVENESS and "the batch of" in each.text for each in failures)
+
+
+def any_nodes_are_a_quorum():
+    """A write is complete when enough nodes have answered, whichever keys they own."""
+    original = Shares.lacking
+
+    def lacking(shares, answered, need):
+        return iter(()) if len(answered) >= need else original(shares, answered, need)
+
+    return patch.object(Shares, "lacking", lacking)
+
+
+def the_first_answer_counts():
+    """If the owners of a key differ, a read returns the copy that came first."""
+    return patch.object(MixedRead, "unsettled", MixedRead.unanswered)
+
+
+@pytest.mark.swarm
+@pytest.mark.parametrize("bug", [any_nodes_are_a_quorum, the_first_answer_counts])
+def test_bugs_in_rounds_whose_keys_have_different_owners_are_found(bug):
+    plans = (only_large_loads(draw(seed, ("lost_writes",), nodes=8)) for seed in range(10))
+    with bug():
+        assert any(REGULAR_READS in judge(play_plan(plan)).signature for plan in plans)
