@@ -174,7 +174,8 @@ class PeerDirectory:
         if entry.id == self._own.id:
             return False
         peer = self._peers.get(entry.id)
-        if not _is_sound(entry) or (peer is None and len(self._peers) >= MEMBERS_MAX):
+        is_sound = (peer is not None and entry == peer.entry) or _is_sound(entry)
+        if not is_sound or (peer is None and len(self._peers) >= MEMBERS_MAX):
             self.refused += 1
             return False
         if peer is None:

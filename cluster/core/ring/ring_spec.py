@@ -173,8 +173,12 @@ class RingSpec:
     digest: int = attrs.field(init=False, eq=False)
     """64 bits over all fields that decide ownership. Addresses do not: a member may move."""
 
+    _named: dict[NodeId, RingMember] = attrs.field(init=False, eq=False, repr=False)
+
     def __attrs_post_init__(self) -> None:
         _check(self)
+        named = {each.id: each for each in (*self.target, *self.members)}
+        object.__setattr__(self, "_named", named)
         object.__setattr__(self, "digest", _digest_of(self))
 
     @property
@@ -189,13 +193,13 @@ class RingSpec:
 
     def member(self, node_id: NodeId) -> RingMember | None:
         """Find a current or target member by its id; None if there is none."""
-        return _find(node_id, self.members) or _find(node_id, self.target)
+        return self._named.get(node_id)
 
     def everyone(self) -> tuple[RingMember, ...]:
         """Current and target members, sorted by id."""
         if not self.target:
             return self.members
-        return _by_id({each.id: each for each in (*self.target, *self.members)}.values())
+        return _by_id(self._named.values())
 
     def as_wire(self) -> RingWire:
         """Describe the ring by tuples, strings and numbers."""
@@ -230,10 +234,6 @@ class RingSpec:
             removed=_list(removed),
             loss=loss,
         )
-
-
-def _find(node_id: NodeId, members: Iterable[RingMember]) -> RingMember | None:
-    return next((member for member in members if member.id == node_id), None)
 
 
 def _members(wire: Any) -> tuple[RingMember, ...]:

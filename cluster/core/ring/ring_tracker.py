@@ -331,16 +331,16 @@ class RingTracker:
         if self.view is None:
             return None
         members, target = (
-            tuple(
-                attrs.evolve(member, address=self._met.get(member.id, member).address)
-                for member in each
-            )
-            for each in (self.view.members, self.view.target)
+            tuple(map(self._at_its_address, each)) for each in (self.view.members, self.view.target)
         )
         if (members, target) == (self.view.members, self.view.target):
             return None
         self.view = attrs.evolve(self.view, members=members, target=target)
         return self.view
+
+    def _at_its_address(self, member: RingMember) -> RingMember:
+        address = self._met.get(member.id, member).address
+        return member if address == member.address else attrs.evolve(member, address=address)
 
     def _differs(self, member: RingMember) -> str | None:
         """Describe how a node's configuration differs from the ring, which takes precedence.

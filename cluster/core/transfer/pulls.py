@@ -357,6 +357,8 @@ class Pulls:
 
     def _may_be_asked(self, source: _Source) -> bool:
         """Whether a source has partitions that are worth requesting from it now."""
+        if not source.line:  # most peers in a large cluster
+            return False
         sent = self._sent_by_others(source)
         return any(each not in self._own.held and each not in sent for each in source.line)
 

@@ -154,6 +154,8 @@ class RingKeeper(Behaviour[Any]):
         ).labels()
         self._state: RingTracker | None = None
         self._agreement: Final = RingAgreement(node, register, self._adopt, journal)
+        self._last_read: tuple[Any, RingSpec] | None = None
+        """The last ring that was heard, as sent and as read: each peer sends each new ring."""
         self._placing: Final[dict[int, dict[tuple[type, str], Any]]] = {}
         """By digest of a large ring whose owners are being computed: the messages that wait for
         that, the last one of each type and sender."""
@@ -316,10 +318,12 @@ class RingKeeper(Behaviour[Any]):
 
     def _on_ring(self, ctx: Context[Any], state: RingTracker, message: RingHeard) -> None:
         try:
-            ring = RingSpec.from_wire(message.view)
+            if self._last_read is None or self._last_read[0] != message.view:
+                self._last_read = message.view, RingSpec.from_wire(message.view)
         except CoreError as error:
             self._refuse(f"{message.sender} sent an invalid ring: {error}")
             return
+        ring = self._last_read[1]
         self._learn(ctx, state, _Learned(message.sender, ring, message.founding, message.driver))
         if message.sender != self._node.node_id:
             self._agreement.heard(message.sender, ring.epoch)
