@@ -1,10 +1,12 @@
 """docs/public-api.md is the one list of public names, and the code has exactly those."""
 
-import importlib
+import importlib.metadata
 import re
 from pathlib import Path
 
 import pytest
+
+import cluster
 
 ROOT = Path(__file__).parents[1]
 PAGE = (ROOT / "docs" / "public-api.md").read_text()
@@ -38,3 +40,8 @@ def test_the_listed_programs_can_be_run_as_modules():
         path = ROOT / name.replace(".", "/")
         file = path / "__main__.py" if path.is_dir() else path.with_suffix(".py")
         assert 'if __name__ == "__main__":' in file.read_text(), name
+
+
+def test_the_version_is_that_of_the_distribution():
+    assert cluster.__version__ == importlib.metadata.version("hypercache-cluster")
+    assert not hasattr(cluster, "version")

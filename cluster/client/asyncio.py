@@ -10,7 +10,8 @@ A program that cannot run inside such a block calls `cache = await connect(...)`
 `await cache.close()` at its end.
 """
 
-from collections.abc import Generator
+from collections.abc import Callable, Generator
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster.client.drivers.access import ClientAccess
@@ -18,10 +19,16 @@ from cluster.client.drivers.loops import LoopKind, NotConnected, already_open, e
 from cluster.client.drivers.on_asyncio import AsyncioDriver
 from cluster.client.entry import Consistency, Entry, Stamp
 from cluster.client.methods import cache as _cache
-from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT, check_arguments, locate, near_cache
+from cluster.client.methods.arguments import (
+    TIMEOUT_S_DEFAULT,
+    Settings,
+    check_arguments,
+    locate,
+    near_cache,
+)
 from cluster.client.methods.lock import Lock
 from cluster.client.near.options import Near
-from cluster.client.values import Serializer
+from cluster.client.values import Duration, Key, Serializer
 
 if TYPE_CHECKING:
     import os
@@ -56,17 +63,14 @@ class _Connecting(NotConnected):
         self,
         seeds: tuple[str, ...],
         codec: "CodecName",
-        consistency: Consistency,
-        timeout_s: float,
-        serializer: Serializer | None,
+        settings: Callable[[], Settings],
         access: ClientAccess,
         *,
         required: bool,
-        near: Near | float | None,
     ) -> None:
         self._seeds, self._codec = seeds, codec
-        self._defaults = consistency, timeout_s, serializer
-        self._access, self._required, self._near = access, required, near
+        self._settings = settings
+        self._access, self._required = access, required
         self._in_block: Cache | None = None
         self._is_open = False
         """Whether a block has been entered and has not ended."""
@@ -93,30 +97,30 @@ class _Connecting(NotConnected):
     async def _connect(self) -> Cache:
         if loop_here() is not LoopKind.ASYNCIO:
             raise elsewhere("the client of asyncio")
-        consistency, timeout_s, serializer = self._defaults
-        check_arguments(self._codec, consistency, timeout_s, serializer, self._near)
+        settings = self._settings()
         driver = AsyncioDriver(self._seeds, self._codec, self._access)
         try:
-            await driver.start(timeout_s, required=self._required)
+            await driver.start(settings.timeout_s, required=self._required)
         except BaseException:
             await driver.close()
             raise
-        near = near_cache(self._near, driver, serializer, driver.now, rest_every=HITS_IN_A_ROW)
-        return Cache(driver, consistency, timeout_s, serializer, near)
+        near = near_cache(settings, driver, driver.now, rest_every=HITS_IN_A_ROW)
+        return Cache(driver, settings, near)
 
 
 def connect(
     *seeds: str,
     codec: "CodecName" = "msgpack",
     consistency: Consistency = Consistency.QUORUM,
-    timeout: float = TIMEOUT_S_DEFAULT,
+    timeout: Duration = TIMEOUT_S_DEFAULT,
     serializer: Serializer | None = None,
     required: bool = True,
     token: "Token" = None,
-    near: Near | float | None = None,
+    near: Near | Duration | None = None,
     tls: "str | os.PathLike[str] | ssl.SSLContext | None" = None,
     direct: bool | None = None,
     mutual_auth: bool = False,
+    prefix: Key = "",
 ) -> _Connecting:
     """Connect to a cluster by the addresses of some of its nodes, with `async with` or `await`.
 
@@ -124,6 +128,5 @@ def connect(
     does not run here, or if a client is used in another event loop than its own.
     """
     seeds, access = locate(seeds, token=token, tls=tls, direct=direct, mutual_auth=mutual_auth)
-    return _Connecting(
-        seeds, codec, consistency, timeout, serializer, access, required=required, near=near
-    )
+    settings = partial(check_arguments, codec, consistency, timeout, serializer, near, prefix)
+    return _Connecting(seeds, codec, settings, access, required=required)

@@ -16,7 +16,7 @@ import os
 import sys
 import threading
 import weakref
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from functools import wraps
 from types import TracebackType
@@ -29,6 +29,7 @@ from typing import (
     ParamSpec,
     Self,
     TypeVar,
+    overload,
 )
 
 from cluster.client.drivers.access import ClientAccess
@@ -38,11 +39,17 @@ from cluster.client.drivers.on_threads import ThreadsDriver
 from cluster.client.entry import Consistency, Entry, Stamp
 from cluster.client.machine.statistics import Statistics
 from cluster.client.methods import cache as _cache
-from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT, check_arguments, locate, near_cache
+from cluster.client.methods.arguments import (
+    TIMEOUT_S_DEFAULT,
+    Settings,
+    check_arguments,
+    locate,
+    near_cache,
+)
 from cluster.client.methods.cache import LOCK_TTL_S, WAIT_S
 from cluster.client.methods.lock import Lock, LockBlock
 from cluster.client.near.options import Near
-from cluster.client.values import Key, Serializer
+from cluster.client.values import Duration, Key, Serializer
 from cluster.errors import InvalidValue
 from cluster.net.tcp import dns_threads
 
@@ -98,6 +105,21 @@ class _Block(AbstractContextManager[Lock]):
             raise
 
 
+class _Keys(Iterator[Key]):
+    """An iterator that is made from an async one that never suspends."""
+
+    def __init__(self, cache: "Cache", keys: AsyncIterator[Key]) -> None:
+        self._cache = cache  # keeps it alive: it ends when it is garbage
+        self._keys: Any = keys
+
+    def __next__(self) -> Key:
+        try:
+            key: Key = result_of(anext(self._keys))
+        except StopAsyncIteration:
+            raise StopIteration from None
+        return key
+
+
 class _Session:
     """Begins a session for a cache that has none, for instance in a forked process.
 
@@ -118,6 +140,8 @@ class Cache:
 
     get = _plain(_cache.Cache.get)
     get_entry = _plain(_cache.Cache.get_entry)
+    exists = _plain(_cache.Cache.exists)
+    ttl = _plain(_cache.Cache.ttl)
     set = _plain(_cache.Cache.set)
     touch = _plain(_cache.Cache.touch)
     expire = _plain(_cache.Cache.expire)
@@ -132,6 +156,7 @@ class Cache:
     add_many = _plain(_cache.Cache.add_many)
     incr_many = _plain(_cache.Cache.incr_many)
 
+    clear = _plain(_cache.Cache.clear)
     control = _plain(_cache.Cache.control)
     delete = _plain(_cache.Cache.delete)
 
@@ -139,16 +164,9 @@ class Cache:
     _session = _Session()
 
     def __init__(
-        self,
-        seeds: tuple[str, ...],
-        codec: "CodecName",
-        consistency: Consistency,
-        timeout: float,
-        serializer: Serializer | None,
-        access: ClientAccess,
-        near: Near | float | None,
+        self, seeds: tuple[str, ...], codec: "CodecName", settings: Settings, access: ClientAccess
     ) -> None:
-        self._arguments: Final = seeds, codec, consistency, timeout, serializer, access, near
+        self._arguments: Final = seeds, codec, settings, access
         self._members: Mapping[str, tuple[str, ...]] = {}
         """Addresses of the nodes by id, as the parent process knew them."""
         self._begin()
@@ -156,12 +174,10 @@ class Cache:
 
     def _begin(self) -> _cache.Cache:
         """Begin a session; nothing is sent before the first call."""
-        seeds, codec, consistency, timeout, serializer, access, near = self._arguments
+        seeds, codec, settings, access = self._arguments
         driver = ThreadsDriver(seeds, codec, access, self._members)
-        held = near_cache(
-            near, driver, serializer, driver.now, rest_every=0, catch_up=driver.catch_up
-        )
-        begun = _cache.Cache(driver, consistency, timeout, serializer, held)
+        held = near_cache(settings, driver, driver.now, rest_every=0, catch_up=driver.catch_up)
+        begun = _cache.Cache(driver, settings, held)
         session: _cache.Cache = self.__dict__.setdefault("_session", begun)
         if session is begun:
             self._at_end = weakref.finalize(self, _end, driver, os.getpid())
@@ -176,7 +192,7 @@ class Cache:
         return driver
 
     def lock(
-        self, name: Key, ttl: float = LOCK_TTL_S, *, timeout: float = WAIT_S
+        self, name: Key, ttl: Duration = LOCK_TTL_S, *, timeout: Duration = WAIT_S
     ) -> AbstractContextManager[Lock]:
         """Return a lock for a `with` block; one client of the cluster holds it at a time.
 
@@ -189,13 +205,13 @@ class Cache:
     def get_or_load(
         self,
         key: Key,
-        loader: Callable[[], Any],
-        ttl: float | None = None,
-        stale: float = 0.0,
+        loader: Callable[[], T],
+        ttl: Duration | None = None,
+        stale: Duration = 0.0,
         *,
-        timeout: float = WAIT_S,
+        timeout: Duration = WAIT_S,
         strict: bool = False,
-    ) -> Any:
+    ) -> T:
         """Return the value of a key; if it has none, call `loader` and store what it returns.
 
         See `cluster.client.Cache.get_or_load`. While the old value is served, the loader runs in a
@@ -203,8 +219,8 @@ class Cache:
         """
         given: Any = loader
 
-        async def load() -> Any:
-            value = given()
+        async def load() -> T:
+            value: T = given()
             if inspect.iscoroutine(value):
                 value.close()
                 raise InvalidValue("the loader is an async function: give a plain one")
@@ -214,6 +230,22 @@ class Cache:
         return result_of(
             self._session.get_or_load(key, asked, ttl, stale, timeout=timeout, strict=strict)
         )
+
+    @overload
+    def keys(
+        self, prefix: str = "", *, match: Key = "", timeout: Duration | None = None
+    ) -> Iterator[str]: ...
+
+    @overload
+    def keys(
+        self, prefix: bytes, *, match: Key = "", timeout: Duration | None = None
+    ) -> Iterator[bytes]: ...
+
+    def keys(
+        self, prefix: Key = "", *, match: Key = "", timeout: Duration | None = None
+    ) -> Iterator[Key]:
+        """Return an iterator over keys; see `cluster.client.Cache.keys`."""
+        return _Keys(self, self._session.keys(prefix, match=match, timeout=timeout))
 
     @property
     def last_chain(self) -> int:
@@ -284,14 +316,15 @@ def connect(
     *seeds: str,
     codec: "CodecName" = "msgpack",
     consistency: Consistency = Consistency.QUORUM,
-    timeout: float = TIMEOUT_S_DEFAULT,
+    timeout: Duration = TIMEOUT_S_DEFAULT,
     serializer: Serializer | None = None,
     required: bool = True,
     token: "Token" = None,
-    near: Near | float | None = None,
+    near: Near | Duration | None = None,
     tls: "str | os.PathLike[str] | ssl.SSLContext | None" = None,
     direct: bool | None = None,
     mutual_auth: bool = False,
+    prefix: Key = "",
 ) -> Cache:
     """Connect to a cluster by the addresses of some of its nodes.
 
@@ -320,25 +353,27 @@ def connect(
             False: a node does so for it. None: whichever is faster.
         mutual_auth: whether each node has to prove that it knows the token, too. A node without
             access control cannot do so, and is refused.
+        prefix: stands before every key of this client in the cluster. Callers neither give nor see
+            it, and cannot reach other keys.
 
     Raises:
         Unavailable: no node answered within `timeout`; the message gives the reason for each
             address.
         Unauthorized: the nodes require a token or certificate, and do not accept this client's.
         ConfigError: there is no seed, a seed is neither `host:port` nor a URL, the codec is
-            unknown, or `token` or `tls` cannot be used.
+            unknown, or `token`, `tls` or `prefix` cannot be used.
         InvalidValue: `consistency`, `timeout` or `near` is not allowed.
         WrongContext: an event loop runs in this thread, and would be blocked.
     """
-    check_arguments(codec, consistency, timeout, serializer, near)
+    settings = check_arguments(codec, consistency, timeout, serializer, near, prefix)
     if required and loop_here() is not LoopKind.NONE:
         raise elsewhere("the client of threads")
     seeds, access = locate(seeds, token=token, tls=tls, direct=direct, mutual_auth=mutual_auth)
     kind = _UwsgiCache if "uwsgi" in sys.modules else Cache  # a module that uWSGI provides
-    cache = kind(seeds, codec, consistency, timeout, serializer, access, near)
+    cache = kind(seeds, codec, settings, access)
     if required:
         try:
-            cache._driver.start(timeout)  # noqa: SLF001 - the other half of its making
+            cache._driver.start(settings.timeout_s)  # noqa: SLF001 - the other half of its making
         except BaseException:
             cache.close()
             raise

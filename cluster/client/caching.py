@@ -26,7 +26,14 @@ from cluster.client.adapters.runtimes import CacheSource, cache_from, is_awaited
 from cluster.client.methods import cache as _cache
 from cluster.client.methods.error_log import warn
 from cluster.client.methods.load_request import Loading
-from cluster.client.values import TIMEOUT_S_MAX, Key, check_timeout
+from cluster.client.values import (
+    TIMEOUT_S_MAX,
+    Duration,
+    Key,
+    check_timeout,
+    optional_seconds,
+    seconds_of,
+)
 from cluster.errors import ClusterError, Contended, InvalidKey, InvalidValue, WrongContext
 
 __all__ = ["CachedFunction", "cached"]
@@ -52,11 +59,11 @@ class CachedFunction(Protocol[P, R_co]):
 
 def cached(
     cache: CacheSource,
-    ttl: float | None,
+    ttl: Duration | None,
     *,
-    refresh: float = 0.0,
+    refresh: Duration = 0.0,
     key: Callable[..., Key] | None = None,
-    timeout: float | None = None,
+    timeout: Duration | None = None,
 ) -> Callable[[Callable[P, R_co]], CachedFunction[P, R_co]]:
     """Return a decorator that caches the results of a function in the cluster.
 
@@ -79,13 +86,14 @@ def cached(
     Raises:
         InvalidValue: `ttl`, `refresh` or `timeout` is not allowed.
     """
-    if refresh and (ttl is None or not 0 <= refresh < ttl):
-        raise InvalidValue(f"refresh is a part of the ttl, {ttl!r} s, not {refresh!r}")
+    ttl_s, refresh_s = optional_seconds(ttl), seconds_of(refresh)
+    if refresh_s and (ttl_s is None or not 0 <= refresh_s < ttl_s):
+        raise InvalidValue(f"refresh is a part of the ttl, {ttl_s!r} s, not {refresh_s!r}")
     Loading("-", _nothing, ttl, 0.0)  # raises InvalidValue if the ttl is not allowed
     wait_s = TIMEOUT_S_MAX if timeout is None else check_timeout(timeout)
 
     def decorate(function: Callable[P, R_co]) -> CachedFunction[P, R_co]:
-        made: Any = _Results(function, cache, ttl, refresh, key, wait_s)
+        made: Any = _Results(function, cache, ttl_s, refresh_s, key, wait_s)
         if made.is_async:
 
             @functools.wraps(function)

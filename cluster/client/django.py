@@ -28,13 +28,11 @@ from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
 
 from cluster.client import blocking
-from cluster.client.adapters.clearing import delete_prefixed
 from cluster.client.adapters.framework_store import FrameworkStore, loaded
 from cluster.client.adapters.location import Location, Startable, nodes_in
 from cluster.client.adapters.objects import Objects
 from cluster.client.methods.error_log import warn
-from cluster.client.values import Serializer
-from cluster.core.values import Level
+from cluster.client.values import Serializer, seconds_of
 from cluster.errors import BatchError, ClusterError, ConfigError
 
 __all__ = ["Cache"]
@@ -73,9 +71,6 @@ class Cache(BaseCache):
             options.pop(name, None)
         self._ignores_errors = bool(options.pop("ignore_errors", False))
         self._objects = Objects(_make_serializer(options.pop("serializer", None)))
-        level = options.get("consistency")
-        if isinstance(level, str) and level in Level.__members__:
-            options["consistency"] = Level[level]
         self._nodes = nodes_in(location)
         self._options = tuple(sorted(options.items()))
         try:
@@ -209,8 +204,8 @@ class Cache(BaseCache):
         self._bearing(lambda: self._store.delete_many(made), None)
 
     def clear(self) -> None:
-        """Delete all keys with this `KEY_PREFIX`, of every version; see `adapters.clearing`."""
-        delete_prefixed(self._client, self._front)
+        """Delete all keys with this `KEY_PREFIX`, of every version."""
+        self._client.clear(self._front.encode())
 
     # ---------------------------------------------------------------- async
 
@@ -230,7 +225,7 @@ class Cache(BaseCache):
     def _ttl(self, timeout: Any) -> float | None:
         """Return the seconds until a value expires; None: never; 0: at once."""
         seconds = self.default_timeout if timeout is DEFAULT_TIMEOUT else timeout
-        return None if seconds is None else max(0, seconds)
+        return None if seconds is None else max(0, seconds_of(seconds))
 
     def _bearing(self, call: Callable[[], R], instead: R) -> R:
         """Return the result of a call, or `instead` if it fails and errors are ignored."""

@@ -8,12 +8,12 @@ enough for a process. Integers and texts are stored as by other clients, everyth
 """
 
 import datetime as dt
+import math
 from typing import Any, Final
 
 from cachelib import BaseCache
 
 from cluster.client import blocking
-from cluster.client.adapters.clearing import delete_prefixed
 from cluster.client.adapters.framework_store import FrameworkStore, loaded
 from cluster.client.adapters.location import Location, Startable, nodes_in
 from cluster.client.adapters.objects import Objects
@@ -112,8 +112,8 @@ class Cache(BaseCache):
         return list(keys)
 
     def clear(self) -> bool:
-        """Delete all keys that begin with the prefix; see `adapters.clearing`."""
-        delete_prefixed(self._client, self._front)
+        """Delete all keys that begin with the prefix."""
+        self._client.clear(self._front.encode())
         return True
 
     def inc(self, key: str, delta: int = 1) -> int:
@@ -126,8 +126,8 @@ class Cache(BaseCache):
 
 
 def _seconds(timeout: int | dt.timedelta) -> int:
-    """Return a timeout as an integer, which older releases of cachelib need."""
-    return int(timeout.total_seconds()) if isinstance(timeout, dt.timedelta) else timeout
+    """Return a timeout as an integer, for older releases of cachelib; rounded up, as 0 is never."""
+    return math.ceil(timeout.total_seconds()) if isinstance(timeout, dt.timedelta) else timeout
 
 
 def caching(

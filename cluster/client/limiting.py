@@ -23,10 +23,10 @@ import attrs
 
 from cluster.client.adapters.runtimes import CacheSource, cache_from, run_with
 from cluster.client.methods import cache as _cache
+from cluster.client.methods.calls import cluster_time_s
 from cluster.client.methods.error_log import warn
-from cluster.client.methods.loads import cluster_time_s
 from cluster.client.methods.retry_pauses import PASSING
-from cluster.client.values import Key, check_timeout, encode_key, ttl_to_ms
+from cluster.client.values import Duration, Key, check_timeout, encode_key, seconds_of, ttl_to_ms
 from cluster.errors import ClusterError, InvalidValue, StoreFull
 
 __all__ = ["Hit", "RateLimit"]
@@ -86,10 +86,10 @@ class RateLimit(Generic[H]):
         cache: _cache.Cache | Callable[[], _cache.Cache],
         name: Key,
         limit: int,
-        per: float,
+        per: Duration,
         *,
         strict: bool = ...,
-        timeout: float = ...,
+        timeout: Duration = ...,
     ) -> None: ...
 
     @overload
@@ -98,10 +98,10 @@ class RateLimit(Generic[H]):
         cache: "blocking.Cache | Callable[[], blocking.Cache]",
         name: Key,
         limit: int,
-        per: float,
+        per: Duration,
         *,
         strict: bool = ...,
-        timeout: float = ...,
+        timeout: Duration = ...,
     ) -> None: ...
 
     def __init__(
@@ -109,10 +109,10 @@ class RateLimit(Generic[H]):
         cache: CacheSource,
         name: Key,
         limit: int,
-        per: float,
+        per: Duration,
         *,
         strict: bool = False,
-        timeout: float = TIMEOUT_S,
+        timeout: Duration = TIMEOUT_S,
     ) -> None:
         if type(limit) is not int or limit < 0:
             raise InvalidValue(f"a limit is a number of hits from 0 up, not {limit!r:.80}")
@@ -120,7 +120,7 @@ class RateLimit(Generic[H]):
             raise InvalidValue("a limit is for so many seconds: give per")
         self._cache, self._name = cache, encode_key(name)
         self._suffix = SUFFIX + (b"%d" % len(self._name) if b":" in self._name else b"")
-        self._limit, self._per_s = limit, per
+        self._limit, self._per_s = limit, seconds_of(per)
         self._strict, self._timeout_s = strict, check_timeout(timeout)
 
     def hit(self, who: Key = "-", cost: int = 1) -> H:

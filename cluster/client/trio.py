@@ -13,7 +13,7 @@ from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT, check_arguments,
 from cluster.client.methods.cache import Cache
 from cluster.client.methods.lock import Lock
 from cluster.client.near.options import Near
-from cluster.client.values import Serializer
+from cluster.client.values import Duration, Key, Serializer
 from cluster.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -31,14 +31,15 @@ def connect(
     *seeds: str,
     codec: "CodecName" = "msgpack",
     consistency: Consistency = Consistency.QUORUM,
-    timeout: float = TIMEOUT_S_DEFAULT,
+    timeout: Duration = TIMEOUT_S_DEFAULT,
     serializer: Serializer | None = None,
     required: bool = True,
     token: "Token" = None,
-    near: Near | float | None = None,
+    near: Near | Duration | None = None,
     tls: "str | os.PathLike[str] | ssl.SSLContext | None" = None,
     direct: bool | None = None,
     mutual_auth: bool = False,
+    prefix: Key = "",
     environment: "Environment | None" = None,
 ) -> Connecting[Cache]:
     """Connect to a cluster by the addresses of some of its nodes, for an `async with` block.
@@ -69,6 +70,8 @@ def connect(
             False: a node does so for it. None: whichever is faster.
         mutual_auth: whether each node has to prove that it knows the token, too. A node without
             access control cannot do so, and is refused.
+        prefix: stands before every key of this client in the cluster. Callers neither give nor see
+            it, and cannot reach other keys.
         environment: the clock, randomness and network to use, for simulations; None: the real ones.
 
     Raises, as the block is entered:
@@ -76,7 +79,7 @@ def connect(
             address.
         Unauthorized: the nodes require a token or certificate, and do not accept this client's.
         ConfigError: there is no seed, a seed is neither `host:port` nor a URL, the codec is
-            unknown, or `token` or `tls` cannot be used.
+            unknown, or `token`, `tls` or `prefix` cannot be used.
         InvalidValue: `consistency`, `timeout` or `near` is not allowed.
         WrongContext: trio does not run here.
     """
@@ -88,7 +91,7 @@ def connect(
 
         if not trio.lowlevel.in_trio_task():
             raise elsewhere("this `connect`")
-        check_arguments(codec, consistency, timeout, serializer, near)
+        settings = check_arguments(codec, consistency, timeout, serializer, near, prefix)
         addresses, access = locate(
             seeds, token=token, tls=tls, direct=direct, mutual_auth=mutual_auth
         )
@@ -97,9 +100,9 @@ def connect(
         # trio's own clock stops while the machine sleeps.
         now = host.now if environment is None else environment.now
         async with opened(
-            addresses, codec, environment, timeout, access, required=required
+            addresses, codec, environment, settings.timeout_s, access, required=required
         ) as driver:
-            held = near_cache(near, driver, serializer, now, rest_every=1)
-            yield Cache(driver, consistency, timeout, serializer, held)
+            held = near_cache(settings, driver, now, rest_every=1)
+            yield Cache(driver, settings, held)
 
     return Connecting(connected)

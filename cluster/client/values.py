@@ -28,6 +28,9 @@ V = TypeVar("V")
 Key = str | bytes
 """A `str` is its UTF-8 bytes: "a" and b"a" are one key."""
 
+Duration = float | dt.timedelta
+"""A time: a number is seconds."""
+
 TTL_S_MAX: Final = 100 * 365 * 86_400
 """Longest time to live in seconds: a hundred years."""
 TIMEOUT_S_MAX: Final = 86_400.0
@@ -57,8 +60,8 @@ often.
 class Serializer(Protocol):
     """Turns values that are neither `bytes` nor `str` into bytes and back, in place of msgpack."""
 
-    def dumps(self, value: Any, /) -> bytes:
-        """Encode a value; any exception reaches the caller as `InvalidValue`."""
+    def dumps(self, value: Any, /) -> bytes | str:
+        """Encode a value; a text is stored as UTF-8. Exceptions become `InvalidValue`."""
 
     def loads(self, data: bytes, /) -> Any:
         """Decode bytes that `dumps` returned."""
@@ -110,6 +113,32 @@ def encode_key(key: Key) -> bytes:
     if 0 < len(data) <= KEY_BYTES_MAX:
         return data
     raise InvalidKey(f"a key has 1 to {KEY_BYTES_MAX} bytes, not {len(data)}")
+
+
+def encode_prefix(prefix: Key, name: str = "a prefix") -> bytes:
+    """Return a part of a key as bytes; it may be empty.
+
+    Raises:
+        InvalidKey: no key could have this part.
+    """
+    try:
+        return b"" if type(prefix) in (str, bytes) and not prefix else encode_key(prefix)
+    except InvalidKey as error:
+        raise InvalidKey(f"{name} is written like a key, or is empty: {error}") from None
+
+
+def prefixed_key(prefix: bytes, key: Key) -> bytes:
+    """Return a key as bytes, behind the prefix of its client.
+
+    Raises:
+        InvalidKey: the key is not valid, or the two are too long together.
+    """
+    data = prefix + encode_key(key)
+    if len(data) <= KEY_BYTES_MAX:
+        return data
+    raise InvalidKey(
+        f"a key has at most {KEY_BYTES_MAX} bytes with the client's prefix, not {len(data)}"
+    )
 
 
 def keys_of_batch(method: str, keys: Iterable[K]) -> list[K]:
@@ -165,50 +194,64 @@ def encode_keys(keys: Iterable[Key]) -> list[bytes]:
     return [encode_key(key) for key in keys]  # other types, or a key to refuse
 
 
-def ttl_to_ms(ttl: float | None, name: str = "a ttl") -> int:
-    """Convert a time to live from seconds to whole milliseconds; None becomes 0: no expiry.
+def seconds_of(time: Duration) -> float:
+    """Return a `timedelta` as seconds, and anything else unchecked."""
+    return time.total_seconds() if isinstance(time, dt.timedelta) else time
+
+
+def optional_seconds(time: Duration | None) -> float | None:
+    """Like `seconds_of`, for a time that may be None."""
+    return None if time is None else seconds_of(time)
+
+
+def ttl_to_ms(ttl: Duration | None, name: str = "a ttl") -> int:
+    """Convert a time to live to whole milliseconds; None becomes 0: no expiry.
 
     Args:
-        ttl: in seconds.
+        ttl: in seconds, or a `timedelta`.
         name: what the error calls it.
 
     Raises:
-        InvalidValue: the ttl is not a number above 0 and up to `TTL_S_MAX`.
+        InvalidValue: the ttl is not a time above 0 and up to `TTL_S_MAX`.
     """
     if ttl is None:
         return 0
-    if type(ttl) not in (int, float) or not 0 < ttl <= TTL_S_MAX:
-        raise InvalidValue(
-            f"{name} is seconds above 0 up to {TTL_S_MAX}, or None, not {ttl!r:.{_SHOWN_CHARS}}"
-            f"{_as_seconds(ttl)}"
-        )
-    return max(1, round(ttl * _MS))
+    if (type(ttl) is int or type(ttl) is float) and 0 < ttl <= TTL_S_MAX:
+        return max(1, round(ttl * _MS))
+    if isinstance(ttl, dt.timedelta):
+        return ttl_to_ms(ttl.total_seconds(), name)
+    raise InvalidValue(
+        f"{name} is seconds above 0 up to {TTL_S_MAX}, or None, not {ttl!r:.{_SHOWN_CHARS}}"
+    )
 
 
-def check_timeout(timeout: float) -> float:
-    """Check a timeout in seconds, and return it.
-
-    Raises:
-        InvalidValue: the timeout is not a number above 0 and up to `TIMEOUT_S_MAX`.
-    """
-    if type(timeout) not in (int, float) or not 0 < timeout <= TIMEOUT_S_MAX:
-        raise InvalidValue(
-            f"a timeout is seconds above 0 up to {TIMEOUT_S_MAX:.0f}, not "
-            f"{timeout!r:.{_SHOWN_CHARS}}{_as_seconds(timeout)}"
-        )
-    return timeout
-
-
-def check_level(level: Level) -> Level:
-    """Check a consistency level, and return it.
+def check_timeout(timeout: Duration) -> float:
+    """Check a timeout, and return it in seconds.
 
     Raises:
-        InvalidValue: the level is not a member of `Consistency`.
+        InvalidValue: the timeout is not a time above 0 and up to `TIMEOUT_S_MAX`.
     """
-    if type(level) is not Level:
-        known = ", ".join(f"Consistency.{name}" for name in Level.__members__)
-        raise InvalidValue(f"consistency is one of {known}, not {level!r:.{_SHOWN_CHARS}}")
-    return level
+    if (type(timeout) is float or type(timeout) is int) and 0 < timeout <= TIMEOUT_S_MAX:
+        return timeout
+    if isinstance(timeout, dt.timedelta):
+        return check_timeout(timeout.total_seconds())
+    raise InvalidValue(
+        f"a timeout is seconds above 0 up to {TIMEOUT_S_MAX:.0f}, not {timeout!r:.{_SHOWN_CHARS}}"
+    )
+
+
+def check_level(level: Level | str) -> Level:
+    """Check a consistency level or its name, and return the level.
+
+    Raises:
+        InvalidValue: it is not a member of `Consistency`, nor the name of one.
+    """
+    if type(level) is Level:
+        return level
+    if isinstance(level, str) and level in Level.__members__:
+        return Level[level]
+    known = ", ".join(f"Consistency.{name}" for name in Level.__members__)
+    raise InvalidValue(f"consistency is one of {known}, not {level!r:.{_SHOWN_CHARS}}")
 
 
 class ValueCodec:
@@ -235,7 +278,7 @@ class ValueCodec:
             if type(value) is Packed:
                 return _MSGPACK + value
             if self._serializer is not None:
-                return _CUSTOM + _dumped(self._serializer, value)
+                return _CUSTOM + dumped(self._serializer, value)
             return _MSGPACK + self._packed(value)
         except Exception as error:
             _let_interruptions_pass(error)
@@ -376,21 +419,19 @@ def _packer() -> Callable[[Any], bytes]:
     return pack
 
 
-def _dumped(serializer: Serializer, value: Any) -> bytes:
-    data = serializer.dumps(value)
-    if isinstance(data, bytes):
-        return data
-    raise TypeError(f"its dumps returned {type(data).__name__}, not bytes")
+def dumped(serializer: Serializer, value: Any) -> bytes:
+    """Return what a serializer makes of a value, as bytes."""
+    data: object = serializer.dumps(value)
+    if isinstance(data, bytes | bytearray | memoryview):
+        return bytes(data)
+    if isinstance(data, str):  # as of json, whose `loads` takes bytes, too
+        return data.encode()
+    raise TypeError(f"its dumps returned {type(data).__name__}, not bytes or str")
 
 
 def _unawaited(given: object) -> str:
     """Return a hint for an error message if an awaitable was given instead of its result."""
     return " (await it first)" if inspect.isawaitable(given) else ""
-
-
-def _as_seconds(given: object) -> str:
-    """Return a hint for an error message if a time is a `timedelta` instead of a number."""
-    return ": use its total_seconds()" if isinstance(given, dt.timedelta) else ""
 
 
 def _cannot_encode(value: Any, error: Exception) -> str:

@@ -9,6 +9,7 @@ import tracemalloc
 from collections import OrderedDict
 from dataclasses import dataclass
 from datetime import timedelta
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
@@ -16,6 +17,7 @@ from hypothesis import strategies as st
 from pydantic import BaseModel
 
 from cluster.client import Consistency, Stamp
+from cluster.client.adapters.objects import Objects
 from cluster.client.values import (
     Packed,
     PassOn,
@@ -152,9 +154,12 @@ def test_the_pass_on_serializer_refuses_an_unpacked_value():
         ValueCodec(PassOn()).encode({})
 
 
-def test_a_serializer_that_makes_text_is_told_to_make_bytes():
-    with pytest.raises(InvalidValue, match="value of type dict: its dumps returned str, not bytes"):
-        ValueCodec(json).encode({"a": 1})
+def test_a_serializer_may_make_text():
+    value = {"a": ["ä", 1]}
+    assert ValueCodec(json).encode(value)[1:] == json.dumps(value).encode()
+    assert Objects(json).loaded(Objects(json).stored(value)) == value
+    with pytest.raises(InvalidValue, match="its dumps returned int, not bytes or str"):
+        ValueCodec(SimpleNamespace(dumps=len)).encode(value)
     with pytest.raises(InvalidValue, match="the serializer cannot store a value of type set"):
         ValueCodec(json).encode({1})
 
@@ -273,9 +278,9 @@ async def test_an_argument_of_the_wrong_type_is_refused_with_a_hint():
         (lambda: pairs_of_batch("set_many", "ab"), "takes a dict from keys to values, not str"),
         (lambda: encode_key(forgotten), "await it first"),
         (lambda: codec.encode(forgotten), "cannot be stored: await it first"),
-        (lambda: ttl_to_ms(timedelta(minutes=1)), r"total_seconds\(\)"),
-        (lambda: check_timeout(timedelta(minutes=1)), r"total_seconds\(\)"),
-        (lambda: check_level("QUORUM"), "Consistency.ONE, Consistency.QUORUM"),
+        (lambda: ttl_to_ms(timedelta(0)), "above 0"),
+        (lambda: check_timeout(timedelta(days=2)), "up to 86400"),
+        (lambda: check_level("MOST"), "Consistency.ONE, Consistency.QUORUM"),
     ]:
         with pytest.raises((InvalidKey, InvalidValue), match=words):
             refused()
@@ -305,7 +310,7 @@ def test_an_invalid_timeout_is_refused(timeout):
         check_timeout(timeout)
 
 
-@pytest.mark.parametrize("level", [2, "QUORUM", None])
+@pytest.mark.parametrize("level", [2, "MOST", None])
 def test_an_invalid_consistency_level_is_refused(level):
     with pytest.raises(InvalidValue, match="Consistency"):
         check_level(level)

@@ -17,9 +17,10 @@ from cluster.client._interruption import is_of_signal_handler
 from cluster.client.adapters.objects import Objects
 from cluster.client.blocking import Cache
 from cluster.client.drivers.on_threads import ThreadsDriver
+from cluster.client.methods.calls import cluster_time_s
 from cluster.client.methods.error_log import warn
-from cluster.client.methods.loads import cluster_time_s
 from cluster.client.methods.retry_pauses import PASSING
+from cluster.client.values import Duration, seconds_of
 from cluster.errors import BatchError, ClusterError, InvalidValue
 
 OLD_VALUES_MAX: Final = 10_000
@@ -64,12 +65,12 @@ class FrameworkStore:
     Args:
         client: the client to use; any number of threads may share it, and it may be connected
             before a fork.
-        timeout_s: seconds that `delete` may take.
+        timeout: how long `delete` may take.
     """
 
-    def __init__(self, client: Cache, timeout_s: float) -> None:
+    def __init__(self, client: Cache, timeout: Duration) -> None:
         self.client: Final = client
-        self._timeout_s = timeout_s
+        self._timeout_s = seconds_of(timeout)
         self._driver: ThreadsDriver | None = None
         """The driver of the process that notes old values; it changes after a fork."""
         self._old: dict[str, float] = {}

@@ -7,7 +7,7 @@ objects are pickled, or encoded by the program's own serializer, and stored as b
 import pickle
 from typing import Any, Final
 
-from cluster.client.values import AMOUNT_LIMIT, Serializer
+from cluster.client.values import AMOUNT_LIMIT, Serializer, dumped
 
 
 class Pickle:
@@ -39,7 +39,7 @@ class Objects:
         """Return the value to store for an object; exceptions of the serializer are raised."""
         if type(value) is int and -AMOUNT_LIMIT <= value < AMOUNT_LIMIT:
             return value
-        return value if type(value) is str else self._serializer.dumps(value)
+        return value if type(value) is str else dumped(self._serializer, value)
 
     def loaded(self, stored: Any) -> Any:
         """Return the object for a stored value."""

@@ -1,4 +1,4 @@
-"""Lists the keys of a whole cluster, a page at a time: for HTTP, `SCAN`, exports and `clear`.
+"""Lists the keys of a whole cluster, a page at a time: for HTTP, `SCAN`, exports and clients.
 
 Every node lists its own keys in the same order: by partition, then by key. So the owners are asked
 for the keys after one cursor, and the page ends where the first of them has stopped.
@@ -48,6 +48,7 @@ class ListedPage:
 
     Attributes:
         lists: the keys of each owner that has answered, in order; some may lie behind `after`.
+        ends: where each of these lists ends.
         after: the cursor of the next page; None: this is the last one.
         partitions: in the ring.
         witnesses: a key that so many owners list has not been deleted.
@@ -56,6 +57,7 @@ class ListedPage:
     """
 
     lists: Sequence[Sequence[bytes]]
+    ends: Sequence[Place]
     after: str | None
     partitions: int
     witnesses: int
@@ -139,6 +141,7 @@ class KeyListing:
         is_behind = any(a.get("epoch", math.inf) < self._ring["epoch"] for a in answers.values())
         return ListedPage(
             lists=[_counting_keys(self._ring, each) for each in answers.values()],
+            ends=[place_of(each["cursor"]) for each in answers.values()],
             after=min((each["cursor"] for each in answers.values()), key=place_of),
             partitions=partitions_of(self._ring),
             witnesses=quorum(copies) + spared * is_behind,

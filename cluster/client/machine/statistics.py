@@ -20,6 +20,7 @@ class LinkStatistics:
         waiting: requests that were not sent yet.
         outstanding: requests that were sent, but not answered yet.
         silent: whether the node has not answered for a while, so that others are asked first.
+        away: whether the last attempt to connect has failed.
     """
 
     address: str
@@ -29,6 +30,7 @@ class LinkStatistics:
     waiting: int
     outstanding: int
     silent: bool
+    away: bool = False
 
 
 @attrs.define(kw_only=True)
@@ -136,4 +138,5 @@ def of_link(link: "ClientLink") -> LinkStatistics:
         waiting=len(link.outbox),
         outstanding=link.outstanding,
         silent=link.silent,
+        away=link.is_away,
     )

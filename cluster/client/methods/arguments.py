@@ -4,10 +4,20 @@ import os
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
+import attrs
+
 from cluster.client.entry import Consistency
 from cluster.client.near.options import Near
-from cluster.client.values import Serializer, ValueCodec, check_level, check_timeout
-from cluster.errors import ConfigError
+from cluster.client.values import (
+    Duration,
+    Key,
+    Serializer,
+    ValueCodec,
+    check_level,
+    check_timeout,
+    encode_prefix,
+)
+from cluster.errors import ConfigError, InvalidKey
 from cluster.net.addresses import parse_address
 
 if TYPE_CHECKING:
@@ -20,6 +30,8 @@ if TYPE_CHECKING:
     from cluster.wire.credentials import Token
 
 TIMEOUT_S_DEFAULT: Final = 2.0
+PREFIX_BYTES_MAX: Final = 512
+"""Longest prefix of a client: half of the longest key."""
 URL_VARIABLE: Final = "HYPERCACHE_URL"
 
 
@@ -95,22 +107,33 @@ def _tls_of(url: "ClusterUrl") -> "str | ssl.SSLContext | None":
     return dialling_context(TlsFiles(url.tls_cert, url.tls_key, url.tls_ca), "tls_ca")
 
 
+@attrs.frozen
+class Settings:
+    """The checked arguments of `connect` that the methods of a cache go by."""
+
+    consistency: Consistency
+    timeout_s: float
+    serializer: Serializer | None
+    near: Near | None
+    prefix: bytes
+
+
 def check_arguments(
     codec: str,
     consistency: Consistency,
-    timeout_s: float,
+    timeout: Duration,
     serializer: Serializer | None,
-    near: Near | float | None,
-) -> None:
+    near: Near | Duration | None,
+    prefix: Key,
+) -> Settings:
     """Check the other arguments of `connect`.
 
     Raises:
-        ConfigError: `codec` or `serializer` cannot be used; `near` is given with a consistency at
-            which no read uses it.
-        InvalidValue: `consistency`, `timeout_s` or `near` is not allowed.
+        ConfigError: `codec`, `serializer` or `prefix` cannot be used; `near` is given with a
+            consistency at which no read uses it.
+        InvalidValue: `consistency`, `timeout` or `near` is not allowed.
     """
-    check_level(consistency)
-    check_timeout(timeout_s)
+    level, timeout_s = check_level(consistency), check_timeout(timeout)
     if codec not in ("msgpack", "json"):
         raise ConfigError(f"codec is msgpack or json, not {codec!r}")
     lacking = [name for name in ("dumps", "loads") if not hasattr(serializer, name)]
@@ -119,31 +142,36 @@ def check_arguments(
             f"a serializer has the methods dumps and loads; {serializer!r:.80} has no "
             f"{' and no '.join(lacking)}"
         )
-    if near is not None:
-        Near.of(near)
-        if consistency not in (Consistency.QUORUM, Consistency.ALL):
-            raise ConfigError(
-                f"near keeps what is read at QUORUM or ALL; with consistency={consistency.name} it "
-                "is of no use: leave one of the two, and give single calls another level"
-            )
+    options = None if near is None else Near.of(near)
+    if options is not None and level not in (Consistency.QUORUM, Consistency.ALL):
+        raise ConfigError(
+            f"near keeps what is read at QUORUM or ALL; with consistency={level.name} it "
+            "is of no use: leave one of the two, and give single calls another level"
+        )
+    try:
+        front = encode_prefix(prefix)
+    except InvalidKey as error:
+        raise ConfigError(str(error)) from None
+    if len(front) > PREFIX_BYTES_MAX:
+        raise ConfigError(f"a prefix has at most {PREFIX_BYTES_MAX} bytes, not {len(front)}")
+    return Settings(level, timeout_s, serializer, options, front)
 
 
 def near_cache(
-    near: Near | float | None,
+    settings: Settings,
     driver: "Driver",
-    serializer: Serializer | None,
     now: Callable[[], float],
     *,
     rest_every: int,
     catch_up: Callable[[], None] | None = None,
 ) -> "NearCache | None":
-    """Make the near cache of a client; None if `near` is None.
+    """Make the near cache of a client; None if it is to have none.
 
     For the other arguments see `NearCache`.
     """
-    if near is None:
+    if settings.near is None:
         return None
     from cluster.client.near.near_cache import NearCache  # noqa: PLC0415 - few programs need it
 
-    decode = ValueCodec(serializer).decode
-    return NearCache(Near.of(near), driver, decode, now, rest_every, catch_up)
+    decode = ValueCodec(settings.serializer).decode
+    return NearCache(settings.near, driver, decode, now, rest_every, catch_up)

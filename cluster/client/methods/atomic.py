@@ -14,11 +14,10 @@ from cluster.client.methods.calls import all_or_raise, single
 from cluster.client.methods.data import DataCache
 from cluster.client.methods.retry_pauses import Waiting
 from cluster.client.values import (
+    Duration,
     Key,
     amount_of,
     body_of_amount,
-    encode_key,
-    encode_keys,
     has_stamp,
     has_value,
     pairs_of_batch,
@@ -29,6 +28,7 @@ from cluster.core.storage.record import stamp_of
 from cluster.errors import ClusterError, Contended, InvalidKey, InvalidValue
 
 K = TypeVar("K", str, bytes, str | bytes)
+T = TypeVar("T")
 
 _ANYTHING: Final = object()
 """Marks an argument that was not given, since None is a value."""
@@ -41,9 +41,9 @@ class AtomicCache(DataCache):
         self,
         key: Key,
         value: Any,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         *,
-        timeout: float | None = None,  # noqa: ASYNC109 - part of the interface; no scope per call
+        timeout: Duration | None = None,  # noqa: ASYNC109 - part of the interface; no scope per call
     ) -> Stamp | None:
         """Store a value if the key is absent; returns its stamp, or None if the key exists.
 
@@ -66,11 +66,11 @@ class AtomicCache(DataCache):
         self,
         key: Key,
         value: Any,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         *,
         expected: Stamp | None = None,
         expected_value: Any = _ANYTHING,
-        timeout: float | None = None,  # noqa: ASYNC109 - as above
+        timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> Stamp | None:
         """Store a value if the key exists and still has the expected stamp or value.
 
@@ -110,9 +110,9 @@ class AtomicCache(DataCache):
         self,
         key: Key,
         amount: int = 1,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         *,
-        timeout: float | None = None,  # noqa: ASYNC109 - as above
+        timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> int:
         """Add to the integer that a key holds; returns the sum.
 
@@ -141,11 +141,11 @@ class AtomicCache(DataCache):
     async def update(
         self,
         key: Key,
-        function: Callable[[Any], Any],
-        ttl: float | None = None,
+        function: Callable[[Any], T],
+        ttl: Duration | None = None,
         *,
-        timeout: float | None = None,  # noqa: ASYNC109 - as above
-    ) -> Any:
+        timeout: Duration | None = None,  # noqa: ASYNC109 - as above
+    ) -> T:
         """Replace a key's value by what a function makes of it; returns the new value.
 
         No concurrent change is lost: if another client changes the key meanwhile, the function is
@@ -181,16 +181,16 @@ class AtomicCache(DataCache):
     async def _try_update(
         self,
         key: Key,
-        function: Callable[[Any], Any],
-        ttl: float | None,
-        timeout_s: float | None,
-    ) -> tuple[bool, Any]:
+        function: Callable[[Any], T],
+        ttl: Duration | None,
+        timeout_s: Duration | None,
+    ) -> tuple[bool, T]:
         """Make one attempt to update a key.
 
         Returns whether the new value was stored, which fails if another client changed the key
         between the read and the write, and that value.
         """
-        operation = self._reading([encode_key(key)], Consistency.LINEARIZABLE, timeout_s)
+        operation = self._reading([self._key(key)], Consistency.LINEARIZABLE, timeout_s)
         await self._run(operation)
         record = single(operation.outcomes)
         if has_value(record):
@@ -213,9 +213,9 @@ class AtomicCache(DataCache):
     async def add_many(
         self,
         items: Mapping[K, Any],
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         *,
-        timeout: float | None = None,  # noqa: ASYNC109 - as above
+        timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> dict[K, Stamp]:
         """Store several values, each if its key is absent; returns the stamps of the stored ones.
 
@@ -225,7 +225,7 @@ class AtomicCache(DataCache):
             BatchError: for some keys it is unknown whether they were stored, or a value is larger
                 than the nodes allow. The other values are stored where the key was absent.
         """
-        keys = _distinct(pairs_of_batch("add_many", items))
+        keys = self._distinct(pairs_of_batch("add_many", items))
         bodies = self._bodies(dict(zip(keys, items.values(), strict=True)))
         done, errors = await self._decide_many(items, keys, AtomicKind.ADD, bodies, ttl, timeout)
         added = {key: Stamp(stamp) for key, (stamp, _) in done.items() if stamp}
@@ -234,9 +234,9 @@ class AtomicCache(DataCache):
     async def incr_many(
         self,
         amounts: Mapping[K, int],
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         *,
-        timeout: float | None = None,  # noqa: ASYNC109 - as above
+        timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> dict[K, int]:
         """Add to the integers that several keys hold, each in a step of its own; returns the sums.
 
@@ -245,7 +245,7 @@ class AtomicCache(DataCache):
             InvalidValue: an amount or the ttl is not allowed; nothing was added.
             BatchError: some amounts were not added, or it is unknown whether they were.
         """
-        keys = _distinct(pairs_of_batch("incr_many", amounts))
+        keys = self._distinct(pairs_of_batch("incr_many", amounts))
         bodies = [body_of_amount(amount) for amount in amounts.values()]
         done, errors = await self._decide_many(
             amounts, keys, AtomicKind.INCREMENT, bodies, ttl, timeout
@@ -259,8 +259,8 @@ class AtomicCache(DataCache):
         keys: list[bytes],
         kind: AtomicKind,
         bodies: list[bytes],
-        ttl: float | None,
-        timeout_s: float | None,
+        ttl: Duration | None,
+        timeout_s: Duration | None,
     ) -> tuple[dict[K, tuple[bytes, bytes | None]], dict[K, ClusterError]]:
         """Run one atomic operation on each of several keys; returns outcomes and errors by key."""
         level, deadline = self._how(Consistency.LINEARIZABLE, timeout_s)
@@ -273,10 +273,9 @@ class AtomicCache(DataCache):
         assert record is not None, "a node says the sum, which is a record"
         return amount_of(record)
 
-
-def _distinct(items: Mapping[K, Any]) -> list[bytes]:
-    """Encode keys, and refuse duplicates: an atomic operation runs once per key."""
-    encoded = encode_keys(items)
-    if len(set(encoded)) != len(encoded):
-        raise InvalidKey("a key is there twice, as str and as bytes: give it once")
-    return encoded
+    def _distinct(self, items: Mapping[K, Any]) -> list[bytes]:
+        """Encode keys, and refuse duplicates: an atomic operation runs once per key."""
+        encoded = self._keys(items)
+        if len(set(encoded)) != len(encoded):
+            raise InvalidKey("a key is there twice, as str and as bytes: give it once")
+        return encoded

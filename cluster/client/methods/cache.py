@@ -2,11 +2,12 @@
 
 Its methods are grouped by subject, in classes that inherit from each other: `calls` (shared code),
 `data` (get, set, delete, touch, expire), `atomic` (add, replace, incr, update). This module adds
-the methods that build on those: locks, loading, and questions about the cluster.
+the methods that build on those: locks, loading, listing, and questions about the cluster.
 """
 
+from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar, overload
 
 import attrs
 
@@ -16,15 +17,19 @@ from cluster.client.machine.statistics import Statistics
 from cluster.client.methods.atomic import AtomicCache
 from cluster.client.methods.calls import single
 from cluster.client.methods.lease import Lease
-from cluster.client.methods.load_request import Loader, Loading
+from cluster.client.methods.load_request import Loading
 from cluster.client.methods.loads import Loads
 from cluster.client.methods.lock import LOCK_SUFFIX, LockBlock, hold
 from cluster.client.methods.retry_pauses import Waiting
-from cluster.client.values import Key, Serializer, check_timeout, encode_key
+from cluster.client.values import Duration, Key, check_timeout, encode_key, seconds_of
 
 if TYPE_CHECKING:
     from cluster.client.drivers.base import Driver
+    from cluster.client.methods.arguments import Settings
+    from cluster.client.methods.listing import Keys
     from cluster.client.near.near_cache import NearCache
+
+T = TypeVar("T")
 
 LOCK_TTL_S: Final = 10.0
 LOADING_TTL_S: Final = 5.0
@@ -40,9 +45,9 @@ It is longer than the default leases, which end by themselves if their holder ha
 class Cache(AtomicCache):
     """A connected client, made by `connect`; any number of tasks may share it.
 
-    Methods take `consistency` and `timeout` (seconds) for a single call; the defaults are those
-    given to `connect`. Methods that read and write in one atomic step take no `consistency`: they
-    are always LINEARIZABLE.
+    Methods take `consistency` and `timeout` for a single call; the defaults are those given to
+    `connect`. Methods that read and write in one atomic step take no `consistency`: they are always
+    LINEARIZABLE. Every time is seconds or a `timedelta`.
 
     Besides the errors that it lists, every method may raise `Unavailable` (too few owners, or no
     node, could be reached; nothing was done), `Timeout` (the outcome is unknown), `Overloaded`,
@@ -50,17 +55,18 @@ class Cache(AtomicCache):
     is raised with the results and the errors by key.
     """
 
-    def __init__(
-        self,
-        driver: "Driver",
-        consistency: Consistency,
-        timeout: float,
-        serializer: Serializer | None,
-        near: "NearCache | None" = None,
-    ) -> None:
-        super().__init__(driver, consistency, timeout, serializer, near)
+    def __init__(self, driver: "Driver", settings: "Settings", near: "NearCache | None") -> None:
+        super().__init__(driver, settings, near)
         new_lease = partial(self._lease, ttl_s=LOADING_TTL_S)
-        self._loads = Loads(self, driver, new_lease, self._nearby, self._values.copy_of, timeout)
+        self._loads = Loads(
+            self,
+            driver,
+            new_lease,
+            self._nearby,
+            self._values.copy_of,
+            self._timeout_s,
+            self._prefix,
+        )
 
     def __reduce__(self) -> NoReturn:
         """Refuse to be pickled, for instance as an argument for another process."""
@@ -68,7 +74,9 @@ class Cache(AtomicCache):
 
     # ---------------------------------------------------------------- one at a time
 
-    def lock(self, name: Key, ttl: float = LOCK_TTL_S, *, timeout: float = WAIT_S) -> LockBlock:
+    def lock(
+        self, name: Key, ttl: Duration = LOCK_TTL_S, *, timeout: Duration = WAIT_S
+    ) -> LockBlock:
         """Return a lock for an `async with` block; one client of the cluster holds it at a time.
 
         The lock is renewed while the block runs. If this process ends, the lock expires after
@@ -96,19 +104,21 @@ class Cache(AtomicCache):
         key = encode_key(name) + LOCK_SUFFIX
         new_waiting = partial(Waiting, self._driver, check_timeout(timeout))
         return LockBlock(
-            lambda: hold(name, self._lease(key, ttl), new_waiting, self._driver.new_block)
+            lambda: hold(
+                name, self._lease(key, seconds_of(ttl)), new_waiting, self._driver.new_block
+            )
         )
 
     async def get_or_load(
         self,
         key: Key,
-        loader: Loader,
-        ttl: float | None = None,
-        stale: float = 0.0,
+        loader: Callable[[], Awaitable[T]],
+        ttl: Duration | None = None,
+        stale: Duration = 0.0,
         *,
-        timeout: float = WAIT_S,  # noqa: ASYNC109 - part of the interface
+        timeout: Duration = WAIT_S,  # noqa: ASYNC109 - part of the interface
         strict: bool = False,
-    ) -> Any:
+    ) -> T:
         """Return the value of a key; if it has none, call `loader` and store what it returns.
 
         One caller in the whole cluster loads at a time, and the others wait for the value. If the
@@ -138,10 +148,73 @@ class Cache(AtomicCache):
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
             InvalidValue: `loader`, `ttl`, `stale` or `timeout` is not allowed.
         """
-        return await self._loads.get(Loading(key, loader, ttl, stale, strict), timeout)
+        wanted = Loading(key, loader, ttl, stale, strict)
+        value: T = await self._loads.get(wanted, seconds_of(timeout))
+        return value
 
     def _lease(self, key: bytes, ttl_s: float) -> Lease:
-        return Lease(self._decide, self._driver, encode_key(key), ttl_s, self._timeout_s)
+        self._key(key)  # raises now if it is too long
+        return Lease(self._decide, self._driver, key, ttl_s, self._timeout_s)
+
+    # ---------------------------------------------------------------- all keys with a prefix
+
+    @overload
+    def keys(
+        self, prefix: str = "", *, match: Key = "", timeout: Duration | None = None
+    ) -> AsyncIterator[str]: ...
+
+    @overload
+    def keys(
+        self, prefix: bytes, *, match: Key = "", timeout: Duration | None = None
+    ) -> AsyncIterator[bytes]: ...
+
+    def keys(
+        self, prefix: Key = "", *, match: Key = "", timeout: Duration | None = None
+    ) -> AsyncIterator[Key]:
+        """Return an iterator over keys, for `async for`. It asks for a page of them at a time.
+
+        Each key that exists all the time comes exactly once, in no useful order. A key that was
+        deleted before does not come. Keys that are written or deleted meanwhile may come or not.
+
+        Args:
+            prefix: of the wanted keys. If it is `bytes`, so are the keys.
+            match: a pattern for the whole key, with `*`, `?`, `[a-z]` and `[!a-z]`.
+            timeout: seconds for each request.
+
+        Raises:
+            InvalidKey: `prefix` or `match` is not allowed; or `prefix` is a `str`, and a key is not
+                UTF-8.
+            Unavailable: so many nodes do not answer that keys could be missed.
+        """
+        return self._listed(prefix, match, timeout)
+
+    async def clear(
+        self,
+        prefix: Key,
+        *,
+        consistency: Consistency | None = None,
+        timeout: Duration | None = None,  # noqa: ASYNC109 - as above
+    ) -> None:
+        """Delete every key that begins with a prefix, including locks; `""`: all of this client.
+
+        This is no single step: keys that are written meanwhile may stay. `timeout` is for each
+        request.
+
+        Raises:
+            InvalidKey: `prefix` is not allowed.
+            Forbidden: the client lacks one of the scopes `read` and `write`.
+            Unavailable: keys may be left, since too few nodes have answered or deletes have failed.
+                The keys that can be reached are deleted.
+        """
+        level, _ = self._how(consistency, timeout)
+        delete_many = partial(self.delete_many, consistency=level, timeout=timeout)
+        await self._listed(prefix, "", timeout).delete(delete_many)
+
+    def _listed(self, prefix: Key, match: Key, timeout: Duration | None) -> "Keys":
+        from cluster.client.methods.listing import Keys  # noqa: PLC0415 - most programs do without
+
+        timeout_s = self._timeout_s if timeout is None else check_timeout(timeout)
+        return Keys(self._driver, self.control, timeout_s, self._prefix, prefix, match)
 
     # ---------------------------------------------------------------- the cluster
 
@@ -151,7 +224,7 @@ class Cache(AtomicCache):
         /,
         *,
         node: str | None = None,
-        timeout: float | None = None,  # noqa: ASYNC109 - as above
+        timeout: Duration | None = None,  # noqa: ASYNC109 - as above
         **arguments: str | float | bool,
     ) -> Any:
         """Send a question or order to a node by the control protocol, for tools.

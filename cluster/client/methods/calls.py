@@ -4,8 +4,9 @@ This class and its subclasses turn arguments into operations, and outcomes into 
 The driver and the core do everything in between.
 """
 
-from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import attrs
 
@@ -18,44 +19,52 @@ from cluster.client.machine.operation import (
 )
 from cluster.client.near.outcomes import MISSED
 from cluster.client.values import (
+    Duration,
     Key,
-    Serializer,
     ValueCodec,
     check_level,
     check_timeout,
     encode_key,
+    encode_keys,
+    prefixed_key,
     ttl_to_ms,
 )
 from cluster.core.messages.operations import AtomicKind
+from cluster.core.values import COUNTER_BITS
 from cluster.errors import BatchError, ClusterError, ValueTooLarge
 
 if TYPE_CHECKING:
     from cluster.client.drivers.base import Driver
+    from cluster.client.methods.arguments import Settings
     from cluster.client.near.near_cache import NearCache
 
 K = TypeVar("K", str, bytes, str | bytes)
+
+_MS: Final = 1000
 
 
 class Calls:
     """Runs the operations of callers with the defaults of one cache."""
 
-    def __init__(
-        self,
-        driver: "Driver",
-        consistency: Consistency,
-        timeout: float,
-        serializer: Serializer | None,
-        near: "NearCache | None" = None,
-    ) -> None:
+    def __init__(self, driver: "Driver", settings: "Settings", near: "NearCache | None") -> None:
+        self._prefix = prefix = settings.prefix
+        self._key: Callable[[Key], bytes] = partial(prefixed_key, prefix) if prefix else encode_key
+        """Turns a key of a caller into that of the cluster, which operations and the near cache
+        have.
+        """
         self._driver = driver
         self._near = near
         self._run: Callable[[BatchOperation], Awaitable[Any]] = (near or driver).run
-        self._consistency = consistency
-        self._timeout_s = timeout
-        self._values = ValueCodec(serializer)
+        self._consistency = settings.consistency
+        self._timeout_s = settings.timeout_s
+        self._values = ValueCodec(settings.serializer)
+
+    def _keys(self, keys: Iterable[Key]) -> list[bytes]:
+        """Do what `_key` does, for several keys."""
+        return list(map(self._key, keys)) if self._prefix else encode_keys(keys)
 
     def _how(
-        self, consistency: Consistency | None, timeout_s: float | None
+        self, consistency: Consistency | None, timeout_s: Duration | None
     ) -> tuple[Consistency, float]:
         """Return the consistency level and the deadline of one call."""
         level = self._consistency if consistency is None else check_level(consistency)
@@ -63,7 +72,7 @@ class Calls:
         return level, self._driver.deadline(wait_s)
 
     def _near_for(
-        self, consistency: Consistency | None, timeout_s: float | None
+        self, consistency: Consistency | None, timeout_s: Duration | None
     ) -> "NearCache | None":
         """Return the near cache, if there is one and a read at this level may use it."""
         level = self._consistency if consistency is None else check_level(consistency)
@@ -75,7 +84,7 @@ class Calls:
         self,
         key: bytes,
         consistency: Consistency | None = None,
-        timeout_s: float | None = None,
+        timeout_s: Duration | None = None,
         fresh_s: float = 0.0,
     ) -> Any:
         """Return the value of a key from the near cache; see `NearCache.get`."""
@@ -87,7 +96,7 @@ class Calls:
         return near.get(key, fresh_s)
 
     def _reading(
-        self, keys: list[bytes], consistency: Consistency | None, timeout_s: float | None
+        self, keys: list[bytes], consistency: Consistency | None, timeout_s: Duration | None
     ) -> ReadOperation:
         level, deadline = self._how(consistency, timeout_s)
         return ReadOperation(level, deadline, keys)
@@ -126,8 +135,8 @@ class Calls:
         *,
         body: bytes = b"",
         condition: bytes = b"",
-        ttl: float | None = None,
-        timeout: float | None = None,  # noqa: ASYNC109 - as in the methods of a cache
+        ttl: Duration | None = None,
+        timeout: Duration | None = None,  # noqa: ASYNC109 - as in the methods of a cache
     ) -> tuple[bytes, bytes | None]:
         """Run one atomic operation on one key; returns its outcome, see `AtomicOperation`."""
         level, deadline = self._how(Consistency.LINEARIZABLE, timeout)
@@ -135,7 +144,7 @@ class Calls:
         conditions = [condition] if condition else []
         ttl_ms = ttl_to_ms(ttl)
         operation = AtomicOperation(
-            level, deadline, [encode_key(key)], kind, bodies, conditions, ttl_ms
+            level, deadline, [self._key(key)], kind, bodies, conditions, ttl_ms
         )
         await self._run(operation)
         outcome: tuple[bytes, bytes | None] = single(operation.outcomes)
@@ -161,6 +170,11 @@ class Calls:
 
 class _TooLargeInBatch(BatchError, ValueTooLarge):
     """Some values of a batch are too large; programs can catch either base class."""
+
+
+def cluster_time_s(driver: "Driver") -> float:
+    """Return the time of the nodes in seconds since the epoch, by their last answer."""
+    return (driver.core.session.clock >> COUNTER_BITS) / _MS
 
 
 def single(outcomes: list[Any]) -> Any:

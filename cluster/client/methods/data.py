@@ -1,7 +1,8 @@
 """Methods to get, set, delete, touch and expire keys, one at a time or in batches."""
 
 from collections.abc import Iterable, Mapping
-from typing import Any, TypeVar, overload
+from math import inf
+from typing import Any, Final, TypeVar, overload
 
 from cluster.client.entry import Consistency, Entry, Stamp
 from cluster.client.machine.operation import (
@@ -10,12 +11,11 @@ from cluster.client.machine.operation import (
     TouchOperation,
     WriteOperation,
 )
-from cluster.client.methods.calls import Calls, all_or_raise, single, stamps_of
+from cluster.client.methods.calls import Calls, all_or_raise, cluster_time_s, single, stamps_of
 from cluster.client.near.outcomes import ABSENT, MISSED
 from cluster.client.values import (
+    Duration,
     Key,
-    encode_key,
-    encode_keys,
     expires_at,
     has_stamp,
     has_value,
@@ -29,6 +29,9 @@ from cluster.errors import ClusterError, InvalidValue
 
 K = TypeVar("K", str, bytes, str | bytes)
 
+TTL_S_MIN: Final = 0.001
+"""The least that `ttl` returns for a key that exists, so that the result counts as true."""
+
 
 class DataCache(Calls):
     """The methods that either read or write a key, at any consistency level; see `Cache`."""
@@ -41,7 +44,7 @@ class DataCache(Calls):
         default: Any = None,
         *,
         consistency: Consistency | None = None,
-        timeout: float | None = None,  # noqa: ASYNC109 - part of the interface; no scope per call
+        timeout: Duration | None = None,  # noqa: ASYNC109 - part of the interface; no scope per call
     ) -> Any:
         """Return the value of a key, or `default` if it is absent, deleted or expired.
 
@@ -49,7 +52,7 @@ class DataCache(Calls):
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
             InvalidValue: the value cannot be decoded.
         """
-        encoded = encode_key(key)
+        encoded = self._key(key)
         if self._near is not None:
             held = await self._nearby(encoded, consistency, timeout)
             if held is not MISSED:
@@ -64,7 +67,7 @@ class DataCache(Calls):
         key: Key,
         *,
         consistency: Consistency | None = None,
-        timeout: float | None = None,  # noqa: ASYNC109 - as above
+        timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> Entry | None:
         """Return a key's value with its stamp, expiry and how it was read; None if it has no value.
 
@@ -74,7 +77,7 @@ class DataCache(Calls):
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
             InvalidValue: the value cannot be decoded.
         """
-        operation = self._reading([encode_key(key)], consistency, timeout)
+        operation = self._reading([self._key(key)], consistency, timeout)
         await self._run(operation)
         record = single(operation.outcomes)
         if not has_value(record):
@@ -89,14 +92,50 @@ class DataCache(Calls):
             epoch=operation.epoch,
         )
 
+    async def exists(
+        self,
+        key: Key,
+        *,
+        consistency: Consistency | None = None,
+        timeout: Duration | None = None,  # noqa: ASYNC109 - as above
+    ) -> bool:
+        """Whether a key has a value. This asks the nodes for the value, but does not decode it.
+
+        Raises:
+            InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
+        """
+        return await self.ttl(key, consistency=consistency, timeout=timeout) is not None
+
+    async def ttl(
+        self,
+        key: Key,
+        *,
+        consistency: Consistency | None = None,
+        timeout: Duration | None = None,  # noqa: ASYNC109 - as above
+    ) -> float | None:
+        """Return the seconds until a key expires; `math.inf`: never; None: it is absent.
+
+        They are counted on the clock of the nodes. This asks the nodes, as `exists` does.
+
+        Raises:
+            InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
+        """
+        operation = self._reading([self._key(key)], consistency, timeout)
+        await self._run(operation)
+        record = single(operation.outcomes)
+        if not has_value(record):
+            return None
+        end = expires_at(record)
+        return inf if end is None else max(TTL_S_MIN, end - cluster_time_s(self._driver))
+
     async def set(
         self,
         key: Key,
         value: Any,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         *,
         consistency: Consistency | None = None,
-        timeout: float | None = None,  # noqa: ASYNC109 - as above
+        timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> Stamp:
         """Store a value, and return its stamp.
 
@@ -117,7 +156,7 @@ class DataCache(Calls):
         body = self._body(key, value)
         level, deadline = self._how(consistency, timeout)
         ttl_ms = 0 if ttl is None else ttl_to_ms(ttl)
-        operation = WriteOperation(level, deadline, [encode_key(key)], [body], ttl_ms)
+        operation = WriteOperation(level, deadline, [self._key(key)], [body], ttl_ms)
         await self._run(operation)
         return Stamp(single(operation.outcomes))
 
@@ -127,7 +166,7 @@ class DataCache(Calls):
         key: Key,
         *,
         consistency: Consistency | None = None,
-        timeout: float | None = None,  # noqa: ASYNC109 - as above
+        timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> Stamp: ...
 
     @overload
@@ -136,7 +175,7 @@ class DataCache(Calls):
         key: Key,
         *,
         expected: Stamp,
-        timeout: float | None = None,  # noqa: ASYNC109 - as above
+        timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> Stamp | None: ...
 
     async def delete(
@@ -145,7 +184,7 @@ class DataCache(Calls):
         *,
         expected: Stamp | None = None,
         consistency: Consistency | None = None,
-        timeout: float | None = None,  # noqa: ASYNC109 - as above
+        timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> Stamp | None:
         """Delete a key, whether or not it exists, and return the stamp of the tombstone.
 
@@ -158,7 +197,7 @@ class DataCache(Calls):
         """
         if expected is None:
             level, deadline = self._how(consistency, timeout)
-            operation = DeleteOperation(level, deadline, [encode_key(key)])
+            operation = DeleteOperation(level, deadline, [self._key(key)])
             await self._run(operation)
             return Stamp(single(operation.outcomes))
         if consistency is not None:
@@ -170,10 +209,10 @@ class DataCache(Calls):
     async def touch(
         self,
         key: Key,
-        ttl: float,
+        ttl: Duration,
         *,
         consistency: Consistency | None = None,
-        timeout: float | None = None,  # noqa: ASYNC109 - as above
+        timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> bool:
         """Let a key expire `ttl` seconds from now at the earliest; False if it is absent.
 
@@ -186,17 +225,17 @@ class DataCache(Calls):
         if ttl is None:
             raise InvalidValue("touch needs a ttl in seconds; expire takes None, for no end")
         level, deadline = self._how(consistency, timeout)
-        operation = TouchOperation(level, deadline, [encode_key(key)], ttl_to_ms(ttl))
+        operation = TouchOperation(level, deadline, [self._key(key)], ttl_to_ms(ttl))
         await self._run(operation)
         return bool(single(operation.outcomes))
 
     async def expire(
         self,
         key: Key,
-        ttl: float | None,
+        ttl: Duration | None,
         *,
         consistency: Consistency | None = None,
-        timeout: float | None = None,  # noqa: ASYNC109 - as above
+        timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> bool:
         """Set a key to expire `ttl` seconds from now; False if it is absent.
 
@@ -216,7 +255,7 @@ class DataCache(Calls):
             Unavailable: as for all methods, and also if the nodes run a release without `expire`.
         """
         level, deadline = self._how(consistency, timeout)
-        operation = ExpireOperation(level, deadline, [encode_key(key)], ttl_to_ms(ttl))
+        operation = ExpireOperation(level, deadline, [self._key(key)], ttl_to_ms(ttl))
         await self._run(operation)
         return bool(single(operation.outcomes))
 
@@ -227,7 +266,7 @@ class DataCache(Calls):
         keys: Iterable[K],
         *,
         consistency: Consistency | None = None,
-        timeout: float | None = None,  # noqa: ASYNC109 - as above
+        timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> dict[K, Any]:
         """Return the values of several keys, in the order of `keys`, without those that have none.
 
@@ -236,7 +275,7 @@ class DataCache(Calls):
             BatchError: some keys could not be read.
         """
         asked = keys_of_batch("get_many", keys)
-        encoded = encode_keys(asked)
+        encoded = self._keys(asked)
         if self._near is None:
             found, errors = await self._read_many(asked, encoded, consistency, timeout)
         else:
@@ -248,7 +287,7 @@ class DataCache(Calls):
         asked: list[K],
         encoded: list[bytes],
         consistency: Consistency | None,
-        timeout_s: float | None,
+        timeout_s: Duration | None,
     ) -> tuple[dict[K, Any], dict[K, ClusterError]]:
         """Ask the nodes for several keys; returns the values and the errors."""
         operation = self._reading(list(dict.fromkeys(encoded)), consistency, timeout_s)
@@ -272,7 +311,7 @@ class DataCache(Calls):
         asked: list[K],
         encoded: list[bytes],
         consistency: Consistency | None,
-        timeout_s: float | None,
+        timeout_s: Duration | None,
     ) -> tuple[dict[K, Any], dict[K, ClusterError]]:
         """Read several keys, and ask the nodes only for those that the near cache does not have."""
         near = self._near_for(consistency, timeout_s)
@@ -304,10 +343,10 @@ class DataCache(Calls):
     async def set_many(
         self,
         items: Mapping[K, Any],
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         *,
         consistency: Consistency | None = None,
-        timeout: float | None = None,  # noqa: ASYNC109 - as above
+        timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> dict[K, Stamp]:
         """Store several values, without order or transaction; returns their stamps.
 
@@ -321,7 +360,7 @@ class DataCache(Calls):
                 the nodes allow.
         """
         keys = list(pairs_of_batch("set_many", items))
-        encoded = encode_keys(keys)
+        encoded = self._keys(keys)
         unique = dict(zip(encoded, items.values(), strict=True))
         bodies = self._bodies(unique)
         ttl_ms = ttl_to_ms(ttl)
@@ -335,7 +374,7 @@ class DataCache(Calls):
         keys: Iterable[K],
         *,
         consistency: Consistency | None = None,
-        timeout: float | None = None,  # noqa: ASYNC109 - as above
+        timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> dict[K, Stamp]:
         """Delete several keys, whether or not they exist; returns the stamps of the tombstones.
 
@@ -345,7 +384,7 @@ class DataCache(Calls):
             BatchError: some keys could not be deleted.
         """
         asked = keys_of_batch("delete_many", keys)
-        encoded = encode_keys(asked)
+        encoded = self._keys(asked)
         level, deadline = self._how(consistency, timeout)
         operation = DeleteOperation(level, deadline, list(dict.fromkeys(encoded)))
         outcomes = await self._run_unique(encoded, operation)

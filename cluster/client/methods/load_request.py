@@ -10,7 +10,7 @@ from typing import Any, Final
 import attrs
 
 from cluster.client.entry import Entry
-from cluster.client.values import Key, encode_key, ttl_to_ms
+from cluster.client.values import Key, encode_key, optional_seconds, seconds_of, ttl_to_ms
 from cluster.errors import InvalidValue
 
 Loader = Callable[[], Awaitable[Any]]
@@ -39,8 +39,8 @@ class Loading:
 
     key: Key
     loader: Loader
-    ttl_s: float | None
-    stale_s: float
+    ttl_s: float | None = attrs.field(converter=optional_seconds)
+    stale_s: float = attrs.field(converter=seconds_of)
     strict: bool = False
     refresh_wait_s: float = REFRESH_WAIT_S
     encoded: bytes = attrs.field(init=False)

@@ -34,12 +34,13 @@ import attrs
 
 from cluster.client.entry import Consistency, Entry
 from cluster.client.machine.statistics import LoadStatistics
+from cluster.client.methods.calls import cluster_time_s
 from cluster.client.methods.data import DataCache
 from cluster.client.methods.lease import Lease
 from cluster.client.methods.load_request import Loading
 from cluster.client.methods.retry_pauses import PASSING, Waiting
 from cluster.client.near.outcomes import ABSENT, MISSED
-from cluster.core.values import COUNTER_BITS, KEY_BYTES_MAX
+from cluster.core.values import KEY_BYTES_MAX
 from cluster.errors import ClusterError, Contended, InvalidValue, StoreFull, Timeout
 
 if TYPE_CHECKING:
@@ -65,8 +66,6 @@ slow.
 
 _NO_LEASE: Final = (*PASSING, StoreFull)
 """Errors after which a value is loaded without a lease."""
-
-_MS: Final = 1000
 
 
 @attrs.define(eq=False)
@@ -106,6 +105,7 @@ class Loads:
         nearby: reads from the near cache, as `Calls` does.
         copy: copies a value, so that callers do not share one object.
         call_timeout_s: seconds that the cluster may take for one answer.
+        prefix: of the cache's keys.
     """
 
     def __init__(
@@ -116,6 +116,7 @@ class Loads:
         nearby: Callable[..., Awaitable[Any]],
         copy: Callable[[Any], Any],
         call_timeout_s: float,
+        prefix: bytes,
     ) -> None:
         self.statistics = LoadStatistics()
         self._cache = cache
@@ -124,6 +125,7 @@ class Loads:
         self._nearby = nearby
         self._copy = copy
         self._call_timeout_s = call_timeout_s
+        self._prefix = prefix
         self._is_mute = False
         """Whether the cluster did not answer the last caller that waited for its whole timeout."""
         self._probe_at = 0.0
@@ -133,7 +135,7 @@ class Loads:
 
     async def get(self, wanted: Loading, timeout_s: float) -> Any:
         """Return the value, loaded if necessary; see `Cache.get_or_load`."""
-        held = await self._nearby(wanted.encoded, fresh_s=wanted.stale_s)
+        held = await self._nearby(self._prefix + wanted.encoded, fresh_s=wanted.stale_s)
         if held is not MISSED and held is not ABSENT:
             return held
         waiting = Waiting(self._driver, timeout_s)
@@ -184,7 +186,7 @@ class Loads:
     ) -> Any:
         """Get a missing value, for all callers of this process."""
         if fault is None:
-            lease = self._new_lease(_beside(wanted, LOADING_SUFFIX))
+            lease = self._new_lease(self._beside(wanted, LOADING_SUFFIX))
             try:
                 entry = await self._take(lease, wanted, turn, waiting)
             except _NO_LEASE as error:
@@ -280,14 +282,14 @@ class Loads:
         """Write a note for other processes that this attempt brought no stored value."""
         with suppress(ClusterError):  # then they keep waiting for the lease
             await self._cache.set(
-                _beside(wanted, VAIN_SUFFIX), lease.number, VAIN_S,
+                self._beside(wanted, VAIN_SUFFIX), lease.number, VAIN_S,
                 consistency=Consistency.QUORUM, timeout=min(VAIN_ANSWER_S, self._call_timeout_s),
             )  # fmt: skip
 
     async def _was_vain(self, wanted: Loading, number: bytes) -> bool:
         """Whether another client has noted that its attempt brought no stored value."""
         entry = await self._cache.get_entry(
-            _beside(wanted, VAIN_SUFFIX), consistency=Consistency.QUORUM
+            self._beside(wanted, VAIN_SUFFIX), consistency=Consistency.QUORUM
         )
         return entry is not None and entry.value == number
 
@@ -322,7 +324,7 @@ class Loads:
         """
         try:
             if self._turns.setdefault(wanted.encoded, turn) is turn:
-                lease = self._new_lease(_beside(wanted, LOADING_SUFFIX))
+                lease = self._new_lease(self._beside(wanted, LOADING_SUFFIX))
                 try:
                     if await self._takes(lease):
                         await self._load(wanted, turn, lease)
@@ -404,19 +406,13 @@ class Loads:
     def _is_fresh(self, wanted: Loading, entry: Entry) -> bool:
         return wanted.is_fresh(entry, cluster_time_s(self._driver))
 
+    def _beside(self, wanted: Loading, suffix: bytes) -> bytes:
+        """Make a key next to that of a value.
 
-def cluster_time_s(driver: "Driver") -> float:
-    """Return the time of the nodes in seconds since the epoch, by their last answer."""
-    return (driver.core.session.clock >> COUNTER_BITS) / _MS
-
-
-def _beside(wanted: Loading, suffix: bytes) -> bytes:
-    """Make a key next to that of a value.
-
-    Keys that are too long for the suffix are cut, and may share a lease. Then their values are
-    loaded one after the other.
-    """
-    return wanted.encoded[: KEY_BYTES_MAX - len(suffix)] + suffix
+        Keys that are too long for the suffix are cut, and may share a lease. Then their values are
+        loaded one after the other.
+        """
+        return wanted.encoded[: KEY_BYTES_MAX - len(self._prefix) - len(suffix)] + suffix
 
 
 def _others_load() -> Contended:

@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING, Final
 
-from cluster.client.values import check_timeout
+from cluster.client.values import Duration, check_timeout
 from cluster.core.backoff import RetryDelays
 from cluster.errors import (
     ClockSkew,
@@ -44,7 +44,7 @@ class Waiting:
         InvalidValue: the timeout is not allowed. WrongContext: trio does not run here.
     """
 
-    def __init__(self, driver: "Driver", timeout_s: float) -> None:
+    def __init__(self, driver: "Driver", timeout_s: Duration) -> None:
         self._driver, self._core = driver, driver.core
         self._now, self._sleep = driver.now, driver.sleep
         self._deadline = driver.deadline(check_timeout(timeout_s))

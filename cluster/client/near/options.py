@@ -5,6 +5,7 @@ from typing import Any, Final, Self
 
 import attrs
 
+from cluster.client.values import optional_seconds, seconds_of
 from cluster.errors import InvalidValue
 
 LEASE_S: Final = 1.0
@@ -35,10 +36,10 @@ class Near:
         InvalidValue: an argument is not allowed.
     """
 
-    lease: float = LEASE_S
+    lease: float = attrs.field(default=LEASE_S, converter=seconds_of)
     entries: int = ENTRIES
     bytes: int = BYTES
-    absent: float | None = None
+    absent: float | None = attrs.field(default=None, converter=optional_seconds)
     follow: bool = True
 
     def __attrs_post_init__(self) -> None:
@@ -70,7 +71,7 @@ class Near:
         """
         if isinstance(given, cls):
             return given
-        if _is_number(given):
+        if _is_number(seconds_of(given)):
             return cls(lease=given)
         raise InvalidValue(f"near is a Near(...) or the seconds of its lease, not {given!r:.80}")
 

@@ -1,15 +1,13 @@
 """One listing of keys, with each way to ask the owners, against a model of nodes."""
 
-from functools import partial
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from actors.testing import run_virtual, virtual
-from cluster.client.adapters.clearing import _ask_in_turn
 from cluster.client.control.key_listing import KeyListing, place_of
 from cluster.client.control.owner_poll import OwnerPoll
+from cluster.client.methods.listing import InTurn
 from cluster.core.values import partition_of, partition_shift
 from cluster.errors import Forbidden, InvalidValue, Unavailable
 
@@ -17,7 +15,7 @@ PARTITIONS = 8
 KEYS = {b"%d" % number for number in range(30)}
 POLLS = pytest.mark.parametrize(
     "poll",
-    [OwnerPoll, lambda: OwnerPoll(first="a"), lambda: partial(_ask_in_turn, set())],
+    [OwnerPoll, lambda: OwnerPoll(first="a"), InTurn],
     ids=["all at once", "as few as needed", "in turn"],
 )
 

@@ -34,7 +34,13 @@ class _Remote:
             return found
         if name == "lock":
             return partial(self._lock, found)
+        if name == "keys":
+            return partial(self._keys, found)
         return partial(self._call, found)
+
+    async def _keys(self, keys, *arguments, **options):
+        for key in await self._call(self._listed, keys(*arguments, **options)):
+            yield key
 
     @asynccontextmanager
     async def _blocked(self, enter: Callable[..., Any], leave: Callable[..., Any]):
@@ -53,6 +59,7 @@ class _InThreads(_Remote):
     """A blocking client; each call runs in a thread."""
 
     limit = trio.CapacityLimiter(CALLERS_MAX)
+    _listed = list
 
     async def _call(self, method, *arguments, **options):
         arguments = [self._plain(each) for each in arguments]
@@ -76,6 +83,9 @@ class _InLoop(_Remote):
     def __init__(self, client: Any, loop: asyncio.AbstractEventLoop) -> None:
         super().__init__(client)
         self._loop = loop
+
+    async def _listed(self, keys):
+        return [key async for key in keys]
 
     async def _call(self, method, *arguments, **options):
         arguments = [self._native(each) for each in arguments]

@@ -161,7 +161,7 @@ async def test_bad_arguments_are_refused_before_anything_is_sent(town):
             with pytest.raises(InvalidValue, match="ttl"):
                 await cache.expire("k", ttl)
         with pytest.raises(InvalidValue, match="consistency"):
-            await cache.get("k", consistency="ONE")
+            await cache.get("k", consistency="MOST")
         with pytest.raises(InvalidValue, match="timeout"):
             await cache.get("k", timeout=0)
         assert town.requests(object) == []

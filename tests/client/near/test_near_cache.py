@@ -142,7 +142,7 @@ async def test_some_reads_always_ask(town):
             assert await cache.get("one", consistency=Consistency.ONE) == 1
         assert misses(cache) == before + 3, "what one owner says is not kept"
         with pytest.raises(InvalidValue, match="consistency"):
-            await cache.get("k", consistency="ALL")
+            await cache.get("k", consistency="MOST")
         with pytest.raises(InvalidValue, match="timeout"):
             await cache.get("k", timeout=0)
 

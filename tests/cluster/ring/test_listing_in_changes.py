@@ -1,4 +1,4 @@
-"""HTTP, SCAN and export list all keys though a node is silent and the ring changes in a page."""
+"""Every listing has all keys though a node is silent and the ring changes in a page."""
 
 import pytest
 import trio
@@ -29,7 +29,16 @@ async def by_export(cluster, cache, ask, tmp_path):
     return [name for name in NAMES if name.encode() in (tmp_path / "backup").read_bytes()]
 
 
-@pytest.mark.parametrize("way", [by_http, by_scan, by_export])
+async def by_client(cluster, cache, ask, tmp_path):
+    return [key async for key in cache.keys("k")]
+
+
+async def by_clearing(cluster, cache, ask, tmp_path):
+    await cache.clear("")
+    return set(NAMES) - (await cache.get_many(NAMES)).keys()
+
+
+@pytest.mark.parametrize("way", [by_http, by_scan, by_export, by_client, by_clearing])
 @virtual()
 async def test_all_keys_are_listed_though_their_owners_leave_meanwhile(way, tmp_path, monkeypatch):
     async with asked(3, request_timeout_s=20) as (cluster, cache, ask):

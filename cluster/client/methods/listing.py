@@ -1,0 +1,204 @@
+"""Lists and deletes the keys that begin with a prefix, for `Cache.keys` and `Cache.clear`.
+
+The pages come from `control.key_listing`. Here the owners are asked one after the other, which
+needs no tasks, and so works for threads, too. The time that this takes grows with the number of
+keys in the cluster; other operations do not become slower.
+"""
+
+import re
+from collections import Counter, deque
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from cluster.client.control.key_listing import (
+    AskOwner,
+    Control,
+    KeyListing,
+    Place,
+    place_of,
+)
+from cluster.client.entry import Consistency
+from cluster.client.machine.operation import ReadOperation
+from cluster.client.methods.retry_pauses import PASSING, Waiting
+from cluster.client.values import Key, encode_prefix, has_value
+from cluster.errors import (
+    BatchError,
+    ClusterError,
+    Forbidden,
+    InvalidKey,
+    Unauthorized,
+    Unavailable,
+)
+
+if TYPE_CHECKING:
+    from cluster.client.drivers.base import Driver
+
+CHECKED_AT_ONCE: Final = 16
+"""Keys that are read together to see whether they exist; their values may be large."""
+
+
+class Keys(AsyncIterator[Any]):
+    """Some keys of a client, without its prefix. A call that fails or is cancelled loses none.
+
+    Args:
+        driver: reads keys, and provides the clock.
+        control: asks a node, as `Cache.control` does.
+        timeout_s: seconds for each request, and for repeating a page that has failed.
+        front: the prefix of the client.
+        prefix: of the wanted keys, behind `front`.
+        match: a glob that they match; empty for all.
+
+    Raises:
+        InvalidKey: `prefix` or `match` is not allowed.
+    """
+
+    def __init__(
+        self,
+        driver: "Driver",
+        control: Control,
+        timeout_s: float,
+        front: bytes,
+        prefix: Key,
+        match: Key = "",
+    ) -> None:
+        if isinstance(prefix, str) and prefix.endswith("*"):
+            raise InvalidKey(
+                "a prefix is no pattern: leave out the * at its end, or give the prefix as bytes "
+                "if keys have a * there"
+            )
+        self._driver, self._timeout_s, self._front = driver, timeout_s, front
+        self._as_text = isinstance(prefix, str)
+        glob = encode_prefix(match, "a pattern")
+        glob = glob and re.sub(rb"[*?\[]", rb"[\g<0>]", front) + glob
+        poll = InTurn(partial(_away, driver))
+        asking = partial(control, timeout=timeout_s)
+        self._listing = KeyListing(asking, poll, front + encode_prefix(prefix), glob)
+        self._cursor: str | None = ""
+        self._ahead: dict[bytes, tuple[Place, bool]] = {}
+        """Keys that further pages may list again: up to which place, and whether they are found."""
+        self._found = deque[bytes]()
+
+    async def __anext__(self) -> Key:
+        while not self._found:
+            if self._cursor is None:
+                raise StopAsyncIteration
+            await self._turn_page(self._cursor)
+        key = self._found.popleft()
+        try:
+            return key.decode() if self._as_text else key
+        except UnicodeDecodeError:
+            raise InvalidKey('a key is not UTF-8: ask for bytes, as in keys(b"")') from None
+
+    async def _turn_page(self, cursor: str) -> None:
+        """Find the keys of the next page.
+
+        A key that enough owners list exists. Any other one may have been deleted, so it is read,
+        but only when no further page can list it: the other owners may just not have reached it.
+        """
+        page = await self._patiently(partial(self._listing.page, cursor))
+        ahead, found = dict(self._ahead), list[bytes]()
+        counts = Counter(key for keys in page.lists for key in keys)
+        for keys, end in zip(page.lists, page.ends, strict=True):
+            for key in keys:
+                until, was_found = ahead.get(key, (end, False))
+                is_sure = counts[key] >= page.witnesses
+                ahead[key] = min(until, end), was_found or is_sure
+                if is_sure and not was_found:
+                    found.append(key)
+        after = place_of(page.after)
+        passed = [key for key, (until, _) in ahead.items() if until <= after]
+        doubtful = [key for key in passed if not ahead.pop(key)[1]]
+        for at in range(0, len(doubtful), CHECKED_AT_ONCE):
+            some = doubtful[at : at + CHECKED_AT_ONCE]
+            found += await self._patiently(partial(self._existing, some))
+        self._cursor, self._ahead = page.after, ahead
+        self._found.extend(self._own(found))
+
+    async def _existing(self, keys: list[bytes]) -> list[bytes]:
+        reading = ReadOperation(Consistency.QUORUM, self._driver.deadline(self._timeout_s), keys)
+        await self._driver.run(reading)
+        existing = []
+        for key, record in zip(keys, reading.outcomes, strict=True):
+            if isinstance(record, ClusterError):
+                raise record
+            if has_value(record):
+                existing.append(key)
+        return existing
+
+    async def _patiently(self, step: Callable[[], Awaitable[Any]]) -> Any:
+        """Repeat a step that fails, so that a short fault does not end a long listing."""
+        waiting = Waiting(self._driver, self._timeout_s)
+        while True:
+            try:
+                return await step()
+            except PASSING as error:
+                await waiting.pause(error)
+
+    def _own(self, keys: list[bytes]) -> list[bytes]:
+        """Remove the client's prefix from keys. The prefix alone is no key of the client."""
+        return [key[len(self._front) :] for key in keys if key != self._front]
+
+    async def delete(self, delete_many: Callable[[list[bytes]], Awaitable[Any]]) -> None:
+        """Delete the keys instead of returning them, also those that only one owner lists.
+
+        Raises:
+            Unavailable: keys may be left. Those that can be reached are deleted.
+        """
+        failure = ""
+        while self._cursor is not None:
+            keys: list[bytes] = []
+            try:
+                page = await self._listing.page(self._cursor, allows_gap=True)
+                self._cursor, failure, keys = page.after, failure or page.gap, self._own(page.keys)
+                await delete_many(keys)
+            except PASSING as error:
+                failure = failure or str(error)
+                break
+            except BatchError as error:
+                for each in error.errors.values():
+                    if isinstance(each, Unauthorized | Forbidden):
+                        raise each from None
+                failure = failure or str(error)
+                if len(error.errors) == len(keys):
+                    break  # nothing could be deleted: each further page would only take its time
+        if failure:
+            raise Unavailable(f"keys may be left, clear again later: {failure}")
+
+
+class InTurn:
+    """A `Poll` that asks one owner after the other.
+
+    Owners that are away or have failed before are asked only if they are needed, since each may
+    take a whole timeout.
+
+    Args:
+        away: returns the nodes that are known not to answer.
+    """
+
+    def __init__(self, away: Callable[[], set[str]] = set) -> None:
+        self._away: Final = away
+        self._failed: Final = set[str]()
+
+    async def __call__(
+        self, owners: Sequence[str], spared: int, ask: AskOwner
+    ) -> tuple[list[str], dict[str, ClusterError]]:
+        """Return the owners that have answered, and why others that were asked have not."""
+        answered, errors = list[str](), dict[str, ClusterError]()
+        last = self._failed | self._away()
+        for owner in sorted(owners, key=last.__contains__):
+            if owner in last and len(answered) >= len(owners) - spared:
+                break
+            try:
+                await ask(owner)
+                answered.append(owner)
+            except ClusterError as error:
+                errors[owner] = error
+        self._failed.update(errors)
+        return answered, errors
+
+
+def _away(driver: "Driver") -> set[str]:
+    """Return the nodes that cannot be reached, or have not answered for a while."""
+    dead = {link.address for link in driver.statistics().links if link.away or link.silent}
+    return {node for node, addresses in driver.core.members.items() if dead.issuperset(addresses)}
