@@ -83,6 +83,14 @@ def test_a_bad_url_is_refused_without_showing_its_token(text):
         assert SECRET not in "".join(traceback.format_exception(caught.value))
 
 
+def test_a_url_in_the_wrong_place_does_not_show_its_token():
+    url = f"hypercaches://a/{SECRET}@n1"
+    for line in ([url], ["get", "k", url]):
+        with pytest.raises(ConfigError) as caught:
+            cli.parse_line(line)
+        assert SECRET not in str(caught.value)
+
+
 def test_no_repr_shows_the_token():
     url = f"hypercache://{SECRET}@a"
     assert located(url)[1].token == options(URL=url).token == SECRET
