@@ -386,6 +386,8 @@ class RedisActor(Behaviour[Any]):
             rest = await self._lone.serve(client, stream, parser, connection.own_since())
         finally:
             self._open[client.number] = None
+        if rest.write is not None:
+            await connection.send(await rest.write())
         if rest.unsent or stream.has_unsent:
             await connection.send(rest.unsent)
         if rest.read is not None:

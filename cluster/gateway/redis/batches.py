@@ -411,11 +411,7 @@ class CommandBatch:
         self, values: Mapping[bytes, bytes], ttl_ms: int, begun: LocalCall | None
     ) -> None:
         """Wait until values are stored; the steps have their answers already."""
-        outcomes: Sequence[Any]
-        try:
-            outcomes = await self._store.stamps(values, ttl_ms, begun)
-        except ClusterError as error:  # as above
-            outcomes = [error] * len(values)
+        outcomes = await self._store.stamps(values, ttl_ms, begun)
         if begun is not None and begun.has_all:
             return
         for key, outcome in zip(values, outcomes, strict=True):

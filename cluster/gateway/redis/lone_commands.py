@@ -4,7 +4,7 @@ Most clients send one command and wait for its answer. Waking the task of each c
 costs more than the command. So this task reads what has arrived, and begins it if it is
 
 * a command that reads one key, or some GETs;
-* or a command that stores a value whatever its key holds.
+* or a command that stores a value whatever its key holds, or some SETs without options.
 
 The calls of all connections leave together (`local_requests`), and each is answered when its reply
 comes. This task never waits for a reply or for a client. Everything else goes back to the task of
@@ -14,19 +14,19 @@ A connection has one call under way at most, and nothing is read from it meanwhi
 commands in order. In each turn it gets one short read, so none can starve the others.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final
 
 import attrs
 import trio
 
-from cluster.core.identity.identity import Scope
-from cluster.core.redis.answers import Answer, bytes_in, encoded
+from cluster.core.identity.identity import Identity, Scope
+from cluster.core.redis.answers import OK, Answer, bytes_in, encoded
 from cluster.core.redis.calls import execute
 from cluster.core.redis.cell import cell_of
-from cluster.core.redis.table import Join, RedisCommand
-from cluster.core.storage.record import HEADER_BYTES
+from cluster.core.redis.table import Join
+from cluster.core.storage.record import BYTES, HEADER_BYTES
 from cluster.errors import ClusterError, Unauthorized
 from cluster.gateway.redis.batches import (
     FIRST_READS,
@@ -42,7 +42,7 @@ from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.keyspace import prefix_of
 from cluster.gateway.redis.parsing import AT_ONCE_BYTES_MAX, Parsed, RequestParser
 from cluster.gateway.redis.port import Poller, RespStream
-from cluster.gateway.redis.records.local_requests import ELSEWHERE, LocalCall, LocalRequests
+from cluster.gateway.redis.records.local_requests import LocalCall, LocalRequests
 from cluster.gateway.redis.records.store import problem_of
 
 TURN_BYTES: Final = 32 * 1024
@@ -52,6 +52,10 @@ READ_BYTES: Final = 128
 
 _GETS: Final = frozenset((b"GET", b"get"))
 _GET_WORDS: Final = 2
+_SETS: Final = frozenset((b"SET", b"set"))
+_SET_WORDS: Final = 3
+_TEXT: Final = bytes((BYTES,))
+_STORED: Final = encoded(OK)
 _PICKS: Final = frozenset((b"hrandfield", b"srandmember", b"zrandmember"))
 """Commands that can make much work out of a small record."""
 _READS: Final = (Scope.READ,)
@@ -65,12 +69,14 @@ class Leftover:
     Attributes:
         parsed: commands to execute.
         read: the finished read of their keys, if there was one.
+        write: finishes writes that this node could not coordinate; returns their answers.
         unsent: answers to send; if empty, the stream may still have to send the rest of some.
         is_end: whether the client has closed the connection, or the port stops.
     """
 
     parsed: Parsed = attrs.field(factory=lambda: Parsed([]))
     read: LocalCall | None = None
+    write: Callable[[], Awaitable[bytes]] | None = None
     unsent: bytes = b""
     is_end: bool = False
 
@@ -88,8 +94,23 @@ class _Served:
     outcome: Leftover | Exception | None = None
     parsed: Parsed | None = None
     """The commands that are under way."""
-    stored: Answer = None
-    """The answer to a write that succeeds; None for reads."""
+    values: dict[bytes, bytes] | None = None
+    """What they store, by key; None if they read."""
+    ttl_ms: int = 0
+    free: Identity | None = None
+    """Its identity, once that is known to have the right to all keys."""
+
+    def may(self, scopes: Sequence[Scope], keys: Iterable[bytes]) -> bool:
+        """Whether it may use keys. If not, its task refuses it, or checks its password again."""
+        principal = self.client.principal
+        assert principal is not None, "only clients that have authenticated are served"
+        try:
+            identity = principal.identity
+        except Unauthorized:
+            return False
+        if identity is not self.free and identity.is_free:
+            self.free = identity
+        return identity is self.free or principal.may(scopes, keys)
 
 
 class LoneCommands:
@@ -207,42 +228,50 @@ class LoneCommands:
 
     def _begin(self, served: _Served, commands: Sequence[Sequence[bytes]]) -> LocalCall | None:
         """Begin commands; None if they are not for this task, and nothing was done."""
-        words, prefix, served.stored = commands[0], served.prefix, None
-        if len(commands) == 1:
-            command = SPELLED.get(words[0])
-            if command is None or command.join is not Join.ONE or not command.takes(len(words)):
-                return None
-            if command.is_write:
-                return self._begin_write(served, command, words)
-            if command.word in _PICKS:
-                return None
-            keys = [prefix + words[1]]
-        else:
+        words, prefix, served.values = commands[0], served.prefix, None
+        if len(words) == _SET_WORDS and words[0] in _SETS:
+            sets = [each for each in commands if len(each) == _SET_WORDS and each[0] in _SETS]
+            values = {prefix + key: _TEXT + value for _, key, value in sets}
+            return self._begin_write(served, values, 0) if len(sets) == len(commands) else None
+        if len(words) == _GET_WORDS and words[0] in _GETS:
             keys = [
                 prefix + each[1]
                 for each in commands
                 if len(each) == _GET_WORDS and each[0] in _GETS
             ]
-            if not len(keys) == len(commands) <= FIRST_READS:
-                return None
-        if not _may(served.client, _READS, keys):
+            is_short = len(keys) == len(commands) <= FIRST_READS
+            return self._begin_read(served, keys) if is_short else None
+        return self._begin_other(served, words) if len(commands) == 1 else None
+
+    def _begin_other(self, served: _Served, words: Sequence[bytes]) -> LocalCall | None:
+        command = SPELLED.get(words[0])
+        if command is None or command.join is not Join.ONE or not command.takes(len(words)):
+            return None
+        services, key = self._services, served.prefix + words[1]
+        if not command.is_write:
+            return None if command.word in _PICKS else self._begin_read(served, [key])
+        step = KeyStep(key, [[command.word, *words[2:]]])
+        new = replaced(step, services.wall_ms, services.value_max)
+        if new is None:
+            return None
+        assert step.answers[0] == OK, "so do all commands that ignore what the key holds"
+        return self._begin_write(served, {key: new[1]}, new[0])
+
+    def _begin_read(self, served: _Served, keys: list[bytes]) -> LocalCall | None:
+        if not served.may(_READS, keys):
             return None
         return self._services.store.begin_read(keys, own_since=served.own_since)
 
     def _begin_write(
-        self, served: _Served, command: RedisCommand, words: Sequence[bytes]
+        self, served: _Served, values: dict[bytes, bytes], ttl_ms: int
     ) -> LocalCall | None:
-        services, key = self._services, served.prefix + words[1]
-        step = KeyStep(key, [[command.word, *words[2:]]])
-        new = replaced(step, services.wall_ms, services.value_max)
-        if (
-            new is None
-            or services.store.is_contended(key)
-            or not _may(served.client, _WRITES, (key,))
-        ):
+        store = self._services.store
+        if store.has_contended and any(map(store.is_contended, values)):
             return None
-        served.stored = step.answers[0]
-        return services.store.begin_write({key: new[1]}, new[0])
+        if not served.may(_WRITES, values):
+            return None
+        served.values, served.ttl_ms = values, ttl_ms
+        return store.begin_write(values, ttl_ms)
 
     # ------------------------------------------------------------------ answers
 
@@ -257,19 +286,19 @@ class LoneCommands:
         parsed, outcomes, stream = served.parsed, call.outcomes, served.stream
         assert parsed is not None, "its commands are under way"
         assert outcomes is not None, "the call is done"
-        if served.stored is None:
-            data = self._read_answers(parsed.commands[0], outcomes, served.client.protocol)
+        commands, data = parsed.commands, None
+        if served.values is None:
+            data = self._read_answers(commands[0], outcomes, served.client.protocol)
             if data is None:
                 self._give_back(served, Leftover(parsed, call))
                 return
-        elif outcomes[0] is ELSEWHERE:  # only then is it sure that nothing was written
-            self._give_back(served, Leftover(parsed))
-            return
-        else:
-            is_failed = isinstance(outcomes[0], ClusterError)
-            answer = problem_of(outcomes[0]) if is_failed else served.stored
-            data = encoded(answer, served.client.protocol)
-        self._services.reports.commands += len(outcomes)
+        self._services.reports.commands += len(commands)
+        if data is None:
+            if not call.has_all:
+                self._give_back(served, Leftover(write=partial(self._finish_write, served, call)))
+                return
+            data = _STORED * len(commands)
+        served.values = None
         served.parsed = None
         if not stream.send_now(data):
             self._give_back(served, Leftover(unsent=data))
@@ -277,6 +306,18 @@ class LoneCommands:
             self._give_back(served, Leftover())
         else:
             self._poller.add(stream)
+
+    async def _finish_write(self, served: _Served, call: LocalCall) -> bytes:
+        """Answer writes of which some have failed. Only those that never began are sent again."""
+        values, parsed = served.values, served.parsed
+        assert values is not None, "its commands write"
+        assert parsed is not None, "its commands are under way"
+        outcomes = await self._services.store.stamps(values, served.ttl_ms, call)
+        answers = {
+            key: problem_of(outcome) if isinstance(outcome, ClusterError) else OK
+            for key, outcome in zip(values, outcomes, strict=True)
+        }
+        return b"".join([encoded(answers[served.prefix + words[1]]) for words in parsed.commands])
 
     def _read_answers(
         self, words: Sequence[bytes], records: Sequence[Any], protocol: int
@@ -302,12 +343,3 @@ class LoneCommands:
                     return None
             parts.append(encoded(answer, protocol))
         return b"".join(parts)
-
-
-def _may(client: RespClient, scopes: Sequence[Scope], keys: Sequence[bytes]) -> bool:
-    """Whether a client may use keys. If not, its task refuses it, or checks its password again."""
-    assert client.principal is not None, "only clients that have authenticated are served"
-    try:
-        return client.principal.identity.is_free or client.principal.may(scopes, keys)
-    except Unauthorized:
-        return False

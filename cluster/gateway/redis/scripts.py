@@ -137,11 +137,8 @@ class Scripts:
 
     async def share(self, source: bytes) -> None:
         """Store a script for all nodes. If that fails, their clients have to send it again."""
-        try:
-            value = {script_key(sha_of(source)): bytes((BYTES,)) + source}
-            (outcome,) = await self._store.write(value, 0)
-        except ClusterError as error:  # this node does not take part now
-            outcome = error
+        value = {script_key(sha_of(source)): bytes((BYTES,)) + source}
+        (outcome,) = await self._store.write(value, 0)
         if isinstance(outcome, ClusterError):
             self._log.say("share", f"resp: only this node knows a loaded script: {outcome}")
 

@@ -8,11 +8,19 @@ import trio
 
 from actors.testing import virtual
 from chaos.clients.redis import stream as streams
-from cluster.errors import ConnectionLost
+from cluster.errors import ConnectionLost, Timeout, Unavailable
+from cluster.gateway.own_client import OwnDriver
 from cluster.gateway.redis import lone_commands
 from cluster.gateway.redis.connection import RespConnection
 from cluster.gateway.redis.port import SocketPoller
-from cluster.gateway.redis.records.local_requests import APART_S, SLOW_S, SLOW_TOTAL
+from cluster.gateway.redis.records import local_requests
+from cluster.gateway.redis.records.local_requests import (
+    APART_S,
+    ELSEWHERE,
+    SLOW_S,
+    SLOW_TOTAL,
+    STUCK_S,
+)
 from cluster.net.tcp.stream import TcpStream
 from tests.gateway.kit.identities import rules
 from tests.gateway.redis.ports import key_with, ports, requests_at, say
@@ -71,6 +79,8 @@ async def test_plain_commands_need_no_task_of_their_own(taken):
         ):
             assert await say(link, line) == answer
         assert await link.ask([["GET", "redis-db2:k"], ["GET", "k"]] * 2, 9) == ["v", None] * 2
+        assert await link.ask([["SET", "k", number] for number in range(3)], 9) == ["OK"] * 3
+        assert await say(link, "GET k") == "2"
         assert (await say(link, "GET redis-db2:h")).text.startswith("WRONGTYPE")
         assert taken == ["SELECT 2", "HSET h a 1", "SET k x NX", "SELECT 0"]
         assert [await say(link, line) for line in ("MULTI", "GET k", "EXEC")][1] == "QUEUED"
@@ -136,14 +146,19 @@ async def test_a_slow_key_holds_up_other_reads_for_a_moment_only():
         assert cluster["n1"].counter(SLOW_TOTAL) == 1
 
 
+@pytest.mark.parametrize("is_overtaken", [True, False])
 @virtual()
-async def test_a_slow_key_holds_up_no_later_writes_and_its_write_is_not_repeated():
+async def test_a_slow_key_holds_up_no_later_writes_and_its_write_is_not_repeated(is_overtaken):
     async with ports(5) as (cluster, connect):
         links, slow, quick = await with_a_slow_key(cluster, connect)
         other, count = links.pop(), partial(requests_at, cluster, "n1", "n2", "n3")
         before = await count()
         await other.send(["SET", slow, "once"])
-        await trio.sleep(2 * SLOW_S)
+        await trio.sleep(SLOW_S / 2)
+        if is_overtaken:
+            await say(links[0], f"GET {quick}")
+            before += 1
+        await trio.sleep(1.5 * SLOW_S if is_overtaken else STUCK_S + SLOW_S)
         assert await count() - before == 1
         found = await at_once(links, lines_of("SET {} v", slow, quick))
         assert "may or may not" in found.pop(10)[0].text
@@ -157,14 +172,48 @@ async def test_a_slow_key_holds_up_no_later_writes_and_its_write_is_not_repeated
 
 
 @virtual()
+async def test_writes_still_share_requests_where_all_are_a_little_slow():
+    async with ports() as (cluster, connect):
+        links, before = await opened(connect, 20), await requests_at(cluster)
+        cluster.network.faults.delay("n1", ["n2", "n3"], 2 * SLOW_S, 2 * SLOW_S)
+        for _ in range(5):
+            await at_once(links, [f"SET k{at} v" for at in range(20)])
+        assert await requests_at(cluster) - before <= 15
+
+
+@virtual()
 async def test_a_write_that_this_node_cannot_coordinate_goes_to_another_one(taken):
     async with ports() as (cluster, connect):
         (link,) = await opened(connect, 1)
         node = cluster["n1"].node._wiring.copy_reader._context
         node.pending += node.settings.requests_max  # it refuses all requests
         assert [await say(link, "SET k v"), await say(link, "GET k")] == ["OK", "v"]
-        assert taken[1:] == ["SET k v", "GET k"]
+        assert taken[1:] == ["GET k"]
         node.pending -= node.settings.requests_max
+
+
+@virtual()
+async def test_of_several_writes_only_those_that_never_began_are_sent_again(monkeypatch):
+    """The node has no client either, which must not make it deny the write that it has done."""
+
+    async def no_driver():
+        raise Unavailable("no client")
+
+    def failing(request, reply):
+        written, _, _ = outcomes(request, reply)
+        for call in request.calls:
+            call.has_all = False
+        return [written, Timeout("perhaps"), ELSEWHERE]
+
+    outcomes = local_requests._outcomes
+    monkeypatch.setattr(local_requests, "_outcomes", failing)
+    monkeypatch.setattr(OwnDriver, "driver", lambda _: no_driver())
+    async with ports() as (cluster, connect):
+        (link,), before = await opened(connect, 1), await requests_at(cluster)
+        answers = await link.ask([["SET", key, "v"] for key in "abca"], 9)
+        texts = [getattr(answer, "text", answer) for answer in answers]
+        assert texts == ["OK", "ERR perhaps", "CLUSTERDOWN no client", "OK"]
+        assert await requests_at(cluster) - before == 1
 
 
 @virtual()
@@ -190,7 +239,7 @@ async def test_an_error_ends_only_its_connection(monkeypatch):
         links = await opened(connect, 3)
         monkeypatch.setattr(lone_commands, "replaced", lambda *_: 1 / 0)
         monkeypatch.setattr(lone_commands, "cell_of", lambda *_: 1 / 0)
-        for link, line in zip(links, ("SET k v", "TTL k"), strict=False):
+        for link, line in zip(links, ("SET k v EX 9", "TTL k"), strict=False):
             with pytest.raises(ConnectionLost):
                 await say(link, line)
         assert await say(links[2], "GET k") is None

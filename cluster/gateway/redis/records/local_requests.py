@@ -7,8 +7,10 @@ and leave together as one request of many keys. So the busier the port is, the f
 key costs, at this node and at the owners.
 
 A request is answered as a whole, so one slow key holds up all its calls. If that lasts `SLOW_S`,
-its reads are asked again separately, and for `APART_S` each call gets a request of its own. Those
-still share frames. Writes are never asked again, since they may have taken effect.
+its reads are asked again separately. Writes are never asked again, since they may have taken
+effect. If a later request has overtaken a slow one, or that has lasted `STUCK_S`, each call gets a
+request of its own for `APART_S`. Those still share frames, but cost twice as much, which is why a
+cluster that is merely busy is not treated so.
 
 If the node refuses a request because it cannot execute it now, nothing was done. The request then
 goes through an ordinary client of the cluster, which waits or asks another node (`store`).
@@ -57,6 +59,7 @@ GATHER_S: Final = 0.005
 """How long calls wait for the reply to an earlier request, at most, so that they leave together.
 Replies of a busy cluster take some milliseconds, and ending the wait costs more than a command."""
 SLOW_S: Final = 0.1
+STUCK_S: Final = 0.5
 APART_S: Final = 5.0
 APART_MAX: Final = 100
 """Most requests of single calls that leave together. Further calls share requests, so that a node
@@ -171,8 +174,10 @@ class _Request:
     size_bytes: int = 0
     deadline: float = 0.0
     conditions: Sequence[bytes] = ()
-    slow_at: float = inf
-    """When it counts as slow; never if it was not gathered, or has counted already."""
+    is_part: bool = False
+    """Whether it comes from a slow request, so that its reads are asked for the second time."""
+    left_at: float = inf
+    """When it has left, if it was gathered and has not counted as slow yet."""
 
     def takes(self, call: LocalCall) -> bool:
         """Whether a call can join."""
@@ -190,8 +195,11 @@ class _Request:
                 places.setdefault(key, len(places))
             return
         for key, body in zip(call.keys, call.bodies, strict=True):
-            place = places.setdefault(key, len(places))
-            bodies[place : place + 1] = (body,)
+            if key in places:
+                bodies[places[key]] = body
+            else:
+                places[key] = len(bodies)
+                bodies.append(body)
             self.size_bytes += len(body)
 
     def message(self, request_id: int) -> ClientRequest:
@@ -274,6 +282,8 @@ class LocalRequests:
         """The id of the last gathered request that has left, and until when others wait for it."""
         self._apart_until = 0.0
         """Until when each call gets a request of its own; 0: they share requests."""
+        self._answered = 0
+        """The highest id of a request that has had its reply."""
         self._has_open = trio.Event()
         self._open: Final[dict[int, _Request]] = {}
         """Requests without a reply, by id."""
@@ -327,25 +337,29 @@ class LocalRequests:
                     continue
                 if request.deadline + LATE_S <= now:
                     self._open.pop(request_id).fail(Timeout(_LOST))
-                elif request.slow_at <= now and not was_stalled:
-                    self._take_apart(request_id, request)
+                elif request.left_at + SLOW_S <= now and not was_stalled:
+                    self._on_slow(request_id, request, now)
             if not self._open:
                 self._has_open = trio.Event()
 
-    def _take_apart(self, request_id: int, request: _Request) -> None:
-        self._apart_until, request.slow_at = self._now() + APART_S, inf
-        if len(request.calls) == 1:
-            return
-        self._slow.add()
-        if request.kind is Read:
+    def _on_slow(self, request_id: int, request: _Request, now: float) -> None:
+        calls = request.calls
+        if request.kind is Read and len(calls) > 1 and not request.is_part:
             del self._open[request_id]
             parts = [
-                _Request(Read, request.level, 0, deadline=request.deadline)
-                for _ in request.calls[:APART_MAX]
+                _Request(
+                    Read, request.level, 0, deadline=request.deadline, left_at=now, is_part=True
+                )
+                for _ in calls[:APART_MAX]
             ]
-            for number, call in enumerate(request.calls):
+            for number, call in enumerate(calls):
                 parts[number % APART_MAX].add(call)
             self._hand_over(parts)
+        elif request_id < self._answered or request.left_at + STUCK_S <= now:
+            self._apart_until, request.left_at = now + APART_S, inf
+        else:
+            return
+        self._slow.add(len(calls) > 1)
 
     async def _wait(self) -> None:
         self._worker = trio.lowlevel.current_task()
@@ -372,7 +386,7 @@ class LocalRequests:
             slot = request.kind, request.level, request.ttl_ms
             if self._joinable.get(slot) is request:
                 del self._joinable[slot]
-            request.slow_at = now + SLOW_S
+            request.left_at = now
         self._last = self._hand_over(requests), now + GATHER_S
 
     # ------------------------------------------------------------------ callers
@@ -495,6 +509,7 @@ class LocalRequests:
             request = self._open.pop(reply.request_id, None)
             if request is None:
                 continue
+            self._answered = max(self._answered, reply.request_id)
             if isinstance(reply, Refused):
                 request.fail(_failed(request, reply.code, reply.message))
                 continue

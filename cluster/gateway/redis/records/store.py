@@ -212,8 +212,12 @@ class RecordStore:
         outcomes = () if begun is None else begun.outcomes or await begun.wait()
         if _is_done(begun, outcomes):
             return outcomes
-        driver = await self._driver()
-        deadline, keys = driver.deadline(self._timeout_s), _left([*values], outcomes)
+        keys = _left([*values], outcomes)
+        try:
+            driver = await self._driver()
+        except ClusterError as error:  # this node does not take part now
+            return _filled(outcomes, [error] * len(keys))
+        deadline = driver.deadline(self._timeout_s)
         bodies = [values[key] for key in keys]
         operation = WriteOperation(self._write_level, deadline, keys, bodies, ttl_ms)
         await driver.run(operation)

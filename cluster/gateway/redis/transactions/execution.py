@@ -423,10 +423,7 @@ class Execution:
             found = await execute_each(store, calls, self._services.value_max, versions)
             outcomes.update(zip(calls, found, strict=True))
         for ttl_ms, new in values.items():
-            try:
-                found = await store.stamps(new, ttl_ms, begun[ttl_ms])
-            except ClusterError as error:  # this node does not take part now
-                found = [error] * len(new)
+            found = await store.stamps(new, ttl_ms, begun[ttl_ms])
             outcomes.update(zip(new, found, strict=True))
         return outcomes
 
