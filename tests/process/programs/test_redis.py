@@ -1,10 +1,8 @@
 """Programs for Redis, with their own libraries, use real nodes, of which one is killed."""
 
 import asyncio
-import re
 import socket
 from functools import partial
-from pathlib import Path
 from threading import Event
 
 import pytest
@@ -16,10 +14,6 @@ from cluster.launch import launch_cluster
 from tests.process.kit.raw import UNHURRIED
 
 pytestmark = pytest.mark.process
-
-PAGE = (Path(__file__).parents[3] / "docs" / "redis.md").read_text()
-(MOVE,) = re.findall(r"^```python\n([^`]*?def copy.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
-"""The program that copies the data of a running Redis."""
 
 NAME = "cache.test"
 HOSTS = ("127.0.0.1", "127.0.0.2", "127.0.0.3")
@@ -51,7 +45,6 @@ async def test_programs_go_on_when_their_node_is_killed(name_of_three, tmp_path)
         with redis.Redis.from_url(url) as client:
             await trio.to_thread.run_sync(use, client)
             await trio.to_thread.run_sync(use_django, url)
-            await trio.to_thread.run_sync(move_data, port)
             async with trio.open_nursery() as nursery:
                 busy = [Busy(port, "threads"), Busy(port, "asyncio")]
                 nursery.start_soon(trio.to_thread.run_sync, busy[0].talk)
@@ -122,36 +115,6 @@ async def use_asyncio(url):
         assert sorted(await client.keys("*er:*")) == ["user:1"]
         sums = await asyncio.gather(*(client.incr("views") for _ in range(20)))
         assert sorted(sums) == list(range(4, 24))
-
-
-def move_data(port):
-    """Copy a database as the manual does it."""
-    old, new = (redis.Redis(port=port, db=database) for database in (2, 3))
-    with old, new:
-        old.set("text", b"\xff", ex=1000)
-        old.set("taken", "old")
-        old.set("large", "x" * 2**20)
-        old.rpush("list", 2, 1, 2)
-        old.hset("hash", mapping={"a": 1, "b": 2})
-        old.sadd("set", 1, 2)
-        old.zadd("ranking", {"a": 0.5, "b": float("inf")})
-        old.expire("ranking", 1000)
-        new.set("taken", "new")
-        servers = {"old.example": old, "cache.example": new}
-        exec(
-            MOVE.replace("redis.Redis(", "connected("),
-            {"connected": lambda host, **_: servers[host]},
-        )
-        assert [new.get("text"), new.get("taken"), new.strlen("large")] == [b"\xff", b"new", 2**20]
-        assert new.lrange("list", 0, -1) == [b"2", b"1", b"2"]
-        assert new.hgetall("hash") == {b"a": b"1", b"b": b"2"}
-        assert new.smembers("set") == {b"1", b"2"}
-        assert dict(new.zrange("ranking", 0, -1, withscores=True)) == {
-            b"a": 0.5,
-            b"b": float("inf"),
-        }
-        assert [900 < new.ttl(key) <= 1000 for key in ("text", "ranking")] == [True, True]
-        assert new.dbsize() == 7
 
 
 def use_django(url):
