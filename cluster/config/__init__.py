@@ -10,6 +10,7 @@ import os
 import re
 import socket
 from collections.abc import Callable, Mapping, Sequence
+from functools import cache
 from typing import Any, Final
 
 import attrs
@@ -199,6 +200,7 @@ def _overlap(one: str, other: str) -> bool:
     return port_of(one) == port_of(other) != 0 and same
 
 
+@cache  # a test suite may start a node for each test
 def node_parser() -> LineParser:
     """Return the parser for the command line of a node."""
     parser = LineParser(

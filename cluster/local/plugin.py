@@ -4,8 +4,11 @@ Pytest loads this module in every run of an environment that has the package. So
 more before a fixture is used, and all its fixtures begin with `hypercache`.
 """
 
-from collections.abc import Iterator
+import sys
+from collections.abc import Iterator, Sequence
+from importlib.machinery import ModuleSpec, PathFinder
 from importlib.util import find_spec
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import pytest
@@ -20,6 +23,29 @@ PARTITIONS: Final = 256
 
 TIMEOUT_S: Final = 30.0
 """For each call of the client: a busy machine must not fail a test."""
+
+
+class _PlainImports:
+    """Finds the modules of this distribution before pytest's own finder does.
+
+    Pytest rewrites the assertions in all modules of a distribution that has a plugin. For ours that
+    takes seconds, even in a project that uses only the client.
+    """
+
+    _root: Final = Path(__file__).parents[2]
+    _folders: Final = (f"{_root}/actors/", f"{_root}/chaos/", f"{_root}/cluster/")
+
+    def find_spec(self, name: str, path: Sequence[str] | None, *_: object) -> ModuleSpec | None:
+        if path and any(f"{each}/".startswith(self._folders) for each in path):
+            return PathFinder.find_spec(name, path)
+        return None
+
+
+def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    """Keep our modules as they are, before a `conftest.py` imports any."""
+    finder = _PlainImports()
+    sys.meta_path.insert(0, finder)
+    early_config.add_cleanup(lambda: sys.meta_path.remove(finder))
 
 
 @pytest.fixture

@@ -52,13 +52,18 @@ def test_a_cluster(hypercache_cluster):
     hypercache_cluster.nodes[0].stop()
 
 
-def test_no_node_is_left():
+def test_no_node_is_left_and_no_module_of_the_package_was_rewritten():
+    assert "@pytest_ar" in globals()
+    assert "@pytest_ar" not in vars(sys.modules["cluster.assembly.node"])
     assert [each for each in threading.enumerate() if each.name.startswith("cluster.local")] == []
 """
 
 
 def test_a_project_has_the_fixtures_and_pays_only_if_it_uses_them(tmp_path):
     (tmp_path / "test_project.py").write_text(TESTS)
+    # As pytest does for a distribution that is installed with a plugin.
+    marking = "import pytest; pytest.register_assert_rewrite('cluster.assembly')"
+    (tmp_path / "conftest.py").write_text(marking)
     (tmp_path / "pytest.ini").write_text("[pytest]\nfilterwarnings = error\n")
     plugin = PROJECT["entry-points"]["pytest11"]["hypercache"]
     done = subprocess.run(
