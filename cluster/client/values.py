@@ -3,13 +3,15 @@
 A body is one flags byte that names the encoding, then the value. `bytes` and `str` are stored as
 they are, everything else is encoded by msgpack or by the caller's serializer. Nothing is pickled.
 Encoding is strict: a value that would be read back as something else (a tuple as a list, a subclass
-as its base) is refused when it is written.
+as its base) is refused when it is written. Only members of enumerations that equal their text or
+number are stored as that.
 
 The nodes' limit for values (`--value-max`) is not checked here. The client core knows it once it is
 connected.
 """
 
 import datetime as dt
+import enum
 import inspect
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
@@ -279,6 +281,8 @@ class ValueCodec:
                 return _MSGPACK + value
             if self._serializer is not None:
                 return _CUSTOM + dumped(self._serializer, value)
+            if isinstance(value, enum.Enum):
+                return self.encode(_plain(value))
             return _MSGPACK + self._packed(value)
         except Exception as error:
             _let_interruptions_pass(error)
@@ -415,8 +419,18 @@ def _unpacked(data: bytes) -> Any:
 
 
 def _packer() -> Callable[[Any], bytes]:
-    pack: Callable[[Any], bytes] = msgpack.Packer(strict_types=True, autoreset=True).pack
+    packer = msgpack.Packer(strict_types=True, autoreset=True, default=_plain)
+    pack: Callable[[Any], bytes] = packer.pack
     return pack
+
+
+def _plain(value: Any) -> Any:
+    """Return the text or number that a member of an enumeration equals; refuse all else."""
+    if isinstance(value, enum.Enum) and isinstance(value, str | int) and value == value.value:
+        return value.value
+    if type(value) is int:
+        raise OverflowError("Integer value out of range")
+    raise TypeError(f"can not serialize {type(value).__name__!r} object")
 
 
 def dumped(serializer: Serializer, value: Any) -> bytes:

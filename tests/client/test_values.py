@@ -79,6 +79,16 @@ class Colour(enum.StrEnum):
     RED = "red"
 
 
+def test_a_member_of_an_enumeration_is_stored_as_the_text_or_number_that_it_equals():
+    state = enum.Enum("State", {"PAID": "paid"}, type=str).PAID
+    level = enum.IntEnum("Level", "LOW").LOW
+    encode = ValueCodec().encode
+    assert encode(state) == encode("paid")
+    assert encode({Colour.RED: [state, level]}) == encode({"red": ["paid", 1]})
+    with pytest.raises(InvalidValue, match="can not serialize 'Plain'"):
+        encode(enum.Enum("Plain", "A").A)
+
+
 @dataclass
 class Point:
     x: int
@@ -93,7 +103,7 @@ class Model(BaseModel):
     [
         (Point(1), "store dataclasses.asdict of it"),
         (Model(x=1), "store its model_dump()"),
-        (Colour.RED, "it would come back as str: store str(value)"),
+        (type("Name", (str,), {})("a"), "it would come back as str: store str(value)"),
         (OrderedDict(a=1), "it would come back as dict: store dict(value)"),
         ((1, 2), "a tuple would come back as a list: store a list"),
         ({"a": (1, 2)}, "a tuple would come back as a list: store a list"),
