@@ -176,9 +176,9 @@ def _parsed(line: str | None, wall_ms: Callable[[], int]) -> tuple[bytes, bytes]
     if not line:
         return None
     line.encode()  # refuses bytes of another encoding
+    if line.startswith("["):
+        raise ValueError("it begins a list; write one object on each line, as jq -c '.[]' does")
     fields = json.loads(line)
-    if type(fields) is list:
-        raise ValueError("it is a list; write one object on each line, as jq -c '.[]' does")
     if type(fields) is not dict or "key" not in fields or "value" not in fields:
         raise ValueError('it is no object with "key" and "value"')
     for name in fields:

@@ -40,18 +40,19 @@ class OwnerPoll:
         answers, errors, awaited = list[str](), dict[str, ClusterError](), set[str]()
         hung = {n for n, at in late.items() if trio.current_time() < at + HUNG_S}
 
-        def ask_next(count: int) -> None:
+        # These two refer to each other, so they must not hold `ask`, which holds the keys.
+        def ask_next(count: int, ask: AskOwner) -> None:
             for _ in range(min(count, len(left))):
                 awaited.add(left[0])
-                nursery.start_soon(ask_one, left.popleft())
+                nursery.start_soon(ask_one, left.popleft(), ask)
 
-        async def ask_one(owner: str) -> None:
+        async def ask_one(owner: str, ask: AskOwner) -> None:
             try:
                 await ask(owner)
                 answers.append(owner)
             except ClusterError as error:
                 errors[owner] = error
-                ask_next(1)
+                ask_next(1, ask)
             awaited.remove(owner)
             if len(answers) >= len(owners) - spared:
                 wait_s = PATIENCE_S if asks_all and awaited - hung else 0.0
@@ -59,11 +60,11 @@ class OwnerPoll:
                 scope.deadline = min(scope.deadline, trio.current_time() + wait_s)
 
         async with trio.open_nursery() as nursery:
-            ask_next(len(owners) if asks_all else len(owners) - spared)
+            ask_next(len(owners) if asks_all else len(owners) - spared, ask)
             if left:
                 await trio.sleep(HEDGE_S)
                 late.update(dict.fromkeys(awaited, trio.current_time()))
-                ask_next(len(left))
+                ask_next(len(left), ask)
         late.update(dict.fromkeys(awaited - hung if asks_all else errors, trio.current_time()))
         for owner in answers:
             late.pop(owner, None)

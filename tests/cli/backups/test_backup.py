@@ -1,6 +1,7 @@
 """Export and import from one cluster into another, and what may interrupt them."""
 
 import fcntl
+import gc
 import gzip
 import json
 import os
@@ -8,6 +9,7 @@ import random
 import resource
 import signal
 import stat
+import weakref
 from pathlib import Path
 
 import pytest
@@ -16,6 +18,7 @@ import trio
 from actors.testing import virtual
 from cluster.cli.backups import exporting, importing, retrying
 from cluster.client import Consistency
+from cluster.client.control.owner_poll import OwnerPoll
 from cluster.client.machine.operation import ReadOperation
 from cluster.core.identity.proofs import digest_of
 from cluster.core.redis.calls import body_of_calls
@@ -483,3 +486,19 @@ async def test_an_export_is_synced_before_its_rename_and_its_folder_after(tmp_pa
         assert (await run(cluster, "export", "~/backup")).code == 0
         assert (await run(cluster, "import", "~/backup")).code == 0
     assert synced == [(False, ["backup.partial"]), (True, ["backup"])]
+
+
+async def test_the_keys_of_a_page_are_freed_without_the_garbage_collector():
+    """Commands seldom collect garbage, so an export would hold all keys that it has listed."""
+
+    async def ask(_owner):
+        await trio.lowlevel.checkpoint()
+
+    held = weakref.ref(ask)
+    gc.disable()
+    try:
+        await OwnerPoll()(["n1", "n2"], 0, ask)
+        del ask
+        assert held() is None
+    finally:
+        gc.enable()

@@ -84,7 +84,7 @@ def test_files_are_read_as_people_save_them(encoding, end):
     ("line", "reason"),
     [
         (b'{"key": "x", "value": ', "no whole JSON object"),
-        (b'[{"key": "x", "value": 1}]', "one object on each line"),
+        (b"[", "one object on each line"),
         (b'{"key": "x"}', 'with "key" and "value"'),
         (b'{"key": 1, "value": 1}', "the key is a text"),
         (b'{"key": "", "value": 1}', "1 to 1024 bytes"),
@@ -99,7 +99,7 @@ def test_files_are_read_as_people_save_them(encoding, end):
         (b'{"key": "x", "value": [], "type": "set"}', "not empty"),
         (b'{"key": "x", "value": {"a": NaN}, "type": "zset"}', "numbers"),
         (b'{"key": "x", "value": {"b64": "?"}, "type": "bytes"}', "base64"),
-        pytest.param(b"[" * 100_000, "nested too deeply", id="deep"),
+        pytest.param(b'{"a":' * 100_000, "nested too deeply", id="deep"),
         pytest.param(b"x" * (5 << 20), "longer than", id="long"),
     ],
 )
