@@ -17,6 +17,7 @@ believed to be recovering until it reports which ones are.
 (`Route.joints`). A read at level ONE uses the current table alone (`Route.current_only`).
 """
 
+from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
@@ -31,6 +32,9 @@ from cluster.core.ring.ring import RingView
 from cluster.core.values import BootId, Level, NodeId, hash_of, is_fence, quorum
 
 _ONLY_GROUP_ONE_KEY: Final[Mapping[int, Sequence[int]]] = {0: (0,)}
+
+EARLIER_MAX: Final = 4
+"""Earlier tables that are remembered; more changes do not fit into the life of a write."""
 
 
 @attrs.frozen
@@ -102,6 +106,9 @@ class Routes:
         self.lost_ms = 0
         """When this node saw the removal of a member that may have been the only one with some
         record, in milliseconds on the wall clock; 0: never."""
+        self._ring_since = 0
+        self._earlier: Final[deque[tuple[int, RingView]]] = deque(maxlen=EARLIER_MAX)
+        """Earlier rings, each with the clock reading until which only its owners were asked."""
         self.closed = 0
         """Partitions, as a bitmap, that this node will own and for which it takes no writes yet."""
 
@@ -109,6 +116,17 @@ class Routes:
         """Route by this ring from now on."""
         self.view, self._told = view, None
         self._regroup()
+
+    def note_change(self, known: RingView, view: RingView, reading: int) -> None:
+        """Note the clock reading at which this node has gone from one ring to a later one."""
+        if view.table_number != known.table_number:
+            was_target = known.is_changing and view.table_number == known.epoch
+            self._earlier.append((self._ring_since if was_target else reading, known))
+        self._ring_since = reading
+
+    def has_owned_since(self, node: NodeId, key: bytes, reading: int) -> bool:
+        """Whether an owner of a key was one in every table that was used alone since then."""
+        return all(node in view.owners_of(key) for until, view in self._earlier if until >= reading)
 
     def peer_up(self, node: NodeId, boot: BootId) -> None:
         """Add a peer that can be reached, in this boot."""

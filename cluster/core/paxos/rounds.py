@@ -183,11 +183,11 @@ class PaxosRounds(RoundHandler[PaxosRound]):
 
     # ------------------------------------------------------------------ asking
 
-    def ask(self, proposal: Proposal) -> None:
+    def ask(self, proposal: Proposal, *, mixes: bool = True) -> None:
         """Add a proposal to a round, which is sent with the next `flush`.
 
         Records without a value are kept in rounds of their own: a full owner accepts them, and
-        refuses all others.
+        refuses all others. Without `mixes`, all keys of the round have the same owners.
         """
         owners, record = proposal.owners, proposal.record
         ends = (
@@ -201,7 +201,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             is_thrifty = not proposal.ballot
         joint = proposal.joint
         route = self._context.routes.of_key(proposal.key)
-        mixes = route.mixes and joint is None and route.owners == owners
+        mixes = mixes and route.mixes and joint is None and route.owners == owners
         slot = mixes or owners, joint, bool(record), bool(ends), is_thrifty
         size = len(proposal.key) + len(record)
         round_ = self._rounds.gathering(PaxosRound, slot, size)
@@ -450,16 +450,32 @@ class PaxosRounds(RoundHandler[PaxosRound]):
 
     def repeat(self, round_: PaxosRound) -> None:
         """Resend the round if a proposal still waits for it; otherwise end it."""
+        if round_.shares is not None and not round_.is_over:
+            self._take_apart(round_)
+            return
         proposals = [round_.proposals[at] for at in round_.current()]
         if not any(each.listens and not each.is_chosen for each in proposals):
             self.expire(round_)
             return
-        round_.not_asked, round_.early_at, round_.is_late = (), inf, True
+        round_.not_asked, round_.early_at = (), inf
         super().repeat(round_)
         own = self._context.settings.node_id
         if own in round_.owners and own not in round_.answered:
             self._ask_self(round_)
         self._go_on(round_, is_all=True)
+
+    def _take_apart(self, round_: PaxosRound) -> None:
+        """End a mixed round; the proposals that still wait continue in rounds by owners.
+
+        An owner refuses or ignores its whole share, even if only one key is the cause.
+        """
+        round_.not_asked = ()
+        self._go_on(round_, is_all=True)
+        for proposal in [round_.proposals[at] for at in round_.current()]:
+            if proposal.listens and not proposal.is_chosen:
+                self.ask(proposal, mixes=False)
+        if round_.round_id in self._rounds:
+            self.expire(round_)
 
     def restart(self, round_: PaxosRound) -> None:
         """End the round. Its proposals make new attempts by themselves (see `Proposer.restart`)."""

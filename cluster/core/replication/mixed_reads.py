@@ -40,6 +40,8 @@ class MixedReadRound(RequestRound):
     """Nodes that were asked for more keys because others took long."""
     is_late: bool = False
     """Whether a hedge has been due."""
+    left: set[int] = attrs.field(factory=set)
+    """Positions of the keys that have their outcome, or are read again."""
 
     def answered_at(self, position: int) -> int:
         """How many owners of a key have answered."""
@@ -188,23 +190,39 @@ class MixedReads(RequestHandler[MixedReadRound]):
         self._rounds.close(round_)
         for node, asked_at in round_.waits.items():
             self._latency.note_unanswered(node, round_.round_id, asked_at, self._context.now)
-        self._answer(round_, round_.parts)
+        self._let_go(round_, self._unsettled(round_), waiting=set())
 
     def _answer_complete(self, round_: MixedReadRound) -> None:
-        """Answer the requests whose keys all have enough answers."""
-        unanswered = round_.read.unanswered()
-        parts = [part for part in round_.parts if unanswered.isdisjoint(part.positions)]
-        self._answer(round_, parts)
+        """Go on with the keys that have enough answers, and answer requests that have no others."""
+        self._let_go(round_, self._unsettled(round_), waiting=round_.read.unanswered())
 
-    def _answer(self, round_: MixedReadRound, parts: Sequence[RequestPart]) -> None:
-        unsettled = self._unsettled(round_)
+    def _let_go(self, round_: MixedReadRound, unsettled: set[int], waiting: set[int]) -> None:
+        """Take all keys out of a round, except those that wait for answers.
 
-        def tell(_: MixedReadRound, part: RequestPart) -> None:
-            if again := self._tell(round_, part, unsettled):
+        The unsettled ones are read again. For the others, their requests get the records.
+        """
+        stay, found = waiting | round_.left, round_.read.found
+        asks_everyone = round_.need == len(round_.owners_at(0))
+        for part in round_.parts:
+            request, again = part.request, []
+            for position, index in enumerate(part.indices, part.start) if part.open else ():
+                if position in stay:
+                    continue
+                if position in unsettled:
+                    again.append(index)
+                    continue
+                request.records[index] = found[position]
+                if asks_everyone and found[position] is None:
+                    boot = max(round_.boots[node] for node in round_.owners_at(position))
+                    self._context.note_whole_since(request, boot)
+            if again:
                 self._context.counters.reads_apart += len(again)
-                self._read_apart(part.request, again)
-
-        self._settle(round_, tell, parts)
+                self._read_apart(request, again)
+        parts = round_.parts
+        if waiting:
+            round_.left = set(range(len(found))) - waiting
+            parts = [part for part in parts if waiting.isdisjoint(part.positions)]
+        self._settle(round_, parts=parts)
 
     def _unsettled(self, round_: MixedReadRound) -> set[int]:
         """The keys without an outcome, among them those of nodes that have restarted since."""
@@ -215,20 +233,6 @@ class MixedReads(RequestHandler[MixedReadRound]):
                 unsettled.update(round_.read.asked[node])
         return unsettled
 
-    def _tell(self, round_: MixedReadRound, part: RequestPart, unsettled: set[int]) -> list[int]:
-        """Give a request the records of its settled keys; returns the indices of the others."""
-        request, found, others = part.request, round_.read.found, []
-        asks_everyone = round_.need == len(round_.owners_at(0))
-        for position, index in enumerate(part.indices, part.start):
-            if position in unsettled:
-                others.append(index)
-                continue
-            request.records[index] = found[position]
-            if asks_everyone and found[position] is None:
-                boot = max(round_.boots[node] for node in round_.owners_at(position))
-                self._context.note_whole_since(request, boot)
-        return others
-
     # ------------------------------------------------------------------ time and peers
 
     def early(self, round_: MixedReadRound) -> None:
@@ -237,8 +241,9 @@ class MixedReads(RequestHandler[MixedReadRound]):
         if context.now > round_.early_at + self._hedging.delay_s:
             round_.early_at = next_at  # this node itself was busy: take its mail first
             return
-        round_.early_at = inf
-        self._note_late(round_)
+        round_.early_at, round_.is_late = inf, True
+        self._note_missed(round_)
+        self._answer_complete(round_)
         if round_.need == len(round_.owners_at(0)):
             return
         if not self._hedging.take():
@@ -251,17 +256,16 @@ class MixedReads(RequestHandler[MixedReadRound]):
             round_.early_at = next_at
             self._ask(round_, more)
 
-    def _note_late(self, round_: MixedReadRound) -> None:
-        round_.is_late = True
+    def _note_missed(self, round_: MixedReadRound) -> None:
         for node, asked_at in round_.waits.items():
             self._latency.missed(node, self._context.now - asked_at)
-        self._answer_complete(round_)
 
     def repeat(self, round_: MixedReadRound) -> None:
         """Resend to nodes that are slow, and ask one more owner of their keys."""
         round_.is_late = True
         if self._context.now <= round_.repeat_at + self._hedging.delay_s:
-            self._note_late(round_)
+            self._note_missed(round_)
+        self._answer_complete(round_)
         if self._rounds.repeat(round_, list(round_.waits)) or not round_.waits:
             self._ask(round_, round_.read.choose_more(self._order(round_)))
 
@@ -274,13 +278,17 @@ class MixedReads(RequestHandler[MixedReadRound]):
     def restart(self, round_: MixedReadRound) -> None:
         """Ask the owners of the current ring instead."""
         self._rounds.close(round_)
-        self._settle(round_, lambda _, part: self._read_apart(part.request, part.indices))
+        self._let_go(round_, unsettled=set(range(len(round_.keys))), waiting=set())
+
+    def expire(self, round_: MixedReadRound) -> None:
+        """Fail the keys of due requests that lack answers; see `RequestHandler`."""
+        self._answer_complete(round_)
+        super().expire(round_)
 
     def _time_out(self, round_: MixedReadRound, part: RequestPart) -> None:
-        if late := self._tell(round_, part, self._unsettled(round_)):
-            position = part.start + part.indices.index(late[0])
-            text = f"{why_late(round_, part.request, position)}: try again"
-            part.request.fail(late, FailureCode.TIMEOUT, text)
+        late = [at for at in part.positions if round_.read.votes[at] < round_.need]
+        text = f"{why_late(round_, part.request, late[0])}: try again"
+        part.request.fail([part.indices[at - part.start] for at in late], FailureCode.TIMEOUT, text)
 
     def _end(self, round_: MixedReadRound) -> None:
         self._rounds.close(round_)

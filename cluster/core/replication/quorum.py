@@ -200,6 +200,8 @@ class WriteRound(RequestRound):
     """Whether enough owners have acked. It stays True while the stragglers get the records."""
     completed: set[int] = attrs.field(factory=set, init=False)
     """Positions of a mixed round that are done although others are not: see `complete_some`."""
+    skewed: tuple[NodeId, ...] = attrs.field(default=(), init=False)
+    """Owners whose answer did not count, since it named a stamp that is too far ahead."""
     is_late: bool = attrs.field(default=False, init=False)
     """Whether the requests of a mixed round no longer wait for each other."""
     sent: tuple[NodeId, ...] = ()
@@ -246,24 +248,25 @@ class WriteRound(RequestRound):
         """Whether an owner has refused any record."""
         return bool(self.refusals or self.unsure)
 
-    def decide(self, waiting: Collection[NodeId]) -> list[int]:
+    def decide(self, waiting: Collection[NodeId], sender: NodeId | None = None) -> list[int]:
         """Find out whether the round is done, and which records no majority will ever hold.
 
         Args:
             waiting: the owners that may still ack.
+            sender: the owner whose answer is new: only its keys can be lost now. None: any can.
 
         Returns:
             The positions of those records: they leave the round and have to be written again.
         """
-        lost, is_done = list[int](), True
-        for position in self._undecided():
-            refusing = self.refusals.get(position, set())
-            if self._is_held((self.acked.keys() | set(waiting)) - refusing, position):
-                is_done = False
-            else:
+        lost, able = list[int](), {*self.acked, *waiting}
+        for position in self._undecided(sender):
+            refusing = self.refusals.get(position, ())
+            hoped = [n for n in self.owners_at(position) if n in able and n not in refusing]
+            if not self._is_held(hoped):
                 lost.append(position)
         self.moved.update(lost)
-        self.done = len(self.moved) == len(self.keys) or (is_done and self._is_enough(self.acked))
+        is_done = self._is_enough(self.acked) and not self._undecided()
+        self.done = is_done or len(self.moved) == len(self.keys)
         return lost
 
     def remove_keys(self, positions: Iterable[int]) -> list[int]:
@@ -274,8 +277,8 @@ class WriteRound(RequestRound):
 
     def remove_undecided(self) -> list[int]:
         """Take out the keys that wait for more answers while those of all others are enough."""
-        waiting = self._undecided()
-        if len(waiting) + len(self.moved) == len(self.keys) or not self._is_enough(self.acked):
+        waiting = self._undecided() if self._is_enough(self.acked) else []
+        if not waiting or len(waiting) + len(self.moved) == len(self.keys):
             return []
         self.moved.update(waiting)
         self.done = True
@@ -293,19 +296,29 @@ class WriteRound(RequestRound):
         """Whether enough owners have acked the record at a position, unless it has moved."""
         return self.done or position in self.completed
 
-    def _undecided(self) -> list[int]:
+    def _undecided(self, node: NodeId | None = None) -> list[int]:
         """The positions of refused records of which it is not known that a majority held them.
 
         Once a majority has, an owner that refuses a record holds a newer one. That is as good as
         its ack, also for `ALL`.
-        """
-        refused = {*self.refusals, *self.unsure} - self.moved - self.completed
-        return [at for at in sorted(refused) if not self._is_held(self._holding(at), at)]
 
-    def _holding(self, position: int) -> set[NodeId]:
-        """The owners that have held the record at a position."""
-        refused = self.refusals.get(position, set()) | self.unsure.get(position, set())
-        return self.acked.keys() - refused
+        Args:
+            node: only those in the share of this owner; None: all.
+        """
+        if node is None or self.shares is None:
+            refused = {*self.refusals, *self.unsure}
+        else:
+            refused = {
+                at for at in self.positions_of(node) if at in self.refusals or at in self.unsure
+            }
+        refused = refused - self.moved - self.completed
+        return [at for at in sorted(refused) if not self.was_held(at)]
+
+    def was_held(self, position: int) -> bool:
+        """Whether so many owners have held the record at a position that it keeps its stamp."""
+        refused = (*self.refusals.get(position, ()), *self.unsure.get(position, ()))
+        owners = self.owners_at(position)
+        return self._is_held([n for n in owners if n in self.acked and n not in refused])
 
     def _is_enough(self, nodes: Collection[NodeId]) -> bool:
         """Whether the acks of these owners complete the round."""
@@ -318,30 +331,28 @@ class WriteRound(RequestRound):
             self.joint is None or self.joint.is_met(nodes, self.late)
         )
 
-    def _is_held(self, nodes: set[NodeId], position: int) -> bool:
-        """Whether a record that these nodes have held must not be written again."""
-        if self.shares is not None:
-            owners = self.shares.owners[position]
-            return len(nodes.intersection(owners)) >= min(self.need, quorum(len(owners)))
-        if self._is_enough(nodes):
-            return True
-        if self.joint is not None:
-            return self.joint.at_level(Level.QUORUM).is_met(nodes, self.late)
-        return len(nodes) >= quorum(len(self.owners))
+    def _is_held(self, nodes: Collection[NodeId]) -> bool:
+        """Whether a record that these owners of its key have held must not be written again.
+
+        While the owners change, the current ones decide: a client may have read the record there
+        before the change began.
+        """
+        if self.joint is None:
+            return len(nodes) >= min(self.need, quorum(len(self.owners_at(0))))
+        current = [node for node in self.joint.current if node in nodes and node not in self.late]
+        return len(current) >= quorum(len(self.joint.current)) or self._is_enough(nodes)
 
     @property
     def is_full(self) -> bool:
         """Whether so many owners are out of memory that the round cannot succeed.
 
-        False before the first resend, as an owner may be making room.
+        False before the first resend, as an owner may be making room. False for a mixed round,
+        which the keys of full owners leave.
         """
-        if self.done or not self.attempt:
+        if self.done or not self.attempt or self.shares is not None:
             return False
         full = {node for node, code in self.refused.items() if code == FailureCode.FULL}
         others = [node for node in self.owners if node not in full or node in self.acked]
-        if self.shares is not None:  # it goes on while any open key may still succeed
-            waiting = self.complete_some()
-            return bool(waiting) and waiting.issubset(self.shares.lacking(others, self.need))
         return len(others) < self.need or (
             self.joint is not None and not self.joint.is_met(others, self.late)
         )
@@ -419,11 +430,11 @@ class WriteRound(RequestRound):
         return [at for at in positions if at not in self.moved and self.is_done_at(at)]
 
     def records_of(self, part: RequestPart) -> dict[int, bytes]:
-        """Records of a request that were not restamped into another round, by index of the key."""
+        """Records of a request that still wait for acks in this round, by index of the key."""
         return {
             index: self.records[position]
             for position, index in enumerate(part.indices, part.start)
-            if position not in self.moved
+            if position not in self.moved and position not in self.completed
         }
 
 

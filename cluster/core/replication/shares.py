@@ -18,6 +18,10 @@ from cluster.core.values import NodeId
 
 Owners: TypeAlias = tuple[NodeId, ...]
 
+TOGETHER_S: Final = 0.02
+"""For so long the requests of a mixed round wait for each other: replies that leave together share
+frames. After that each is answered as soon as its own keys have enough answers."""
+
 
 class Shares:
     """Which keys of a mixed round each node owns.

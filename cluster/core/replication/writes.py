@@ -31,6 +31,7 @@ from cluster.core.replication.context import (
 from cluster.core.replication.quorum import WriteRound, locate
 from cluster.core.replication.request import DELETE, DELIVER, SET, PendingRequest, RequestPart
 from cluster.core.replication.rounds import RequestHandler, Rounds, why_late
+from cluster.core.replication.shares import TOGETHER_S
 from cluster.core.storage.clock import STAMP_BYTES, highest_reading, hlc_of, is_ballot, stamp
 from cluster.core.storage.overwritten import KEPT_S
 from cluster.core.storage.record import stamp_of
@@ -41,10 +42,6 @@ _FOR_GOOD: Final = frozenset((FailureCode.INVALID, FailureCode.TOO_OLD))
 
 LARGE_KEYS: Final = 100
 """A round with this many keys or more is sent before it is applied to the local copy."""
-
-TOGETHER_S: Final = 0.02
-"""For so long the requests of a mixed round wait for each other: replies that leave together share
-frames. After that each is answered as soon as its own keys have enough acks."""
 
 DELIVERY_MAX: Final = 4096
 DELIVERY_BYTES_MAX: Final = 32 << 20
@@ -202,7 +199,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         if round_.is_mixed:
             round_.spread(context.routes.owners_of(round_.keys))
             round_.sent = round_.sent and round_.owners
-        if round_.shares is not None and len(round_.parts) > 1:
+        if round_.shares is not None:
             round_.early_at = context.now + TOGETHER_S
         if not round_.delivered:
             self._rounds.open(round_)
@@ -291,7 +288,9 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             return False
         rest = [position for position in range(len(round_.keys)) if position not in registers]
         self._leave_to_registers(round_, sorted(registers), was_sent=False)
-        self._open_round(round_, rest, [round_.records[position] for position in rest])
+        self._open_round(
+            round_, rest, [round_.records[position] for position in rest], sent=round_.sent
+        )
         self._rounds.close(round_)
         self._settle(round_)
         return True
@@ -323,6 +322,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         ):  # else the owners make room
             self._settle(round_, self._time_out)
             self._end(round_)
+        elif round_.is_late and not round_.done:
+            self._answer_complete(round_)
 
     def _count(
         self,
@@ -334,6 +335,9 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         votes: bool,
     ) -> None:
         if higher and self._is_skewed(higher):
+            round_.skewed = (*round_.skewed, node) if round_.shares else ()
+            if round_.is_late and not round_.done:
+                self._answer_complete(round_)
             return
         was_done = round_.done
         if not votes or node in round_.uncounted:
@@ -345,7 +349,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         else:
             round_.ack(node, boot)
         if round_.is_refused and not round_.done:
-            self._decide(round_)
+            self._decide(round_, node)
         if round_.done:
             self._go_on_done(round_, was_done=was_done)
         elif round_.is_late:
@@ -361,8 +365,25 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._deliver(round_)
 
     def _answer_complete(self, round_: WriteRound) -> None:
-        """Answer the requests of a mixed round whose own keys have enough acks."""
+        """Answer the requests of a late mixed round whose own keys have enough acks.
+
+        An owner refuses its whole share, even if only one key is the cause. So the other keys that
+        need such an owner continue in rounds by owners.
+        """
         waiting = round_.complete_some()
+        refusing = {*round_.refused, *round_.skewed}.difference(round_.acked)
+        apart: dict[tuple[NodeId, ...], list[int]] = {}
+        for position in sorted(waiting) if refusing else ():
+            if not refusing.isdisjoint(round_.owners_at(position)):
+                apart.setdefault(round_.owners_at(position), []).append(position)
+        for positions in apart.values():
+            round_.moved.update(positions)
+            waiting.difference_update(positions)
+            self._continue(round_, positions)
+        if not waiting:
+            round_.done = True
+            self._go_on_done(round_, was_done=False)
+            return
         parts = [part for part in round_.parts if waiting.isdisjoint(part.positions)]
         self._settle(round_, parts=parts)
 
@@ -420,24 +441,28 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         sure: list[int] = []
         unsure: list[int] = []
         for at in refused:
-            (sure if self._is_sure(round_.records[at], boot) else unsure).append(at)
+            is_sure = self._is_sure(round_.keys[at], round_.records[at], node, boot)
+            (sure if is_sure else unsure).append(at)
         round_.ack(node, boot, sure, unsure)
 
-    def _decide(self, round_: WriteRound) -> None:
-        """Decide what to do with the records that some owner has refused.
+    def _decide(self, round_: WriteRound, sender: NodeId) -> None:
+        """Decide what to do with the records that some owner has refused, after a new answer.
 
         Keys that wait for more answers must not delay the rest. They continue in another round
         under the same stamps, so that owners answer as before.
         """
-        self._write_lost(round_, round_.decide(self._waiting(round_)))
+        self._write_lost(round_, round_.decide(self._waiting(round_), sender))
         undecided = round_.remove_undecided()
         if round_.fixed:
             self._write_lost(round_, undecided)
-        else:
-            records = [round_.records[position] for position in undecided]
-            is_soon = self._context.now <= round_.opened_at + DECIDES_S
-            sent = round_.sent if is_soon else round_.owners
-            self._open_round(round_, undecided, records, sent=sent)
+        elif undecided:
+            self._continue(round_, undecided)
+
+    def _continue(self, round_: WriteRound, positions: Sequence[int]) -> None:
+        """Continue keys that have left a round in a new one, under the same stamps."""
+        records = [round_.records[position] for position in positions]
+        is_soon = self._context.now <= round_.opened_at + DECIDES_S
+        self._open_round(round_, positions, records, sent=round_.sent if is_soon else round_.owners)
 
     def _waiting(self, round_: WriteRound) -> list[NodeId]:
         """The owners that may still acknowledge a round: it was sent to them, or will be.
@@ -445,30 +470,37 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         After `DECIDES_S` others may have sent it to them, too.
         """
         context = self._context
-        others: Sequence[NodeId] = context.routes.reached(round_.owners)
-        own = context.settings.node_id
-        if context.now > round_.opened_at + DECIDES_S:
-            others = round_.owners
+        is_soon = context.now <= round_.opened_at + DECIDES_S
+        others = context.routes.reached(round_.owners) if is_soon else round_.owners
+        asked = {*round_.sent, *others, context.settings.node_id}
         refused = (FailureCode.NOT_OWNER, None)  # until both have the same ring
         return [
             node
             for node in round_.owners
-            if (node in round_.sent or node in others or node == own)
+            if node in asked
             and node not in round_.acked
             and node not in round_.taken
             and round_.refused.get(node) in refused
         ]
 
-    def _is_sure(self, record: bytes, boot: BootId) -> bool:
-        """Whether the refusing owner remembers all that it held since the record was written.
+    def _is_sure(self, key: bytes, record: bytes, node: NodeId, boot: BootId) -> bool:
+        """Whether a refusing owner remembers all that it held since the record was written.
+
+        The refusal of a node that has become an owner since then proves nothing either: a client
+        may have read the record at the earlier owners.
 
         Args:
+            key: the key.
             record: the refused one.
+            node: the owner.
             boot: the boot in which it answered.
         """
-        written_ms = hlc_of(record) >> COUNTER_BITS
+        context, reading = self._context, hlc_of(record)
+        written_ms = reading >> COUNTER_BITS
         return (
-            self._context.wall_ms - written_ms < KEPT_S * 1000 and boot >> COUNTER_BITS < written_ms
+            context.wall_ms - written_ms < KEPT_S * 1000
+            and boot >> COUNTER_BITS < written_ms
+            and context.routes.has_owned_since(node, key, reading)
         )
 
     def _write_lost(self, round_: WriteRound, positions: Iterable[int]) -> None:
@@ -533,7 +565,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._context.new_id(),
             round_.owners,
             round_.need,
-            fixed=False,
+            fixed=round_.fixed,
+            origin=round_.origin,
             tells_missed=round_.tells_missed,
             own_votes=round_.own_votes,
             joint=round_.joint,
@@ -584,12 +617,15 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._delivery_bytes -= round_.size_bytes
         if not round_.tells_missed or (round_.done and round_.delivered):
             return
-        keys, records = round_.keys, round_.records
         if not round_.done:
             over = round_.moved | round_.completed
-            doubtful = [key for position, key in enumerate(keys) if position not in over]
+            doubtful = [key for position, key in enumerate(round_.keys) if position not in over]
             self._context.effects.doubtful.extend(doubtful)
-        for node in round_.owners:
+        self._tell_missed(round_)
+
+    def _tell_missed(self, round_: WriteRound) -> None:
+        keys, records = round_.keys, round_.records
+        for node in round_.owners if round_.tells_missed else ():
             if not round_.is_held_by_all((node,)) and (some := round_.done_at(node)):
                 self._context.missed(node, [keys[at] for at in some], [records[at] for at in some])
 
@@ -645,10 +681,13 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             text = "may own it no more, as the ring has changed: deliver again"
             self._fail_delivery(round_, FailureCode.UNAVAILABLE, text)
         elif any(part.open for part in round_.parts):
+            if round_.shares is not None:
+                round_.complete_some()
             for part in round_.parts:
                 self._write_again(round_, part)
             self._settle(round_)
             self._rounds.close(round_)
+            self._tell_missed(round_)
         else:
             self._end(round_)
 
@@ -657,15 +696,18 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         request, records = part.request, round_.records_of(part)
         if not part.open:
             self._context.effects.doubtful.extend(request.keys[index] for index in records)
-        elif records:
-            if not round_.fixed:
-                for index, record in records.items():
-                    request.tried(index, stamp_of(record))
-            groups = self._context.routes.groups_among(request.keys, list(records))
-            column = [records.get(index) for index in range(len(request.keys))]
-            # A record that a register has chosen is only distributed: it must keep its stamp.
-            fixed, origin = round_.fixed, round_.origin
-            self.submit(request, groups, column, fixed=fixed, begun=True, origin=origin)
+            return
+        # A record that a majority has held, or a register has chosen, must keep its stamp.
+        kept: dict[bool, list[int]] = {}
+        for position, index in enumerate(part.indices, part.start):
+            if index in records:
+                kept.setdefault(round_.fixed or round_.was_held(position), []).append(index)
+                if not round_.fixed:
+                    request.tried(index, stamp_of(records[index]))
+        column = [records.get(index) for index in range(len(request.keys))]
+        for fixed, indices in kept.items():
+            groups = self._context.routes.groups_among(request.keys, indices)
+            self.submit(request, groups, column, fixed=fixed, begun=True, origin=round_.origin)
 
     def recovered(self, node: NodeId) -> None:
         """Ask a peer again that may have recovered its copies: its ack may count now."""

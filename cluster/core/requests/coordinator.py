@@ -351,6 +351,7 @@ class Coordinator:
         if known is not None and known.digest != view.digest:
             if known.removed and view.table_number == known.epoch:
                 context.routes.lost_ms = context.wall_ms
+            context.routes.note_change(known, view, context.clock.read(context.wall_ms))
             context.effects.sends.clear()  # they would be sent as if made for the new ring
             self._rounds.restart()
             self._registers.restart()

@@ -256,6 +256,52 @@ def test_the_answer_of_a_node_that_has_restarted_since_does_not_count():
     assert cluster.nodes["n1"].coordinator.counters.reads_apart == len(its)
 
 
+@pytest.mark.parametrize(("level", "silent"), [(Level.QUORUM, SILENT), (Level.ALL, {"n2"})])
+def test_a_key_whose_copies_differ_does_not_wait_for_keys_without_a_quorum(level, silent):
+    cluster = twelve()
+    cluster.cut = {("n1", "n5")}
+    cluster.write("n1", dict.fromkeys(KEYS, b"new"))
+    cluster.run()
+    cluster.cut = {("n1", node) for node in silent}
+    request = cluster.read("n1", KEYS, level)
+    cluster.run()
+    stuck = [key for key in KEYS if len(owners(cluster, key) - silent) < level]
+    assert sorted(KEYS[each.index] for each in cluster.reply(request).failures) == sorted(stuck)
+
+
+def owned_by(cluster, *nodes):
+    return next(key for key in KEYS if owners(cluster, key) == set(nodes))
+
+
+@pytest.mark.parametrize("level", [Level.QUORUM, Level.LINEARIZABLE])
+def test_a_key_for_which_owners_have_no_room_fails_no_other_keys(level):
+    cluster = Cluster(5)
+    large, others = owned_by(cluster, "n2", "n3", "n4"), owned_by(cluster, "n1", "n2", "n3")
+    for node in SILENT:
+        no_room = lambda keys, *_: FailureCode.FULL * (large in keys)  # noqa: E731
+        cluster.nodes[node].replica.no_room = no_room
+    request = cluster.write("n1", {large: b"v", others: b"v"}, level)
+    cluster.run()
+    assert [each.index for each in cluster.reply(request).failures] == [0]
+
+
+def test_a_chosen_register_is_answered_although_the_node_has_paused():
+    cluster = Cluster(5)
+    stuck, chosen = owned_by(cluster, "n1", "n2", "n3"), owned_by(cluster, "n1", "n4", "n5")
+    cluster.write("n1", {stuck: b"0", chosen: b"0"}, Level.LINEARIZABLE)
+    cluster.run(0.1)
+    cluster.cut = {("n1", node) for node in SILENT}
+    cluster.submit(
+        "n1",
+        Write(901, Level.LINEARIZABLE, cluster.now + 0.15, [stuck], [b"\x01v"]),
+        Write(902, Level.LINEARIZABLE, cluster.now + 2.0, [chosen], [b"\x01v"]),
+    )
+    cluster.run(0.004)
+    cluster.now += 0.21
+    cluster.tick(cluster.nodes["n1"])
+    assert not cluster.reply(902).failures
+
+
 # ---------------------------------------------------------------------- random runs
 
 FEW = KEYS[:5]

@@ -43,6 +43,7 @@ from cluster.core.messages.operations import (
     ReplicaWriteReply,
     sum_of,
 )
+from cluster.core.replication.shares import TOGETHER_S
 from cluster.core.storage.clock import STAMP_BYTES, client_boot, hlc_of, is_ballot, stamp
 from cluster.core.values import BootId, Level, NodeId, hash_of
 
@@ -299,6 +300,9 @@ class DirectQuorums:
             view = self._router.view
             assert view is not None, "a change of the ring ends all rounds"
             round_.spread(view.owner_sets_of(round_.column()))
+            left_s = min(operation.deadline for operation, _ in round_.pieces) - now
+            round_.alone_at = now + min(TOGETHER_S, left_s / 2)
+            self._wake_by(round_.alone_at)
         self._open[round_.request_id] = round_
         self._look(round_, now + self._slow_nodes.late_after_s)
 
@@ -348,6 +352,8 @@ class DirectQuorums:
             return True
         if findings is not None:
             self._apply(round_, findings, now)
+        if round_.is_alone and not round_.is_over:
+            self._apply(round_, round_.settle_some(self.clock, now), now)
         return findings is not None or not round_.waits_for or bool(round_.refused)
 
     def _learn_boots(self, link: ClientLink, reply: ReplicaWriteReply | ReplicaReadReply) -> None:
@@ -387,7 +393,7 @@ class DirectQuorums:
             if not piece[0].done:
                 self._write_again(piece, findings.above, now)
         if findings.settled:
-            if round_.waits_for:
+            if round_.waits_for and (round_.is_done or round_.is_over):
                 self._wait_no_more(round_)
             self._next_rest = max(self._next_rest // 2, REST_FIRST)
         if findings.apart:
@@ -467,6 +473,10 @@ class DirectQuorums:
             self._request_hints(round_)
             return
         self._close(round_)
+        for piece, outcome in round_.written():  # others may have read and replaced them
+            if not piece[0].done:
+                self._settle(piece, outcome, round_.asked_per_key)
+        self._request_hints(round_)
         if len(round_.refused) == len(round_.asked) and not round_.is_doubtful:
             round_.untry()
         self._pass_on(round_.left())
@@ -487,6 +497,10 @@ class DirectQuorums:
         self.at, late = inf, dict[ClientLink, None]()
         usual_s = self._slow_nodes.late_after_s
         for round_ in list(self._open.values()):
+            if round_.alone_at <= now:
+                round_.alone_at, round_.is_alone = inf, len(round_.pieces) > 1
+                self._apply(round_, round_.settle_some(self.clock, now), now)
+            self._wake_by(round_.alone_at)
             late_s = now - round_.look_at
             if late_s < 0:
                 self._look(round_, round_.look_at)
@@ -501,6 +515,9 @@ class DirectQuorums:
 
     def _look(self, round_: "DirectRound", at: float) -> None:
         round_.look_at = at
+        self._wake_by(at)
+
+    def _wake_by(self, at: float) -> None:
         if at < self.at:
             self.at = at
             self._operations.wake_by(at)

@@ -84,6 +84,10 @@ class DirectRound(ABC):
     """0: it was not sent yet."""
     look_at: float = inf
     """When the round counts as too slow."""
+    alone_at: float = inf
+    """When the operations of a mixed round stop waiting for each other."""
+    is_alone: bool = False
+    """Whether that time has come, and it has several operations."""
     was_late: bool = False
     """Whether it got more time, because this client had been too busy to read answers."""
     waits_for: dict[NodeId, ClientLink] = attrs.field(factory=dict)
@@ -158,6 +162,14 @@ class DirectRound(ABC):
     @abstractmethod
     def spread(self, owners: Sequence[Owners]) -> None:
         """Give each node its share of a mixed round that has begun, by the owners of each key."""
+
+    def written(self) -> list[tuple[Piece, Stamp]]:
+        """Return the keys that are written although the round is not done, with their stamp."""
+        return []
+
+    def settle_some(self, _clock: ClusterClock, _now: float) -> AnswerFindings:
+        """Settle the keys of a mixed round that have enough answers, and go on for the others."""
+        return AnswerFindings(self.written())
 
     @abstractmethod
     def cut_short(self, clock: ClusterClock, now: float) -> AnswerFindings | None:
@@ -306,7 +318,7 @@ class DirectWrites(DirectRound):
         if count.is_refused and not count.done:
             # Also an owner that it was not sent to yet: that gets the records of its whole share.
             open_ = [n for n in count.owners if self.refused.get(n) not in _NEVER_HAS_IT]
-            again += count.decide([n for n in open_ if n not in count.taken])
+            again += count.decide([n for n in open_ if n not in count.taken], node)
         if again:
             findings.again, findings.above = self.among(again), self._above
         if count.done and not was_done and len(count.moved) < len(count.keys):
@@ -315,11 +327,21 @@ class DirectWrites(DirectRound):
             findings.settled = [(piece, stamp) for piece in done]
         return findings
 
+    def written(self) -> list[tuple[Piece, Stamp]]:
+        """Return the keys of an open mixed round that have enough acknowledgements."""
+        count = self.count
+        if count.shares is None or count.done:
+            return []
+        count.complete_some()
+        stamp = rec.stamp_of(count.records[0])
+        return [(piece, stamp) for piece in self.among(sorted(count.completed))]
+
     def cut_short(self, _clock: ClusterClock, _now: float) -> AnswerFindings | None:
         """Stop waiting for the keys that lack acknowledgements."""
         count = self.count
         if count.shares is None:
             return None
+        settled = self.written()
         waiting = sorted(count.complete_some())
         count.moved.update(waiting)
         count.done = True
@@ -329,8 +351,6 @@ class DirectWrites(DirectRound):
         for operation, indices in apart:
             operation.untry(indices)
         apart += self.among([at for at in waiting if at not in unstored])
-        stamp = rec.stamp_of(count.records[0])
-        settled = [(piece, stamp) for piece in self.among(sorted(count.completed))]
         return AnswerFindings(settled, apart=apart)
 
     def void(self, node: NodeId, boot: BootId) -> bool:
@@ -343,7 +363,7 @@ class DirectWrites(DirectRound):
             return DirectRound.left(self)
         if self.count.done:
             return []
-        pieces = self.without(self.count.moved, len(self.count.keys))
+        pieces = self.without(self.count.moved | self.count.completed, len(self.count.keys))
         return [piece for piece in pieces if not piece[0].done]
 
     def untry(self) -> None:
@@ -440,18 +460,30 @@ class DirectReads(DirectRound):
         wall_ms = clock.wall_ms(now)
         return self._findings(*self._compare(wall_ms), wall_ms)
 
-    def cut_short(self, clock: ClusterClock, now: float) -> AnswerFindings | None:
+    def settle_some(self, clock: ClusterClock, now: float) -> AnswerFindings:
         """Settle the keys on which enough owners agree so far."""
-        mixed = self._mixed
-        if mixed is None:
+        assert self._mixed is not None, "only mixed rounds are settled in part"
+        for node, positions in self._mixed.asked.items():
+            if node not in self.answers:
+                for operation, _ in self.among(positions):
+                    operation.silent_node = node
+        return AnswerFindings(self._count(self._mixed, clock, now).settled)
+
+    def cut_short(self, clock: ClusterClock, now: float) -> AnswerFindings | None:
+        """Stop waiting for the keys that lack answers."""
+        if self._mixed is None:
             return None
         self._is_cut_short = True
+        return self._count(self._mixed, clock, now)
+
+    def _count(self, mixed: MixedRead, clock: ClusterClock, now: float) -> AnswerFindings:
         for node, reply in self.answers.items():
+            if node in mixed.covered:
+                continue
             records: list[bytes | None] = reply.records
             if reply.indices != list(range(reply.covered)):
-                records = list(
-                    map(dict(zip(reply.indices, records, strict=True)).get, range(reply.covered))
-                )
+                told = dict(zip(reply.indices, records, strict=True))
+                records = list(map(told.get, range(reply.covered)))
             mixed.answer(node, records, reply.promised, reply.left_out)
         return self._findings(mixed.found, mixed.unsettled(), clock.wall_ms(now))
 

@@ -105,6 +105,20 @@ def test_only_keys_without_a_quorum_go_to_a_coordinator_and_silent_owners_get_hi
     assert sorted(key for _, keys, _ in world.missed for key in keys) == sorted(missed)
 
 
+@pytest.mark.parametrize("method", ["get", "set"])
+def test_calls_with_little_time_succeed_unless_their_own_owners_are_silent(method):
+    world, silent = Twelve(), {"n2", "n3"}
+    for node in silent:
+        world.cut_off(world.caller, node)
+    act = getattr(world.caller, method)
+    operations = world.at_once(lambda key: act(key, timeout=0.04), KEYS)
+    world.run(0.1)
+    failed = [each for each in operations if isinstance(each.outcomes[0], Exception)]
+    assert failed
+    assert all(silent & world.owners_of(each.keys[0]) for each in failed)
+    assert method == "set" or {each.silent_node for each in failed} <= silent
+
+
 def test_only_keys_of_a_silent_owner_are_read_by_a_coordinator():
     world = Twelve()
     world.caller.set(*KEYS)
