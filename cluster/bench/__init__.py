@@ -13,6 +13,8 @@
 | `resilience` | `--resilience`: a cluster with injected faults |
 | `option_costs` | `--tls`, `--compression`: a cluster with the option next to one without |
 
+The folder `growth` has `--growth`: the cost of a key by the number of nodes.
+
 They share the load generators (`load`), the nodes and their counters (`nodes`), the stack that the
 product is compared with (`bare`), and figures with their bounds (`findings`, `results`, `report`).
 """

@@ -1,8 +1,8 @@
 """The command line of the benchmark: turns options into a plan, shows progress, prints the results.
 
-Exit codes: 0 measured; 1 a bound of `kpi`, `--resilience`, `--elastic`, `--isolation` or `--atomic`
-was missed; 2 a bad option; 3 a cluster did not start or answer, or an operation failed; 130 ended
-with Ctrl-C. Also `hypercache bench`.
+Exit codes: 0 measured; 1 a bound of `kpi`, `--resilience`, `--elastic`, `--isolation`, `--atomic`
+or `--growth` was missed; 2 a bad option; 3 a cluster did not start or answer, or an operation
+failed; 130 ended with Ctrl-C. Also `hypercache bench`.
 """
 
 import argparse
@@ -18,6 +18,7 @@ from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 
 from cluster.bench.findings import Findings
+from cluster.bench.growth.command import add_growth, check_growth, growth_job_of, write_growth
 from cluster.bench.load.workload import Access, Measurement
 from cluster.bench.measurements.atomic import AtomicPlan, run_atomic
 from cluster.bench.measurements.contest import ContestPlan, run
@@ -55,7 +56,9 @@ KPI: Final = "kpi"
 """The word that selects the key figures, which have options of their own."""
 _CONTEST: Final = ("target", "workload", "in_flight", "batch", "memory", "no_bare", "only_bare")
 """Options of the contest with the bare stack."""
-_ALONE: Final = (*("resilience", "atomic", "elastic", "isolation", "tls", "compression", "disk"),)
+_ALONE: Final = (
+    "resilience", "atomic", "elastic", "isolation", "tls", "compression", "disk", "growth",
+)  # fmt: skip
 """Options that measure one thing and nothing else."""
 BATCH_MAX: Final = 10_000
 VALUE_BYTES_MAX: Final = 1024 * 1024
@@ -74,6 +77,7 @@ def make_parser() -> argparse.ArgumentParser:
     )
     _add_load(parser.add_argument)
     _add_stages(parser.add_argument)
+    add_growth(parser.add_argument)
     return parser
 
 
@@ -221,14 +225,21 @@ def job_of(options: argparse.Namespace) -> Job:
     Raises:
         ValueError: options contradict each other; the message names them.
     """
+    check_growth(options)
     wanted = [name for name in _ALONE if getattr(options, name)]
     if not wanted:
         return run, make_plan(options)
     for name in (*wanted[1:], *_CONTEST):
         if getattr(options, name):
             raise ValueError(f"--{wanted[0]} does not go with --{name.replace('_', '-')}")
+    if options.growth:
+        return growth_job_of(options)
+    return _job_alone(wanted[0], options)
+
+
+def _job_alone(name: str, options: argparse.Namespace) -> Job:
     both_s, log_dir = 2 * options.seconds, options.log_dir  # for two sides
-    match wanted[0]:
+    match name:
         case "resilience":
             parts = [part for part in PARTS if {part, EVERYTHING} & {*options.resilience}]
             return run_resilience, ResiliencePlan(parts=parts, log_dir=log_dir)
@@ -304,6 +315,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
             print_findings(results, console)
         else:
             print_report(results, console)
+    if isinstance(results, Findings) and results.curves:
+        try:
+            write_growth(options, results)
+        except OSError as error:
+            return _fail(error)
     return EXIT_MISSED if isinstance(results, Findings) and results.missed else 0
 
 

@@ -303,7 +303,7 @@ async def launch_cluster(
             where_to = "a temporary directory" if log_dir is None else log_dir
             raise LaunchError(f"cannot keep logs in {where_to}: {error.strerror}") from error
         founding = ("--bootstrap-expect", str(nodes))
-        async with _open_guard() as tell_guard:
+        async with open_guard() as tell_guard:
 
             def make(name: str, *further: str) -> NodeProcess:
                 files = (log_dir / f"{name}.out", log_dir / f"{name}.log")
@@ -349,7 +349,7 @@ async def _end(processes: Sequence[NodeProcess]) -> None:
 
 
 @asynccontextmanager
-async def _open_guard() -> AsyncIterator[Callable[[str], None]]:
+async def open_guard() -> AsyncIterator[Callable[[str], None]]:
     """Start the process that outlives this one just long enough to end its nodes.
 
     Yields:

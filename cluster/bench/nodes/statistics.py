@@ -20,6 +20,8 @@ GC_PAUSE_MAX: Final = "hypercache_dist_gc_pause_max_seconds"
 STEP_MAX: Final = "hypercache_dist_step_max_seconds"
 STEP_CPU: Final = "hypercache_dist_step_cpu_seconds"
 STEP_CPU_MAX: Final = "hypercache_dist_step_cpu_max_seconds"
+HEARTBEATS: Final = "hypercache_dist_heartbeat_frames_total"
+IN: Final = {"direction": "in"}
 OUT: Final = {"direction": "out"}
 TIMEOUT_S: Final = 10.0
 REPAIRS: Final = (
@@ -163,6 +165,14 @@ def transitions(metrics: Mapping[str, Any], state: str) -> int:
 def total_of(metrics: Mapping[str, Any], name: str) -> float:
     """The sum of a counter over its labels; 0 if the node does not have it."""
     return float(sum(_values(metrics, name, "value")))
+
+
+def received_but_heartbeats(metrics: Mapping[str, Any]) -> float:
+    """Frames that a node has received, less the heartbeats that it has sent.
+
+    Summed over all nodes, these are the frames that they have received except heartbeats.
+    """
+    return float(sum(_values(metrics, FRAMES, "value", IN))) - total_of(metrics, HEARTBEATS)
 
 
 async def read_metrics(cache: Cache, node: str) -> dict[str, Any]:

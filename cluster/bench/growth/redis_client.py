@@ -1,0 +1,114 @@
+"""Batches in the protocol of Redis, for one of our nodes or for all servers of a Redis Cluster."""
+
+import binascii
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from typing import Any, Final, TypeAlias
+
+import trio
+
+from cluster.bench.load.generator import LoadError
+from cluster.net.addresses import parse_address
+
+SLOTS: Final = 16_384
+TIMEOUT_S: Final = 30.0
+RECEIVE_BYTES: Final = 256 * 1024
+
+Command: TypeAlias = tuple[bytes | str | int, ...]
+
+
+def slots_of(server: int, servers: int) -> range:
+    """Return the slots of a server in a Redis Cluster of this size."""
+    return range(-(-server * SLOTS // servers), -(-(server + 1) * SLOTS // servers))
+
+
+class RedisPipelines:
+    """One connection to each server. With several, keys go to the server of their slot."""
+
+    def __init__(self, streams: Sequence[trio.SocketStream]) -> None:
+        import hiredis  # noqa: PLC0415 - an extra
+
+        self._streams: Final = streams
+        self._readers: Final = [hiredis.Reader() for _ in streams]
+        self._pack: Final[Callable[[Any], bytes]] = hiredis.pack_command
+
+    async def set_many(self, items: Mapping[bytes, bytes], /) -> None:
+        """Write keys in a pipeline of `SET`."""
+        await self._by_key([("SET", key, value) for key, value in items.items()], [*items])
+
+    async def get_many(self, keys: Sequence[bytes], /) -> None:
+        """Read keys that exist.
+
+        Redis Cluster refuses an `MGET` of several slots, so it gets one for each key, in pipelines.
+
+        Raises:
+            LoadError: a key is missing.
+        """
+        if len(self._streams) == 1:
+            answers = await self.ask({0: [("MGET", *keys)]})
+        else:
+            answers = await self._by_key([("MGET", key) for key in keys], keys)
+        if any(None in values for values in answers):
+            raise LoadError("MGET did not find a key that was written")
+
+    async def set(self, key: bytes, value: bytes, /) -> None:
+        """Write one key."""
+        await self.set_many({key: value})
+
+    async def get(self, key: bytes, /) -> None:
+        """Read one key."""
+        await self.get_many([key])
+
+    async def _by_key(self, commands: Sequence[Command], keys: Sequence[bytes]) -> list[Any]:
+        pipelines: dict[int, list[Command]] = {}
+        for command, key in zip(commands, keys, strict=True):
+            server = binascii.crc_hqx(key, 0) % SLOTS * len(self._streams) // SLOTS
+            pipelines.setdefault(server, []).append(command)
+        return await self.ask(pipelines)
+
+    async def ask(self, pipelines: Mapping[int, Sequence[Command]]) -> list[Any]:
+        """Send a pipeline to each of these servers, then return all answers.
+
+        Raises:
+            LoadError: an answer is an error, or did not come.
+        """
+        with trio.move_on_after(TIMEOUT_S):
+            try:
+                for server, commands in pipelines.items():
+                    await self._streams[server].send_all(b"".join(map(self._pack, commands)))
+                answers: list[Any] = []
+                for server, commands in pipelines.items():
+                    answers += await self._receive(server, len(commands))
+            except trio.BrokenResourceError as error:
+                raise LoadError(f"a connection of the Redis load broke: {error}") from error
+            return answers
+        raise LoadError(f"the Redis load got no answer within {TIMEOUT_S:g} s")
+
+    async def _receive(self, server: int, count: int) -> list[Any]:
+        reader, answers = self._readers[server], list[Any]()
+        while len(answers) < count:
+            answer = reader.gets()
+            if isinstance(answer, Exception):
+                raise LoadError(f"the Redis load failed with {answer}")
+            if answer is not False:
+                answers.append(answer)
+            elif received := await self._streams[server].receive_some(RECEIVE_BYTES):
+                reader.feed(received)
+            else:
+                raise LoadError("a server closed the connection of the Redis load")
+        return answers
+
+
+@asynccontextmanager
+async def connect_redis(addresses: Sequence[str]) -> AsyncIterator[RedisPipelines]:
+    """Connect to these servers during the block.
+
+    Raises:
+        OSError: one of them does not listen.
+    """
+    async with AsyncExitStack() as stack:
+        streams = [
+            await stack.enter_async_context(await trio.open_tcp_stream(*parse_address(address)))
+            for address in addresses
+        ]
+        yield RedisPipelines(streams)
