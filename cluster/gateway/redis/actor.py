@@ -25,7 +25,7 @@ from cluster.gateway.own_client import OwnDriver
 from cluster.gateway.redis.client import RespClient
 from cluster.gateway.redis.connection import RespConnection
 from cluster.gateway.redis.handlers import Services
-from cluster.gateway.redis.lone_commands import LoneCommands
+from cluster.gateway.redis.lone_commands import LONG_COMMANDS, LoneCommands
 from cluster.gateway.redis.parsing import Parsed, RequestParser, bytes_max
 from cluster.gateway.redis.pipelines import (
     RECEIVE_BYTES,
@@ -65,8 +65,6 @@ OVERRUN_S: Final = 3.0
 """How long a client whose pipeline has no room may take to send the rest, and to read why."""
 STRANGERS_COMMANDS: Final = 20
 """Commands of a client that has not authenticated, before other tasks run."""
-LONG_COMMANDS: Final = 32
-"""After this many commands in one read, it pays to look for more before they are executed."""
 ENDED_TOTAL: Final = "hypercache_dist_resp_connections_total"
 MAX_CLIENTS: Final = b"-ERR max number of clients reached\r\n"
 SPEAKS_TLS: Final = b"-ERR this port speaks TLS: connect by rediss://, or with --tls\r\n"

@@ -45,6 +45,8 @@ from cluster.gateway.redis.port import Poller, RespStream
 from cluster.gateway.redis.records.local_requests import LocalCall, LocalRequests
 from cluster.gateway.redis.records.store import problem_of
 
+LONG_COMMANDS: Final = 32
+"""So many commands in one read may be the start of a long pipeline, whose rest is worth a look."""
 TURN_BYTES: Final = 32 * 1024
 """Bytes of commands that are read before other tasks run."""
 READ_BYTES: Final = 128
@@ -232,7 +234,8 @@ class LoneCommands:
         if len(words) == _SET_WORDS and words[0] in _SETS:
             sets = [each for each in commands if len(each) == _SET_WORDS and each[0] in _SETS]
             values = {prefix + key: _TEXT + value for _, key, value in sets}
-            return self._begin_write(served, values, 0) if len(sets) == len(commands) else None
+            is_short = len(sets) == len(commands) < LONG_COMMANDS
+            return self._begin_write(served, values, 0) if is_short else None
         if len(words) == _GET_WORDS and words[0] in _GETS:
             keys = [
                 prefix + each[1]
