@@ -25,6 +25,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import is_ballot
 from cluster.core.storage.integers import body_of_integer
 from cluster.core.values import Level
+from tests.core.replication.changing_ring import ChangingCluster, change_a_little
 from tests.core.replication.coordination import Cluster
 from tests.core.requests.test_one_order_at_quorum import suspect
 
@@ -344,8 +345,8 @@ class Histories:
         return all(search(steps) is SearchVerdict.FOUND for steps in in_order)
 
 
-def play(seed):
-    cluster = Cluster(4 + seed % 4, seed)
+def play(seed, *, changes=False):
+    cluster = ChangingCluster(6, seed) if changes else Cluster(4 + seed % 4, seed)
     rng, nodes, suspected = cluster.rng, list(cluster.nodes), set()
     pairs = [(a, b) for a in nodes for b in nodes if a != b]
     for node in cluster.nodes.values():
@@ -357,18 +358,22 @@ def play(seed):
             cluster.drop, cluster.duplicate = rng.choice([0.0, 0.0, 0.3]), rng.choice([0.0, 0.3])
             cluster.delay_s = (0.001, rng.choice([0.002, 0.05, 0.5]))
             suspected = suspect(cluster, set(rng.sample(pairs, rng.randrange(5))), suspected)
+        for _ in range(rng.choice((0, 0, 5, 40)) if changes else 0):
+            change_a_little(cluster)
         kinds = rng.choices([Write, Delete, Read], [2, 1, 4], k=rng.randint(1, 3))
         requests = [histories.request(kind, rng.sample(FEW, rng.randint(1, 3))) for kind in kinds]
         cluster.submit(rng.choice(nodes), *requests)
         cluster.run(rng.choice([0.0, 0.002, 0.01, 0.05, 0.3]))
     cluster.cut, cluster.drop = set(), 0.0
     suspect(cluster, set(), suspected)
+    if changes:
+        cluster.catch_up()
     cluster.run(5.0)
     assert not histories.open, "every request is answered"
     for node in cluster.nodes.values():
         gauges = node.coordinator.gauges()
         assert gauges["rounds_read"] == gauges["rounds_write"] == gauges["requests_pending"] == 0
-        assert all(node.id in owners(cluster, key) for key in FEW if node.table.get(key))
+        assert changes or all(node.id in owners(cluster, key) for key in FEW if node.table.get(key))
     return histories
 
 
@@ -382,6 +387,12 @@ def test_each_key_has_one_order_under_random_trouble(seeds):
         assert histories.have_an_order, f"seed {seed}"
         known += sum(step.end_s < math.inf for steps in histories.steps.values() for step in steps)
     assert known > 50 * len(seeds), "too little succeeded"
+
+
+@pytest.mark.swarm
+def test_each_key_has_one_order_while_the_ring_changes():
+    for seed in range(40):
+        assert play(seed, changes=True).have_an_order, f"seed {seed}"
 
 
 def any_nodes_will_do(shares, answered, need):
