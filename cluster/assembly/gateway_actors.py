@@ -24,7 +24,7 @@ from cluster.gateway.redis.keyspace import Keyspace
 from cluster.gateway.redis.port import RespPort
 from cluster.gateway.redis.publisher import Publisher
 from cluster.gateway.redis.records.local_requests import LocalRequests
-from cluster.gateway.redis.records.own_copy import OwnCopy
+from cluster.gateway.redis.records.own_copy import LocalReads
 from cluster.gateway.redis.records.store import RecordStore
 from cluster.gateway.redis.reports import Reports, settings_of
 from cluster.gateway.redis.scripts import Scripts
@@ -125,7 +125,7 @@ def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort) -> RedisActor:
         int.from_bytes(environment.entropy(SESSION_ID_BITS // 8)),  # `rng` repeats at a restart
         config.request_timeout_s,
         wiring.node.actor("front_door"),
-        own=OwnCopy(wiring.copy_reader, wiring.registry, environment.wall_ms),
+        own=LocalReads(wiring.copy_reader, wiring.registry, environment.wall_ms),
         registry=wiring.registry,
     )
     # Where the own copy cannot answer, a read has to see the writes. The session of the client

@@ -21,7 +21,7 @@ from cluster.client.entry import Consistency, Entry, Stamp
 from cluster.client.methods import cache as _cache
 from cluster.client.methods.arguments import (
     TIMEOUT_S_DEFAULT,
-    Settings,
+    CacheSettings,
     check_arguments,
     locate,
     near_cache,
@@ -63,7 +63,7 @@ class _Connecting(NotConnected):
         self,
         seeds: tuple[str, ...],
         codec: "CodecName",
-        settings: Callable[[], Settings],
+        settings: Callable[[], CacheSettings],
         access: ClientAccess,
         *,
         required: bool,

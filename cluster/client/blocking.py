@@ -41,7 +41,7 @@ from cluster.client.machine.statistics import Statistics
 from cluster.client.methods import cache as _cache
 from cluster.client.methods.arguments import (
     TIMEOUT_S_DEFAULT,
-    Settings,
+    CacheSettings,
     check_arguments,
     locate,
     near_cache,
@@ -164,7 +164,11 @@ class Cache:
     _session = _Session()
 
     def __init__(
-        self, seeds: tuple[str, ...], codec: "CodecName", settings: Settings, access: ClientAccess
+        self,
+        seeds: tuple[str, ...],
+        codec: "CodecName",
+        settings: CacheSettings,
+        access: ClientAccess,
     ) -> None:
         self._arguments: Final = seeds, codec, settings, access
         self._members: Mapping[str, tuple[str, ...]] = {}

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from cluster.cli.backups.importing import Importer, record_of
-from cluster.cli.backups.redis_link import TOO_LARGE, Command, RedisLink, Refused
+from cluster.cli.backups.redis_link import TOO_LARGE, Command, RedisSource, SourceRefusal
 from cluster.cli.backups.retrying import Retry
 from cluster.cli.terminal.progress import Show
 from cluster.cli.terminal.quoting import quoted_key
@@ -52,7 +52,7 @@ class RedisCopy:
         is_shard: whether the server is one node of a Redis Cluster.
     """
 
-    def __init__(self, link: RedisLink, importer: Importer, show: Show, retry: Retry) -> None:
+    def __init__(self, link: RedisSource, importer: Importer, show: Show, retry: Retry) -> None:
         self._link: Final = link
         self._importer: Final = importer
         self._show: Final = show
@@ -100,7 +100,7 @@ class RedisCopy:
         sizes = {}  # not all users may ask for INFO
         for database in range(PROBED_MAX) if only is None else (only,):
             answer = await self._select(database)
-            if only is None and isinstance(answer, Refused):
+            if only is None and isinstance(answer, SourceRefusal):
                 if "NOPERM" in answer.text:
                     raise Forbidden(f"{answer.text}; end the URL with /0 for database 0 alone")
                 break
@@ -113,7 +113,7 @@ class RedisCopy:
         if database == self._database:
             return b"OK"
         (answer,) = await self._link.ask([(b"SELECT", b"%d" % database)])
-        if not isinstance(answer, Refused):
+        if not isinstance(answer, SourceRefusal):
             self._database = database
         return answer
 
@@ -135,7 +135,7 @@ class RedisCopy:
         kinds = dict[bytes, bytes]()
         answers = await self._link.ask([(b"TYPE", key) for key in keys])
         for key, kind in zip(keys, answers, strict=True):
-            if isinstance(kind, Refused):
+            if isinstance(kind, SourceRefusal):
                 self._leave_out(key, kind.text)
             elif kind == b"none":
                 self._importer.done.expired += 1
@@ -156,9 +156,9 @@ class RedisCopy:
                 some, bytes_in_some = {}, 0
         await self._copy_values(some)
 
-    async def _objection(self, key: bytes, kind: bytes, size: int | Refused) -> str:
+    async def _objection(self, key: bytes, kind: bytes, size: int | SourceRefusal) -> str:
         """Return why a key cannot be copied; empty if it can."""
-        if isinstance(size, Refused):
+        if isinstance(size, SourceRefusal):
             return size.text
         if kind == b"string":
             return TOO_LARGE.text if size > self._importer.value_max else ""
@@ -185,7 +185,7 @@ class RedisCopy:
         for key, kind in kinds.items():
             value = await self._link.answer(importer.value_max + MEMBERS_MAX * SCORE_BYTES_MAX)
             left_ms = await self._link.answer()
-            if refusal := next((x for x in (value, left_ms) if isinstance(x, Refused)), None):
+            if refusal := next((x for x in (value, left_ms) if isinstance(x, SourceRefusal)), None):
                 self._leave_out(key, refusal.text)
             elif value in (None, []) or left_ms == _ABSENT:
                 importer.done.expired += 1
@@ -219,7 +219,7 @@ def _body_of(kind: bytes, value: Any) -> bytes:
 
 def _required(answer: Any, command: str) -> Any:
     """Return an answer without which the copy cannot go on."""
-    if not isinstance(answer, Refused):
+    if not isinstance(answer, SourceRefusal):
         return answer
     if "NOAUTH" in answer.text:
         raise Unauthorized("Redis needs a password: set REDISCLI_AUTH, or write it into the URL")

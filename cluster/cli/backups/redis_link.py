@@ -37,13 +37,13 @@ Command: TypeAlias = Sequence[bytes]
 
 
 @attrs.frozen
-class Refused:
+class SourceRefusal:
     """An error that the server has answered."""
 
     text: str
 
 
-TOO_LARGE: Final = Refused("its value is larger than the nodes store (--value-max)")
+TOO_LARGE: Final = SourceRefusal("its value is larger than the nodes store (--value-max)")
 
 
 @attrs.frozen
@@ -96,7 +96,7 @@ def parse_url(text: str) -> RedisUrl:
     return RedisUrl(address, database, user, password, tls if _SCHEMES[scheme] else None)
 
 
-class RedisLink:
+class RedisSource:
     """Sends commands and reads their answers. All methods may raise `Unavailable`."""
 
     def __init__(self, stream: trio.abc.Stream, address: str) -> None:
@@ -123,7 +123,7 @@ class RedisLink:
                 await self._stream.send_all(data)
 
     async def answer(self, bytes_max: int = ANSWER_BYTES_MAX) -> Any:
-        """Return the next answer: bytes, an int, None, a list, `Refused` or `TOO_LARGE`."""
+        """Return the next answer: bytes, an int, None, a list, `SourceRefusal` or `TOO_LARGE`."""
         self._room = bytes_max
         found = await self._item(0)
         return found if self._room >= 0 else TOO_LARGE
@@ -138,7 +138,7 @@ class RedisLink:
         if kind == b"+":
             return text
         if kind == b"-":
-            return Refused(f"Redis answers {text.decode(errors='replace'):.200}")
+            return SourceRefusal(f"Redis answers {text.decode(errors='replace'):.200}")
         if kind not in b":$*" or not text.removeprefix(b"-")[:20].isdigit() or depth > DEPTH_MAX:
             raise self._no_redis()
         number = int(text[:21])
@@ -201,7 +201,7 @@ def _failures(address: str) -> Iterator[None]:
 
 
 @asynccontextmanager
-async def linked(url: RedisUrl) -> AsyncIterator[RedisLink]:
+async def linked(url: RedisUrl) -> AsyncIterator[RedisSource]:
     """Connect to a server and authenticate.
 
     Raises:
@@ -215,11 +215,11 @@ async def linked(url: RedisUrl) -> AsyncIterator[RedisLink]:
     if context is not None:
         stream = trio.SSLStream(stream, context, server_hostname=host, https_compatible=True)
     try:
-        link = RedisLink(stream, url.address)
+        link = RedisSource(stream, url.address)
         if url.password or url.user:
             words = ["AUTH", url.user, url.password] if url.user else ["AUTH", url.password]
             (answer,) = await link.ask([[os.fsencode(word) for word in words]])
-            if isinstance(answer, Refused):
+            if isinstance(answer, SourceRefusal):
                 why = answer.text.replace(url.password, "***") if url.password else answer.text
                 raise Unauthorized(f"{url.address} does not take user and password: {why}")
         yield link

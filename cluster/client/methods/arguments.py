@@ -108,7 +108,7 @@ def _tls_of(url: "ClusterUrl") -> "str | ssl.SSLContext | None":
 
 
 @attrs.frozen
-class Settings:
+class CacheSettings:
     """The checked arguments of `connect` that the methods of a cache go by."""
 
     consistency: Consistency
@@ -125,7 +125,7 @@ def check_arguments(
     serializer: Serializer | None,
     near: Near | Duration | None,
     prefix: Key,
-) -> Settings:
+) -> CacheSettings:
     """Check the other arguments of `connect`.
 
     Raises:
@@ -154,11 +154,11 @@ def check_arguments(
         raise ConfigError(str(error)) from None
     if len(front) > PREFIX_BYTES_MAX:
         raise ConfigError(f"a prefix has at most {PREFIX_BYTES_MAX} bytes, not {len(front)}")
-    return Settings(level, timeout_s, serializer, options, front)
+    return CacheSettings(level, timeout_s, serializer, options, front)
 
 
 def near_cache(
-    settings: Settings,
+    settings: CacheSettings,
     driver: "Driver",
     now: Callable[[], float],
     *,

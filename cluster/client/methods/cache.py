@@ -25,8 +25,8 @@ from cluster.client.values import Duration, Key, check_timeout, encode_key, seco
 
 if TYPE_CHECKING:
     from cluster.client.drivers.base import Driver
-    from cluster.client.methods.arguments import Settings
-    from cluster.client.methods.listing import Keys
+    from cluster.client.methods.arguments import CacheSettings
+    from cluster.client.methods.listing import KeyIterator
     from cluster.client.near.near_cache import NearCache
 
 T = TypeVar("T")
@@ -55,7 +55,9 @@ class Cache(AtomicCache):
     is raised with the results and the errors by key.
     """
 
-    def __init__(self, driver: "Driver", settings: "Settings", near: "NearCache | None") -> None:
+    def __init__(
+        self, driver: "Driver", settings: "CacheSettings", near: "NearCache | None"
+    ) -> None:
         super().__init__(driver, settings, near)
         new_lease = partial(self._lease, ttl_s=LOADING_TTL_S)
         self._loads = Loads(
@@ -210,11 +212,11 @@ class Cache(AtomicCache):
         delete_many = partial(self.delete_many, consistency=level, timeout=timeout)
         await self._listed(prefix, "", timeout).delete(delete_many)
 
-    def _listed(self, prefix: Key, match: Key, timeout: Duration | None) -> "Keys":
-        from cluster.client.methods.listing import Keys  # noqa: PLC0415 - most programs do without
+    def _listed(self, prefix: Key, match: Key, timeout: Duration | None) -> "KeyIterator":
+        from cluster.client.methods.listing import KeyIterator  # noqa: PLC0415 - most programs do without
 
         timeout_s = self._timeout_s if timeout is None else check_timeout(timeout)
-        return Keys(self._driver, self.control, timeout_s, self._prefix, prefix, match)
+        return KeyIterator(self._driver, self.control, timeout_s, self._prefix, prefix, match)
 
     # ---------------------------------------------------------------- the cluster
 

@@ -35,7 +35,7 @@ from cluster.errors import BatchError, ClusterError, ValueTooLarge
 
 if TYPE_CHECKING:
     from cluster.client.drivers.base import Driver
-    from cluster.client.methods.arguments import Settings
+    from cluster.client.methods.arguments import CacheSettings
     from cluster.client.near.near_cache import NearCache
 
 K = TypeVar("K", str, bytes, str | bytes)
@@ -46,7 +46,9 @@ _MS: Final = 1000
 class Calls:
     """Runs the operations of callers with the defaults of one cache."""
 
-    def __init__(self, driver: "Driver", settings: "Settings", near: "NearCache | None") -> None:
+    def __init__(
+        self, driver: "Driver", settings: "CacheSettings", near: "NearCache | None"
+    ) -> None:
         self._prefix = prefix = settings.prefix
         self._key: Callable[[Key], bytes] = partial(prefixed_key, prefix) if prefix else encode_key
         """Turns a key of a caller into that of the cluster, which operations and the near cache

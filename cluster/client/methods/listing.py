@@ -38,7 +38,7 @@ CHECKED_AT_ONCE: Final = 16
 """Keys that are read together to see whether they exist; their values may be large."""
 
 
-class Keys(AsyncIterator[Any]):
+class KeyIterator(AsyncIterator[Any]):
     """Some keys of a client, without its prefix. A call that fails or is cancelled loses none.
 
     Args:

@@ -6,7 +6,7 @@ from unittest.mock import patch
 from cluster.core.redis import calls
 from cluster.gateway.control.channels import Channels
 from cluster.gateway.redis import batches, scripts
-from cluster.gateway.redis.records.own_copy import OwnCopy
+from cluster.gateway.redis.records.own_copy import LocalReads
 from cluster.gateway.redis.transactions import commands, execution, watches
 from cluster.gateway.redis.transactions.commands import TransactionCommands
 from cluster.gateway.redis.transactions.execution import Execution
@@ -72,4 +72,4 @@ def scripts_write_on_any_value():
 
 def own_copy_forgets_writes():
     """The own copy answers READONLY clients though it lacks what they have written."""
-    return patch.object(OwnCopy, "wrote", lambda *_: None)
+    return patch.object(LocalReads, "wrote", lambda *_: None)

@@ -6,7 +6,7 @@ import trio
 import trio.testing
 
 from actors.testing import virtual
-from cluster.cli.backups.redis_link import TOO_LARGE, RedisLink, parse_url
+from cluster.cli.backups.redis_link import TOO_LARGE, RedisSource, parse_url
 from cluster.errors import ConfigError, Unavailable
 from tests.cli.backups.test_backup import execute, run
 from tests.cluster.kit.memory_cluster import memory_cluster
@@ -151,7 +151,7 @@ class Trickle:
 
 async def test_answers_may_come_in_pieces_and_large_ones_are_dropped():
     answers = [[b"0", [b"a\r\n", b""]], None, -2]
-    link = RedisLink(Trickle(b"".join(map(encoded, [[bytes(60)] * 2, *answers]))), "a:1")
+    link = RedisSource(Trickle(b"".join(map(encoded, [[bytes(60)] * 2, *answers]))), "a:1")
     assert await link.answer(100) is TOO_LARGE
     assert [await link.answer(100) for _ in answers] == answers
 
@@ -166,7 +166,7 @@ async def test_answers_may_come_in_pieces_and_large_ones_are_dropped():
 )
 async def test_a_broken_connection_is_an_error(stream, text, autojump_clock):
     with pytest.raises(Unavailable, match=text):
-        await RedisLink(stream, "a:1").answer()
+        await RedisSource(stream, "a:1").answer()
 
 
 def test_urls_are_read_as_by_the_clients_of_redis(monkeypatch):

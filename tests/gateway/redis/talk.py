@@ -15,7 +15,7 @@ from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.keyspace import Keyspace
 from cluster.gateway.redis.publisher import Publisher
 from cluster.gateway.redis.records.local_requests import LocalRequests
-from cluster.gateway.redis.records.own_copy import OwnCopy
+from cluster.gateway.redis.records.own_copy import LocalReads
 from cluster.gateway.redis.records.store import RecordStore
 from cluster.gateway.redis.reports import Reports
 from cluster.gateway.redis.scripts import Scripts
@@ -48,7 +48,7 @@ async def local_requests(cluster, name="n1"):
     node = cluster[name].node
     replicator, session_id = node._wiring.actor("replicator"), generator(3).getrandbits(64)
     door = node._wiring.actor("front_door")
-    own = OwnCopy(node._wiring.copy_reader, node.registry, node.environment.wall_ms)
+    own = LocalReads(node._wiring.copy_reader, node.registry, node.environment.wall_ms)
     local = LocalRequests(
         replicator, node.environment.now, session_id, 5.0, door, own=own, registry=node.registry
     )
@@ -75,7 +75,7 @@ class NoCopies(CopyReader):
 
 def requests_to(replicator, timeout_s=5.0):
     """Return local requests for a replicator that is a fake."""
-    own = OwnCopy(NoCopies(), Registry(), int)
+    own = LocalReads(NoCopies(), Registry(), int)
     return LocalRequests(replicator, trio.current_time, 1, timeout_s, own=own, registry=Registry())
 
 

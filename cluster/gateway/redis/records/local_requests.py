@@ -49,7 +49,7 @@ from cluster.core.telemetry.hot_keys import HotKeys
 from cluster.core.telemetry.metrics import Registry
 from cluster.core.values import Level
 from cluster.errors import Timeout, error_for
-from cluster.gateway.redis.records.own_copy import OwnCopy
+from cluster.gateway.redis.records.own_copy import LocalReads
 from cluster.services.messages.front_door import KeysUsed
 from cluster.services.messages.replicator import ClientBatch, ClientGone
 from cluster.wire.client_messages import FrameHeader
@@ -253,7 +253,7 @@ class LocalRequests:
         timeout_s: float,
         front_door: Ref[Any] | None = None,
         *,
-        own: OwnCopy,
+        own: LocalReads,
         registry: Registry,
     ) -> None:
         self.own: Final = own
@@ -523,7 +523,7 @@ class LocalRequests:
             self._wake()
 
     def read_own(self, keys: Sequence[bytes], since: float) -> LocalCall | None:
-        """Read keys from the own copy, if it may answer for all; see `OwnCopy.read`."""
+        """Read keys from the own copy, if it may answer for all; see `LocalReads.read`."""
         records = self.own.read(keys, since)
         if records is None:
             return None

@@ -42,7 +42,7 @@ REST_MAX_S: Final = 3.0
 CHECKED_AT_ONCE: Final = 128
 
 
-class OwnCopy:
+class LocalReads:
     """The own copy, as one incarnation of the port may use it; see the module.
 
     Args:

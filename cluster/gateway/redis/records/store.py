@@ -113,7 +113,7 @@ class RecordStore:
         return records
 
     def expect_own_reads(self) -> None:
-        """Note that a client wants to read the own copy of this node; see `OwnCopy.expect`."""
+        """Note that a client wants to read the own copy of this node; see `LocalReads.expect`."""
         if self._local is not None:
             self._local.own.expect()
 
