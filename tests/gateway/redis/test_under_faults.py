@@ -121,3 +121,16 @@ async def test_a_message_that_was_never_sent_is_answered_as_such():
         answer = await say(await connect("n1"), "PUBLISH ch x")
         cluster["n1"].node.system.resume("peers")
         assert answer.text.startswith("CLUSTERDOWN")
+
+
+@virtual()
+async def test_a_command_that_waited_past_its_deadline_may_be_tried_again():
+    """Seed 5002 of the swarm: the error was none of those that the manual lists."""
+    async with ports() as (cluster, connect):
+        link = await connect("n1")
+        cluster["n1"].node.system.suspend("replicator")
+        await link.send(["SET", "k", "v"])
+        await trio.sleep(2.5)
+        cluster["n1"].node.system.resume("replicator")
+        assert (await link.receive()).text.startswith("TRYAGAIN")
+        assert await say(link, "GET k") is None

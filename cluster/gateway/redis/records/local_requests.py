@@ -48,7 +48,7 @@ from cluster.core.messages.operations import (
 from cluster.core.telemetry.hot_keys import HotKeys
 from cluster.core.telemetry.metrics import Registry
 from cluster.core.values import Level
-from cluster.errors import Timeout, error_for
+from cluster.errors import Overloaded, Timeout, error_for
 from cluster.gateway.redis.records.own_copy import LocalReads
 from cluster.services.messages.front_door import KeysUsed
 from cluster.services.messages.replicator import ClientBatch, ClientGone
@@ -111,6 +111,7 @@ _NOTHING_DONE: Final = frozenset(
 _HEADER: Final = FrameHeader(0, 0, 0)
 _CONNECTION: Final = 1
 """Each incarnation of the port has a session of its own, which has one connection."""
+_NOT_BEGUN: Final = "the deadline had passed when the request was read"
 _LOST: Final = "this node had no answer in time: it may or may not have taken effect"
 
 
@@ -588,4 +589,6 @@ def _outcomes(request: _Request, reply: ReadReply | WriteReply | AtomicReply) ->
 def _failed(request: _Request, code: FailureCode, message: str) -> Outcome:
     if code in _NOTHING_DONE or (request.kind is Read and code is FailureCode.INTERNAL):
         return ELSEWHERE
+    if code is FailureCode.TIMEOUT and message.startswith(_NOT_BEGUN):
+        return Overloaded(message)  # it was sent only once, so its outcome is certain
     return error_for(code, message)
