@@ -1,27 +1,17 @@
 """Commands that inspect a cluster: status, ring, keys."""
 
 import argparse
-import os
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from cluster.cli.asking import (
-    EACH_BY_ITSELF,
-    ask_all,
-    ask_member,
-    bytes_argument,
-    find_members,
-    find_ring,
-)
-from cluster.cli.exits import DONE, NOT_FOUND, UNAVAILABLE
+from cluster.cli.asking import EACH_BY_ITSELF, ask_all, bytes_argument, find_members, find_ring
+from cluster.cli.commands.keys import list_keys
+from cluster.cli.exits import DONE, UNAVAILABLE
 from cluster.cli.parsing import Commands, checked
 from cluster.cli.shell import Shell
-from cluster.cli.terminal.quoting import quoted_key, unquoted
-from cluster.client.control.answers import bytes_of, copies_per_key
-from cluster.core.key_limits import LISTED_KEYS_MAX
+from cluster.cli.terminal.quoting import unquoted
 from cluster.core.ring.waiting import waiting_advice, waiting_text
-from cluster.diagnosis.answers import Answer, SurveyedMember, memory_of, ring_text
-from cluster.errors import ClusterError, Forbidden, Unauthorized
+from cluster.diagnosis.answers import Answer, memory_of, ring_text
 from cluster.parsing.values import between, size_text, whole
 
 STATUS_COLUMNS: Final[Sequence[str]] = (
@@ -55,7 +45,7 @@ def add_commands(commands: Commands) -> None:
     )
 
     keys = commands.add(
-        "keys", _keys, "list the keys of the whole cluster", without_level=EACH_BY_ITSELF
+        "keys", list_keys, "list the keys of the whole cluster", without_level=EACH_BY_ITSELF
     )
     keys.instead = "for keys that are like a pattern: --match 'user:*'"
     keys.add_argument(
@@ -191,57 +181,3 @@ def waiting_line(change: Mapping[str, Any]) -> str:
     # A node of an earlier release does not report them.
     nodes, disks = change.get("waits_for", ()), change.get("waits_for_disks", ())
     return f"{waiting_text(nodes, disks)}: {waiting_advice(nodes)}" if nodes or disks else ""
-
-
-async def _keys(shell: Shell, arguments: argparse.Namespace) -> int:
-    wanted: dict[str, str] = bytes_argument("prefix", arguments.prefix)
-    if arguments.match:
-        wanted |= bytes_argument("match", os.fsencode(arguments.match))
-    copies = copies_per_key(await find_ring(shell))
-    members = await find_members(shell)
-    seen: dict[bytes, None] = {}
-    silent = []
-    for member in members:
-        try:
-            await _keys_of(shell, member, wanted, seen, arguments.limit)
-        except (Unauthorized, Forbidden):
-            raise
-        except ClusterError as error:
-            if not member.is_owner:
-                continue
-            silent.append(member.id)
-            text = f"node {member.id} at {member.address} is {member.silence(str(error))}"
-            shell.output.remark(text)
-        if len(seen) >= arguments.limit:
-            break
-    if shell.output.as_json:
-        shell.output.json({"keys": list(seen), "partial": silent})
-    if len(silent) >= copies:
-        shell.output.remark("keys may be missing: for some of them no owner has answered")
-        return UNAVAILABLE
-    return DONE if seen else NOT_FOUND
-
-
-async def _keys_of(
-    shell: Shell,
-    member: SurveyedMember,
-    wanted: Mapping[str, str],
-    seen: dict[bytes, None],
-    limit: int,
-) -> None:
-    """Print the keys of one member that were not printed yet, page by page."""
-    cursor: str | None = ""
-    while cursor is not None:
-        page = await ask_member(
-            shell, member, "keys", cursor=cursor, limit=LISTED_KEYS_MAX, **wanted
-        )
-        for shown in page["keys"]:
-            key = bytes_of(shown)
-            if key in seen:
-                continue
-            if len(seen) >= limit:
-                return
-            seen[key] = None
-            if not shell.output.as_json:
-                shell.output.line(quoted_key(key))
-        cursor = page["cursor"]

@@ -2,8 +2,9 @@
 
 import json
 
+from cluster.client.control.answers import bytes_of
 from cluster.errors import Timeout
-from tests.cli.kit.fake_shell import World
+from tests.cli.kit.fake_shell import FakeCache, World
 
 
 def status(node_id, **changes):
@@ -37,7 +38,8 @@ def three_nodes(**keys_of):
         }
         for node_id in ids
     }
-    return World(nodes=nodes, environment={"HYPERCACHE_TARGET": "n9:1,n1:1"})
+    cache = FakeCache({bytes_of(key): (1, None) for keys in keys_of.values() for key in keys})
+    return World(cache, nodes, environment={"HYPERCACHE_TARGET": "n9:1,n1:1"})
 
 
 def pages(keys):
@@ -153,11 +155,11 @@ async def test_keys_are_the_union_of_all_nodes():
     world = three_nodes(n1=["a", "b", {"b64": "/w=="}], n2=["b", "c"], n3=["c", "a", "d", "e"])
     ran = await world.run("keys")
     assert (ran.code, ran.err) == (0, "")
-    assert ran.out == b"a\nb\n$'\\xff'\nc\nd\ne\n"
+    assert ran.out == b"b\nc\na\n$'\\xff'\nd\ne\n"
     assert (await world.run("keys", "--limit", "2")).out == b"a\nb\n"
     shown = json.loads((await world.run("keys", "--json")).out)
-    assert shown == {"keys": ["a", "b", {"b64": "/w=="}, "c", "d", "e"], "partial": []}
-    assert (await world.run("keys", for_people=True)).out.splitlines()[2] == b"$'\\xff'"
+    assert shown == {"keys": ["b", "c", "a", {"b64": "/w=="}, "d", "e"], "partial": []}
+    assert (await world.run("keys", for_people=True)).out.splitlines()[3] == b"$'\\xff'"
     assert (await world.run("keys", "--prefix", "u", "--match", "*1")).code == 0
     assert (await world.run("keys", "--prefix", "\udcff")).code == 0
 

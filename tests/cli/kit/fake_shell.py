@@ -49,6 +49,10 @@ class FakeCache:
             raise InvalidValue("the value was stored with a serializer")
         return Entry(value, STAMP, expires_at, Level.QUORUM, 3, 2, 7)
 
+    async def exists(self, key):
+        await trio.lowlevel.checkpoint()
+        return key in self.data
+
     async def get_many(self, keys):
         await trio.lowlevel.checkpoint()
         return {key: self.data[key][0] for key in keys if key in self.data}

@@ -1,0 +1,142 @@
+"""The command `keys`: it lists what each member has, without the keys that were deleted.
+
+Unlike `Cache.keys`, it goes on with any number of nodes, as behind a tunnel or in an outage. A node
+may have missed a delete. So a key is printed when a majority of its owners has listed it, or else
+when a read at QUORUM has found it.
+"""
+
+import argparse
+import os
+from collections import Counter, deque
+from collections.abc import Mapping
+from typing import Any, Final
+
+import trio
+
+from cluster.cli.asking import ask_member, bytes_argument, find_members, find_ring
+from cluster.cli.exits import DONE, NOT_FOUND, UNAVAILABLE
+from cluster.cli.shell import Shell
+from cluster.cli.terminal.quoting import quoted_key
+from cluster.client.control.answers import bytes_of, copies_per_key
+from cluster.core.key_limits import LISTED_KEYS_MAX
+from cluster.core.values import Level, quorum
+from cluster.errors import ClusterError, Forbidden, Unauthorized
+
+READ_AT_ONCE: Final = 64
+"""Keys that are read together to see whether they exist; their values may be large."""
+
+
+async def list_keys(shell: Shell, arguments: argparse.Namespace) -> int:
+    """Run the command."""
+    wanted: dict[str, str] = bytes_argument("prefix", arguments.prefix)
+    if arguments.match:
+        wanted |= bytes_argument("match", os.fsencode(arguments.match))
+    ring = await find_ring(shell)
+    found, silent = _Found(shell, ring, arguments.limit), list[str]()
+    turns = deque((member, "") for member in await find_members(shell))
+    while turns and found.room:
+        member, cursor = turns.popleft()
+        try:
+            page = await ask_member(
+                shell, member, "keys", cursor=cursor, limit=LISTED_KEYS_MAX, **wanted
+            )
+        except (Unauthorized, Forbidden):
+            raise
+        except ClusterError as error:
+            if member.is_owner:
+                silent.append(member.id)
+                text = f"node {member.id} at {member.address} is {member.silence(str(error))}"
+                shell.output.remark(text)
+            continue
+        await found.add(page, is_of_owner=member.is_owner)
+        if page["cursor"] is not None:
+            turns.append((member, page["cursor"]))
+    await found.read_doubtful()
+    return _ended(shell, found, silent, copies_per_key(ring))
+
+
+def _ended(shell: Shell, found: "_Found", silent: list[str], copies: int) -> int:
+    """Say what may be wrong with the list, and return the exit code."""
+    if shell.output.as_json:
+        shell.output.json({"keys": list(found.keys), "partial": silent})
+    if found.failure:
+        shell.output.remark(f"some of these keys may have been deleted: {found.failure}")
+    if len(silent) >= copies:
+        shell.output.remark("keys may be missing: for some of them no owner has answered")
+        return UNAVAILABLE
+    if len(silent) >= quorum(copies):
+        shell.output.remark("keys whose writes have reached only silent nodes are not listed")
+    return UNAVAILABLE if found.failure else DONE if found.keys else NOT_FOUND
+
+
+class _Found:
+    """Prints the keys that exist, each once.
+
+    Attributes:
+        keys: those so far.
+        failure: why keys could not be read; from then on all listed ones count as existing.
+    """
+
+    def __init__(self, shell: Shell, ring: Mapping[str, Any], limit: int) -> None:
+        self._shell, self._ring, self._limit = shell, ring, limit
+        self._doubtful = Counter[bytes]()
+        """Keys that too few owners have listed so far, with the number of these."""
+        self.keys: Final[dict[bytes, None]] = {}
+        self.failure = ""
+
+    @property
+    def room(self) -> int:
+        """How many more keys are wanted."""
+        return self._limit - len(self.keys)
+
+    async def add(self, page: Mapping[str, Any], *, is_of_owner: bool) -> None:
+        """Count the keys of a page. Copies that are being moved or recovered prove nothing."""
+        epoch, majority = self._ring["epoch"], quorum(copies_per_key(self._ring))
+        is_moving = self._ring.get("change") or page.get("epoch", epoch) != epoch
+        counts = is_of_owner and not (is_moving or page.get("recovering"))
+        for key in map(bytes_of, page["keys"]):
+            if key not in self.keys:
+                self._doubtful[key] += counts
+                if self._doubtful[key] >= majority:
+                    self._print(key)
+                    del self._doubtful[key]
+        if len(self._doubtful) >= self.room:
+            await self.read_doubtful()
+
+    async def read_doubtful(self) -> None:
+        """Print those doubtful keys that a read finds."""
+        left, self._doubtful = deque(self._doubtful), Counter()
+        if left and self.room and not self.failure:
+            options = self._shell.options
+            try:
+                async with self._shell.connect(
+                    *options.targets, consistency=Level.QUORUM, timeout=options.timeout_s
+                ) as cache:
+                    while left and self.room and not self.failure:
+                        count = min(len(left), READ_AT_ONCE)
+                        await self._read(cache, [left.popleft() for _ in range(count)])
+            except ClusterError as error:
+                self.failure = str(error)
+        for key in left:
+            self._print(key)
+
+    async def _read(self, cache: Any, keys: list[bytes]) -> None:
+        exists = dict.fromkeys(keys, True)
+
+        async def read(key: bytes) -> None:
+            try:
+                exists[key] = await cache.exists(key)
+            except ClusterError as error:
+                self.failure = str(error)
+
+        async with trio.open_nursery() as nursery:
+            for key in keys:
+                nursery.start_soon(read, key)
+        for key in filter(exists.__getitem__, keys):
+            self._print(key)
+
+    def _print(self, key: bytes) -> None:
+        if self.room:
+            self.keys[key] = None
+            if not self._shell.output.as_json:
+                self._shell.output.line(quoted_key(key))
