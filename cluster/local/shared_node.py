@@ -43,6 +43,8 @@ class SharedNode:
         self._options: Final = options
         self._held: Final[list[int]] = []
         """Descriptors that hold the lock of a user: one, unless threads began together."""
+        self._blocks: Final[list[None]] = []
+        """An item for each open `with` block; threads can count in a list without a lock."""
         self._is_compared = False
 
     def __repr__(self) -> str:
@@ -103,10 +105,17 @@ class SharedNode:
             self._end_if_unused()
 
     def __enter__(self) -> Self:
-        return self.start()
+        self._blocks.append(None)
+        try:
+            return self.start()
+        except BaseException:
+            self._blocks.pop()
+            raise
 
     def __exit__(self, *_: object) -> None:
-        self.close()
+        self._blocks.pop()
+        if not self._blocks:
+            self.close()
 
     def _addresses(self) -> dict[str, str]:
         deadline = host.now() + START_TIMEOUT_S

@@ -68,6 +68,20 @@ def test_the_files_of_a_release_with_other_rules_are_refused(directory):
     assert "belongs to release 9.0" in refusal(ConfigError, shared(directory))
 
 
+def test_only_the_last_block_of_one_object_closes_it(directory, monkeypatch):
+    node, closed = shared(directory), []
+    monkeypatch.setattr(node, "close", lambda: closed.append(True))
+    directory.write_text("")
+    with pytest.raises(ConfigError), node:
+        pass
+    monkeypatch.setattr(node, "start", lambda: node)
+    with node:
+        with node:
+            pass
+        assert not closed
+    assert closed == [True]
+
+
 @pytest.mark.process
 def test_users_share_one_node_that_ends_with_the_last_and_keeps_its_records(
     directory, monkeypatch, caplog
