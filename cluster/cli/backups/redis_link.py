@@ -81,8 +81,8 @@ def parse_url(text: str) -> RedisUrl:
         database = int(number) if number else None
     except ValueError:
         raise ConfigError(
-            "import: write the URL as redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]; in a "
-            "password, write / ? # as %2F %3F %23"
+            "import: write the URL as redis://HOST[:PORT][/DATABASE]; USER:PASSWORD and an @ may "
+            "stand before HOST; in a password, write / ? # as %2F %3F %23"
         ) from None
     user, password = unquote(url.username or ""), unquote(url.password or "")
     password = password or query.get("password") or os.environ.get("REDISCLI_AUTH", "")

@@ -13,8 +13,8 @@ _SECRETS: Final = (
     # As in redis://:PASSWORD@host:6379, and in user:PASSWORD@host:7946.
     (re.compile(r"(?<=//)[^\s/'\"@]+@"), f"{MASK}@"),
     (re.compile(r"(?<![^\s'\"(])[^\s:/'\"@]*:[^\s/'\"@]+@"), f"{MASK}@"),
-    # The token in the URL of a cluster may have slashes.
-    (re.compile(r"(hypercaches?://)[^\s'\"]+@"), rf"\1{MASK}@"),
+    # A token or password may have slashes, and a URL that was taken for a path has lost one.
+    (re.compile(r"((?:hypercache|redis|valkey)s?://?)[^\s'\"]+@"), rf"\1{MASK}@"),
     # As in password = "hunter2", and in a URL's query.
     (
         re.compile(

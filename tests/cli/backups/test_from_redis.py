@@ -9,6 +9,7 @@ from actors.testing import virtual
 from cluster.cli.backups.redis_link import TOO_LARGE, RedisSource, parse_url
 from cluster.errors import ConfigError, Unavailable
 from tests.cli.backups.test_backup import execute, run
+from tests.cli.kit.fake_shell import World
 from tests.cluster.kit.memory_cluster import memory_cluster
 
 URL = "redis://127.0.0.1"
@@ -187,3 +188,21 @@ def test_urls_are_read_as_by_the_clients_of_redis(monkeypatch):
         with pytest.raises(ConfigError) as refused:
             parse_url(wrong)
         assert "sesame" not in str(refused.value)
+        assert "***" not in str(refused.value), "the advice is not taken for a password"
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        ["export", "redis://:sesame@old"],
+        ["import", "redis:/:sesame@old"],
+        ["import", "file", "rediss://:a/sesame@old"],
+    ],
+)
+async def test_a_url_in_the_wrong_place_does_not_show_its_password(line):
+    try:
+        said = (await World().run(*line)).err
+    except ConfigError as error:
+        said = str(error)
+    assert "@old" in said
+    assert "sesame" not in said
