@@ -325,6 +325,14 @@ class WriteReply:
 
 
 @attrs.define
+class EarlyWriteReply(WriteReply):
+    """The keys in `restamped` are written; the reply for all keys follows.
+
+    Only the Redis port of the same node gets this, whose requests have the keys of many clients.
+    """
+
+
+@attrs.define
 class ReadReply:
     """The outcome of a `Read`: a record per key, None where no asked owner has one.
 

@@ -215,6 +215,8 @@ class CoordinatorContext:
         self.replies: dict[int, list[ClientReply | ReplicaReply]] = {}
         """Replies since the shell last took them, per session. It replaces the dict by an empty
         one."""
+        self.early_sessions: Final[set[int]] = set()
+        """The sessions that want an `EarlyWriteReply` if some keys of a write take longer."""
         self.unresponsive: Final[dict[NodeId, None]] = {}
         """Nodes that needed a resend, until `Coordinator.take_unresponsive` is called."""
 

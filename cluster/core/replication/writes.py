@@ -17,7 +17,7 @@ from math import inf
 from types import MappingProxyType
 from typing import Final
 
-from cluster.core.messages.operations import FailureCode, Origin, ReplicaWriteReply
+from cluster.core.messages.operations import EarlyWriteReply, FailureCode, Origin, ReplicaWriteReply
 from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.owners.routes import Route, mixed
 from cluster.core.owners.skipped_owners import DECIDES_S
@@ -359,6 +359,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         """Answer the requests of a round that is done, and end it once no straggler is left."""
         if not was_done:
             self._settle(round_)
+            self._tell_early(round_)
         if round_.delivered or len(round_.moved) == len(round_.keys):
             self._end(round_)
         elif not was_done:
@@ -386,6 +387,21 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             return
         parts = [part for part in round_.parts if waiting.isdisjoint(part.positions)]
         self._settle(round_, parts=parts)
+        self._tell_early(round_)
+
+    def _tell_early(self, round_: WriteRound) -> None:
+        """Report the written keys of requests that still wait for others, to those who want it."""
+        for part in round_.parts:
+            request = part.request
+            if request.open_parts and request.session_id in self._context.early_sessions:
+                stamps = [
+                    (index, stamp_of(round_.records[at]))
+                    for at, index in enumerate(part.indices, part.start)
+                    if at not in round_.moved and round_.is_done_at(at)
+                ]
+                if stamps and request.op == SET:
+                    early = EarlyWriteReply(request.request_id, b"", stamps, [], 0, 0)
+                    self._context.answer(request.session_id, early)
 
     def _deliver(self, round_: WriteRound) -> None:
         """Keep a completed round open for its stragglers, within limits."""

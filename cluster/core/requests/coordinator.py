@@ -119,14 +119,24 @@ class Coordinator:
 
     # ------------------------------------------------------------------ requests
 
-    def submit(self, session_id: int, requests: Sequence[ClientRequest | Settled]) -> int:
+    def submit(
+        self,
+        session_id: int,
+        requests: Sequence[ClientRequest | Settled],
+        *,
+        wants_early: bool = False,
+    ) -> int:
         """Take the requests of one frame of a client. They are sent with the next `flush`.
+
+        With `wants_early`, the session takes an `EarlyWriteReply`.
 
         Returns:
             How many get no answer of their own: retries of writes that are under way or settled.
         """
         context, unanswered = self._context, 0
         context.asked_at = context.now
+        if wants_early:
+            context.early_sessions.add(session_id)
         session = self._reply_cache.get(session_id)
         for request in requests:
             if isinstance(request, Settled):
@@ -182,6 +192,7 @@ class Coordinator:
 
     def client_gone(self, session_id: int) -> None:
         """Note that a client's connection has ended; its outcomes are kept for a while."""
+        self._context.early_sessions.discard(session_id)
         self._reply_cache.session_ended(session_id, self._context.now)
 
     def _begin(self, session: SessionReplies, request: ClientRequest) -> None:

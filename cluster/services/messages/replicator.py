@@ -59,6 +59,8 @@ class ClientBatch:
     """Whether the replicator has begun to process the batch."""
     on_taken: "Callable[[ClientBatch], None] | None" = None
     """Called when it does."""
+    wants_early: bool = False
+    """Whether the session takes an `EarlyWriteReply`."""
 
     def take(self) -> None:
         """Begin to process the batch: more batches of this client may follow."""

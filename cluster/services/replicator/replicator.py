@@ -312,7 +312,9 @@ class Replicator(Behaviour[Any]):
         if self._spans is not None:
             self._spans.received(session_id, requests, context.now)
         if requests:
-            unanswered += self._coordinator.submit(session_id, requests)
+            unanswered += self._coordinator.submit(
+                session_id, requests, wants_early=batch.wants_early
+            )
         if unanswered:
             batch.on_unanswered(unanswered)
 

@@ -146,6 +146,18 @@ async def test_a_slow_key_holds_up_other_reads_for_a_moment_only():
         assert cluster["n1"].counter(SLOW_TOTAL) == 1
 
 
+@virtual()
+async def test_a_slow_key_holds_up_the_writes_of_its_request_for_a_moment_only():
+    async with ports(5) as (cluster, connect):
+        links, slow, quick = await with_a_slow_key(cluster, connect)
+        before = await requests_at(cluster, "n1", "n2", "n3")
+        found = await at_once(links, lines_of("SET {} v", slow, quick))
+        assert "may or may not" in found.pop(10)[0].text
+        assert {answer for answer, _ in found} == {"OK"}
+        assert max(took_s for _, took_s in found) < SLOW_S / 2
+        assert await requests_at(cluster, "n1", "n2", "n3") - before <= 4, "they share requests"
+
+
 @pytest.mark.parametrize("is_overtaken", [True, False])
 @virtual()
 async def test_a_slow_key_holds_up_no_later_writes_and_its_write_is_not_repeated(is_overtaken):

@@ -6,11 +6,11 @@ one leaves at once. Calls that come before its reply wait for that, or until it 
 and leave together as one request of many keys. So the busier the port is, the fewer messages each
 key costs, at this node and at the owners.
 
-A request is answered as a whole, so one slow key holds up all its calls. If that lasts `SLOW_S`,
-its reads are asked again separately. Writes are never asked again, since they may have taken
-effect. If a later request has overtaken a slow one, or that has lasted `STUCK_S`, each call gets a
-request of its own for `APART_S`. Those still share frames, but cost twice as much, which is why a
-cluster that is merely busy is not treated so.
+One slow key must not hold up the other calls of its request. After `SLOW_S`, reads are asked again
+separately. Writes are never asked again, since they may have taken effect: the coordinator reports
+those that are written (`EarlyWriteReply`). If a later request has overtaken a slow one, or that has
+lasted `STUCK_S`, each call gets a request of its own for `APART_S`. Those still share frames, but
+cost twice as much, which is why a cluster that is merely busy is not treated so.
 
 If the node refuses a request because it cannot execute it now, nothing was done. The request then
 goes through an ordinary client of the cluster, which waits or asks another node (`store`).
@@ -36,6 +36,7 @@ from cluster.core.messages.operations import (
     ClientRequest,
     Delete,
     DirectRequest,
+    EarlyWriteReply,
     FailureCode,
     Read,
     ReadReply,
@@ -179,6 +180,8 @@ class _Request:
     """Whether it comes from a slow request, so that its reads are asked for the second time."""
     left_at: float = inf
     """When it has left, if it was gathered and has not counted as slow yet."""
+    written: dict[bytes, bytes] = attrs.field(factory=dict)
+    """The stamps of the keys that were reported before the reply."""
 
     def takes(self, call: LocalCall) -> bool:
         """Whether a call can join."""
@@ -217,11 +220,21 @@ class _Request:
     def complete(self, outcomes: Sequence[Outcome]) -> None:
         """Pass each call the outcomes of its keys."""
         places = self.places
-        if len(self.calls) == 1 and len(places) == len(self.calls[0].keys):
+        if len(self.calls) == 1 and len(places) == len(self.calls[0].keys) and not self.written:
             self.calls[0].complete(outcomes)
             return
         for call in self.calls:
             call.complete([outcomes[places[key]] for key in call.keys])
+
+    def complete_early(self, stamps: Mapping[bytes, bytes]) -> None:
+        """Note keys that are written, and complete the calls that have no others."""
+        written, calls = self.written, self.calls
+        written.update(stamps)
+        self.calls = [call for call in calls if not all(key in written for key in call.keys)]
+        for call in calls:
+            if all(key in written for key in call.keys):
+                call.has_all = True
+                call.complete([written[key] for key in call.keys])
 
     def fail(self, outcome: Outcome) -> None:
         """Pass all calls the same outcome for each key."""
@@ -496,8 +509,9 @@ class LocalRequests:
                 messages.append(Settled(next(iter(self._open))))
         self._has_open.set()
         batch = ClientBatch(
-            self._session_id, self._reply_to, _HEADER, messages, size_bytes, _CONNECTION
-        )
+            self._session_id, self._reply_to, _HEADER, messages, size_bytes, _CONNECTION,
+            wants_early=True,
+        )  # fmt: skip
         if not self._replicator.hand_over(batch):  # its mailbox is full
             for request_id in ids:
                 self._open.pop(request_id).fail(ELSEWHERE)
@@ -507,6 +521,9 @@ class LocalRequests:
         """Pass replies on to the callers that wait for them."""
         for reply in replies:
             assert isinstance(reply, _Reply), "nothing else was asked"
+            if type(reply) is EarlyWriteReply:
+                self._take_early(reply)
+                continue
             request = self._open.pop(reply.request_id, None)
             if request is None:
                 continue
@@ -522,6 +539,14 @@ class LocalRequests:
             request.complete(outcomes)
         if self._is_gathering:
             self._wake()
+
+    def _take_early(self, reply: EarlyWriteReply) -> None:
+        request = self._open.get(reply.request_id)
+        if request is not None:
+            keys = [*request.places]
+            stamps = {keys[index]: stamp for index, stamp in reply.restamped}
+            self.own.wrote(stamps, stamps.values())
+            request.complete_early(stamps)
 
     def read_own(self, keys: Sequence[bytes], since: float) -> LocalCall | None:
         """Read keys from the own copy, if it may answer for all; see `LocalReads.read`."""
