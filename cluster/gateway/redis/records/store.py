@@ -269,7 +269,9 @@ class RecordStore:
             The answers or the error for each key; None if it does not meet its condition.
         """
         keys = [*bodies]
-        begun = None if self._local is None else self._local.execute(bodies, conditions)
+        # A read at ONE sees only the writes that the session of the client knows.
+        local = None if self._read_level is Consistency.ONE else self._local
+        begun = None if local is None else local.execute(bodies, conditions)
         outcomes = () if begun is None else begun.outcomes or await begun.wait()
         if not _is_done(begun, outcomes):
             left = _left(keys, outcomes)

@@ -114,6 +114,19 @@ async def test_a_node_without_a_copy_that_votes_asks_a_quorum():
 
 
 @virtual()
+async def test_reads_at_level_one_see_what_the_first_owner_has_executed():
+    """The own copy lacks one of the keys, so other owners may be asked for both."""
+    options = {"read_consistency": Level.ONE, "write_consistency": Level.ONE}
+    async with ports(5, **options) as (cluster, connect):
+        far = await key_with(cluster, lambda owners: "n1" not in owners)
+        near = await key_with(cluster, lambda owners: owners[0] == "n1")
+        link = await connect("n1")
+        for count in range(1, 6):
+            assert await say(link, f"INCR {near}") == count
+            assert await say(link, f"MGET {near} {far}") == [str(count), None]
+
+
+@virtual()
 async def test_a_proposal_that_only_this_node_has_accepted_is_not_shown():
     async with ports() as (cluster, connect):
         key = await key_with(cluster, lambda owners: owners[0] == "n1")
