@@ -32,6 +32,8 @@ AT_ONCE_BYTES_MAX: Final = 8 * 1024
 _END: Final = b"\r\n"
 _LENGTH: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 """An integer as Redis reads it."""
+_LONG_LIST: Final = re.compile(rb"[*~>|][0-9]{4,}\r")
+"""hiredis makes room for all items of a list when it reads their number, which can take seconds."""
 _LIST: Final = ord("*")
 _STRING: Final = ord("$")
 _ESCAPES: Final = {ord("n"): 10, ord("r"): 13, ord("t"): 9, ord("b"): 8, ord("a"): 7}
@@ -151,7 +153,7 @@ class RequestParser:
 
         That is safe if these commands, written as clients write them, are the same bytes.
         """
-        if not data.startswith(b"*"):
+        if not data.startswith(b"*") or _LONG_LIST.search(data):
             return [], 0
         reader, commands, written = self._reader, list[list[bytes]](), list[bytes]()
         reader.feed(data)

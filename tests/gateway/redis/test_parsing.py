@@ -1,5 +1,7 @@
 """Input in any pieces becomes commands, or the error that Redis gives."""
 
+import tracemalloc
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -40,6 +42,21 @@ def test_a_long_pipeline_is_checked_wherever_it_is_cut():
         parsed = reader.feed(b"")
     assert found + parsed.commands == commands
     assert parsed.problem.endswith("expected '$', got ':'")
+
+
+@pytest.mark.parametrize(
+    "start", [b"*", b"*1\r\n*", b"*1\r\n~", b"*1\r\n>", b"*1\r\n|", b"*2\r\n$1\r\na..*"]
+)
+def test_no_room_is_made_for_a_list_that_is_refused(start):
+    reader = parser()
+    tracemalloc.start()
+    try:
+        problem = reader.feed(start + b"2000000\r\n").problem
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert problem
+    assert peak_bytes < 1_000_000
 
 
 def test_others_run_while_many_words_are_read():
