@@ -39,7 +39,7 @@ from cluster.wire.dissect import message_names
 
 TITLE: Final = "Simulated growth"
 SIZES: Final = (3, 24, 100)
-"""Not 256, which needs more memory than many machines have."""
+"""Not 256, for which the process needs more than 17 GB."""
 KEYS: Final = 10_000
 VALUE_BYTES: Final = 100
 SEED: Final = 1
