@@ -6,8 +6,8 @@ REQUEST_KEYS_MAX: Final = 1024
 """A node refuses larger requests, which bounds how long it works without a pause."""
 ROUND_KEYS_MAX: Final = 500
 """A coordinator's round with this many keys takes no further request, to spare the replicas."""
-CLIENT_REQUEST_KEYS_MAX: Final = 500
-"""In a client's request to a coordinator: a few milliseconds of work."""
+CLIENT_REQUEST_KEYS_MAX: Final = 1000
+"""In a client's request to a coordinator; at level LINEARIZABLE, `ROUND_KEYS_MAX`."""
 BUNDLE_KEYS_MAX: Final = 256
 """In a client's bundle; a request with more than a quarter of this is not bundled."""
 DIRECT_BATCH_KEYS_MAX: Final = 1000
@@ -19,6 +19,6 @@ REDIS_REQUEST_KEYS_MAX: Final = 1000
 LISTED_KEYS_MAX: Final = 1000
 """In one page of a node's keys. With the longest keys, a page is 1 MiB."""
 
-assert BUNDLE_KEYS_MAX <= CLIENT_REQUEST_KEYS_MAX <= ROUND_KEYS_MAX <= REQUEST_KEYS_MAX
+assert BUNDLE_KEYS_MAX <= ROUND_KEYS_MAX <= CLIENT_REQUEST_KEYS_MAX <= REQUEST_KEYS_MAX
 assert DIRECT_SHARED_KEYS_MAX <= DIRECT_BATCH_KEYS_MAX <= REQUEST_KEYS_MAX
 assert REDIS_REQUEST_KEYS_MAX <= REQUEST_KEYS_MAX

@@ -32,7 +32,7 @@ import attrs
 from cluster.client.machine.coordinators import Coordinators
 from cluster.client.machine.links import ClientLink
 from cluster.client.machine.operation import AtomicOperation, BatchOperation, WriteOperation
-from cluster.core.key_limits import CLIENT_REQUEST_KEYS_MAX
+from cluster.core.key_limits import CLIENT_REQUEST_KEYS_MAX, ROUND_KEYS_MAX
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.values import Level, hash_of, partition_shift
 
@@ -49,8 +49,6 @@ JOINED_MAX: Final = 64
 """Requests in a frame up to which further ones are added. More would save little and leave other
 nodes idle.
 """
-REQUESTS_TOGETHER: Final = 2
-"""Requests of a batch that go to one node, a thousand keys, before the next node has its turn."""
 KEY_OVERHEAD_BYTES: Final = 32
 """Most bytes that encoding adds to a key and its body, in any codec, apart from the base 64 of
 JSON.
@@ -211,13 +209,16 @@ class Router:
         whole = len(indices) == len(keys)
         batches: list[NodeKeys] = []
         if level is Level.LINEARIZABLE:
-            bundles = self._by_coordinator(keys, indices, tried)
+            bundles, keys_max = self._by_coordinator(keys, indices, tried), ROUND_KEYS_MAX
         else:
-            bundles = self._bundles(keys, indices, healthy, level)
+            bundles, keys_max = (
+                self._bundles(keys, indices, healthy, level),
+                CLIENT_REQUEST_KEYS_MAX,
+            )
         for members, candidates in bundles:
-            chunks = split(members, CLIENT_REQUEST_KEYS_MAX, sizes, bytes_max)
+            chunks = split(members, keys_max, sizes, bytes_max)
             for number, chunk in enumerate(chunks):
-                link = candidates[(self._turn + number // REQUESTS_TOGETHER) % len(candidates)]
+                link = candidates[(self._turn + number) % len(candidates)]
                 batches.append(NodeKeys(link, None if whole and len(chunk) == len(keys) else chunk))
         return batches
 

@@ -108,10 +108,10 @@ def test_a_batch_goes_to_one_coordinator_where_all_own_everything_and_rotates():
 
 def test_a_large_batch_is_cut_and_shared_out():
     world = World(cluster("n1", "n2", "n3"), [address_of("n1")])
-    keys = [b"key%d" % number for number in range(6 * CLIENT_REQUEST_KEYS_MAX)]
+    keys = [b"key%d" % number for number in range(3 * CLIENT_REQUEST_KEYS_MAX)]
     assert all(type(outcome) is bytes for outcome in world.set(*keys).outcomes)
     assert {name: len(messages) for name, messages in world.asked(Write).items()} == {
-        "n1": 2, "n2": 2, "n3": 2,
+        "n1": 1, "n2": 1, "n3": 1,
     }  # fmt: skip
     assert all(record is not None for record in world.get(*keys).outcomes)
 

@@ -145,4 +145,4 @@ def test_they_do_not_if_clients_ask_only_the_owners_in_force(monkeypatch):
     monkeypatch.setattr(path.DirectQuorums, "_way", way)
     monkeypatch.setattr(ClientLink, "is_unheard", lambda *_: False)  # a question brings the ring
     with pytest.raises(AssertionError, match="is older than"):
-        play_changes(64)
+        play_changes(91)
