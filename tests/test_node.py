@@ -48,7 +48,7 @@ def test_a_bad_option_is_one_line_and_exit_2(capfd):
 @pytest.mark.parametrize(
     ("options", "named"),
     [
-        (("--bind", "nowhere"), "--bind"),
+        (("--bind", "host:port"), "--bind"),
         (("--virtual-nodes", "1000"), "--virtual-nodes"),
         (("--replication-factor", "0"), "--replication-factor"),
         (("--seed", "host:0"), "--seed"),

@@ -180,7 +180,7 @@ def nodes(count: int = 3, *, log: bool = False, **options: object) -> ThreadClus
     """Start a cluster of nodes in threads; returns when all serve.
 
     The arguments and errors are those of `node`. In the text of an option, `{node}` stands for the
-    id of each node, as in `data_dir="/tmp/{node}"`.
+    id of each node, as in `data_dir="data/{node}"`.
     """
     if count < 1:
         raise ConfigError(f"a cluster has at least one node, not {count}")
