@@ -25,14 +25,25 @@ CALLERS = 6
 class QuorumLoad(Load):
     """Writes and reads at `QUORUM`; any error except an unknown outcome ends the test."""
 
-    unknown: int = 0
+    unknown: list = attrs.field(factory=list)
+    open: set = attrs.field(factory=set)
+
+    async def wait_for_open_writes(self):
+        """Wait for the writes under way: those at a node that has ended fail once it is back."""
+        waiting = set(self.open)
+        with trio.fail_after(2 * PATIENCE_S):
+            while not waiting.isdisjoint(self.open):  # noqa: ASYNC110 - the callers are many
+                await trio.sleep(0.01)
 
     async def work(self, key, value):
+        self.open.add(key)
         try:
             await self.cache.set(key, value)
-        except Timeout:
-            self.unknown += 1
+        except Timeout as error:
+            self.unknown.append(str(error))
             return
+        finally:
+            self.open.remove(key)
         self.written[key] = value
         assert await self.cache.get(key) == value
 
@@ -67,13 +78,15 @@ async def test_nodes_are_upgraded_one_after_the_other_under_load(tmp_path):
                 (tmp_path / node.id).unlink()
                 (tmp_path / node.id).symlink_to(ROOT)
                 await node.restart()
-            unknown = load.unknown
+            await load.wait_for_open_writes()
+            unknown = len(load.unknown)
             # From now on all are of this release, whose nodes part from their clients.
             ran = await drain(cluster, cluster.nodes[0])
             assert ran.returncode == 0, ran.stderr
             await cluster.nodes[0].wait()
             await cluster.nodes[0].restart()
             nursery.cancel_scope.cancel()
-        assert load.unknown == unknown < CALLERS * len(cluster.nodes)
+        assert load.unknown[unknown:] == []
+        assert unknown < CALLERS * len(cluster.nodes)
         assert len(load.written) > 100
         assert await cache.get_many(load.written) == load.written
