@@ -25,7 +25,7 @@ pytestmark = pytest.mark.swarm
         (disk_bugs.one_clock_expires_values, 814, DURABILITY),
         (disk_bugs.late_disks_keep_their_writes, 281, DURABILITY),
         (disk_bugs.nothing_is_synced, 15, DURABILITY),
-        (disk_bugs.loaded_copies_are_given_at_once, 956, NO_INVENTED_VALUE),
+        (disk_bugs.loaded_copies_are_given_at_once, 1284, NO_INVENTED_VALUE),
         (disk_bugs.failed_writes_keep_their_room, 700, BOUNDED_QUEUES),
     ],
     ids=lambda each: getattr(each, "__name__", None),
