@@ -386,9 +386,10 @@ class DirectQuorums:
 
     def _apply(self, round_: "DirectRound", findings: "AnswerFindings", now: float) -> None:
         """Carry out what follows from an answer."""
+        asked = round_.asked_per_key
         for piece, outcome in findings.settled:
             if not piece[0].done:
-                self._settle(piece, outcome, round_.asked_per_key)
+                self._settle(piece, outcome, asked)
         for piece in findings.again:
             if not piece[0].done:
                 self._write_again(piece, findings.above, now)
