@@ -27,7 +27,7 @@ AGE_MAX_MS: Final = 7_000
 refusal of a write that is older than `KEPT_S`, and clocks differ by less than the rest."""
 
 MARKS_MAX: Final = 1 << 18
-"""Most records that are remembered of one period of `KEPT_S`: about 70 bytes each."""
+"""Most records that are remembered of one period of `KEPT_S`: about 75 bytes each."""
 
 
 _AWAITED: Final = frozenset((Origin.CLIENT, Origin.WRITE_BACK))
@@ -39,11 +39,12 @@ class Overwritten:
     __slots__ = ("_before", "_refused", "_refused_before", "_turn_at", "marks", "oldest")
 
     def __init__(self) -> None:
-        self.marks: set[int] = set()
-        """Marks of the overwritten records of this period; `RecordTable.apply_many` adds them."""
+        self.marks: dict[int, None] = {}
+        """Marks of the overwritten records of this period; `RecordTable.apply_many` adds them.
+        The garbage collector skips a dict of numbers, but would take milliseconds for a set."""
         self.oldest: Stamp = stamp(0, 0)
         """Records below this stamp need not be remembered."""
-        self._before: set[int] = set()
+        self._before: dict[int, None] = {}
         self._refused: set[int] = set()
         self._refused_before: set[int] = set()
         self._turn_at = 0.0
@@ -53,7 +54,7 @@ class Overwritten:
         if now >= self._turn_at or len(self.marks) > MARKS_MAX:
             self._turn_at = now + KEPT_S
             self.oldest = stamp(max(0, wall_ms - AGE_MAX_MS) << COUNTER_BITS, 0)
-            self._before, self.marks = self.marks, set()
+            self._before, self.marks = self.marks, {}
             self._refused_before, self._refused = self._refused, set()
 
     def refused_among(
@@ -99,7 +100,7 @@ class Overwritten:
             elif may_reread:
                 refused.append((at, held))
             else:
-                self.marks.add(mark)
+                self.marks[mark] = None
         return refused
 
 

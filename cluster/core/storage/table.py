@@ -302,7 +302,7 @@ class RecordTable:
                     self._count_in(partition, record)
                 added_bytes += len(record) - len(held)
                 if oldest < held < LOWEST_BALLOT:
-                    overwritten.add(hashed ^ hash(held[:STAMP_BYTES]))  # as in `mark_of`
+                    overwritten[hashed ^ hash(held[:STAMP_BYTES])] = None  # as in `mark_of`
             else:
                 stamp = held[:STAMP_BYTES]
                 if stamp != record[:STAMP_BYTES]:
@@ -354,7 +354,7 @@ class RecordTable:
             freed_bytes += len(held)
             old = held[:STAMP_BYTES]
             if oldest < held < LOWEST_BALLOT:
-                overwritten.add(hashed ^ hash(old))  # as in `mark_of`
+                overwritten[hashed ^ hash(old)] = None  # as in `mark_of`
             if held[FLAGS_AT] >= EXPIRES:
                 self._count_out(held)
                 old = version(held)

@@ -11,7 +11,7 @@ that the rates of all nodes can be added up.
 
 from collections import deque
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, TypeAlias
 
 import attrs
 
@@ -46,13 +46,9 @@ class HotKey:
         return self.reads_per_s + self.writes_per_s
 
 
-@attrs.frozen
-class _Use:
-    at: float
-    key: bytes
-    uses: float
-    """How many uses it stands for."""
-    is_write: bool
+_Use: TypeAlias = tuple[float, bytes, float, bool]
+"""When a key was used, the key, how many uses that stands for, and whether it was written. The
+garbage collector stops visiting such a tuple."""
 
 
 class HotKeys:
@@ -81,18 +77,18 @@ class HotKeys:
         step = -(-len(keys) // SAMPLED_KEYS_MAX) or 1
         noted = keys[(self._state >> 16) % step :: step]
         uses = EVERY * len(keys) / (max(1, len(noted)) * max(1, owners))
-        self._uses.extend(_Use(now, key, uses, is_write) for key in noted)
+        self._uses.extend((now, key, uses, is_write) for key in noted)
 
     def top(self, now: float, limit: int) -> list[HotKey]:
         """The keys that were used most, most used first; none that was noted only once."""
-        recent = [each for each in self._uses if each.at > now - AGE_MAX_S]
-        seconds = max(SECONDS_MIN, now - recent[0].at) if recent else SECONDS_MIN
+        recent = [each for each in self._uses if each[0] > now - AGE_MAX_S]
+        seconds = max(SECONDS_MIN, now - recent[0][0]) if recent else SECONDS_MIN
         counts: dict[bytes, list[float]] = {}
         first_at: dict[bytes, float] = {}
         again: set[bytes] = set()
-        for each in recent:
-            counts.setdefault(each.key, [0.0, 0.0])[each.is_write] += each.uses
-            if first_at.setdefault(each.key, each.at) != each.at:
-                again.add(each.key)
+        for at, key, uses, is_write in recent:
+            counts.setdefault(key, [0.0, 0.0])[is_write] += uses
+            if first_at.setdefault(key, at) != at:
+                again.add(key)
         keys = (HotKey(key, counts[key][0] / seconds, counts[key][1] / seconds) for key in again)
         return sorted(keys, key=lambda each: (-each.per_s, each.key))[:limit]
