@@ -150,7 +150,7 @@ def test_every_figure_of_the_readme_is_one_that_was_measured():
     (section,) = re.findall(r"^## Figures\n(.*?)^## ", README, re.MULTILINE | re.DOTALL)
     figures = re.findall(r"\d+\.\d\d+|\d+,\d+", section.partition("* ")[2])
     assert len(figures) == 4
-    measured = (ROOT / "docs" / "distributed.md").read_text()
+    measured = (ROOT / "docs" / "benchmarks.md").read_text()
     assert [each for each in figures if f" {each} " not in measured] == []
 
 

@@ -91,4 +91,4 @@ def test_a_run_replaces_only_its_own_tables_in_a_page(tmp_path):
 
 @pytest.mark.parametrize("title", [real.TITLE, simulated.TITLE])
 def test_the_manual_has_a_place_for_the_tables(title):
-    check_page(Path(__file__).parents[3] / "docs" / "operating" / "growth.md", title)
+    check_page(Path(__file__).parents[3] / "docs" / "benchmarks.md", title)
