@@ -162,8 +162,7 @@ def test_every_page_of_the_docs_is_in_their_index():
         for index in indexes
         for link in LINK.findall(index.read_text())
     }
-    moved = docs / "protocol.md"
-    assert set(docs.rglob("*.md")) - {moved} <= named
+    assert set(docs.rglob("*.md")) <= named
 
 
 def test_every_file_that_the_architecture_names_exists():
