@@ -61,6 +61,8 @@ class ClientBatch:
     """Called when it does."""
     wants_early: bool = False
     """Whether the session takes an `EarlyWriteReply`."""
+    is_ordered: bool = False
+    """Whether the node's own actor `ordered` sends it, which alone may use reserved keys."""
 
     def take(self) -> None:
         """Begin to process the batch: more batches of this client may follow."""
