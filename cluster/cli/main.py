@@ -136,7 +136,7 @@ def parse_line(arguments: Sequence[str]) -> argparse.Namespace:
         raise ConfigError(
             f"{name}: write its options after the name, as in hypercache {name} --help"
         )
-    command = _declared([_module_of(name)])[name]
+    command = declared_commands([_module_of(name)])[name]
     parsed = vars(shared) | vars(command.parse(rest[1:]))
     command.refuse_idle(parsed)
     return argparse.Namespace(**parsed, command=name, run=command.run)
@@ -165,7 +165,7 @@ def _shared_parser() -> LineParser:
 
 def _help() -> str:
     rows = [(name, f"{text} (python -m {module})") for name, (module, text) in PROGRAMS.items()]
-    rows += [(each.name, each.text) for each in _declared(MODULES).values()]
+    rows += [(each.name, each.text) for each in declared_commands(MODULES).values()]
     commands = "".join(f"    {name:<16} {text}\n" for name, text in rows)
     return (
         "HyperCache: a replicated in-memory key-value store.\n\n"
@@ -174,7 +174,8 @@ def _help() -> str:
     )
 
 
-def _declared(modules: Iterable[str]) -> Commands:
+def declared_commands(modules: Iterable[str]) -> Commands:
+    """Return the commands that these modules of `MODULES` declare."""
     commands = Commands()
     for each in modules:
         importlib.import_module(f"cluster.cli.commands.{each}").add_commands(commands)

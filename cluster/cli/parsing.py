@@ -56,11 +56,11 @@ class Command:
     """Advice for people who add too many operands; empty: no special advice."""
     after_dashes: str = "a text that begins with a minus"
     """What may stand after `--`."""
-    _arguments: list[tuple[tuple[str, ...], dict[str, Any]]] = attrs.field(factory=list)
+    arguments: list[tuple[tuple[str, ...], dict[str, Any]]] = attrs.field(factory=list)
 
     def add_argument(self, *names: str, **details: Any) -> None:
         """Declare an argument, with the parameters of argparse."""
-        self._arguments.append((names, details))
+        self.arguments.append((names, details))
 
     def parse(self, arguments: Sequence[str]) -> argparse.Namespace:
         """Parse the words after the name of the command.
@@ -70,7 +70,7 @@ class Command:
         """
         at = arguments.index("--") if "--" in arguments else len(arguments)
         options, operands = self._parser(add_help=False), self._parser(add_help=False)
-        for names, details in self._arguments:
+        for names, details in self.arguments:
             (options if names[0].startswith("-") else operands).add_argument(*names, **details)
         options.add_argument(*HELP, action="store_true", help="show this help and exit")
         self._add_shared(options)
@@ -81,14 +81,14 @@ class Command:
         parsed, rest = options.parse_known_args(arguments[:at])
         unknown = next(filter(_LOOKS_LIKE_AN_OPTION.fullmatch, rest), "")
         if unknown:
-            flags = [names[0] for names, _ in self._arguments if names[0].startswith("-")]
+            flags = [names[0] for names, _ in self.arguments if names[0].startswith("-")]
             flags += [each.flag for each in options_of(ClientOptions) if self.run is not None]
             near = similar(unknown.partition("=")[0], flags)
             name = unknown.partition("=")[0]  # the option's value may be a secret
             hint = f"; write {self.after_dashes} after --, as in: -- {name}"
             raise ConfigError(f"{self.name}: there is no option {name}{near or hint}")
         rest += arguments[at + 1 :]
-        places = [details for names, details in self._arguments if not names[0].startswith("-")]
+        places = [details for names, details in self.arguments if not names[0].startswith("-")]
         if len(rest) > len(places) and not any(each.get("nargs") in ("+", "*") for each in places):
             word = f"{rest[len(places)]!r:.80}"
             why = f"{word} is one word too many" if places else f"takes options only, not {word}"

@@ -46,7 +46,7 @@ def connect(
 
     The client finds the other nodes by itself. Whenever it has lost all others, it returns to the
     seeds and never gives up. At the end of the block all connections are closed, and calls that
-    still wait fail.
+    still wait fail. Errors are raised as the block is entered.
 
     Args:
         seeds: `host:port` of one or more nodes, or one URL with nodes, TLS and token, such as
@@ -74,7 +74,7 @@ def connect(
             it, and cannot reach other keys.
         environment: the clock, randomness and network to use, for simulations; None: the real ones.
 
-    Raises, as the block is entered:
+    Raises:
         Unavailable: no node answered within `timeout`; the message gives the reason for each
             address.
         Unauthorized: the nodes require a token or certificate, and do not accept this client's.

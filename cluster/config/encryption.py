@@ -9,14 +9,14 @@ from cluster.parsing.values import one_of, path
 
 @attrs.frozen(kw_only=True, slots=False)
 class EncryptionOptions:
-    """One certificate for both ports, and for the connections to other nodes."""
+    """One certificate for all ports, and for the connections to other nodes."""
 
     tls_cert: str | None = option(
         "tls-cert",
         path,
         "FILE",
         None,
-        "certificate of this node; turns TLS on at both ports",
+        "certificate of this node; turns TLS on at all ports",
         protects=True,
     )
     """PEM file with the certificate and the intermediate ones between it and its authority. With
@@ -50,7 +50,7 @@ class EncryptionOptions:
         one_of("none", "optional", "required"),
         "WHEN",
         "none",
-        "whether clients need a certificate, at both ports: none, optional or required",
+        "whether clients need a certificate, at all ports: none, optional or required",
         protects=True,
     )
     """Nodes always show their certificates to each other, whatever this is set to."""
@@ -62,7 +62,7 @@ class EncryptionOptions:
         "require",
         "require; or prefer: also accept connections without TLS, while a cluster changes to it",
     )
-    """With `prefer`, both ports accept connections with and without TLS, and nodes that cannot be
+    """With `prefer`, all ports accept connections with and without TLS, and nodes that cannot be
     dialled with TLS are dialled without. An attacker on the network can then read and change the
     data; so use it only while a cluster changes to TLS."""
 

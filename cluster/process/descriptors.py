@@ -52,7 +52,9 @@ class ConnectionBudget:
     def add_metrics(self, registry: Registry) -> None:
         """Publish the limits in the metrics of a node."""
         family = registry.gauge(
-            CONNECTIONS_MAX, "Accepted connections that may be open at a time.", ("kind",)
+            CONNECTIONS_MAX,
+            "Accepted connections that may be open, by the limit of open files.",
+            ("kind",),
         )
         for kind, most in (("client", self.clients), ("http", self.http), ("peer", self.peers)):
             family.labels(kind).set(most)

@@ -196,7 +196,7 @@ def count_dropped(registry: Registry) -> None:
     """Count the lost output lines of this process in the metrics of a node."""
     family = registry.counter(
         DROPPED,
-        "Lines for standard output or error that nobody took, or that could not be written.",
+        "Lines of standard output or error that were not read, or could not be written.",
         ("stream",),
     )
     for name, stream in (("stdout", sys.stdout), ("stderr", sys.stderr)):

@@ -16,7 +16,8 @@ class LoopLag:
 
     def __init__(self, registry: Registry) -> None:
         self._lag: Final = registry.histogram(
-            "hypercache_dist_loop_lag_seconds", "How late timers of the event loop fired."
+            "hypercache_dist_loop_lag_seconds",
+            "How late timers fired: the delay that this process or its machine adds.",
         ).labels()
         self._worst: Final = registry.gauge(
             "hypercache_dist_loop_lag_max_seconds", "Longest delay of a timer since the start."

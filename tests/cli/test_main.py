@@ -135,7 +135,7 @@ def test_every_command_has_help_whatever_it_requires(command, capsys):
 
 def test_every_command_is_declared_where_it_is_looked_for():
     for module, names in cli.MODULES.items():
-        assert list(cli._declared([module])) == list(names)
+        assert list(cli.declared_commands([module])) == list(names)
 
 
 def test_commands_known_elsewhere_lead_to_those_that_there_are():

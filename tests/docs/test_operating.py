@@ -8,10 +8,10 @@ from cluster.gateway.access.identity_file import identities_of
 from cluster.net.tls.certificates import Certificates
 from cluster.net.tls.files import TlsFiles
 from tests.kit.certificates import Office
+from tests.prometheus.metrics import metrics_of_nodes
 
 DOCS = Path(__file__).parents[2] / "docs"
 SECTION = re.compile(r"^## Signals\n(.*)", re.MULTILINE | re.DOTALL)
-METRIC = re.compile(r"^\| `hypercache_dist_(\w+)` \|", re.MULTILINE)
 COUNTER = re.compile(r"^\| (`\w+`.*?) \|", re.MULTILINE)
 UNITS = ("_total", "_seconds", "_bytes", "_warming")
 NAME = re.compile(r"`([a-z_]+)(?:\{[^`]*\})?`")
@@ -43,7 +43,7 @@ def test_a_node_accepts_the_complete_configuration_with_its_certificates_and_ide
 
 def test_every_signal_is_a_metric_that_the_nodes_have():
     page = (DOCS / "metrics.md").read_text()
-    metrics = set(METRIC.findall(page))
+    metrics = {name.removeprefix("hypercache_dist_") for name in metrics_of_nodes()}
     counters = {name for row in COUNTER.findall(page) for name in NAME.findall(row)}
     (section,) = SECTION.findall((DOCS / "operating" / "monitoring.md").read_text())
     rows = [line.split("|") for line in section.splitlines() if line.startswith("| `")]

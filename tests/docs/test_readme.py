@@ -1,4 +1,4 @@
-"""The README and the docs hold: commands, links, and the option defaults they name."""
+"""The README and the docs hold: their commands, and the names in their tables."""
 
 import re
 import shlex
@@ -17,7 +17,6 @@ from cluster.wire.messages import MESSAGE_TYPES
 ROOT = Path(__file__).parents[2]
 PAGES = sorted([*ROOT.glob("[CR]*.md"), *(ROOT / "docs").rglob("*.md")])
 README = (ROOT / "README.md").read_text()
-LINK = re.compile(r"\]\(([^)\s]+)\)")
 FENCE = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 TEST_COMMANDS = re.compile(r"^(?:python3\.11 .* && )?\.venv/bin/pytest .*$", re.MULTILINE)
 
@@ -28,15 +27,6 @@ def shell_lines(text):
         body.replace("\\\n", " ") for language, body in FENCE.findall(text) if language == "sh"
     ]
     return [line for block in blocks for line in block.splitlines() if line.strip()]
-
-
-def anchors_of(page):
-    """Headings as GitHub links to them."""
-    found = set()
-    for title in re.findall(r"^#+ (.+)$", FENCE.sub("", page.read_text()), re.MULTILINE):
-        kept = re.sub(r"[^\w\- ]", "", title.lower())
-        found.add(kept.replace(" ", "-"))
-    return found
 
 
 def ci_commands():
@@ -83,19 +73,6 @@ def test_nothing_advises_to_install_this_package_by_its_name():
         r"\b(install|add)( -\S+)* ['\"]?hypercache(-cluster)?(\[\S*\])?(['\"`]|$)", re.MULTILINE
     )
     assert [path for path in (*PAGES, *sources) if advice.search(path.read_text())] == []
-
-
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
-def test_every_relative_link_leads_somewhere(page):
-    for link in LINK.findall(FENCE.sub("", page.read_text())):
-        if link.startswith(("https://", "http://")):
-            continue
-        path, _, anchor = link.partition("#")
-        target = (page.parent / path).resolve() if path else page
-        assert target.is_relative_to(ROOT), f"{link} leaves the repository"
-        assert target.exists(), f"{link} leads nowhere"
-        if anchor:
-            assert anchor in anchors_of(target), f"{link}: no such heading"
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
@@ -152,17 +129,6 @@ def test_every_figure_of_the_readme_is_one_that_was_measured():
     assert len(figures) == 4
     measured = (ROOT / "docs" / "benchmarks.md").read_text()
     assert [each for each in figures if f" {each} " not in measured] == []
-
-
-def test_every_page_of_the_docs_is_in_their_index():
-    docs = ROOT / "docs"
-    indexes = [ROOT / "README.md", *docs.rglob("README.md")]
-    named = {
-        (index.parent / link.partition("#")[0]).resolve()
-        for index in indexes
-        for link in LINK.findall(index.read_text())
-    }
-    assert set(docs.rglob("*.md")) <= named
 
 
 def test_every_file_that_the_architecture_names_exists():

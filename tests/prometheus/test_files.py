@@ -6,9 +6,9 @@ import pytest
 
 from cluster.gateway.http.actor import HEALTH_CHECKS
 from cluster.gateway.http.endpoints import ENDPOINTS
-from tests.docs.test_metrics import documented
 from tests.prometheus.faults import FAULTS
 from tests.prometheus.files import BOARD, DEPLOY, RULES, metrics_in, queries
+from tests.prometheus.metrics import metrics_of_nodes
 
 GROUPING = re.compile(r"\b(?:by|on) \(([^)]*)\)")
 ADDED = {"job", "instance", "le", "alertname", "alertstate"}
@@ -22,7 +22,7 @@ def labels_in(text):
 
 @pytest.mark.parametrize("query", [*queries("hypercache"), *(each["expr"] for each in RULES)])
 def test_every_query_names_metrics_and_labels_of_nodes(query):
-    metrics = documented() | {"up": ("gauge", ())}
+    metrics = metrics_of_nodes() | {"up": ("gauge", ())}
     labels = set(ADDED)
     for selected in metrics_in(query):
         name, _, matchers = selected.partition("{")

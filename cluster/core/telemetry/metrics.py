@@ -231,6 +231,7 @@ class MetricFamily(Generic[S]):
         return {
             "kind": self.kind,
             "help": self.help,
+            "label_names": list(self.label_names),
             "series": [
                 {"labels": dict(zip(self.label_names, values, strict=True)), **series.snapshot()}
                 for values, series in self.series.items()

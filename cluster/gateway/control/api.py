@@ -155,7 +155,8 @@ class ControlApi:
         )
         node.registry.gauge(
             "hypercache_dist_access_unrestricted",
-            "1: other machines can use this node without access control, without --insecure.",
+            "1: other machines can reach this node, and it has no access control or accepts "
+            "tokens without TLS. --insecure sets it to 0.",
         ).labels().set(float(bool(config.openness())))
 
     async def answer_to(

@@ -36,7 +36,7 @@ class FrontDoorMetrics:
         connections.follow(open_peers, "peer")
         failed = registry.counter(
             "hypercache_dist_connections_failed_total",
-            "Connections that ended before the handshake.",
+            "Connections at the port of --bind that ended before the handshake.",
             ("reason",),
         )
         for reason, counter in transport.turned_away.items():
@@ -44,7 +44,8 @@ class FrontDoorMetrics:
         self.silent: Final = failed.labels("silent")
         self._refused: Final = registry.counter(
             "hypercache_dist_handshakes_refused_total",
-            "Clients and nodes whose handshake was refused with a reason.",
+            "Clients and nodes that were refused with a reason: another cluster name, a node id"
+            " in use, no capacity.",
             ("kind",),
         )
         self.cut_off: Final = registry.counter(

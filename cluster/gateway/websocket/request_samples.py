@@ -34,7 +34,7 @@ class RequestSamples:
         self._now: Final = node.environment.now
         self._seconds: Final = node.registry.histogram(
             "hypercache_dist_direct_request_seconds",
-            "Time from reading a request on the direct path to answering it; a sample.",
+            "Time from reading a request on the direct path to answering it; one in 32.",
         ).labels()
 
     def note(self, batch: ClientBatch, began: float, view: RingView | None) -> None:

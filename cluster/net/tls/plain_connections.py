@@ -50,7 +50,7 @@ class PlainConnections:
 
     def add_metrics(self, registry: Registry) -> None:
         """Add their number to the metrics of the node."""
-        text = "Hosts that talk to this node without TLS, or did so in the last minutes."
+        text = "Hosts without TLS in the last five minutes; with --tls-mode prefer only."
         registry.gauge(PLAIN_HOSTS, text).labels().follow(lambda: len(self.hosts()))
 
     def _note(self, stream: TcpStream) -> str:

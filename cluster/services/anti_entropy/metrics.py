@@ -10,7 +10,11 @@ from typing import Final
 from cluster.core.anti_entropy.comparison import SessionResult
 from cluster.core.telemetry.metrics import Registry
 
-_KEYS: Final = ("repair_keys", "Records repaired.", "direction")
+_KEYS: Final = (
+    "repair_keys",
+    "Records repaired at this node (in) and at the peer (out).",
+    "direction",
+)
 _BYTES: Final = (
     "repair_bytes",
     "Bytes of digests, keys and records in comparisons that found differences.",
@@ -32,7 +36,8 @@ class AntiEntropyMetrics:
     def __init__(self, registry: Registry, gap_s: Callable[[], float]) -> None:
         self._clean: Final = registry.counter(
             "hypercache_dist_repair_clean_total",
-            "Comparisons with a peer that found no difference.",
+            "Comparisons with a peer that found no difference. While nobody writes, no other "
+            "counter of repair rises.",
         ).labels()
         self._sessions: Final = registry.counter(
             "hypercache_dist_repair_sessions_total",
@@ -40,7 +45,8 @@ class AntiEntropyMetrics:
             ("outcome",),
         )
         self._cut_off: Final = registry.counter(
-            "hypercache_dist_repair_cut_off_total", "Comparisons with a peer that did not finish."
+            "hypercache_dist_repair_cut_off_total",
+            "Comparisons that did not finish: the peer was lost, restarted, refused or late.",
         ).labels()
         self._seconds: Final = registry.histogram(
             "hypercache_dist_repair_session_seconds", "Duration of a comparison, including repair."

@@ -11,7 +11,14 @@ _P: Final = "hypercache_dist_"
 _BY_LABEL: Final = {
     "queued": ("hints_queued", "Keys that a peer missed and that had no hint yet.", "node"),
     "replayed": ("hints_replayed", "Hints that their peer has acknowledged.", "node"),
-    "failed": ("hint_batches_failed", "Batches of hints that a peer did not acknowledge.", "node"),
+    "failed": (
+        "hint_batches_failed",
+        (
+            "Batches of hints that a peer refused or did not acknowledge. They are sent again, "
+            "unless it refused them for good."
+        ),
+        "node",
+    ),
     "dropped": (
         "hints_dropped",
         "Hints dropped; comparisons of copies repair what they were for.",
@@ -44,7 +51,7 @@ class HintMetrics:
             ),
             (
                 "hints_drain_seconds",
-                "Estimated time until all reachable peers have their hints.",
+                "Estimated time until all reachable peers have their hints; 0: unknown or none.",
                 hints.eta_s,
             ),
         ):

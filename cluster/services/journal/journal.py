@@ -134,7 +134,8 @@ class Journal(Behaviour[Any]):
         )
         is_damaged = ledger.found is not None and not ledger.found.is_whole
         registry.gauge(
-            "hypercache_dist_journal_damaged", "1 if the journal was damaged at the start."
+            "hypercache_dist_journal_damaged",
+            "1 if the journal was damaged at the start, so that other owners sent a part.",
         ).follow(lambda: int(is_damaged))
         registry.gauge(
             "hypercache_dist_journal_set_aside_bytes",

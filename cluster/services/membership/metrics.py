@@ -16,20 +16,26 @@ _COUNTERS: Final = {
     ),
     "probes_indirect": (
         "heartbeats_indirect",
-        "Failed probes of members that other nodes could reach.",
+        "Failed probes of members that other nodes could reach: the link is broken.",
     ),
     "suspicions": ("suspicions", "Members that this node suspected."),
     "refutations": ("refutations", "Suspicions of this node that it refuted."),
-    "news_refused": ("gossip_refused", "Gossip that cannot be true."),
+    "news_refused": (
+        "gossip_refused",
+        "Gossip that cannot be true. Does not rise in a healthy cluster.",
+    ),
     "news_unknown": ("gossip_unknown", "Gossip about members that this node does not know yet."),
-    "messages_sent": ("gossip_sent_messages", "Messages sent to other failure detectors."),
+    "messages_sent": (
+        "gossip_sent_messages",
+        "Messages sent to other failure detectors; about 2 a second when idle.",
+    ),
     "messages_received": (
         "gossip_received_messages",
         "Messages received from other failure detectors.",
     ),
     "bytes_sent": (
         "gossip_sent_bytes",
-        "Upper bound of the bytes sent to other failure detectors.",
+        "Upper bound of the bytes sent to other failure detectors; about 75 a second when idle.",
     ),
 }
 
@@ -40,7 +46,10 @@ class DetectorMetrics:
     def __init__(self, registry: Registry) -> None:
         self._registry: Final = registry
         self._transitions: Final = registry.counter(
-            "hypercache_dist_member_transitions_total", "Members that changed state.", ("state",)
+            "hypercache_dist_member_transitions_total",
+            "Peers that became alive or unreachable; unless membership is static, also suspect,"
+            " dead or left.",
+            ("state",),
         )
         self.probe_times: Final = registry.histogram(
             "hypercache_dist_probe_seconds", "How long members took to answer a probe."
@@ -52,7 +61,8 @@ class DetectorMetrics:
         registry.follow(swim.counters, _COUNTERS)
         registry.gauge(
             "hypercache_dist_local_health",
-            "How unhealthy this node finds itself, from 0 (healthy) to 8.",
+            "How unhealthy this node finds itself, from 0 (healthy) to 8. The higher, the later"
+            " it suspects others.",
         ).follow(lambda: members.health.score)
         registry.gauge(
             "hypercache_dist_membership_version",

@@ -107,11 +107,14 @@ class Peers(Behaviour[Any]):
         self._log_held: Final = log_held
         registry = node.registry
         self._transitions: Final = registry.counter(
-            "hypercache_dist_member_transitions_total", "Members that changed state.", ("state",)
+            "hypercache_dist_member_transitions_total",
+            "Peers that became alive or unreachable; unless membership is static, also suspect,"
+            " dead or left.",
+            ("state",),
         )
         registry.counter(
             "hypercache_dist_introductions_refused_total",
-            "Malformed descriptions of members, and members beyond the limit.",
+            "Descriptions of members that were malformed, from the future, or too many.",
         ).follow(lambda: 0 if self._members is None else self._members.refused)
         self._members: PeerDirectory | None = None
         self._options: LinkOptions | None = None

@@ -13,9 +13,18 @@ class Traffic:
 
     def __init__(self, registry: Registry, kind: str) -> None:
         frames = ("frames", "Frames by direction.", "kind", kind, "direction")
-        size = ("frame_bytes", "Bytes of frames.", "kind", kind, "direction")
+        size = (
+            "frame_bytes",
+            "Bytes of frames, without the framing of websockets.",
+            "kind",
+            kind,
+            "direction",
+        )
         heartbeats = "Frames sent with messages of the failure detector only."
-        dropped = "Messages dropped because there was no connection."
+        dropped = (
+            "Messages dropped because there was no connection. Those that need an answer are "
+            "sent again."
+        )
         series = registry.counters(
             {
                 "frames_out": (*frames, "out"),

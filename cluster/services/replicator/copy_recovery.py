@@ -119,7 +119,8 @@ class CopyRecovery:
         self._on_change: Final = on_change
         node.registry.gauge(
             "hypercache_dist_partitions_recovering",
-            "Partitions of this node without a vote, because their copies are being recovered.",
+            "Partitions of this node without a vote, because their copies are being recovered; "
+            "all, while it has no ring.",
         ).follow(lambda: self.voting.recovering_count)
         node.registry.gauge(
             "hypercache_dist_partitions_unsynced",
@@ -132,7 +133,8 @@ class CopyRecovery:
         node.registry.follow(self.recovery.counters, _COUNTERS)
         self._lost: Final = node.registry.counter(
             "hypercache_dist_possible_data_loss_total",
-            "Partitions of this node that vote again although writes may be lost.",
+            "Partitions of this node that vote again although writes may be lost: too many "
+            "owners had restarted at once.",
         ).labels()
         node.registry.gauge(
             "hypercache_dist_possible_data_loss_from_timestamp_seconds",

@@ -41,7 +41,7 @@ class FreeMarkers:
 
 
 _EVICTED: Final = {
-    "evicted": ("evicted", "Records evicted to free memory."),
+    "evicted": ("evicted", "Records that this node evicted; all owners remove them."),
     "forgotten": (
         "markers_dropped",
         "Markers of evicted and expired records that were dropped to free memory.",
@@ -51,7 +51,13 @@ _DELAYED: Final = {
     "delayed": ("writes_delayed", "Client writes that waited until eviction had freed memory.")
 }
 _REFUSED: Final = {
-    "refusals": ("full_refusals", "Writes refused because --memory-max was reached.")
+    "refusals": (
+        "full_refusals",
+        (
+            "Writes refused because --memory-max was reached; also those of other nodes, which "
+            "send them again."
+        ),
+    )
 }
 
 _EVICT: Final = Evict()
@@ -100,7 +106,7 @@ class MemoryManager:
             "Records in memory, including those of deleted and expired keys.",
         ).follow(lambda: len(table))
         registry.gauge(
-            "hypercache_dist_memory_bytes", "Memory that records take, as it is counted."
+            "hypercache_dist_memory_bytes", "Memory of the records, as counted for --memory-max."
         ).follow(lambda: table.held_bytes)
         registry.gauge(
             "hypercache_dist_memory_limit_bytes", "Value of --memory-max; 0: no limit."

@@ -14,13 +14,27 @@ OPERATION_SECONDS: Final = "hypercache_dist_operation_seconds"
 
 _HEDGES: Final = (
     "read_hedges",
-    "Slow reads: one more owner was asked, answered first, or could not be asked.",
+    (
+        "Slow reads: one more owner was asked (sent), and answered first (won); or there "
+        "had been too many such reads (refused)."
+    ),
     "outcome",
 )
-_REPAIRS: Final = ("read_repairs", "Keys of which a read found an owner behind.", "outcome")
+_REPAIRS: Final = (
+    "read_repairs",
+    (
+        "Keys of which a read found an owner behind. The newest record was written before "
+        "the answer (written_back), after it (sent), or not yet (dropped). Does not rise in"
+        " a healthy cluster."
+    ),
+    "outcome",
+)
 _DIRECT: Final = (
     "direct_requests",
-    "Requests that clients sent to this node as an owner, without a coordinator.",
+    (
+        "Requests that clients sent to this node as an owner, without a coordinator. A read"
+        " is counted by a majority of the owners, a write by all."
+    ),
     "access",
 )
 _COUNTERS: Final = {
@@ -45,15 +59,18 @@ class ReplicatorMetrics:
     def __init__(self, registry: Registry, counters: Counters) -> None:
         self._requests: Final = registry.counter(
             "hypercache_dist_operations_total",
-            "Client requests answered.",
+            "Requests that this node coordinated and answered; a batch is one. Not those that "
+            "were refused before they began, nor those on the direct path.",
             ("op", "level", "outcome"),
         )
         self._seconds: Final = registry.histogram(
-            OPERATION_SECONDS, "Time from reading a request to answering it.", ("op",)
+            OPERATION_SECONDS,
+            "Latency at the coordinator, from reading a request to answering it.",
+            ("op",),
         )
         self._failures: Final = registry.counter(
             "hypercache_dist_quorum_failures_total",
-            "Client requests that did not reach their level.",
+            "Client requests whose outcome is unavailable or timeout.",
             ("op", "level"),
         )
         registry.follow(counters, _COUNTERS)

@@ -143,7 +143,8 @@ class RingKeeper(Behaviour[Any]):
         ).follow(lambda: 0 if self._state is None else self._state.epoch)
         registry.gauge(
             "hypercache_dist_ring_confirmed",
-            "1 once this node knows that no earlier boot of it used a later ring.",
+            "1 once this node knows that no earlier boot of it used a later ring. Until then "
+            "its copies have no vote.",
         ).follow(lambda: int(register.confirmed))
         self._conflicts_counted: Final = registry.counter(
             "hypercache_dist_ring_conflicts_total",

@@ -121,7 +121,8 @@ class Rebalancer(Behaviour[Any]):
         ).labels()
         node.registry.gauge(
             "hypercache_dist_transfer_left_seconds",
-            "Estimated time until all missing copies are here; 0: unknown or none missing.",
+            "Estimated time until all missing copies are here; it grows while no data arrives. "
+            "0: unknown or none missing.",
         ).follow(self._left_s)
         self._handlers: Final[dict[type, Callable[[Context[Any], Any], None]]] = {
             PullPartitions: self._on_pull_these,

@@ -227,6 +227,7 @@ def test_a_snapshot_is_plain_data():
     assert snapshot["hypercache_dist_operations_total"] == {
         "kind": "counter",
         "help": "Done.",
+        "label_names": ["op"],
         "series": [
             {"labels": {"op": "get"}, "value": 7},
             {"labels": {"op": "set"}, "value": 2},

@@ -1,0 +1,69 @@
+"""The site of the manual builds: no broken link, no page outside the navigation."""
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from cluster.cli.main import MODULES, PROGRAMS
+from cluster.config import Config
+from cluster.core.redis.table import COMMANDS
+from cluster.parsing.option_table import options_of
+from tests.test_public_api import LISTED
+
+ROOT = Path(__file__).parents[2]
+ONLY_LINKS = ("-b", "dummy", "-D", "extensions=myst_parser,navigation")
+"""Without the reference, since readers of the Markdown cannot follow links into it."""
+
+
+def build(source, site, *options):
+    """Return the exit code and the warnings."""
+    command = [sys.executable, "-m", "sphinx", "-qW", "-c", ROOT / "docs/site", *options]
+    done = subprocess.run([*command, source, site], capture_output=True, text=True, check=False)
+    return done.returncode, done.stderr
+
+
+def test_every_link_leads_somewhere_and_every_page_is_in_the_navigation(tmp_path):
+    code, warnings = build(ROOT, tmp_path, *ONLY_LINKS)
+    assert code == 0, f"{warnings}\nThe end of docs/README.md explains the navigation."
+
+
+def test_broken_links_and_forgotten_pages_fail_the_build(tmp_path):
+    docs = tmp_path / "docs"
+    docs.mkdir()
+    (docs / "README.md").write_text("# Index\n\n## Group\n\n* [Listed](listed.md)\n")
+    (docs / "forgotten.md").write_text("# Forgotten\n")
+    links = "[a](nopage.md) [b](README.md#noheading) [c](#nothere) [d](nofile.py) ![e](noimage.png)"
+    (docs / "listed.md").write_text(f"# Listed\n\n{links}\n")
+    code, warnings = build(tmp_path, tmp_path / "build", *ONLY_LINKS)
+    assert code != 0
+    for each in ("forgotten", "nopage", "noheading", "nothere", "nofile", "noimage"):
+        assert each in warnings
+
+
+@pytest.mark.process
+def test_the_site_has_the_whole_reference_and_loads_nothing_from_elsewhere(tmp_path):
+    code, warnings = build(ROOT, tmp_path)
+    assert code == 0, warnings
+
+    def words(*pages):
+        html = "".join((tmp_path / f"docs/{page}.html").read_text() for page in pages)
+        return set(re.findall(r"[\w.-]*\w", html))
+
+    source = "".join(path.read_text() for path in (ROOT / "cluster").rglob("*.py"))
+    metrics = set(re.findall(r'"(hypercache_dist_\w*_(?:total|seconds|bytes))"', source))
+    assert len(metrics) > 30
+    assert metrics <= words("metrics")
+    assert {each.flag for each in options_of(Config)} <= words("reference/options")
+    assert {*PROGRAMS, *sum(MODULES.values(), ())} <= words("reference/commands")
+    assert {name.upper() for name in COMMANDS} <= words("reference/redis-commands")
+    api = words("reference/client", "reference/testing", "reference/actors")
+    assert {f"module-{name}" for name in LISTED if name != "cluster"} <= api
+    assert "cluster.client.Cache.get_many" in api
+
+    loads = re.compile(r"""(?:<link [^>]*href=|\bsrc=|url\(|@import )["']?(?:https?:)?//""")
+    files = [path for path in tmp_path.rglob("*") if path.suffix in (".html", ".css")]
+    assert [path for path in files if loads.search(path.read_text())] == []
+    assert (tmp_path / "index.html").exists()
