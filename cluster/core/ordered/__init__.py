@@ -1,0 +1,7 @@
+"""Ordered databases: Redis databases 16 to 31, whose transactions have one order.
+
+Such a database is a sorted map (`rows`), stored as a copy-on-write B-tree (`tree`). One register
+holds its `head`. The `leader` executes `transactions` and commits them by replacing the head, and
+each node's `sender` finds that leader. `commands` has the commands of Redis on rows. The rules are
+in docs/protocol/ordered-databases.md.
+"""

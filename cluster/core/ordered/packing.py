@@ -1,0 +1,45 @@
+"""Lists of texts as bytes: their number, their lengths, and the texts. Sizes have 4 bytes."""
+
+import struct
+from collections.abc import Iterable, Sequence
+from itertools import accumulate, pairwise
+from typing import Final
+
+from cluster.core.values import CoreError
+
+SIZE_BYTES: Final = 4
+
+
+class UnpackError(CoreError):
+    """Raised for bytes that are no packed list, or not the expected one."""
+
+
+def packed(items: Sequence[bytes]) -> bytes:
+    """Write a list."""
+    return b"".join([struct.pack(f">{len(items) + 1}I", len(items), *map(len, items)), *items])
+
+
+def unpacked(data: bytes, at: int = 0) -> list[bytes]:
+    """Read a list that begins at a position, and ends with the data.
+
+    Raises:
+        UnpackError: it is none.
+    """
+    count = int.from_bytes(data[at : at + SIZE_BYTES])
+    start = at + SIZE_BYTES * (count + 1)
+    if start > len(data):
+        raise UnpackError("a packed list ends within its lengths")
+    ends = [*accumulate(struct.unpack_from(f">{count}I", data, at + SIZE_BYTES), initial=start)]
+    if ends[-1] != len(data):
+        raise UnpackError("a packed list has another length than it says")
+    return [data[begin:end] for begin, end in pairwise(ends)]
+
+
+def packed_numbers(numbers: Iterable[int]) -> bytes:
+    """Write numbers of 64 bits without a sign."""
+    return b"".join([number.to_bytes(8) for number in numbers])
+
+
+def unpacked_numbers(data: bytes) -> list[int]:
+    """Read what `packed_numbers` has written."""
+    return [int.from_bytes(data[at : at + 8]) for at in range(0, len(data), 8)]

@@ -1,0 +1,262 @@
+"""A B-tree whose pages never change: a change writes new pages, up to a new root.
+
+A page is its height in one byte, and a packed list of its keys and then its values. A leaf has
+height 0. The values of all other pages are the ids of their children, and the keys the lowest key
+below each child.
+
+The id of a page is never used for another one. So any copy of a page is right, wherever and
+whenever it was read.
+"""
+
+from bisect import bisect_left, bisect_right
+from collections import OrderedDict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import accumulate, pairwise
+from typing import Final, TypeAlias
+
+import attrs
+
+from cluster.core.ordered.packing import SIZE_BYTES, packed, unpacked
+from cluster.core.values import CoreError
+
+PageId: TypeAlias = bytes
+Row: TypeAlias = tuple[bytes, bytes]
+
+EMPTY: Final[PageId] = b""
+"""The root of a tree without rows."""
+ROW_MEMORY_BYTES: Final = 80
+"""Memory that a row of a page takes beside its bytes."""
+
+
+class MissingPagesError(CoreError):
+    """Raised if a page has to be loaded first.
+
+    Attributes:
+        ids: that page, and then its missing neighbours, the nearest first.
+    """
+
+    def __init__(self, ids: Sequence[PageId]) -> None:
+        super().__init__("a page is not loaded")
+        self.ids: Final = ids
+
+
+@attrs.define
+class TreePage:
+    """One page; see the module."""
+
+    height: int
+    keys: list[bytes]
+    values: list[bytes]
+    memory_bytes: int
+
+    def child_at(self, key: bytes) -> int:
+        """The position of the child that a key belongs to."""
+        return max(0, bisect_right(self.keys, key) - 1)
+
+
+class PageCache:
+    """The pages that are loaded, and the ways to read a tree of them.
+
+    All methods that take a root raise `MissingPagesError`.
+
+    Attributes:
+        memory_bytes: of all pages.
+    """
+
+    def __init__(self) -> None:
+        self._pages: Final = OrderedDict[PageId, TreePage]()
+        """The least recently used first."""
+        self.memory_bytes = 0
+
+    def load(self, page_id: PageId, data: bytes) -> None:
+        """Add a page as it is stored; raises `UnpackError` if it is none."""
+        items = unpacked(data, 1)
+        count = len(items) // 2
+        self.add(page_id, data, items[:count], items[count:])
+
+    def add(self, page_id: PageId, data: bytes, keys: list[bytes], values: list[bytes]) -> None:
+        """Add a page whose keys and values are known."""
+        self.drop(page_id)
+        page = TreePage(data[0], keys, values, len(data) + ROW_MEMORY_BYTES * len(keys))
+        self._pages[page_id] = page
+        self.memory_bytes += page.memory_bytes
+
+    def drop(self, page_id: PageId) -> None:
+        """Forget a page, if it is loaded."""
+        if page := self._pages.pop(page_id, None):
+            self.memory_bytes -= page.memory_bytes
+
+    def trim(self, bytes_max: int) -> None:
+        """Forget the least recently used pages, until the rest takes at most this memory."""
+        while self.memory_bytes > bytes_max:
+            self.memory_bytes -= self._pages.popitem(last=False)[1].memory_bytes
+
+    def page(self, page_id: PageId, siblings: Sequence[PageId] = ()) -> TreePage:
+        """Return a page, given all children of its parent."""
+        page = self._pages.get(page_id)
+        if page is not None:
+            self._pages.move_to_end(page_id)
+            return page
+        if not siblings:
+            raise MissingPagesError([page_id])
+        at = siblings.index(page_id)
+        nearest = sorted(range(len(siblings)), key=lambda other: abs(other - at))
+        raise MissingPagesError(self._missing([siblings[other] for other in nearest]))
+
+    def _missing(self, ids: Sequence[PageId]) -> list[PageId]:
+        return [each for each in ids if each not in self._pages]
+
+    def _all(self, ids: Sequence[PageId]) -> list[TreePage]:
+        if missing := self._missing(ids):
+            raise MissingPagesError(missing)
+        return [self._pages[each] for each in ids]
+
+    def get(self, root: PageId, key: bytes) -> bytes | None:
+        """The value of a key; None if it is absent."""
+        if root == EMPTY:
+            return None
+        page = self.page(root)
+        while page.height:
+            page = self.page(page.values[page.child_at(key)], page.values)
+        at = page.child_at(key)
+        return page.values[at] if page.keys[at] == key else None
+
+    def scan(self, root: PageId, start: bytes, stop: bytes, *, reverse: bool) -> Iterator[Row]:
+        """The rows from one key up to another, which is left out."""
+        return iter(()) if root == EMPTY else self._scan(self.page(root), start, stop, reverse)
+
+    def _scan(self, page: TreePage, start: bytes, stop: bytes, reverse: bool) -> Iterator[Row]:
+        keys, values = page.keys, page.values
+        first = page.child_at(start) if page.height else bisect_left(keys, start)
+        places = range(first, bisect_left(keys, stop))
+        for at in reversed(places) if reverse else places:
+            if page.height:
+                yield from self._scan(self.page(values[at], values), start, stop, reverse)
+            else:
+                yield keys[at], values[at]
+
+    def reachable(self, root: PageId) -> set[PageId]:
+        """All pages of a tree. Leaves need not be loaded, unless the root is one."""
+        level = [] if root == EMPTY else [root]
+        found = set(level)
+        while level and (pages := self._all(level))[0].height:
+            level = [child for page in pages for child in page.values]
+            found.update(level)
+            if pages[0].height == 1:
+                break
+        return found
+
+    def require(self, root: PageId, keys: Sequence[bytes]) -> None:
+        """Check that all pages are loaded that a change of these sorted keys replaces."""
+        level = [] if root == EMPTY else [(root, keys)]
+        while level:
+            pages = self._all([page_id for page_id, _ in level])
+            level = [
+                (page.values[at], some)
+                for page, (_, below) in zip(pages, level, strict=True)
+                if page.height
+                for at, some in _by_child(page, below)
+            ]
+
+
+class TreeRewrite:
+    """Makes the tree that results from some changes. Neighbours that both change are merged.
+
+    Args:
+        cache: has the pages of the old tree, and gets the new ones.
+        root: of the old tree.
+        changes: the new value of each key; None deletes it.
+        page_bytes: about the most bytes of a page, unless a row has more.
+        new_id: returns an unused id for a page of so many bytes.
+
+    Attributes:
+        root: of the new tree.
+        written: its new pages, as they are stored.
+        replaced: the pages that only the old tree has.
+
+    Raises:
+        MissingPagesError: nothing was done.
+    """
+
+    def __init__(
+        self,
+        cache: PageCache,
+        root: PageId,
+        changes: Mapping[bytes, bytes | None],
+        page_bytes: int,
+        new_id: Callable[[int], PageId],
+    ) -> None:
+        self._cache: Final = cache
+        self._changes: Final = changes
+        self._page_bytes: Final = page_bytes
+        self._new_id: Final = new_id
+        self.written: Final[dict[PageId, bytes]] = {}
+        self.replaced: Final[list[PageId]] = []
+        keys = sorted(changes)
+        cache.require(root, keys)
+        height = 0 if root == EMPTY else cache.page(root).height
+        rows = self._changed(root, keys)
+        while rows and (len(rows) > 1 or not height):
+            rows, height = self._paged(rows, height), height + 1
+        self.root: Final = rows[0][1] if rows else EMPTY
+
+    def _changed(self, page_id: PageId, keys: Sequence[bytes]) -> list[Row]:
+        """The rows of a page after the changes of these keys."""
+        if page_id == EMPTY:
+            return self._changed_leaf({}, keys)
+        page = self._cache.page(page_id)
+        self.replaced.append(page_id)
+        before = [*zip(page.keys, page.values, strict=True)]
+        if not page.height:
+            return self._changed_leaf(dict(before), keys)
+        rows, run, after = list[Row](), list[Row](), 0
+        for at, some in _by_child(page, keys):
+            if at > after:
+                rows += self._paged(run, page.height - 1) + before[after:at]
+                run = []
+            run += self._changed(page.values[at], some)
+            after = at + 1
+        return rows + self._paged(run, page.height - 1) + before[after:]
+
+    def _changed_leaf(self, rows: dict[bytes, bytes], keys: Sequence[bytes]) -> list[Row]:
+        for key in keys:
+            value = self._changes[key]
+            if value is None:
+                rows.pop(key, None)
+            else:
+                rows[key] = value
+        return sorted(rows.items())
+
+    def _paged(self, rows: Sequence[Row], height: int) -> list[Row]:
+        """Write rows into pages of about equal size; returns the rows of their parent."""
+        if not rows:
+            return []
+        ends = [*accumulate(len(key) + len(value) + 2 * SIZE_BYTES for key, value in rows)]
+        each_bytes = ends[-1] // -(-ends[-1] // self._page_bytes) + 1
+        least = 2 if height else 1  # so that each level has fewer pages than the one below
+        cuts = [0]
+        while cuts[-1] < len(rows):
+            begin = ends[cuts[-1] - 1] if cuts[-1] else 0
+            is_last = ends[-1] - begin <= self._page_bytes
+            end = len(rows) if is_last else bisect_right(ends, begin + each_bytes)
+            cuts.append(max(end, cuts[-1] + least))
+        return [self._write(rows[begin:end], height) for begin, end in pairwise(cuts)]
+
+    def _write(self, rows: Sequence[Row], height: int) -> Row:
+        keys, values = [key for key, _ in rows], [value for _, value in rows]
+        data = bytes((height,)) + packed(keys + values)
+        page_id = self._new_id(len(data))
+        self.written[page_id] = data
+        self._cache.add(page_id, data, keys, values)
+        return keys[0], page_id
+
+
+def _by_child(page: TreePage, keys: Sequence[bytes]) -> Iterator[tuple[int, Sequence[bytes]]]:
+    """Divide sorted keys among the children of a page."""
+    begin = 0
+    while begin < len(keys):
+        at = page.child_at(keys[begin])
+        is_last = at + 1 == len(page.keys)
+        end = len(keys) if is_last else bisect_left(keys, page.keys[at + 1], begin)
+        yield at, keys[begin:end]
+        begin = end
