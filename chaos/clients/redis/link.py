@@ -120,7 +120,7 @@ class RedisLink:
 
 
 def _encoded(command: Command) -> bytes:
-    words = [str(word).encode() for word in command]
+    words = [str(word).encode(errors="surrogateescape") for word in command]
     return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(w), w) for w in words)
 
 

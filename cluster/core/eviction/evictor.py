@@ -84,6 +84,8 @@ PATIENCE_MS: Final = 2_000
 PAUSE_MS: Final = 50
 """Pause if nothing was found to evict, or nothing is to be evicted although the limit is
 exceeded."""
+EXHAUSTED_PAUSE_MS: Final = 500
+"""Pause if the limit is exceeded and no partition has anything to evict."""
 
 DEADLINE_S: Final = 2.0
 """How long an eviction is resent. Owners that it does not reach find out by comparing copies."""
@@ -171,14 +173,20 @@ class Evictor:
         wants = self._quota or memory_limit.wanted or memory_limit.missing or table.queued_markers
         wants = wants or self._lets_go or len(table.ended) > self._markers_max
         held = memory_limit.held_bytes
+        if held <= memory_limit.bytes_max:
+            memory_limit.has_victims = True
         if held > self._look_from:
             self._registers.sample_registers()
             held += self._registers.to_keep_free
         if held <= self._start_at and not wants:
             self._waits_since_ms = self._above_since_ms = None
             return False
-        rests = self._context.wall_ms < self._rest_until_ms <= self._context.wall_ms + PAUSE_MS
+        rests = 0 < self._rest_until_ms - self._context.wall_ms <= self._pause_ms
         return not rests and self._context.routes.view is not None
+
+    @property
+    def _pause_ms(self) -> int:
+        return PAUSE_MS if self._memory_limit.has_victims else EXHAUSTED_PAUSE_MS
 
     def step(self) -> int:
         """Evict some records, in one slice of the work; returns how many."""
@@ -203,8 +211,10 @@ class Evictor:
             found += self._make_room(taken)
         else:
             self._quota = 0
+        if held > memory_limit.bytes_max:
+            memory_limit.has_victims = bool(found or self._draw.some(self._own + self._others, 1))
         if not found and not self._lets_go:
-            self._rest_until_ms = wall_ms + PAUSE_MS
+            self._rest_until_ms = wall_ms + self._pause_ms
         return found
 
     def _make_room(self, held: int) -> int:

@@ -4,9 +4,10 @@ Records are drawn at random, and the least popular of them are evicted; among eq
 the oldest. A record written within the last second counts as used some times more, since clients
 had no time to use it yet. Deleted and expired records are left alone.
 
-So are leases (`record.is_lease`): a lock that was evicted would have two holders. Other registers
-that expire may be locks of an application's own making, if they expire soon or hold a few bytes, as
-after `SET NX PX` of a Redis client. They are evicted only if no other record is found.
+So are reserved keys (`reserved_keys`), and leases (`record.is_lease`): a lock that was evicted
+would have two holders. Other registers that expire may be locks of an application's own making, if
+they expire soon or hold a few bytes, as after `SET NX PX` of a Redis client. They are evicted only
+if no other record is found.
 
 **An eviction marker** is a record without a value that expires now. For an ordinary record, the
 marker's stamp has the same clock reading, and a boot id that is `EVICTED_ABOVE` higher. So a write
@@ -21,6 +22,7 @@ import random
 from collections.abc import Callable, Container, Sequence
 from typing import Final
 
+from cluster.core.reserved_keys import PREFIX, any_reserved
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import EVICTED_ABOVE, READING_BYTES, above, is_ballot, reading_of
 from cluster.core.storage.memory.popularity import Popularity
@@ -130,9 +132,9 @@ class VictimSampler:
         found: dict[bytes, bytes] = {}
         for partition in rng.sample(partitions, min(PARTITIONS_MAX, len(partitions))):
             records = self._table.partition(partition)
-            keys = list(records)
-            if len(keys) > DRAWN_PER_PARTITION:
-                keys = rng.sample(keys, DRAWN_PER_PARTITION)
+            keys = self._some_of(list(records))
+            if any_reserved(keys):
+                keys = self._some_of([key for key in records if not key.startswith(PREFIX)])
             registers_end = self._registers_end(partition)
             for key in keys:
                 record = records[key]
@@ -146,3 +148,7 @@ class VictimSampler:
             if len(found) >= wanted:
                 break
         return found
+
+    def _some_of(self, keys: list[bytes]) -> list[bytes]:
+        is_long = len(keys) > DRAWN_PER_PARTITION
+        return self._rng.sample(keys, DRAWN_PER_PARTITION) if is_long else keys

@@ -64,6 +64,7 @@ class JournalLedger:
         saved_at: when the latest turn that has saved everything began, on the node's clock.
         turn: number of the last turn in which the journal began to save what has changed.
         saved_turn: the last one that is on the disk.
+        awaited_turn: the last one that replies wait for.
         is_strict: whether nothing is acknowledged before it is on the disk.
         complete_at: time at which a copy was last completed with records of other owners.
     """
@@ -94,6 +95,7 @@ class JournalLedger:
     complete_at: float = 0.0
     turn: int = 0
     saved_turn: int = 0
+    awaited_turn: int = 0
     is_strict: bool = False
 
     def is_behind(self, now: float) -> bool:
@@ -109,6 +111,12 @@ class JournalLedger:
     def next_saved(self) -> int:
         """The turn after which everything that the node holds now is on the disk."""
         return self.turn + 1 if len(self.unsaved) else self.turn
+
+    def turn_of(self, keys: Sequence[bytes]) -> int:
+        """The turn after which what the node holds now of these keys is on the disk."""
+        if self.unsaved.is_noted(keys):
+            return self.turn + 1
+        return self.turn if self.unsaved.is_taken(keys) else self.saved_turn
 
     @property
     def ring_found(self) -> RingSpec | None:

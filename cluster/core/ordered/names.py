@@ -2,12 +2,11 @@
 
 from typing import Final
 
-DATABASES: Final = range(16, 32)
+from cluster.core.reserved_keys import PREFIX, ROOM_PREFIX
 
-PREFIX: Final = b"\xffordered:"
-"""All of these keys begin with it. No key that is a text can: it is no UTF-8."""
-ROOM_PREFIX: Final = PREFIX + b"room:"
-"""Keys that a leader writes only to learn whether the owners have room."""
+__all__ = ["DATABASES", "PREFIX", "ROOM_PREFIX", "page_prefix", "register_key"]
+
+DATABASES: Final = range(16, 32)
 
 
 def register_key(database: int) -> bytes:

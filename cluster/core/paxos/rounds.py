@@ -41,6 +41,7 @@ from cluster.core.replication.quorum import Round
 from cluster.core.replication.reads import ReadCoordinator
 from cluster.core.replication.rounds import RoundHandler, Rounds, refusals
 from cluster.core.replication.writes import WriteCoordinator
+from cluster.core.reserved_keys import reserved_prefix
 from cluster.core.storage import record as rec
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.watermarks import is_watermark
@@ -202,7 +203,8 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         joint = proposal.joint
         route = self._context.routes.of_key(proposal.key)
         mixes = mixes and route.mixes and joint is None and route.owners == owners
-        slot = mixes or owners, joint, bool(record), bool(ends), is_thrifty
+        reserved = reserved_prefix(proposal.key)
+        slot = mixes or owners, joint, bool(record), bool(ends), is_thrifty, reserved
         size = len(proposal.key) + len(record)
         round_ = self._rounds.gathering(PaxosRound, slot, size)
         if round_ is None:

@@ -25,6 +25,7 @@ from cluster.core.owners.routes import Route, recovering
 from cluster.core.redis.calls import OVERHEAD_BYTES_MAX, CallError, calls_of_body
 from cluster.core.replication.context import CoordinatorContext
 from cluster.core.replication.request import GET, PendingRequest
+from cluster.core.reserved_keys import WHY_CLOSED, any_reserved, reserved_prefix
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES, is_ballot, stamps_in
 from cluster.core.storage.integers import integer_of_body
@@ -46,8 +47,13 @@ _KINDS: Final = frozenset(AtomicKind)
 _ENCODINGS: Final = frozenset(bytes((n,)) for n in range(rec.BYTES, rec.CUSTOM + 1))
 
 
-def refusal(context: CoordinatorContext, request: ClientRequest) -> Refused | None:
-    """The refusal of a request that may not begin; None if it may."""
+def refusal(
+    context: CoordinatorContext, request: ClientRequest, *, is_ordered: bool = False
+) -> Refused | None:
+    """The refusal of a request that may not begin; None if it may.
+
+    `is_ordered` says that it comes from the node's own actor for ordered databases.
+    """
     counters = context.counters
     if request.deadline <= context.now:
         counters.requests_expired += 1
@@ -68,6 +74,8 @@ def refusal(context: CoordinatorContext, request: ClientRequest) -> Refused | No
         text = f"{context.settings.node_id} has {context.pending} requests pending: try again later"
         return Refused(request.request_id, FailureCode.OVERLOADED, text, RETRY_AFTER_MS)
     invalid = _invalid(request, context.settings.value_max)
+    if invalid is None and any_reserved(request.keys):
+        invalid = _invalid_reserved(request.keys, is_ordered=is_ordered)
     if invalid is not None:
         counters.requests_refused += 1
         return Refused(request.request_id, *invalid)
@@ -109,16 +117,16 @@ def with_room(
 ) -> Sequence[int]:
     """Fail the keys for whose records the local copy has no room; returns the indices of the rest.
 
-    On a node that evicts, there is room for all or none.
+    On a node that evicts, and for reserved keys, there is room for all or none.
     """
     keys, some = [request.keys[at] for at in indices], [records[at] or b"" for at in indices]
     memory_limit, admitted = context.memory_limit, list[int]()
-    if memory_limit is None or (
-        memory_limit.evicts and memory_limit.has_room_for(keys, some, Origin.CLIENT)
-    ):
+    if memory_limit is None:
         return indices
-    if not memory_limit.evicts:
+    if not (memory_limit.evicts or reserved_prefix(keys[0])):
         admitted = [indices[position] for position in memory_limit.admit(keys, some)]
+    elif memory_limit.has_room_for(keys, some, Origin.CLIENT):
+        return indices
     if len(admitted) < len(indices):
         refused = sorted({*indices}.difference(admitted))
         request.fail(refused, FailureCode.FULL, _full(context, request, memory_limit))
@@ -154,6 +162,15 @@ def _invalid(request: ClientRequest, value_max: int) -> tuple[FailureCode, str] 
         return FailureCode.INVALID, f"a ttl is 1 to {TTL_MS_MAX} ms, not {request.ttl_ms}"
     if isinstance(request, Expire) and not 0 <= request.ttl_ms <= TTL_MS_MAX:
         return FailureCode.INVALID, f"a ttl is 0 to {TTL_MS_MAX} ms, not {request.ttl_ms}"
+    return None
+
+
+def _invalid_reserved(keys: Sequence[bytes], *, is_ordered: bool) -> tuple[FailureCode, str] | None:
+    """The error of a request with reserved keys, or None."""
+    if not is_ordered:
+        return FailureCode.INVALID, WHY_CLOSED
+    if len(set(map(reserved_prefix, keys))) > 1:
+        return FailureCode.INVALID, "reserved keys, room keys and others need separate requests"
     return None
 
 

@@ -25,6 +25,7 @@ from cluster.core.replication.quorum import ReadOutcome, ReadRound, locate
 from cluster.core.replication.request import PendingRequest, RequestPart
 from cluster.core.replication.rounds import RequestHandler, Rounds, why_late
 from cluster.core.replication.write_back import WriteBack
+from cluster.core.reserved_keys import reserved_prefix
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.values import Level, NodeId
@@ -76,9 +77,10 @@ class ReadCoordinator(RequestHandler[ReadRound]):
                 text = why_unavailable(request, route.needed[request.level], route)
                 request.fail(indices, FailureCode.UNAVAILABLE, text)
         lots = mixed(found) if mixes else [(*each, False) for each in found]
+        reserved = reserved_prefix(request.keys[0])
         for route, indices, is_mixed in lots:
             need, joint = route.needed[request.level], route.joints[request.level]
-            slot = ((mixes and route.mixes) or (route.owners, route.warming), need, joint)
+            slot = ((mixes and route.mixes) or (route.owners, route.warming), need, joint, reserved)
             for some, size in pieces(indices, request.keys, None, context.settings.round_bytes_max):
                 round_ = self._rounds.gathering(ReadRound, slot, size)
                 if round_ is None:

@@ -9,6 +9,9 @@ Requests of one batch share a round if they need equally many acks, whichever no
 requests are answered, a round stays open until every reachable owner has acked or its deadline has
 passed. Owners that still lack the records are then reported for repair.
 
+A write of room keys (`reserved_keys`) fails as soon as a single owner is full, which would
+otherwise take pages without a limit. So it waits for all reachable owners, until its first resend.
+
 See `quorum` for how acks count, and docs/protocol/reads-and-writes.md for why.
 """
 
@@ -32,6 +35,7 @@ from cluster.core.replication.quorum import WriteRound, locate
 from cluster.core.replication.request import DELETE, DELIVER, SET, PendingRequest, RequestPart
 from cluster.core.replication.rounds import RequestHandler, Rounds, why_late
 from cluster.core.replication.shares import TOGETHER_S
+from cluster.core.reserved_keys import ROOM_PREFIX, reserved_prefix
 from cluster.core.storage.clock import STAMP_BYTES, highest_reading, hlc_of, is_ballot, stamp
 from cluster.core.storage.overwritten import KEPT_S
 from cluster.core.storage.record import stamp_of
@@ -97,9 +101,10 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         if origin is None:
             origin = Origin.WRITE_BACK if fixed else Origin.CLIENT
         found = self._admitted(request, groups, records, begun=begun)
+        kind = fixed, ends, origin, reserved_prefix(request.keys[0])
         for route, indices, is_mixed in mixed(found):
             need, joint = route.needed[request.level], route.joints[request.level]
-            slot = (route.mixes or (route.owners, route.warming), need, joint, fixed, ends, origin)
+            slot = (route.mixes or (route.owners, route.warming), need, joint, kind)
             for some, size in pieces(
                 indices, request.keys, records, context.settings.round_bytes_max
             ):
@@ -317,6 +322,9 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._fail_delivery(round_, FailureCode(code), "refuses it for good")
         elif round_.is_full and is_delivery:
             self._fail_delivery(round_, FailureCode.FULL, "has no memory left for it")
+        elif _asks_for_room(round_) and FailureCode.FULL in round_.refused.values():
+            full = min(node for node, code in round_.refused.items() if code == FailureCode.FULL)
+            self._fail(round_, FailureCode.FULL, f"{full} has reached its --memory-max")
         elif round_.is_full and (
             memory_limit is None or not memory_limit.evicts
         ):  # else the owners make room
@@ -357,6 +365,11 @@ class WriteCoordinator(RequestHandler[WriteRound]):
 
     def _go_on_done(self, round_: WriteRound, *, was_done: bool) -> None:
         """Answer the requests of a round that is done, and end it once no straggler is left."""
+        if _asks_for_room(round_):
+            if round_.attempt or self._is_hopeless(round_):
+                self._settle(round_)
+                self._rounds.close(round_)
+            return
         if not was_done:
             self._settle(round_)
             self._tell_early(round_)
@@ -646,7 +659,9 @@ class WriteCoordinator(RequestHandler[WriteRound]):
                 self._context.missed(node, [keys[at] for at in some], [records[at] for at in some])
 
     def _fail_delivery(self, round_: WriteRound, code: FailureCode, text: str) -> None:
-        text = f"{round_.owners[0]} {text}"
+        self._fail(round_, code, f"{round_.owners[0]} {text}")
+
+    def _fail(self, round_: WriteRound, code: FailureCode, text: str) -> None:
         self._rounds.close(round_)
         self._settle(round_, lambda _, part: part.request.fail(part.indices, code, text))
 
@@ -664,6 +679,9 @@ class WriteCoordinator(RequestHandler[WriteRound]):
 
         The local copy may have been closed for writes (see `Routes.closed`).
         """
+        if round_.done and _asks_for_room(round_):
+            self._go_on_done(round_, was_done=True)
+            return
         super().repeat(round_)
         own, routes = self._context.settings.node_id, self._context.routes
         if own in round_.owners and round_.awaits(own):
@@ -739,6 +757,10 @@ class WriteCoordinator(RequestHandler[WriteRound]):
 def _is_read(round_: WriteRound, position: int) -> bool:
     """Whether a key is written back for a request that reads it, and not for a touch or expire."""
     return bool(round_.parts) and not locate(round_, position)[0].request.writing
+
+
+def _asks_for_room(round_: WriteRound) -> bool:
+    return round_.keys[0].startswith(ROOM_PREFIX) and round_.origin == Origin.CLIENT
 
 
 def _is_delivery(round_: WriteRound) -> bool:

@@ -10,7 +10,8 @@ begin in their order, except for those at level LINEARIZABLE. These have queues 
 begin only while a little more memory is free: evicted registers free no memory for minutes
 (`eviction.registers`), and other writes must not wait for that. When the turn of a large write
 comes, the others wait with it, so that small ones do not overtake it for ever. Requests that do not
-make the node larger never wait: reads, deletes, and overwrites with a value of the same size.
+make the node larger never wait: reads, deletes, and overwrites with a value of the same size. Nor
+do writes of reserved keys.
 
 A write whose deadline is near is refused as `FULL`, and nothing was done. Two kinds of writes do
 not wait, but begin at once and fail if the node has no memory for them (`MemoryLimit`): those that
@@ -35,6 +36,7 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.replication.context import CoordinatorContext
 from cluster.core.requests.reply_cache import SessionReplies
+from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.record import EXPIRY_BYTES, HEADER_BYTES
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable
@@ -117,6 +119,7 @@ class Backlog:
             memory_limit is None
             or not memory_limit.evicts
             or not isinstance(request, (Write, Atomic))
+            or request.keys[0].startswith(PREFIX)
         ):
             return False
         is_strict = request.level == Level.LINEARIZABLE

@@ -125,10 +125,12 @@ class Coordinator:
         requests: Sequence[ClientRequest | Settled],
         *,
         wants_early: bool = False,
+        is_ordered: bool = False,
     ) -> int:
         """Take the requests of one frame of a client. They are sent with the next `flush`.
 
-        With `wants_early`, the session takes an `EarlyWriteReply`.
+        With `wants_early`, the session takes an `EarlyWriteReply`. With `is_ordered`, it may use
+        reserved keys.
 
         Returns:
             How many get no answer of their own: retries of writes that are under way or settled.
@@ -142,14 +144,14 @@ class Coordinator:
             if isinstance(request, Settled):
                 self._reply_cache.settle(session, request.below)
             elif isinstance(request, Read):
-                self._begin(session, request)
+                self._begin(session, request, is_ordered=is_ordered)
             elif request.request_id in session.outcomes:
                 unanswered += not self._repeat(session, request)
             elif request.request_id < session.settled_below:
                 unanswered += 1
                 context.counters.requests_repeated += 1  # a late copy of a settled write
             elif self._reply_cache.begin(session, request.request_id):
-                self._begin(session, request)
+                self._begin(session, request, is_ordered=is_ordered)
             else:
                 self._too_many(session, request)
         return unanswered
@@ -195,10 +197,10 @@ class Coordinator:
         self._context.early_sessions.discard(session_id)
         self._reply_cache.session_ended(session_id, self._context.now)
 
-    def _begin(self, session: SessionReplies, request: ClientRequest) -> None:
+    def _begin(self, session: SessionReplies, request: ClientRequest, *, is_ordered: bool) -> None:
         context = self._context
         context.counters.requests += 1
-        refused = refusal(context, request)
+        refused = refusal(context, request, is_ordered=is_ordered)
         if refused is not None:
             self._refuse(session, refused, is_read=isinstance(request, Read))
         elif context.memory_limit is None or not self._backlog.queue_if_full(session, request):

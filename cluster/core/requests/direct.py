@@ -32,6 +32,7 @@ from cluster.core.messages.operations import (
 from cluster.core.replication.admission import TTL_MS_MAX
 from cluster.core.replication.context import CoordinatorContext
 from cluster.core.requests.replica import Replica
+from cluster.core.reserved_keys import any_reserved
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import (
     READING_BYTES,
@@ -135,6 +136,8 @@ class DirectOwner:
         if not 0 < count <= REQUEST_KEYS_MAX or (count > 1 and len(set(keys)) < count):
             return FailureCode.INVALID
         if not min(keys) or max(map(len, keys)) > KEY_BYTES_MAX:  # an empty key sorts first
+            return FailureCode.INVALID
+        if any_reserved(keys):  # the coordinator that the client asks next says why
             return FailureCode.INVALID
         for group in routes.groups_of(keys):
             if not routes.route(group).local:

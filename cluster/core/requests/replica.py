@@ -20,6 +20,7 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.owners.voting_copies import VotingCopies
 from cluster.core.replication.context import ITEM_BYTES, CoordinatorContext
+from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.clock import (
     STAMP_BYTES,
     highest_reading,
@@ -196,7 +197,7 @@ class Replica:
 
         Raises:
             NoRoomError: they would make the table larger than `MemoryLimit` allows; those that make
-                it no larger were merged.
+                it no larger were merged, and those of reserved keys.
             CoreError: one is malformed, or has a stamp too far ahead of this node's clock; nothing
                 was merged.
         """
@@ -214,7 +215,7 @@ class Replica:
         if memory_limit is not None and not memory_limit.has_room_for(keys, records, Origin.REPAIR):
             self.counters.replica_refused_full += 1
             for key, record in zip(keys, records, strict=True):
-                if table.growth([key], [record]) <= 0:
+                if key.startswith(PREFIX) or table.growth([key], [record]) <= 0:
                     table.apply(key, record)
             raise NoRoomError(f"{self._context.settings.node_id} {memory_limit.why_full()}")
         self._context.registers.check_replaced(keys, records)

@@ -18,6 +18,7 @@ from typing import Final, Generic, TypeVar
 import attrs
 
 from cluster.core.messages.following import HASH_BYTES
+from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.record import FLAGS_AT, KEPT, value_stamp_of
 from cluster.core.values import hash_of, partition_shift
@@ -91,9 +92,9 @@ class KeyChanges(Generic[W]):
     def note(self, keys: Sequence[bytes], records: Sequence[bytes]) -> None:
         """Note the keys of merged records; a record that lost against a newer one does no harm."""
         followed, shift, waiting = self._followed, self._shift, self._waiting
-        for hashed, record in zip(map(hash_of, keys), records, strict=True):
+        for key, hashed, record in zip(keys, map(hash_of, keys), records, strict=True):
             partition = hashed >> shift
-            if not _has(followed, partition) or self._room <= 0:
+            if not _has(followed, partition) or self._room <= 0 or key.startswith(PREFIX):
                 continue
             # Clients know a value by the stamp that it was written with.
             is_kept = record[FLAGS_AT] & KEPT

@@ -28,7 +28,7 @@ OPEN_MAX: Final = 32_768
 NOTHING: Final = b""
 """No ballot; it is below every other."""
 
-_AWAITED: Final = frozenset((Origin.CLIENT, Origin.WRITE_BACK))
+AWAITED: Final = frozenset((Origin.CLIENT, Origin.WRITE_BACK))
 """Origins of the writes that a client waits for."""
 
 
@@ -116,7 +116,7 @@ class Promises:
         table, promised, given_up = self._table, self.open, self._table.retired_registers
         if not (promised or given_up.count):
             return table.apply_many(keys, records)
-        if origin not in _AWAITED:
+        if origin not in AWAITED:
             lost = table.apply_many(keys, records)
             self.drop_overtaken(keys)
             return lost

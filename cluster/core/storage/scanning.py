@@ -7,6 +7,7 @@ from typing import Final
 
 import attrs
 
+from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.record import EXPIRES, FLAGS_AT, TOMBSTONE, is_visible
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import CoreError
@@ -57,7 +58,8 @@ def scan(
         table: the table to scan.
         cursor: empty for the first page, then the cursor of the page before.
         limit: most records of the page, 1 to `SCAN_LIMIT_MAX`.
-        prefix: return only keys that begin with this.
+        prefix: return only keys that begin with this. Reserved keys are returned only if it is a
+            reserved one.
         part: return only keys that have this somewhere in them.
         wall_ms: the wall clock in milliseconds: leave out records that readers cannot see then;
             None returns all.
@@ -80,6 +82,8 @@ def scan(
             else records
         )
         after = b""
+        if keys and keys[-1] >= PREFIX and not prefix.startswith(PREFIX):
+            keys = [key for key in keys if not key.startswith(PREFIX)]
         if wall_ms is None:
             found += [(key, records[key]) for key in keys[: limit - len(found)]]
         else:
@@ -102,7 +106,7 @@ def _visible(
 def largest(
     table: RecordTable, partition: int, limit: int, wall_ms: int, over: int = 0
 ) -> tuple[list[tuple[int, bytes]], int | None]:
-    """Finds the largest records of some partitions that readers can see.
+    """Finds the largest records of some partitions that readers can see; none is reserved.
 
     Args:
         table: the table to look at.
@@ -125,7 +129,9 @@ def largest(
         more = [
             (len(key) + len(record), key)
             for key, record in records.items()
-            if len(key) + len(record) > over and is_visible(record, wall_ms)
+            if len(key) + len(record) > over
+            and is_visible(record, wall_ms)
+            and not key.startswith(PREFIX)
         ]
         if more:
             found = nlargest(limit, [*found, *more])

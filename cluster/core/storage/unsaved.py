@@ -89,6 +89,19 @@ class Unsaved:
         """Number of partitions that the next turn saves as a whole."""
         return len(self._partitions)
 
+    def is_noted(self, keys: Sequence[bytes]) -> bool:
+        """Whether the next turn saves any of these keys."""
+        return self._has_any(self._keys, self._partitions, keys)
+
+    def is_taken(self, keys: Sequence[bytes]) -> bool:
+        """Whether the turn under way saves any of these keys."""
+        return self._has_any(self._taken_keys, self._taken_partitions, keys)
+
+    def _has_any(
+        self, noted: dict[bytes, None], partitions: dict[int, None], keys: Sequence[bytes]
+    ) -> bool:
+        return any(key in noted or partition_of(key, self._shift) in partitions for key in keys)
+
     def note(self, keys: Sequence[bytes]) -> None:
         """Note that the states of these keys may have changed."""
         if (

@@ -23,6 +23,7 @@ from cluster.core.messages.operations import FailureCode
 from cluster.core.owners.voting_copies import PulledFrom, VotingCopies, VotingRule, bits_of
 from cluster.core.paxos.acceptor import check_promise
 from cluster.core.requests.coordinator import Coordinator
+from cluster.core.reserved_keys import PREFIX
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.clock import ballot, highest_reading, hlc_of, is_ballot
 from cluster.core.storage.memory.evicting_table import EvictingTable
@@ -200,10 +201,13 @@ class Recovery:
     def _discard(self, partitions: int, *, keep_from: int | None = None) -> None:
         """Remove the records of copies that do not vote, and pull these again from the start.
 
+        Reserved keys stay: this disk may be one of the majority that has acknowledged them, and no
+        other owner has gone on without such a record. The others do no harm when they come back.
+
         Args:
             partitions: the copies, as a bitmap.
             keep_from: a clock reading from which on records are kept, and promises with them. None:
-                nothing is kept.
+                no others are kept.
         """
         assert self.disk is not None, "other nodes have no records from an earlier boot"
         table, listed = self._table, list(bits_of(partitions))
@@ -212,9 +216,12 @@ class Recovery:
         for partition in listed:
             records = table.partition(partition)
             table.drop(partition)
-            if keep_from is not None:
-                kept = {key: each for key, each in records.items() if hlc_of(each) >= keep_from}
-                table.apply_many(list(kept), list(kept.values()))
+            kept = {
+                key: each
+                for key, each in records.items()
+                if key.startswith(PREFIX) or (keep_from is not None and hlc_of(each) >= keep_from)
+            }
+            table.apply_many(list(kept), list(kept.values()))
         self.disk.copies.discard(partitions)
         self._voting.pull_again(partitions)
         self.counters.copies_superseded += len(listed)

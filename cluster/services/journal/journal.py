@@ -5,7 +5,7 @@ waits for that: the disk is only touched in a thread, and the table is read in p
 messages of other actors. Of a key that has changed often, only the last state is saved. So a slow
 disk delays the journal, and never the node. If the disk fails, the same keys are saved again later,
 in a new segment, and the room that the failed turn took is given back. Ring keeper and replicator
-ask for a turn at once when a vote or a report waits for the disk.
+ask for a turn at once when a vote, a report or a reply about a reserved key waits for the disk.
 
 With an interval of 0, the replicator holds its replies until everything that they reveal is on the
 disk. Then the journal saves whenever it is asked to, and one turn serves all waiting replies. If
@@ -186,7 +186,8 @@ class Journal(Behaviour[Any]):
 
     async def _turn(self, ctx: Context[Any]) -> None:
         ledger = self._ledger
-        if ctx.now() + TIMER_SLACK_S < self._due_at and not self._is_asked:
+        is_awaited = ledger.awaited_turn > ledger.saved_turn and not self._failures
+        if ctx.now() + TIMER_SLACK_S < self._due_at and not (self._is_asked or is_awaited):
             await self._raise_ceiling()
         else:
             self._is_asked = True
@@ -231,7 +232,7 @@ class Journal(Behaviour[Any]):
         async with self._saving:
             if not ledger.is_open:
                 return
-            before, ceiling = ledger.saved, ledger.ceiling
+            before, ceiling, saved_turn = ledger.saved, ledger.ceiling, ledger.saved_turn
             try:
                 while True:
                     await self._plan()
@@ -252,7 +253,8 @@ class Journal(Behaviour[Any]):
             ledger.unsaved.saved()
             ledger.saved_at, ledger.saved_turn = began_at, ledger.turn
             if not is_last:
-                if self._is_strict or (before, ceiling) != (ledger.saved, ledger.ceiling):
+                is_awaited = self._is_strict or ledger.awaited_turn > saved_turn
+                if is_awaited or (before, ceiling) != (ledger.saved, ledger.ceiling):
                     self._tell("replicator")
                 if before.vote != ledger.saved.vote:
                     self._tell("ring_keeper")

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.replication.context import CoordinatorContext
+from cluster.core.reserved_keys import any_reserved
 from cluster.core.values import KEY_BYTES_MAX, partition_of
 from cluster.services.replicator.metrics import ReplicatorMetrics
 
@@ -29,6 +30,8 @@ class CopyReader:
         """
         context, strict = self._context, self._strict
         if not context.is_clock_sure or (strict and strict.next_saved > strict.saved_turn):
+            return None
+        if any_reserved(keys):
             return None
         for key in keys:
             route = context.routes.of_key(key)

@@ -1,22 +1,28 @@
-"""Holds replies until the disk has everything that they reveal, with `--fsync-interval 0`.
+"""Holds replies until the disk has everything that they reveal.
 
-A reply may acknowledge a write, or reveal a value. So it leaves only once everything that this node
-held at that moment is on its disk. Then even a crash of all nodes loses nothing that a client has
-received. Requests to other nodes do not wait: those nodes save the records before they acknowledge
-them.
+A reply may acknowledge a write, or reveal a value. So with `--fsync-interval 0` it leaves only once
+everything that this node held at that moment is on its disk. Then even a crash of all nodes loses
+nothing that a client has received. Requests to other nodes do not wait: those nodes save the
+records before they acknowledge them.
+
+With any other interval the same holds for replies about reserved keys (`core.reserved_keys`), which
+wait only for the keys that they are about.
 
 While the disk is busy, the replies of many batches wait together for the journal's next turn. If
 the disk hangs, replies are dropped after `HELD_MAX_S`: their requests have timed out by then.
 """
 
 from collections import deque
-from collections.abc import Iterator
 from typing import Any, Final
 
 import attrs
 
 from actors import Ref
 from cluster.core.journal.ledger import JournalLedger
+from cluster.core.messages.operations import ReplicaWrite
+from cluster.core.replication.context import Effects, NodeReply, NodeRequest
+from cluster.core.reserved_keys import PREFIX, reserved_prefix
+from cluster.core.storage.promises import AWAITED
 from cluster.services.messages.journal import SaveNow
 
 HELD_MAX_S: Final = 60.0
@@ -52,37 +58,94 @@ class HeldReplies:
         """
         self._ledger: Final = ledger
         self._journal: Final = journal
-        self._held: Final[deque[ReplyBatch]] = deque()
-        self._asked = 0
-        """The last turn that the journal was asked for."""
+        self._held = deque[ReplyBatch]()
 
     def __len__(self) -> int:
         """Number of batches that wait."""
         return len(self._held)
 
-    def hold(
+    def hold_all(
         self, answers: dict[str, list[Any]], replies: dict[int, list[Any]], now: float
     ) -> bool:
-        """Hold replies if any change is not on the disk yet. Returns whether they are held."""
+        """Have all changes saved, and hold these replies until then. Returns whether any wait."""
         turn = self._ledger.next_saved
+        self.save(turn)
+        return bool(answers or replies) and self.hold(turn, answers, replies, now)
+
+    def hold(
+        self, turn: int, answers: dict[str, list[Any]], replies: dict[int, list[Any]], now: float
+    ) -> bool:
+        """Hold replies if a turn is not on the disk yet. Returns whether they are held."""
         if turn <= self._ledger.saved_turn:
             return False
+        self.save(turn)
         while self._held and now - self._held[0].at > HELD_MAX_S:
             self._held.popleft()
         self._held.append(ReplyBatch(turn, now, answers, replies))
         return True
 
-    def save(self) -> None:
-        """Ask the journal to save all changes so far, if it has not been asked yet.
+    def save(self, turn: int) -> None:
+        """Ask the journal for a turn, if it has not been asked yet.
 
         This is done before messages leave, so that all owners of a key save at the same time.
         """
-        turn = self._ledger.next_saved
-        if turn > max(self._asked, self._ledger.saved_turn):
-            self._asked = turn
-            self._journal.tell_control(SaveNow())
+        ledger = self._ledger
+        if turn > max(ledger.awaited_turn, ledger.saved_turn):
+            ledger.awaited_turn = turn
+            if turn > ledger.turn:  # else it is under way
+                self._journal.tell_control(SaveNow())
 
-    def release(self, turn: int) -> Iterator[ReplyBatch]:
-        """Yield the replies that waited for this turn or an earlier one."""
-        while self._held and self._held[0].turn <= turn:
-            yield self._held.popleft()
+    def release(self, turn: int) -> list[ReplyBatch]:
+        """Take the replies that waited for this turn or an earlier one."""
+        due = [batch for batch in self._held if batch.turn <= turn]
+        if due:
+            self._held = deque(batch for batch in self._held if batch.turn > turn)
+        return due
+
+
+class ReservedReplies:
+    """Picks the replies about reserved keys, on a node whose other replies do not wait.
+
+    The keys of a round are all reserved or all ordinary, so its first key tells which.
+
+    Attributes:
+        sessions: of the node's own actor for ordered databases.
+    """
+
+    def __init__(self, ledger: JournalLedger, held: HeldReplies) -> None:
+        self._ledger: Final = ledger
+        self._held: Final = held
+        self.sessions: Final[set[int]] = set()
+        self._turn = 0
+        """The turn that the replies to these sessions wait for."""
+
+    def hold_answer(self, node: str, message: NodeRequest, answer: NodeReply, now: float) -> bool:
+        """Hold the answer to a peer if it has to wait. Returns whether it is held."""
+        if not _counts(message) or answer.refused:
+            return False
+        return self._held.hold(self._ledger.turn_of(message.keys), {node: [answer]}, {}, now)
+
+    def hold_own(self, output: Effects | None, replies: dict[int, list[Any]], now: float) -> None:
+        """Take out of `replies` those that have to wait, since the own copy may count in them.
+
+        What is sent to other owners now is saved here at the same time.
+        """
+        ledger = self._ledger
+        if output is not None:
+            for messages in output.sends.values():
+                for message in filter(_counts, messages):
+                    self._held.save(ledger.turn_of(message.keys))
+            for done in output.finished:
+                if reserved_prefix(done.keys[0]) == PREFIX:
+                    self._turn = max(self._turn, ledger.turn_of(done.keys))
+        if self._turn > ledger.saved_turn:
+            own = {each: replies.pop(each) for each in list(replies) if each in self.sessions}
+            if own:
+                self._held.hold(self._turn, {}, own, now)
+
+
+def _counts(message: NodeRequest) -> bool:
+    """Whether the answer to a message counts in a quorum for a register or a page."""
+    if not message.keys or reserved_prefix(message.keys[0]) != PREFIX:
+        return False
+    return not isinstance(message, ReplicaWrite) or message.origin in AWAITED

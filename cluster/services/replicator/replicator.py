@@ -32,7 +32,7 @@ from cluster.core.messages.paxos import (
     RegisterPrepare,
     RegisterPromise,
 )
-from cluster.core.replication.context import Effects, NodeReply
+from cluster.core.replication.context import Effects, NodeReply, NodeRequest
 from cluster.core.requests.coordinator import Coordinator
 from cluster.core.requests.direct import DirectOwner
 from cluster.core.requests.paxos_replica import PaxosReplica
@@ -63,7 +63,7 @@ from cluster.services.node_context import NodeContext
 from cluster.services.replicator.copy_recovery import CopyRecovery
 from cluster.services.replicator.digest_answers import DigestAnswers
 from cluster.services.replicator.followers import Followers
-from cluster.services.replicator.held_replies import HeldReplies
+from cluster.services.replicator.held_replies import HeldReplies, ReservedReplies
 from cluster.services.replicator.mail import PeerMail, ReplyRoutes
 from cluster.services.replicator.memory_manager import Evict, FreeMarkers, MemoryManager
 from cluster.services.replicator.metrics import ReplicatorMetrics
@@ -162,11 +162,12 @@ class Replicator(Behaviour[Any]):
         self._metrics: Final = ReplicatorMetrics(node.registry, self._coordinator.counters)
         options.copy_reader.attach(self._context, self._metrics, self._journal)
         self._reply_routes: Final = ReplyRoutes()
-        self._held: Final = (
-            HeldReplies(self._journal, node.actor("journal"))
-            if self._journal is not None and self._journal.is_strict
-            else None
-        )
+        self._held: HeldReplies | None = None
+        self._reserved: ReservedReplies | None = None
+        if self._journal is not None:
+            self._held = HeldReplies(self._journal, node.actor("journal"))
+            if not self._journal.is_strict:
+                self._reserved = ReservedReplies(self._journal, self._held)
         self._spans: Final = None if node.spans is None else RequestSpans(node.spans)
         self._followers: Final = Followers(self._table, node.registry)
         questions = RecordQueries(
@@ -259,10 +260,11 @@ class Replicator(Behaviour[Any]):
         mail.answers, context.replies = {}, {}
         if output is None and self._pushes.untold:
             output = Effects()
-        if self._held is not None:
-            self._held.save()
-            if (answers or replies) and self._held.hold(answers, replies, context.now):
-                answers, replies = {}, {}
+        if self._reserved is not None:
+            if self._reserved.sessions:
+                self._reserved.hold_own(output, replies, context.now)
+        elif self._held is not None and self._held.hold_all(answers, replies, context.now):
+            answers, replies = {}, {}
         header = mail.header()
         if output is not None:
             self._send(ctx, output, answers, header)
@@ -312,11 +314,16 @@ class Replicator(Behaviour[Any]):
         if self._spans is not None:
             self._spans.received(session_id, requests, context.now)
         if requests:
-            unanswered += self._coordinator.submit(
-                session_id, requests, wants_early=batch.wants_early
-            )
+            unanswered += self._submit(batch, requests)
         if unanswered:
             batch.on_unanswered(unanswered)
+
+    def _submit(self, batch: ClientBatch, requests: list[ClientRequest | Settled]) -> int:
+        if batch.is_ordered and self._reserved is not None:
+            self._reserved.sessions.add(batch.session_id)
+        return self._coordinator.submit(
+            batch.session_id, requests, wants_early=batch.wants_early, is_ordered=batch.is_ordered
+        )
 
     def _observe_client(self, reading: int) -> bool:
         """Take the clock reading of a client. Returns False if the own clock may be wrong."""
@@ -354,8 +361,13 @@ class Replicator(Behaviour[Any]):
                 if batch.sender not in self._recovery.informed:
                     answer.boots = self._recovery.unheard_boots(batch.sender)
                 outcome = "refused" if answer.refused else "ok"
-                self._mail.answer(batch.sender, answer)
+                self._answer(batch.sender, message, answer)
             self._note_served(ctx, batch.sender, message, outcome)
+
+    def _answer(self, node: str, message: NodeRequest, answer: NodeReply) -> None:
+        reserved = self._reserved
+        if reserved is None or not reserved.hold_answer(node, message, answer, self._context.now):
+            self._mail.answer(node, answer)
 
     def _serve_repair(
         self, ctx: Context[Any], batch: PeerBatch, message: RepairMessage, *, same_ring: bool

@@ -11,6 +11,7 @@ from cluster.core.transfer.loaded_copies import LoadedCopies
 from cluster.core.values import COUNTER_BITS
 from cluster.services.journal.journal import Journal
 from cluster.services.journal.memory_files import MemoryFiles
+from cluster.services.replicator.held_replies import ReservedReplies
 from cluster.services.ring.ring_agreement import RingAgreement
 
 
@@ -117,4 +118,18 @@ def nothing_is_synced() -> Iterator[None]:
         await disk._wait()
 
     with patch.object(MemoryFiles, "sync", sync):
+        yield
+
+
+@contextmanager
+def owners_answer_unsaved() -> Iterator[None]:
+    """Owners answer about the keys of ordered databases before these are on their disks."""
+    with patch.object(ReservedReplies, "hold_answer", lambda *_: False):
+        yield
+
+
+@contextmanager
+def own_copies_count_unsaved() -> Iterator[None]:
+    """A coordinator counts its copy of such a key before that is on its disk."""
+    with patch.object(ReservedReplies, "hold_own", lambda *_: None):
         yield

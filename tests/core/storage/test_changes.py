@@ -4,6 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.core.messages.following import CHANGE_BYTES, HASH_BYTES
+from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage import record as rec
 from cluster.core.storage.changes import WAITING_MAX, KeyChanges
 from cluster.core.storage.clock import ballot
@@ -111,3 +112,10 @@ def test_a_table_tells_all_that_it_takes(writes):
     newest = {hash_of(key): table.get(key)[:16] for key, _ in writes if table.get(key) != plain(1)}
     found = told(table.changes).get("a", (0, {}))[1]
     assert {**newest, **found} == found
+
+
+def test_reserved_keys_are_not_told():
+    changes = KeyChanges(PARTITIONS)
+    changes.follow("client", ALL)
+    changes.note([PREFIX + b"page", KEYS[0]], [plain(1), plain(2)])
+    assert told(changes) == {"client": (1, {hash_of(KEYS[0]): stamp(2)})}

@@ -31,13 +31,13 @@ def released(held, turn):
 def test_replies_wait_for_the_turn_that_saves_what_they_tell():
     journal = Journal()
     held, unsaved = HeldReplies(journal.ledger, journal), journal.ledger.unsaved
-    assert not held.hold({}, {1: ["read"]}, 0.0), "everything is saved"
+    assert not held.hold_all({}, {1: ["read"]}, 0.0), "everything is saved"
     unsaved.note([b"a"])
-    assert held.hold({}, {1: ["first"]}, 0.0)
+    assert held.hold_all({}, {1: ["first"]}, 0.0)
     journal.begin()
-    assert held.hold({}, {1: ["read of a"]}, 0.0)
+    assert held.hold_all({}, {1: ["read of a"]}, 0.0)
     unsaved.note([b"b"])
-    assert held.hold({}, {1: ["second"]}, 0.0)
+    assert held.hold_all({}, {1: ["second"]}, 0.0)
     assert released(held, journal.end()) == [{1: ["first"]}, {1: ["read of a"]}]
     journal.begin()
     assert released(held, journal.end()) == [{1: ["second"]}]
@@ -47,15 +47,15 @@ def test_replies_wait_for_the_turn_that_saves_what_they_tell():
 def test_the_journal_is_asked_once_for_each_turn():
     journal = Journal()
     held, unsaved = HeldReplies(journal.ledger, journal), journal.ledger.unsaved
-    held.save()
+    held.hold_all({}, {}, 0.0)
     assert journal.mail == []
     for key in (b"a", b"b"):
         unsaved.note([key])
-        held.save()
+        held.hold_all({}, {}, 0.0)
     assert journal.mail == [SaveNow()]
     journal.begin()
     unsaved.note([b"c"])
-    held.save()
+    held.hold_all({}, {}, 0.0)
     assert journal.mail == [SaveNow()] * 2
 
 
@@ -64,6 +64,6 @@ def test_replies_that_nobody_waits_for_any_more_are_dropped():
     held = HeldReplies(journal.ledger, journal)
     journal.ledger.unsaved.note([b"a"])
     for at in (0.0, 1.0, HELD_MAX_S + 0.5):
-        held.hold({}, {1: [at]}, at)
+        held.hold_all({}, {1: [at]}, at)
     journal.begin()
     assert released(held, journal.end()) == [{1: [1.0]}, {1: [HELD_MAX_S + 0.5]}]

@@ -12,7 +12,10 @@ The measure is `RecordTable.held_bytes`: keys, records, and a constant for each.
 The other memory of the process does not, nor does the memory that the allocator wastes between
 records of many sizes.
 
-One kind of write is accepted without a check: records that a node pulls while it recovers a
+Reserved keys (`reserved_keys`) are always accepted, except for room keys. These are refused above
+`bytes_max` if nothing can be evicted, and above `hard_max` in any case, whatever they replace.
+
+One more kind of write is accepted without a check: records that a node pulls while it recovers a
 partition (`recovery`). The node cannot vote before it holds them, so refused records would be
 unavailable for as long as it is full. If it may evict, it frees memory afterwards.
 """
@@ -21,6 +24,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from cluster.core.messages.operations import Origin
+from cluster.core.reserved_keys import PREFIX, ROOM_PREFIX
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.memory.watermarks import SLOTS_MAX
@@ -59,6 +63,7 @@ class MemoryLimit:
         "bytes_max",
         "evicts",
         "hard_max",
+        "has_victims",
         "missing",
         "refusals",
         "wanted",
@@ -79,6 +84,8 @@ class MemoryLimit:
         self.begins_max: Final = bytes_max * BEGINS_FORTIETHS // 40
         """Bytes above which a node that evicts lets clients' writes wait (`backlog`)."""
         self.evicts: Final = evicts
+        self.has_victims = evicts
+        """False if the node may not evict, or is above `bytes_max` and finds nothing to evict."""
         self.refusals = Counter()
         """Number of writes that were refused for lack of memory."""
         self.wanted = 0
@@ -101,6 +108,9 @@ class MemoryLimit:
     def has_room_for(self, keys: Sequence[bytes], records: Sequence[bytes], origin: int) -> bool:
         """Whether these records may be merged into the table: all of them, or none."""
         table = self._table
+        if keys and keys[0].startswith(PREFIX) and all(key.startswith(PREFIX) for key in keys):
+            asks = origin == Origin.CLIENT and keys[0].startswith(ROOM_PREFIX)
+            return not asks or self._has_room_for_pages()
         limit = self.bytes_max if origin == Origin.CLIENT and not self.evicts else self.hard_max
         most = sum(map(len, keys)) + sum(map(len, records)) + RECORD_OVERHEAD_BYTES * len(keys)
         if table.held_bytes + most <= limit:
@@ -115,6 +125,15 @@ class MemoryLimit:
         if limit < self.hard_max and table.held_bytes + grows <= self.hard_max:
             return all(record[FLAGS_AT] & TOMBSTONE for record in records) or self._refuse()
         return self._refuse()
+
+    def _has_room_for_pages(self) -> bool:
+        """Answer a room key. Pages do not wait, so above the limit room is made at once."""
+        held = self._table.held_bytes
+        if held <= self.bytes_max:
+            return True
+        if self.has_victims:
+            self.missing = max(self.missing, self.bytes_max - self.begins_max)
+        return (self.has_victims and held <= self.hard_max) or self._refuse()
 
     def admit(self, keys: Sequence[bytes], records: Sequence[bytes]) -> Sequence[int]:
         """Let client writes begin at a node that may not evict; returns the positions of those.
@@ -145,6 +164,11 @@ class MemoryLimit:
         Args:
             grows: by how many bytes the write would have made the node larger; 0 if unknown.
         """
+        if self.evicts and not self.has_victims:
+            return (
+                f"holds {self.held_bytes} of {self.bytes_max} bytes and finds nothing to evict: "
+                "take something out of the ordered databases, or raise --memory-max"
+            )
         if self.evicts:
             more = f" and has no room for {grows} more" if grows else ""
             return (

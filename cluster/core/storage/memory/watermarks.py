@@ -21,7 +21,8 @@ owners are evicted then, as any record may be, and that is noted as an eviction 
 watermarks until it was pulled from another owner, together with the watermarks of that owner
 (`take`). From then on they are valid for both nodes.
 
-Records of level LINEARIZABLE are above every watermark. This module reads no clock.
+Records of level LINEARIZABLE are above every watermark. No watermark stands for a reserved key,
+which is never evicted. This module reads no clock.
 """
 
 import struct
@@ -29,6 +30,7 @@ from array import array
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.clock import READING_BYTES, STAMP_BYTES, is_ballot, reading_of
 from cluster.core.storage.record import EXPIRES, EXPIRY_BYTES
 from cluster.core.values import COUNTER_BITS, CoreError, hash_of, partition_shift
@@ -95,6 +97,8 @@ class Watermarks:
 
     def raise_for(self, key: bytes, record: bytes) -> None:
         """Raise the watermark for an eviction marker that is no longer kept."""
+        if key.startswith(PREFIX):
+            return  # a page that was freed: if it comes back, its leader frees it again
         reading = reading_of(record)
         slot = hash_of(key) >> self._shift
         self._readings[slot] = max(self._readings[slot], int.from_bytes(reading, "big"))
@@ -108,7 +112,7 @@ class Watermarks:
     def marker(self, key: bytes) -> bytes:
         """The eviction marker that a key's watermark implies, even in an incomplete partition."""
         reading = self._readings[hash_of(key) >> self._shift]
-        return _left_at(reading) if reading else b""
+        return _left_at(reading) if reading and not key.startswith(PREFIX) else b""
 
     def of_partition(self, partition: int) -> bytes:
         """The watermarks of a partition, to be sent to another owner; empty if there are none."""
@@ -147,6 +151,7 @@ class Watermarks:
             for key, record in missing
             if int.from_bytes(record[:READING_BYTES], "big")
             <= (reading := theirs[(hash_of(key) >> self._shift) - start])
+            and not key.startswith(PREFIX)
         }
 
     def restore(self, partition: int, readings: bytes) -> Sequence[int]:

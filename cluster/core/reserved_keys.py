@@ -1,0 +1,37 @@
+"""The keys in which ordered databases are stored, and how the store treats them.
+
+* **Closed and hidden.** Only the node's own actor `ordered` reads and writes them
+  (`replication.admission`). Scans leave them out unless they ask for them (`storage.scanning`).
+* **Never evicted**, and no watermark stands for them (`storage.memory.watermarks`).
+* **Always admitted**, since a database needs new pages before it can free old ones. Its leader
+  learns by *room keys* when to stop growing (`storage.memory.limit`).
+* **On the disk** before a node answers about them (`services.replicator.held_replies`).
+
+They share no round with other keys, which thus neither wait for a disk nor pass a memory limit.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+PREFIX: Final = b"\xffordered:"
+"""Each reserved key begins with this, which no text does."""
+
+ROOM_PREFIX: Final = PREFIX + b"room:"
+"""Writing a key that begins with this asks its owners whether they have memory left."""
+
+WHY_CLOSED: Final = (
+    "keys that begin with \\xffordered: are the storage of the ordered databases: use these by the "
+    "Redis port, as databases 16 to 31"
+)
+
+
+def any_reserved(keys: Sequence[bytes]) -> bool:
+    """Whether any of these keys is reserved; quick if none is."""
+    return bool(keys) and max(keys) >= PREFIX and any(key.startswith(PREFIX) for key in keys)
+
+
+def reserved_prefix(key: bytes) -> bytes:
+    """`ROOM_PREFIX` or `PREFIX`; empty for an ordinary key. The keys of a round have the same."""
+    if not key.startswith(PREFIX):
+        return b""
+    return ROOM_PREFIX if key.startswith(ROOM_PREFIX) else PREFIX
