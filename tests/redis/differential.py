@@ -45,13 +45,14 @@ TURNS = 25
 DRIFT_S = 30
 """By how much an expiry may differ, since the two sides get a command at different times."""
 
-KEYS = {"string": "s", "list": "l", "hash": "h", "set": "e", "sorted-set": "z"}
+KEYS = {"string": "s", "list": "l", "hash": "h", "set": "e", "sorted-set": "z", "stream": "x"}
 ALL_KEYS = [letter + digit for letter in KEYS.values() for digit in "12"]
 TEXTS = ("a", "b", "c", "ab", "", "0", "1", "-7", "2.5", "4294967296", "x y\r\n")
 INTEGERS = ("0", "0", "1", "1", "2", "3", "-1", "-1", "-2", "7", "-100", "x")
 NUMBERS = ("0", "1", "-1", "2", "0.5", "-2.25", "1e3", "inf", "-inf", "x")
 SCORE_BOUNDS = ("-inf", "+inf", "0", "1", "(1", "2", "(2", "x")
 NAME_BOUNDS = ("-", "+", "[a", "(a", "[b", "(c", "x")
+IDS = ("0", "1", "1-1", "2-0", "2-*", "5", "7-3", "x")
 FUTURE_S = 4_000_000_000
 
 BY_CHANCE = ("hrandfield", "spop", "srandmember", "zrandmember")
@@ -61,6 +62,7 @@ SCANS = ("hscan", "sscan", "zscan")
 CLOCKS = {"ttl": 1, "expiretime": 1, "pttl": 1000, "pexpiretime": 1000}
 """Commands that answer with a time, and its units in a second."""
 ON_KEYS = [name for name, each in COMMANDS.items() if each.function is not None]
+NEED_ORDER = [name for name, each in COMMANDS.items() if each.needs_order]
 IN_SCRIPTS = [
     name
     for name in ON_KEYS
@@ -102,7 +104,10 @@ class Dice(random.Random):
         """One of these commands, on this key or on any."""
         name = self.choice(FILLING if self.random() < 0.2 else names)
         tokens = iter(re.findall(r"[][()|]|[^][()|\s]+", " ".join(SYNTAX[name])))
-        words = [self._word(name, each, key) for each in self._expanded(tokens)]
+        kinds = self._expanded(tokens)
+        words = [self._word(name, each, key) for each in kinds]
+        if "numkeys" in kinds and self.random() < 0.95:
+            words[kinds.index("numkeys")] = str(kinds.count("key"))
         if name in BY_CHANCE:
             words[1:2] = [self.choice(("99", "99", "0"))]
         elif self.random() < 0.01:
@@ -127,9 +132,9 @@ class Dice(random.Random):
 
     def _word(self, name: str, kind: str, key: str) -> str:
         """An argument of a command, given its name in the syntax."""
-        if kind.isupper():
-            return kind
-        if kind == "key":
+        if not kind.islower():
+            return {"*": "9-*", "~": "="}.get(kind, kind)  # Redis has its own clock and blocks
+        if kind in ("key", "newkey", "source", "destination"):
             letter = KEYS.get(COMMANDS[name].group) if self.random() < 0.9 else None
             return key or (letter + self.choice("12") if letter else self.choice(ALL_KEYS))
         if kind in ("seconds", "ms", "milliseconds", "time", "time-ms"):
@@ -146,8 +151,13 @@ class Dice(random.Random):
             "increment": amounts,
             "pattern": ("*", "a*", "?", "[^a]"),
             "cursor": ("0",),
+            "weight": NUMBERS,
+            "id": IDS,
+            "threshold": IDS,
         }
-        if name == "zrange" and kind in ("start", "stop"):
+        if name.startswith("x") and kind in ("start", "end"):
+            return self.choice(("-", "+", "-", "+", "(1", "(2-0", *IDS))
+        if name in ("zrange", "zrangestore") and kind in ("start", "stop"):
             return self.choice(self.choice((INTEGERS, INTEGERS, SCORE_BOUNDS, self._names)))
         if name in SCANS and kind == "count":
             return "1000"

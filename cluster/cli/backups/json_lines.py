@@ -24,6 +24,7 @@ from cluster.cli.terminal.output import json_text
 from cluster.core.journal.frames import Stored
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.redis.packed import (
+    TYPE_NAMES,
     Collection,
     Hash,
     NoCollectionError,
@@ -42,7 +43,6 @@ ESCAPED_MAX: Final = 8
 """Most characters of a line for each byte that is stored."""
 _ENCODINGS: Final = {"bytes": rec.BYTES, "serializer": rec.CUSTOM, "msgpack": rec.MSGPACK}
 _NAMES: Final = {encoding: name for name, encoding in _ENCODINGS.items()}
-_COLLECTIONS: Final = {list: "list", Hash: "hash", Set: "set", SortedSet: "zset"}
 _UNFIT: Final = (ValueError, TypeError, OverflowError, RecursionError, CoreError)
 
 
@@ -80,7 +80,7 @@ def _readable(body: bytes) -> dict[str, Any]:
         value = msgpack.unpackb(body[1:])
         json.dumps(value)  # refuses bytes, timestamps and the like
         return {"value": value}
-    return {"type": _COLLECTIONS[type(found)], "value": [*found] if type(found) is Set else found}
+    return {"type": TYPE_NAMES[type(found)], "value": [*found] if type(found) is Set else found}
 
 
 # ------------------------------------------------------------------ reading
@@ -204,7 +204,7 @@ def _body_in(fields: dict[str, Any]) -> bytes:
             return bytes((rec.STR,)) + value.encode()
         packed: bytes = msgpack.packb(value)
         return bytes((rec.MSGPACK,)) + packed
-    known = (*_ENCODINGS, *_COLLECTIONS.values())
+    known = (*_ENCODINGS, *TYPE_NAMES.values())
     if kind not in known:
         raise ValueError(f"the type {kind!r:.80} is none of {', '.join(known)}")
     if kind in _ENCODINGS:

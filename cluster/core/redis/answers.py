@@ -69,6 +69,12 @@ class Pairs(list[Sequence["Answer"]]):
     __slots__ = ()
 
 
+class MapOfPairs(list[Sequence["Answer"]]):
+    """A map that RESP 2 writes as a list of pairs, such as streams with their entries."""
+
+    __slots__ = ()
+
+
 class MapItems(list["Answer"]):
     """A map whose keys may be any answers, as a script makes it: keys and values in turn."""
 
@@ -99,7 +105,7 @@ OK: Final = "OK"
 RESP2: Final = 2
 RESP3: Final = 3
 BETWEEN_NODES: Final = 4
-"""RESP 3, and a type for `Pairs`."""
+"""RESP 3, and types for `Pairs` and `MapOfPairs`."""
 
 NO_LIST: Final = _NoList()
 """Stands for an absent list, such as the answers of an aborted transaction. Only RESP 2
@@ -194,6 +200,8 @@ def _opened(
         return b"%b%d\r\n" % (kind, count), [part for pair in answer.items() for part in pair]
     if isinstance(answer, MapItems) and protocol >= RESP3:
         return b"%%%d\r\n" % (len(answer) // 2), answer
+    if isinstance(answer, MapOfPairs) and protocol == RESP3:
+        return b"%%%d\r\n" % len(answer), [part for pair in answer for part in pair]
     if isinstance(answer, Pairs) and protocol < RESP3:
         answer = [part for pair in answer for part in pair]
     return b"%b%d\r\n" % (_kind_of(answer, protocol), len(answer)), answer
@@ -241,6 +249,8 @@ def _kind_of(answer: Sequence[Answer] | frozenset[bytes], protocol: int) -> byte
         return b">"
     if isinstance(answer, Pairs) and protocol == BETWEEN_NODES:
         return b"("
+    if isinstance(answer, MapOfPairs):
+        return b"{"
     return b"~" if isinstance(answer, frozenset | SetItems) else b"*"
 
 
@@ -294,6 +304,7 @@ _LISTS: Final[Mapping[bytes, Callable[[Any], Answer]]] = {
     b"*": list,
     b">": Push,
     b"(": Pairs,
+    b"{": MapOfPairs,
     b"~": frozenset,
     b"%": lambda items: dict(zip(items[::2], items[1::2], strict=True)),
 }

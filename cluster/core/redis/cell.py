@@ -8,13 +8,16 @@ grows stays one for the SDK, and a text stays a text while it is valid UTF-8.
 import random
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final, TypeAlias, TypeVar
 
 import attrs
 
 from cluster.core.redis.packed import (
+    TYPE_NAMES,
     Collection,
     Hash,
+    List,
     NoCollectionError,
     Set,
     SortedSet,
@@ -48,7 +51,7 @@ result of a calculation may be stored in its place."""
 _INTEGER: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 _BYTES: Final = bytes((BYTES,))
 _STR: Final = bytes((STR,))
-_M = TypeVar("_M", list[bytes], Hash, Set, SortedSet)
+_M = TypeVar("_M", List, Hash, Set, SortedSet)
 CellState: TypeAlias = tuple[bytes | None, Collection | None, int, bool]
 """Body, or collection that is not packed; expiry, and whether it has changed."""
 
@@ -150,6 +153,18 @@ class KeyCell:
         more = sum(map(len, self._arguments)) + _ITEM_BYTES_MAX * len(self._arguments)
         return size_max + more
 
+    def type_name(self) -> str:
+        """The answer to TYPE."""
+        body = self.body
+        if body is None:
+            return "none"
+        with suppress(CommandError):
+            self.text()
+            return "string"
+        with suppress(NoCollectionError):
+            return TYPE_NAMES[type(collection_of(body))]
+        return "msgpack"
+
     def text(self) -> bytes | None:
         """The value as text; None if the key is absent.
 
@@ -188,11 +203,17 @@ class KeyCell:
             self.body = body_of_integer(number)
         self.is_changed = True
 
+    def replace(self, text: bytes, expiry_ms: int = 0) -> None:
+        """Replace a value of any type by a text, and set its expiry."""
+        self.body = None
+        self.put(text)
+        self.expire_at(expiry_ms)
+
     def members(self, kind: type[_M]) -> _M:
         """The collection that the key holds, to read or to change; an empty one if it is absent.
 
         Args:
-            kind: `list`, `Hash`, `Set` or `SortedSet`.
+            kind: `List`, `Hash`, `Set` or `SortedSet`.
 
         Raises:
             CommandError: it holds another type of value, or too many members.
@@ -255,6 +276,14 @@ def integer(text: bytes) -> int:
     if not INTEGER_MIN <= number <= INTEGER_MAX:
         raise CommandError(NOT_INTEGER)
     return number
+
+
+def integer_from(least: int, text: bytes, error: str) -> int:
+    """Read an integer that is at least this large; else raise `CommandError` with this text."""
+    with suppress(CommandError):
+        if (number := integer(text)) >= least:
+            return number
+    raise CommandError(error)
 
 
 def count_in(arguments: Sequence[bytes], command: str = "") -> int:

@@ -1,18 +1,11 @@
 """Commands on any key: whether it exists, its type, and when it expires."""
 
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Sequence
 from typing import Final
 
 from cluster.core.redis.answers import Answer
-from cluster.core.redis.cell import CommandError, KeyCell, integer
-from cluster.core.redis.packed import (
-    Hash,
-    NoCollectionError,
-    Set,
-    SortedSet,
-    collection_of,
-)
+from cluster.core.redis.cell import CommandError, integer
+from cluster.core.redis.interface import Value
 from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN
 from cluster.core.values import WALL_MS_MAX
 
@@ -31,7 +24,7 @@ def expiry_option(word: bytes) -> bool:
     return word in _UNITS
 
 
-def expiry_of(cell: KeyCell, unit: bytes, text: bytes, command: str) -> int:
+def expiry_of(cell: Value, unit: bytes, text: bytes, command: str) -> int:
     """When a value expires that is to live for this time, or until then.
 
     Raises:
@@ -44,7 +37,7 @@ def expiry_of(cell: KeyCell, unit: bytes, text: bytes, command: str) -> int:
     return expiry_ms
 
 
-def _moment(cell: KeyCell, unit: bytes, time: int, command: str) -> int:
+def _moment(cell: Value, unit: bytes, time: int, command: str) -> int:
     """Return when this time ends on the wall clock.
 
     A later time than clocks can show becomes the latest.
@@ -56,27 +49,27 @@ def _moment(cell: KeyCell, unit: bytes, time: int, command: str) -> int:
     return min(moment, WALL_MS_MAX)
 
 
-def expire(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def expire(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """EXPIRE key seconds [NX | XX | GT | LT]."""
     return _expire(cell, arguments, b"EX", "expire")
 
 
-def pexpire(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def pexpire(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """PEXPIRE key milliseconds [NX | XX | GT | LT]."""
     return _expire(cell, arguments, b"PX", "pexpire")
 
 
-def expireat(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def expireat(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """EXPIREAT key unix-time-seconds [NX | XX | GT | LT]."""
     return _expire(cell, arguments, b"EXAT", "expireat")
 
 
-def pexpireat(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def pexpireat(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """PEXPIREAT key unix-time-milliseconds [NX | XX | GT | LT]."""
     return _expire(cell, arguments, b"PXAT", "pexpireat")
 
 
-def _expire(cell: KeyCell, arguments: Sequence[bytes], unit: bytes, command: str) -> Answer:
+def _expire(cell: Value, arguments: Sequence[bytes], unit: bytes, command: str) -> Answer:
     time, *words = arguments
     options = _options(words)
     expiry_ms = _moment(cell, unit, integer(time), command)
@@ -108,7 +101,7 @@ def _options(words: Sequence[bytes]) -> set[str]:
     return options
 
 
-def persist(cell: KeyCell, _: Sequence[bytes]) -> Answer:
+def persist(cell: Value, _: Sequence[bytes]) -> Answer:
     """PERSIST key."""
     if not cell.expiry_ms:
         return 0
@@ -116,60 +109,49 @@ def persist(cell: KeyCell, _: Sequence[bytes]) -> Answer:
     return 1
 
 
-def ttl(cell: KeyCell, _: Sequence[bytes]) -> Answer:
+def ttl(cell: Value, _: Sequence[bytes]) -> Answer:
     """TTL key."""
     left_ms = _left_ms(cell)
     return left_ms if left_ms < 0 else (left_ms + _MS // 2) // _MS
 
 
-def pttl(cell: KeyCell, _: Sequence[bytes]) -> Answer:
+def pttl(cell: Value, _: Sequence[bytes]) -> Answer:
     """PTTL key."""
     return _left_ms(cell)
 
 
-def _left_ms(cell: KeyCell) -> int:
+def _left_ms(cell: Value) -> int:
     if cell.is_absent:
         return ABSENT
     return cell.expiry_ms - cell.wall_ms if cell.expiry_ms else NEVER
 
 
-def expiretime(cell: KeyCell, _: Sequence[bytes]) -> Answer:
+def expiretime(cell: Value, _: Sequence[bytes]) -> Answer:
     """EXPIRETIME key."""
     end_ms = pexpiretime(cell, ())
     assert isinstance(end_ms, int)
     return end_ms if end_ms < 0 else end_ms // _MS
 
 
-def pexpiretime(cell: KeyCell, _: Sequence[bytes]) -> Answer:
+def pexpiretime(cell: Value, _: Sequence[bytes]) -> Answer:
     """PEXPIRETIME key."""
     if cell.is_absent:
         return ABSENT
     return cell.expiry_ms or NEVER
 
 
-def delete(cell: KeyCell, _: Sequence[bytes]) -> Answer:
+def delete(cell: Value, _: Sequence[bytes]) -> Answer:
     """DEL key [key ...], UNLINK key [key ...]: 1 for each key that existed."""
     existed = not cell.is_absent
     cell.end()
     return int(existed)
 
 
-def exists(cell: KeyCell, _: Sequence[bytes]) -> Answer:
+def exists(cell: Value, _: Sequence[bytes]) -> Answer:
     """EXISTS key [key ...], TOUCH key [key ...]: 1 for each key that exists."""
     return int(not cell.is_absent)
 
 
-def type_(cell: KeyCell, _: Sequence[bytes]) -> Answer:
+def type_(cell: Value, _: Sequence[bytes]) -> Answer:
     """TYPE key."""
-    body = cell.body
-    if body is None:
-        return "none"
-    with suppress(CommandError):
-        cell.text()
-        return "string"
-    with suppress(NoCollectionError):
-        return _TYPES[type(collection_of(body))]
-    return "msgpack"
-
-
-_TYPES: Final[Mapping[type, str]] = {list: "list", Hash: "hash", Set: "set", SortedSet: "zset"}
+    return cell.type_name()

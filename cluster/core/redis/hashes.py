@@ -1,10 +1,12 @@
-"""Commands on hashes and sets. Each reads the whole value, and writes it if it has changed."""
+"""Commands on hashes and sets."""
 
-from collections.abc import Collection, Sequence
-from typing import Final
+from collections.abc import Sequence
+from itertools import repeat
+from typing import Any, Final
 
 from cluster.core.redis.answers import OK, Answer, Pairs
-from cluster.core.redis.cell import SYNTAX, CommandError, KeyCell, count_in, integer
+from cluster.core.redis.cell import SYNTAX, CommandError, count_in, integer
+from cluster.core.redis.interface import Named, Value
 from cluster.core.redis.packed import Hash, Set
 from cluster.core.redis.strings import added
 from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN
@@ -24,18 +26,18 @@ def pairs_of(arguments: Sequence[bytes], command: str) -> Sequence[tuple[bytes, 
     return list(zip(arguments[::2], arguments[1::2], strict=True))
 
 
-def chosen(cell: KeyCell, members: Collection[bytes], count: int) -> list[bytes]:
+def chosen(cell: Value, members: Named[Any], count: int) -> list[bytes]:
     """Choose members at random: distinct ones, or any if the number is negative.
 
     Raises:
         CommandError: that would be more than `PICKED_MAX`.
     """
-    every = list(members)
-    if count >= 0 or not every:
-        return cell.rng.sample(every, min(abs(count), len(every)))
-    if -count > PICKED_MAX:
+    if count < -PICKED_MAX and members:
         raise CommandError(f"ERR value is out of range: at most {PICKED_MAX} are picked here")
-    return cell.rng.choices(every, k=-count)
+    among = members.candidates(cell.rng, abs(count))
+    if count >= 0 or not among:
+        return cell.rng.sample(among, min(abs(count), len(among)))
+    return cell.rng.choices(among, k=-count)
 
 
 def picks_in(text: bytes, *, has_pairs: bool = False) -> int:
@@ -53,12 +55,12 @@ def picks_in(text: bytes, *, has_pairs: bool = False) -> int:
 # ---------------------------------------------------------------------- hashes
 
 
-def hset(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def hset(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """HSET key field value [field value ...]."""
     return _set(cell, pairs_of(arguments, "hset"))
 
 
-def _set(cell: KeyCell, pairs: Sequence[tuple[bytes, bytes]]) -> int:
+def _set(cell: Value, pairs: Sequence[tuple[bytes, bytes]]) -> int:
     fields = cell.members(Hash)
     before = len(fields)
     fields.update(pairs)
@@ -66,13 +68,13 @@ def _set(cell: KeyCell, pairs: Sequence[tuple[bytes, bytes]]) -> int:
     return len(fields) - before
 
 
-def hmset(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def hmset(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """HMSET key field value [field value ...]."""
     _set(cell, pairs_of(arguments, "hmset"))
     return OK
 
 
-def hsetnx(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def hsetnx(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """HSETNX key field value."""
     fields = cell.members(Hash)
     if arguments[0] in fields:
@@ -80,57 +82,62 @@ def hsetnx(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
     return hset(cell, arguments)
 
 
-def hget(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def hget(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """HGET key field."""
     return cell.members(Hash).get(arguments[0])
 
 
-def hmget(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def hmget(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """HMGET key field [field ...]."""
     return list(map(cell.members(Hash).get, arguments))
 
 
-def hgetall(cell: KeyCell, _: Sequence[bytes]) -> Answer:
+def hgetall(cell: Value, _: Sequence[bytes]) -> Answer:
     """HGETALL key."""
-    return dict[bytes, Answer](cell.members(Hash))
+    return dict[bytes, Answer](cell.members(Hash).items())
 
 
-def hdel(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def hdel(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """HDEL key field [field ...]."""
-    return _without(cell, cell.members(Hash), arguments)
+    return without(cell, cell.members(Hash), arguments)
 
 
-def hexists(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def hexists(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """HEXISTS key field."""
     return int(arguments[0] in cell.members(Hash))
 
 
-def hkeys(cell: KeyCell, _: Sequence[bytes]) -> Answer:
+def hkeys(cell: Value, _: Sequence[bytes]) -> Answer:
     """HKEYS key."""
     return list(cell.members(Hash))
 
 
-def hvals(cell: KeyCell, _: Sequence[bytes]) -> Answer:
+def hvals(cell: Value, _: Sequence[bytes]) -> Answer:
     """HVALS key."""
     return list(cell.members(Hash).values())
 
 
-def hlen(cell: KeyCell, _: Sequence[bytes]) -> Answer:
+def hlen(cell: Value, _: Sequence[bytes]) -> Answer:
     """HLEN key."""
     return len(cell.members(Hash))
 
 
-def hstrlen(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def hstrlen(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """HSTRLEN key field."""
-    return len(cell.members(Hash).get(arguments[0], b""))
+    return len(cell.members(Hash).get(arguments[0]) or b"")
 
 
-def hincrby(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def _number_in(fields: Named[bytes], field: bytes) -> bytes:
+    text = fields.get(field)
+    return b"0" if text is None else text
+
+
+def hincrby(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """HINCRBY key field increment."""
     field, amount = arguments[0], integer(arguments[1])
     fields = cell.members(Hash)
     try:
-        total = integer(fields.get(field, b"0")) + amount
+        total = integer(_number_in(fields, field)) + amount
     except CommandError:
         raise CommandError("ERR hash value is not an integer") from None
     if not INTEGER_MIN <= total <= INTEGER_MAX:
@@ -140,21 +147,22 @@ def hincrby(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
     return total
 
 
-def hincrbyfloat(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def hincrbyfloat(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """HINCRBYFLOAT key field increment."""
     if arguments[1].strip(b"+-").lower() in (b"inf", b"infinity", b"nan"):
         raise CommandError("ERR value is NaN or Infinity")
     added(b"0", arguments[1])
     field, fields = arguments[0], cell.members(Hash)
     try:
-        fields[field] = added(fields.get(field, b"0"), arguments[1])
+        total = added(_number_in(fields, field), arguments[1])
     except CommandError:
         raise CommandError("ERR hash value is not a float") from None
+    fields[field] = total
     cell.keep(fields)
-    return fields[field]
+    return total
 
 
-def hrandfield(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def hrandfield(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """HRANDFIELD key [count [WITHVALUES]]."""
     fields = cell.members(Hash)
     if not arguments:
@@ -169,22 +177,23 @@ def hrandfield(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
 # ---------------------------------------------------------------------- sets
 
 
-def sadd(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def sadd(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """SADD key member [member ...]."""
     members = cell.members(Set)
     before = len(members)
-    members.update(dict.fromkeys(arguments))
+    members.update(zip(arguments, repeat(None)))
     if len(members) > before:
         cell.keep(members)
     return len(members) - before
 
 
-def srem(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def srem(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """SREM key member [member ...]."""
-    return _without(cell, cell.members(Set), arguments)
+    return without(cell, cell.members(Set), arguments)
 
 
-def _without(cell: KeyCell, members: Hash | Set, names: Sequence[bytes]) -> int:
+def without(cell: Value, members: Named[Any], names: Sequence[bytes]) -> int:
+    """Remove members of the collection of a key; returns how many it had."""
     before = len(members)
     for name in names:
         members.pop(name, None)
@@ -193,36 +202,36 @@ def _without(cell: KeyCell, members: Hash | Set, names: Sequence[bytes]) -> int:
     return before - len(members)
 
 
-def smembers(cell: KeyCell, _: Sequence[bytes]) -> Answer:
+def smembers(cell: Value, _: Sequence[bytes]) -> Answer:
     """SMEMBERS key; SUNION, SINTER and SDIFF join the answers for several keys."""
     return frozenset(cell.members(Set))
 
 
-def sismember(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def sismember(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """SISMEMBER key member."""
     return int(arguments[0] in cell.members(Set))
 
 
-def smismember(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def smismember(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """SMISMEMBER key member [member ...]."""
     members = cell.members(Set)
     return [int(name in members) for name in arguments]
 
 
-def scard(cell: KeyCell, _: Sequence[bytes]) -> Answer:
+def scard(cell: Value, _: Sequence[bytes]) -> Answer:
     """SCARD key."""
     return len(cell.members(Set))
 
 
-def spop(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def spop(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """SPOP key [count]."""
     count, members = count_in(arguments), cell.members(Set)
     names = chosen(cell, members, count)
-    _without(cell, members, names)
+    without(cell, members, names)
     return frozenset(names) if arguments else next(iter(names), None)
 
 
-def srandmember(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def srandmember(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """SRANDMEMBER key [count]."""
     if len(arguments) > 1:
         raise CommandError(SYNTAX)

@@ -11,35 +11,100 @@ Each is one record, packed by msgpack, so that clients of the SDK read ordinary 
 
 Only these forms are read here; other lists and dicts of the SDK are no collections of Redis. An
 empty collection does not exist: its key is deleted. See the specification of msgpack for the
-formats.
+formats. `interface` explains the methods of the collections.
 """
 
+import random
 import struct
-from typing import Final, TypeAlias
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final, TypeAlias, TypeVar
 
 from cluster.core.storage.record import MSGPACK
 from cluster.core.values import CoreError
 
+_V = TypeVar("_V")
 
-class Hash(dict[bytes, bytes]):
+Ranked: TypeAlias = tuple[float, bytes]
+"""Score and member, which is the order of a sorted set."""
+
+
+class List(list[bytes]):
+    """Elements in their order."""
+
+    __slots__ = ()
+
+    def part(self, places: range) -> list[bytes]:
+        """The elements at these places."""
+        return self[places.start : places.stop]
+
+    def push(self, elements: Sequence[bytes], *, is_left: bool) -> None:
+        """Add elements at one end."""
+        if is_left:
+            self[:0] = elements[::-1]
+        else:
+            self.extend(elements)
+
+    def take(self, count: int, *, is_left: bool) -> list[bytes]:
+        """Remove elements at one end."""
+        places = slice(count) if is_left else slice(max(0, len(self) - count), None)
+        taken = self[places]
+        del self[places]
+        return taken if is_left else taken[::-1]
+
+    def remove_equal(self, element: bytes, count: int) -> int:
+        """Remove elements that equal this one."""
+        places = [at for at, item in enumerate(self) if item == element]
+        if count:
+            places = places[:count] if count > 0 else places[count:]
+        if gone := set(places):
+            self[:] = [item for at, item in enumerate(self) if at not in gone]
+        return len(gone)
+
+
+class _Names(dict[bytes, _V]):
+    __slots__ = ()
+
+    def page(self, cursor: int, count: int) -> tuple[int, Iterable[tuple[bytes, _V]]]:  # noqa: ARG002
+        """All items: they have been read anyway."""
+        return 0, self.items()
+
+    def candidates(self, rng: random.Random, count: int) -> list[bytes]:  # noqa: ARG002
+        """All names."""
+        return list(self)
+
+
+class Hash(_Names[bytes]):
     """Fields and their values."""
 
     __slots__ = ()
 
 
-class Set(dict[bytes, None]):
+class Set(_Names[None]):
     """Members, in the order in which they were added."""
 
     __slots__ = ()
 
 
-class SortedSet(dict[bytes, float]):
+class SortedSet(_Names[float]):
     """Members and their scores, in no order."""
 
     __slots__ = ()
 
+    def by_score(self, least: float, most: float, *, is_reversed: bool) -> list[Ranked]:
+        """The members within a range of scores."""
+        found = [(score, name) for name, score in self.items() if least <= score <= most]
+        return sorted(found, reverse=is_reversed)
+
+    def by_name(self, start: bytes, stop: bytes | None, *, is_reversed: bool) -> list[Ranked]:
+        """The members within a range of names."""
+        names = [name for name in self if start <= name and (stop is None or name < stop)]
+        return sorted([(self[name], name) for name in names], reverse=is_reversed)
+
 
 Collection: TypeAlias = list[bytes] | Hash | Set | SortedSet
+
+TYPE_NAMES: Final[Mapping[type, str]] = {List: "list", Hash: "hash", Set: "set", SortedSet: "zset"}
+"""The answers to TYPE."""
 
 _NIL: Final = 0xC0
 _FLOAT: Final = 0xCB
@@ -94,7 +159,7 @@ def _read(body: bytes) -> Collection:
     if end != len(body) or (others and not is_map):
         raise NoCollectionError("it holds other values than Redis does")
     if not is_map:
-        return texts
+        return List(texts)
     if not others:
         return Hash(zip(texts[::2], texts[1::2], strict=True))
     if len(others) != len(texts) or len(set(map(type, others))) > 1:

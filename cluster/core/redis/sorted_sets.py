@@ -1,24 +1,26 @@
-"""Commands on sorted sets. Each reads the whole set, and writes it if it has changed."""
+"""Commands on sorted sets."""
 
-from collections.abc import Callable, Sequence
-from math import isnan
-from typing import Final, TypeAlias
+from collections.abc import Iterable, Sequence
+from itertools import islice
+from math import inf, isnan, nextafter
+from operator import indexOf
+from typing import Final
 
 import attrs
 
 from cluster.core.redis.answers import NO_LIST, Answer, Pairs
-from cluster.core.redis.cell import SYNTAX, CommandError, KeyCell, count_in, integer
-from cluster.core.redis.hashes import chosen, picks_in
-from cluster.core.redis.packed import SortedSet
+from cluster.core.redis.cell import SYNTAX, CommandError, count_in, integer
+from cluster.core.redis.hashes import chosen, picks_in, without
+from cluster.core.redis.interface import Scores, Value
+from cluster.core.redis.lists import places_of
+from cluster.core.redis.packed import Ranked, SortedSet
 
 NOT_FLOAT: Final = "ERR value is not a valid float"
 _SCORE_CHARS_MAX: Final = 512
 
-Row: TypeAlias = tuple[float, bytes]
-"""Score and member, which is the order of a sorted set."""
 
-
-def _score(text: bytes, error: str = NOT_FLOAT) -> float:
+def score_in(text: bytes, error: str = NOT_FLOAT) -> float:
+    """Read a number; raises `CommandError` with this text if it is none."""
     try:
         score = float(text) if len(text) <= _SCORE_CHARS_MAX and b"_" not in text else None
     except ValueError:
@@ -28,13 +30,15 @@ def _score(text: bytes, error: str = NOT_FLOAT) -> float:
     return score
 
 
-def _rows(cell: KeyCell) -> list[Row]:
+def _sorted(cell: Value) -> Scores:
+    """The members, for a command that needs their order."""
     members = cell.members(SortedSet)
     cell.handled += len(members)
-    return sorted((score, member) for member, score in members.items())
+    return members
 
 
-def _told(rows: Sequence[Row], *, has_scores: bool) -> Answer:
+def told(rows: Iterable[Ranked], *, has_scores: bool) -> Answer:
+    """Members as an answer."""
     if has_scores:
         return Pairs([member, score] for score, member in rows)
     return [member for _, member in rows]
@@ -43,7 +47,7 @@ def _told(rows: Sequence[Row], *, has_scores: bool) -> Answer:
 # ---------------------------------------------------------------------- changing
 
 
-def zadd(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def zadd(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]."""
     options = set[bytes]()
     rest = list(arguments)
@@ -58,7 +62,7 @@ def zadd(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
         raise CommandError(f"ERR {text}")
     if b"INCR" in options and len(rest) > 2:  # noqa: PLR2004 - one pair
         raise CommandError("ERR INCR option supports a single increment-element pair")
-    pairs = [(_score(score), member) for score, member in zip(rest[::2], rest[1::2], strict=True)]
+    pairs = [(score_in(score), member) for score, member in zip(rest[::2], rest[1::2], strict=True)]
     members = cell.members(SortedSet)
     count = changed = 0
     score: float | None = None
@@ -90,87 +94,87 @@ def _new_score(before: float | None, given: float, options: set[bytes]) -> float
     return score
 
 
-def zincrby(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def zincrby(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZINCRBY key increment member."""
     return zadd(cell, [b"INCR", *arguments])
 
 
-def zrem(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def zrem(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZREM key member [member ...]."""
-    return _without(cell, arguments)
+    return without(cell, cell.members(SortedSet), arguments)
 
 
-def _without(cell: KeyCell, names: Sequence[bytes]) -> int:
-    members = cell.members(SortedSet)
-    before = len(members)
-    for name in names:
-        members.pop(name, None)
-    if len(members) < before:
-        cell.keep(members)
-    return before - len(members)
+def _remove(cell: Value, rows: Iterable[Ranked]) -> int:
+    return without(cell, cell.members(SortedSet), [member for _, member in rows])
 
 
-def zpopmin(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def zpopmin(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZPOPMIN key [count]."""
-    count = count_in(arguments)
-    return _pop(cell, _rows(cell), arguments, count)
+    return _pop(cell, arguments, is_highest=False)
 
 
-def zpopmax(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def zpopmax(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZPOPMAX key [count]."""
-    count = count_in(arguments)
-    return _pop(cell, _rows(cell)[::-1], arguments, count)
+    return _pop(cell, arguments, is_highest=True)
 
 
-def _pop(cell: KeyCell, rows: Sequence[Row], arguments: Sequence[bytes], count: int) -> Answer:
-    taken = rows[:count]
-    _without(cell, [member for _, member in taken])
+def _pop(cell: Value, arguments: Sequence[bytes], *, is_highest: bool) -> Answer:
+    taken = take(cell, count_in(arguments), is_highest=is_highest)
     if arguments:
-        return _told(taken, has_scores=True)
+        return told(taken, has_scores=True)
     return [taken[0][1], taken[0][0]] if taken else []
+
+
+def take(cell: Value, count: int, *, is_highest: bool) -> list[Ranked]:
+    """Remove up to this many members with the lowest or highest scores."""
+    taken = list(islice(_sorted(cell).by_score(-inf, inf, is_reversed=is_highest), count))
+    _remove(cell, taken)
+    return taken
 
 
 # ---------------------------------------------------------------------- reading
 
 
-def zcard(cell: KeyCell, _: Sequence[bytes]) -> Answer:
+def zcard(cell: Value, _: Sequence[bytes]) -> Answer:
     """ZCARD key."""
     return len(cell.members(SortedSet))
 
 
-def zscore(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def zscore(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZSCORE key member."""
     return cell.members(SortedSet).get(arguments[0])
 
 
-def zmscore(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def zmscore(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZMSCORE key member [member ...]."""
     return list(map(cell.members(SortedSet).get, arguments))
 
 
-def zrank(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def zrank(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZRANK key member [WITHSCORE]."""
     return _rank(cell, arguments, "zrank")
 
 
-def zrevrank(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def zrevrank(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZREVRANK key member [WITHSCORE]."""
     return _rank(cell, arguments, "zrevrank")
 
 
-def _rank(cell: KeyCell, arguments: Sequence[bytes], command: str) -> Answer:
+def _rank(cell: Value, arguments: Sequence[bytes], command: str) -> Answer:
     member, *options = arguments
     if len(options) > 1:
         raise CommandError(f"ERR wrong number of arguments for '{command}' command")
     if options and options[0].upper() != b"WITHSCORE":
         raise CommandError(SYNTAX)
-    for rank, (score, each) in enumerate(_rows(cell)[:: 1 if command == "zrank" else -1]):
-        if each == member:
-            return [rank, score] if options else rank
-    return NO_LIST if options else None
+    members = _sorted(cell)
+    score = members.get(member)
+    if score is None:
+        return NO_LIST if options else None
+    rank = indexOf(members.by_score(-inf, inf, is_reversed=command != "zrank"), (score, member))
+    return [rank, score] if options else rank
 
 
-def zrandmember(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def zrandmember(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZRANDMEMBER key [count [WITHSCORES]]."""
     members = cell.members(SortedSet)
     if not arguments:
@@ -179,7 +183,7 @@ def zrandmember(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
     if len(arguments) > 1 and not has_scores:
         raise CommandError(SYNTAX)
     names = chosen(cell, members, picks_in(arguments[0], has_pairs=has_scores))
-    return _told([(members[name], name) for name in names], has_scores=has_scores)
+    return told([(members[name], name) for name in names], has_scores=has_scores)
 
 
 # ---------------------------------------------------------------------- ranges
@@ -230,114 +234,124 @@ def _options(words: Sequence[bytes], by: bytes, *, is_reversed: bool, is_fixed: 
     return found
 
 
-def _ranged(cell: KeyCell, first: bytes, last: bytes, wanted: _Range) -> Answer:
+def _ranged(cell: Value, first: bytes, last: bytes, wanted: _Range) -> Answer:
+    return told(_within(cell, first, last, wanted), has_scores=wanted.has_scores)
+
+
+def _within(cell: Value, first: bytes, last: bytes, wanted: _Range) -> Iterable[Ranked]:
     if wanted.by == b"RANK":
-        start, stop = integer(first), integer(last)
-        rows = _rows(cell)
-        rows = rows[::-1] if wanted.is_reversed else rows
-        return _told(_part(rows, start, stop), has_scores=wanted.has_scores)
+        return _by_rank(cell, first, last, is_reversed=wanted.is_reversed)
     low, high = (last, first) if wanted.is_reversed else (first, last)
-    is_within = (_by_score if wanted.by == b"BYSCORE" else _by_name)(low, high)
-    rows = [row for row in _rows(cell) if is_within(row)]
-    rows = rows[::-1] if wanted.is_reversed else rows
+    by = _by_score if wanted.by == b"BYSCORE" else _by_name
+    rows = by(cell, low, high, is_reversed=wanted.is_reversed)
     if wanted.offset < 0:
+        return ()
+    return islice(islice(rows, wanted.offset, None), None if wanted.count < 0 else wanted.count)
+
+
+def _by_rank(cell: Value, first: bytes, last: bytes, *, is_reversed: bool = False) -> list[Ranked]:
+    """The members from one place to another, which are counted from the nearer end."""
+    start, stop = integer(first), integer(last)
+    members = _sorted(cell)
+    places, length = places_of(len(members), start, stop), len(members)
+    if not places:
         return []
-    end = None if wanted.count < 0 else wanted.offset + wanted.count
-    return _told(rows[wanted.offset : end], has_scores=wanted.has_scores)
+    if places.start <= length - places.stop:
+        rows = members.by_score(-inf, inf, is_reversed=is_reversed)
+        return list(islice(rows, places.start, places.stop))
+    rows = members.by_score(-inf, inf, is_reversed=not is_reversed)
+    return list(islice(rows, length - places.stop, length - places.start))[::-1]
 
 
-def _part(rows: list[Row], start: int, stop: int) -> list[Row]:
-    start, stop = (at + len(rows) if at < 0 else at for at in (start, stop))
-    return rows[max(0, start) : max(0, stop + 1)]
-
-
-def _by_score(low: bytes, high: bytes) -> Callable[[Row], bool]:
-    """Whether a score is between two bounds, which `(` leaves out."""
+def _by_score(
+    cell: Value, low: bytes, high: bytes, *, is_reversed: bool = False
+) -> Iterable[Ranked]:
+    """The members whose scores are between two bounds, which `(` leaves out."""
     error = "ERR min or max is not a float"
-    least, most = (_score(each.removeprefix(b"("), error) for each in (low, high))
+    least, most = (score_in(each.removeprefix(b"("), error) for each in (low, high))
     is_above, is_below = low.startswith(b"("), high.startswith(b"(")
-
-    def is_within(row: Row) -> bool:
-        score = row[0]
-        return (score > least if is_above else score >= least) and (
-            score < most if is_below else score <= most
-        )
-
-    return is_within
+    members = _sorted(cell)
+    if least == most and (is_above or is_below):  # also for infinity, which has no next number
+        return ()
+    least = nextafter(least, inf) if is_above else least
+    most = nextafter(most, -inf) if is_below else most
+    return members.by_score(least, most, is_reversed=is_reversed)
 
 
-def _by_name(low: bytes, high: bytes) -> Callable[[Row], bool]:
-    """Whether a member is between two bounds: `[a` with a, `(a` without; `-` and `+` are none."""
+def _by_name(
+    cell: Value, low: bytes, high: bytes, *, is_reversed: bool = False
+) -> Iterable[Ranked]:
+    """The members between two bounds: `[a` with a, `(a` without; `-` and `+` are none."""
     for bound in (low, high):
         if bound not in (b"-", b"+") and bound[:1] not in (b"[", b"("):
             raise CommandError("ERR min or max not valid string range item")
-
-    def is_above(name: bytes) -> bool:
-        if low in (b"-", b"+"):
-            return low == b"-"
-        return name > low[1:] if low.startswith(b"(") else name >= low[1:]
-
-    def is_below(name: bytes) -> bool:
-        if high in (b"-", b"+"):
-            return high == b"+"
-        return name < high[1:] if high.startswith(b"(") else name <= high[1:]
-
-    return lambda row: is_above(row[1]) and is_below(row[1])
+    members = _sorted(cell)
+    if low == b"+":
+        return ()
+    start = low[1:] + b"\0" * low.startswith(b"(")  # the next name
+    stop = None if high == b"+" else high[1:] + b"\0" * high.startswith(b"[")
+    return members.by_name(start, stop, is_reversed=is_reversed)
 
 
-def zrange(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def range_to_store(cell: Value, arguments: Sequence[bytes]) -> list[Ranked]:
+    """The members that ZRANGESTORE takes from a key, given the arguments after it."""
+    first, last, *words = arguments
+    if b"WITHSCORES" in map(bytes.upper, words):
+        raise CommandError(SYNTAX)
+    wanted = _options(words, b"RANK", is_reversed=False, is_fixed=False)
+    return list(_within(cell, first, last, wanted))
+
+
+def zrange(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]."""
     first, last, *words = arguments
     return _ranged(cell, first, last, _options(words, b"RANK", is_reversed=False, is_fixed=False))
 
 
-def zrevrange(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def zrevrange(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZREVRANGE key start stop [WITHSCORES]."""
     first, last, *words = arguments
     return _ranged(cell, first, last, _options(words, b"RANK", is_reversed=True, is_fixed=True))
 
 
-def zrangebyscore(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def zrangebyscore(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZRANGEBYSCORE key min max [WITHSCORES] [LIMIT offset count]."""
     first, last, *words = arguments
     return _ranged(cell, first, last, _options(words, b"BYSCORE", is_reversed=False, is_fixed=True))
 
 
-def zrevrangebyscore(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def zrevrangebyscore(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZREVRANGEBYSCORE key max min [WITHSCORES] [LIMIT offset count]."""
     first, last, *words = arguments
     return _ranged(cell, first, last, _options(words, b"BYSCORE", is_reversed=True, is_fixed=True))
 
 
-def zrangebylex(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def zrangebylex(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZRANGEBYLEX key min max [LIMIT offset count]."""
     first, last, *words = arguments
     return _ranged(cell, first, last, _options(words, b"BYLEX", is_reversed=False, is_fixed=True))
 
 
-def zcount(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def zcount(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZCOUNT key min max."""
-    return sum(map(_by_score(*arguments), _rows(cell)))
+    return len(list(_by_score(cell, *arguments)))
 
 
-def zlexcount(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def zlexcount(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZLEXCOUNT key min max."""
-    return sum(map(_by_name(*arguments), _rows(cell)))
+    return len(list(_by_name(cell, *arguments)))
 
 
-def zremrangebyscore(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def zremrangebyscore(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZREMRANGEBYSCORE key min max."""
-    is_within = _by_score(*arguments)
-    return _without(cell, [row[1] for row in _rows(cell) if is_within(row)])
+    return _remove(cell, _by_score(cell, *arguments))
 
 
-def zremrangebylex(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def zremrangebylex(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZREMRANGEBYLEX key min max."""
-    is_within = _by_name(*arguments)
-    return _without(cell, [row[1] for row in _rows(cell) if is_within(row)])
+    return _remove(cell, _by_name(cell, *arguments))
 
 
-def zremrangebyrank(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def zremrangebyrank(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZREMRANGEBYRANK key start stop."""
-    start, stop = map(integer, arguments)
-    return _without(cell, [member for _, member in _part(_rows(cell), start, stop)])
+    return _remove(cell, _by_rank(cell, *arguments))

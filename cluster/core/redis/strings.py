@@ -5,8 +5,9 @@ from decimal import Decimal, InvalidOperation
 from typing import Final
 
 from cluster.core.redis.answers import OK, Answer
-from cluster.core.redis.cell import SYNTAX, TOO_LONG, CommandError, KeyCell, integer
+from cluster.core.redis.cell import SYNTAX, TOO_LONG, CommandError, integer
 from cluster.core.redis.expiry import expiry_of, expiry_option
+from cluster.core.redis.interface import Value
 from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN
 
 _CONDITIONS: Final = (b"NX", b"XX")
@@ -18,12 +19,12 @@ _FRACTION: Final = Decimal(1).scaleb(-17)
 _FLOAT_CHARS_MAX: Final = 256
 
 
-def get(cell: KeyCell, _: Sequence[bytes]) -> Answer:
+def get(cell: Value, _: Sequence[bytes]) -> Answer:
     """GET key."""
     return cell.text()
 
 
-def set_(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def set_(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """SET key value [NX | XX] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]."""
     value, *options = arguments
     condition, gets, keeps = b"", False, False
@@ -47,55 +48,49 @@ def set_(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
     before = cell.text() if gets else None
     if condition and (condition == b"XX") == cell.is_absent:
         return before
-    _replace(cell, value, cell.expiry_ms if keeps else expiry_ms)
+    cell.replace(value, cell.expiry_ms if keeps else expiry_ms)
     return before if gets else OK
 
 
-def _replace(cell: KeyCell, value: bytes, expiry_ms: int = 0) -> None:
-    cell.body = None  # the type of the old value does not matter
-    cell.put(value)
-    cell.expire_at(expiry_ms)
-
-
-def setnx(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def setnx(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """SETNX key value."""
     if not cell.is_absent:
         return 0
-    _replace(cell, arguments[0])
+    cell.replace(arguments[0])
     return 1
 
 
-def setex(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def setex(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """SETEX key seconds value."""
     return _set_until(cell, arguments, b"EX", "setex")
 
 
-def psetex(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def psetex(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """PSETEX key milliseconds value."""
     return _set_until(cell, arguments, b"PX", "psetex")
 
 
-def _set_until(cell: KeyCell, arguments: Sequence[bytes], unit: bytes, name: str) -> Answer:
+def _set_until(cell: Value, arguments: Sequence[bytes], unit: bytes, name: str) -> Answer:
     time, value = arguments
-    _replace(cell, value, expiry_of(cell, unit, time, name))
+    cell.replace(value, expiry_of(cell, unit, time, name))
     return OK
 
 
-def getset(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def getset(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """GETSET key value."""
     before = cell.text()
-    _replace(cell, arguments[0])
+    cell.replace(arguments[0])
     return before
 
 
-def getdel(cell: KeyCell, _: Sequence[bytes]) -> Answer:
+def getdel(cell: Value, _: Sequence[bytes]) -> Answer:
     """GETDEL key."""
     before = cell.text()
     cell.end()
     return before
 
 
-def getex(cell: KeyCell, options: Sequence[bytes]) -> Answer:
+def getex(cell: Value, options: Sequence[bytes]) -> Answer:
     """GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]."""
     word = options[0].upper() if options else b""
     is_persist = word == b"PERSIST" and len(options) == 1
@@ -108,19 +103,19 @@ def getex(cell: KeyCell, options: Sequence[bytes]) -> Answer:
     return before
 
 
-def strlen(cell: KeyCell, _: Sequence[bytes]) -> Answer:
+def strlen(cell: Value, _: Sequence[bytes]) -> Answer:
     """STRLEN key."""
     return len(cell.text() or b"")
 
 
-def append(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def append(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """APPEND key value."""
     whole = (cell.text() or b"") + arguments[0]
     cell.put(whole)
     return len(whole)
 
 
-def getrange(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def getrange(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """GETRANGE key start end."""
     start, end = map(integer, arguments)
     text = cell.text() or b""
@@ -130,7 +125,7 @@ def getrange(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
     return text[max(0, start) : max(0, end) + 1]
 
 
-def setrange(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def setrange(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """SETRANGE key offset value."""
     offset, value = integer(arguments[0]), arguments[1]
     if offset < 0:
@@ -145,22 +140,22 @@ def setrange(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
     return len(whole)
 
 
-def incr(cell: KeyCell, _: Sequence[bytes]) -> Answer:
+def incr(cell: Value, _: Sequence[bytes]) -> Answer:
     """INCR key."""
     return _add(cell, 1)
 
 
-def decr(cell: KeyCell, _: Sequence[bytes]) -> Answer:
+def decr(cell: Value, _: Sequence[bytes]) -> Answer:
     """DECR key."""
     return _add(cell, -1)
 
 
-def incrby(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def incrby(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """INCRBY key increment."""
     return _add(cell, integer(arguments[0]))
 
 
-def decrby(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def decrby(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """DECRBY key decrement."""
     amount = integer(arguments[0])
     if amount == INTEGER_MIN:
@@ -168,7 +163,7 @@ def decrby(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
     return _add(cell, -amount)
 
 
-def _add(cell: KeyCell, amount: int) -> int:
+def _add(cell: Value, amount: int) -> int:
     text = cell.text()
     total = (0 if text is None else integer(text)) + amount
     if not INTEGER_MIN <= total <= INTEGER_MAX:
@@ -177,7 +172,7 @@ def _add(cell: KeyCell, amount: int) -> int:
     return total
 
 
-def incrbyfloat(cell: KeyCell, arguments: Sequence[bytes]) -> Answer:
+def incrbyfloat(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """INCRBYFLOAT key increment."""
     text = cell.text()
     total = added(b"0" if text is None else text, arguments[0])

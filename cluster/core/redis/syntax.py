@@ -7,6 +7,7 @@ import re
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
+from cluster.core.redis import cell
 from cluster.core.redis.answers import Answer, Problem
 
 _ARGUMENT: Final = re.compile(r"\[(?:[^][]|\[[^][]*\])*\]|\([^()]*\)|\S+")
@@ -110,6 +111,42 @@ zremrangebyscore key min max
 zremrangebylex key min max
 zrandmember key [count [WITHSCORES]]
 zscan key cursor [MATCH pattern] [COUNT count]
+rename key newkey
+renamenx key newkey
+copy source destination [REPLACE]
+msetnx key value [key value ...]
+lmove source destination (LEFT | RIGHT) (LEFT | RIGHT)
+rpoplpush source destination
+lmpop numkeys key [key ...] (LEFT | RIGHT) [COUNT count]
+blpop key [key ...] timeout
+brpop key [key ...] timeout
+blmove source destination (LEFT | RIGHT) (LEFT | RIGHT) timeout
+brpoplpush source destination timeout
+blmpop timeout numkeys key [key ...] (LEFT | RIGHT) [COUNT count]
+smove source destination member
+sintercard numkeys key [key ...] [LIMIT limit]
+sunionstore destination key [key ...]
+sinterstore destination key [key ...]
+sdiffstore destination key [key ...]
+zunion numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE (SUM | MIN | MAX)] [WITHSCORES]
+zinter numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE (SUM | MIN | MAX)] [WITHSCORES]
+zdiff numkeys key [key ...] [WITHSCORES]
+zintercard numkeys key [key ...] [LIMIT limit]
+zunionstore destination numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE (SUM | MIN | MAX)]
+zinterstore destination numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE (SUM | MIN | MAX)]
+zdiffstore destination numkeys key [key ...]
+zrangestore destination source start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count]
+zmpop numkeys key [key ...] (MIN | MAX) [COUNT count]
+bzpopmin key [key ...] timeout
+bzpopmax key [key ...] timeout
+bzmpop timeout numkeys key [key ...] (MIN | MAX) [COUNT count]
+xadd key [NOMKSTREAM] [(MAXLEN | MINID) [= | ~] threshold] (* | id) field value [field value ...]
+xlen key
+xrange key start end [COUNT count]
+xrevrange key end start [COUNT count]
+xdel key id [id ...]
+xtrim key (MAXLEN | MINID) [= | ~] threshold [LIMIT count]
+xread [COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]
 scan cursor [MATCH pattern] [COUNT count] [TYPE type]
 keys pattern
 randomkey
@@ -178,6 +215,23 @@ def wrong_subcommand(name: str, word: bytes, known: Collection[str]) -> Problem:
     if text.lower() in known:
         return Problem(f"ERR wrong number of arguments for '{name}|{text.lower()}' command")
     return Problem(f"ERR unknown subcommand '{text}'. Try {name.upper()} HELP.")
+
+
+def measured_key(arguments: Sequence[bytes]) -> bytes:
+    """The key of MEMORY USAGE; raises `CommandError` for other arguments of MEMORY."""
+    word, *rest = arguments
+    if word.lower() != b"usage" or not rest:
+        raise cell.CommandError(wrong_subcommand("memory", word, ("usage",)))
+    options = [each.upper() for each in rest[1:]]
+    if options and (options[:-1] != [b"SAMPLES"] or cell.integer(options[1]) < 0):
+        raise cell.CommandError(cell.SYNTAX)
+    return rest[0]
+
+
+def check_flush(arguments: Sequence[bytes]) -> None:
+    """Check the arguments of FLUSHDB or FLUSHALL; raises `CommandError` if they are wrong."""
+    if arguments and (len(arguments) > 1 or arguments[0].upper() not in (b"SYNC", b"ASYNC")):
+        raise cell.CommandError(cell.SYNTAX)
 
 
 def described(name: str) -> list[Answer]:

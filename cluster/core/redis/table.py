@@ -4,23 +4,28 @@ It decides how many arguments a command takes, which of them are keys, and which
 needs. The answers to COMMAND and the table in docs/redis.md come from it, too.
 
 A command on one key has a `function`, which is executed where the key is coordinated. One on
-several keys runs that function for each, and joins the answers. All others are answered by the node
-that the client is connected to.
+several keys runs that function for each, and joins the answers. Those that only ordered databases
+have are executed by `core.ordered.commands`. All others are answered by the node that the client is
+connected to.
 """
 
 import enum
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Final, TypeAlias
 
 import attrs
 
-from cluster.core.redis import expiry, hashes, lists, member_scans, strings
+from cluster.core.redis import expiry, hashes, lists, scans, strings
 from cluster.core.redis import sorted_sets as zsets
 from cluster.core.redis.answers import Answer
-from cluster.core.redis.cell import KeyCell
+from cluster.core.redis.cell import CommandError, integer
+from cluster.core.redis.interface import Value
 
-KeyFunction: TypeAlias = Callable[[KeyCell, Sequence[bytes]], Answer]
+KeyFunction: TypeAlias = Callable[[Value, Sequence[bytes]], Answer]
 """Executes a command on one key, given its arguments without the key."""
+KeyFinder: TypeAlias = Callable[[Sequence[bytes]], Sequence[bytes]]
+"""Returns the keys among the words of a call."""
 
 
 class Join(enum.Enum):
@@ -53,6 +58,8 @@ class RedisCommand:
         last: position of the last key, negative: from the end.
         step: from one key to the next.
         join: how the answers for several keys become one.
+        needs_order: whether only ordered databases have it.
+        find_keys: for a command whose keys have no fixed positions.
         word: the name as clients send it.
         is_write: whether it may change keys.
     """
@@ -67,6 +74,8 @@ class RedisCommand:
     last: int = 0
     step: int = 0
     join: Join = Join.ONE
+    needs_order: bool = False
+    find_keys: KeyFinder | None = None
     word: bytes = attrs.field(init=False)
     is_write: bool = attrs.field(init=False)
 
@@ -90,11 +99,9 @@ class RedisCommand:
 
     def keys_of(self, words: Sequence[bytes]) -> Sequence[bytes]:
         """The keys among the words of a call."""
-        if not self.first:
-            return ()
-        return (
-            words[self.first :: self.step] if self.last < 0 else words[self.first : self.first + 1]
-        )
+        if self.find_keys is not None:
+            return self.find_keys(words)
+        return words[self.first : self.last + 1 or None : self.step] if self.first else ()
 
 
 def _key(
@@ -121,6 +128,41 @@ def _other(name: str, arity: int, group: str, summary: str, flags: str = "fast")
     return RedisCommand(name, arity, group, summary, frozenset(flags.split()))
 
 
+def _ordered(
+    name: str, arity: int, group: str, keys: int | KeyFinder, summary: str, flags: str
+) -> RedisCommand:
+    """A command of ordered databases; `keys` finds its keys, or is the position of the last one."""
+    command = attrs.evolve(_other(name, arity, group, summary, flags), needs_order=True)
+    if isinstance(keys, int):
+        return attrs.evolve(command, first=1, last=keys, step=2 if name == "msetnx" else 1)
+    return attrs.evolve(command, find_keys=keys)
+
+
+def _counted(at: int, words: Sequence[bytes]) -> Sequence[bytes]:
+    """The keys after their number at this position; none if it is wrong, since the call fails."""
+    try:
+        count = integer(words[at])
+    except CommandError:
+        return ()
+    return words[at + 1 : at + 1 + count] if 0 < count < len(words) - at else ()
+
+
+def _stored(words: Sequence[bytes]) -> Sequence[bytes]:
+    return [words[1], *_counted(2, words)]
+
+
+def _streams(words: Sequence[bytes]) -> Sequence[bytes]:
+    """The first half of the words after STREAMS; each option before it has one argument."""
+    starts = (at + 1 for at in range(1, len(words), 2) if words[at].upper() == b"STREAMS")
+    rest = words[next(starts, len(words)) :]
+    return rest[: len(rest) // 2]
+
+
+_AFTER_1: Final = partial(_counted, 1)
+_AFTER_2: Final = partial(_counted, 2)
+_GROWS: Final = "write denyoom"
+_WAITS: Final = "write blocking"
+_MOVES: Final = "write denyoom blocking"
 _READ: Final = "readonly fast"
 _WRITE: Final = "write denyoom fast"
 _ENDS: Final = "write fast"
@@ -192,7 +234,7 @@ _ALL: Final = (
     _key("hincrby", 4, "hash", hashes.hincrby, "adds to the integer in a field", _WRITE),
     _key("hincrbyfloat", 4, "hash", hashes.hincrbyfloat, "adds to the number in a field", _WRITE),
     _key("hrandfield", -2, "hash", hashes.hrandfield, "fields picked by chance", "readonly"),
-    _key("hscan", -3, "hash", member_scans.hscan, "fields that match a pattern", "readonly"),
+    _key("hscan", -3, "hash", scans.hscan, "fields that match a pattern", "readonly"),
     _key("sadd", -3, "set", hashes.sadd, "adds members", _WRITE),
     _key("srem", -3, "set", hashes.srem, "removes members", _ENDS),
     _key("smembers", 2, "set", hashes.smembers, "all members", "readonly"),
@@ -201,7 +243,7 @@ _ALL: Final = (
     _key("scard", 2, "set", hashes.scard, "how many members there are", _READ),
     _key("spop", -2, "set", hashes.spop, "takes members by chance", _ENDS),
     _key("srandmember", -2, "set", hashes.srandmember, "members picked by chance", "readonly"),
-    _key("sscan", -3, "set", member_scans.sscan, "members that match a pattern", "readonly"),
+    _key("sscan", -3, "set", scans.sscan, "members that match a pattern", "readonly"),
     _keys("sunion", -2, hashes.smembers, Join.UNION, "the members of any of the sets", "readonly"),
     _keys("sinter", -2, hashes.smembers, Join.INTERSECTION, "those of all sets", "readonly"),
     _keys("sdiff", -2, hashes.smembers, Join.DIFFERENCE, "those of the first set only", "readonly"),
@@ -226,7 +268,43 @@ _ALL: Final = (
     _key("zremrangebyscore", 4, _ZSET, zsets.zremrangebyscore, "by score", _ENDS),
     _key("zremrangebylex", 4, _ZSET, zsets.zremrangebylex, "by name", _ENDS),
     _key("zrandmember", -2, _ZSET, zsets.zrandmember, "members picked by chance", "readonly"),
-    _key("zscan", -3, _ZSET, member_scans.zscan, "members that match a pattern", "readonly"),
+    _key("zscan", -3, _ZSET, scans.zscan, "members that match a pattern", "readonly"),
+    _ordered("rename", 3, "generic", 2, "gives a key another name", "write"),
+    _ordered("renamenx", 3, "generic", 2, "the same, if no key has that name", _ENDS),
+    _ordered("copy", -3, "generic", 2, "copies a key within its database", _GROWS),
+    _ordered("msetnx", -3, "string", -1, "stores several values if all keys are absent", _GROWS),
+    _ordered("lmove", 5, "list", 2, "moves an element to another list", _GROWS),
+    _ordered("rpoplpush", 3, "list", 2, "`LMOVE` with `RIGHT LEFT`", _GROWS),
+    _ordered("lmpop", -4, "list", _AFTER_1, "takes from the first list that exists", "write"),
+    _ordered("blpop", -3, "list", -2, "takes a first element, or waits for one", _WAITS),
+    _ordered("brpop", -3, "list", -2, "takes a last element, or waits for one", _WAITS),
+    _ordered("blmove", 6, "list", 2, "`LMOVE` that waits", _MOVES),
+    _ordered("brpoplpush", 4, "list", 2, "`RPOPLPUSH` that waits", _MOVES),
+    _ordered("blmpop", -5, "list", _AFTER_2, "`LMPOP` that waits", _WAITS),
+    _ordered("smove", 4, "set", 2, "moves a member to another set", _ENDS),
+    _ordered("sintercard", -3, "set", _AFTER_1, "counts the members of `SINTER`", "readonly"),
+    _ordered("sunionstore", -3, "set", -1, "stores the result of `SUNION`", _GROWS),
+    _ordered("sinterstore", -3, "set", -1, "stores the result of `SINTER`", _GROWS),
+    _ordered("sdiffstore", -3, "set", -1, "stores the result of `SDIFF`", _GROWS),
+    _ordered("zunion", -3, _ZSET, _AFTER_1, "the members of any of the sorted sets", "readonly"),
+    _ordered("zinter", -3, _ZSET, _AFTER_1, "those of all sorted sets", "readonly"),
+    _ordered("zdiff", -3, _ZSET, _AFTER_1, "those of the first sorted set only", "readonly"),
+    _ordered("zintercard", -3, _ZSET, _AFTER_1, "counts the members of `ZINTER`", "readonly"),
+    _ordered("zunionstore", -4, _ZSET, _stored, "stores the result of `ZUNION`", _GROWS),
+    _ordered("zinterstore", -4, _ZSET, _stored, "stores the result of `ZINTER`", _GROWS),
+    _ordered("zdiffstore", -4, _ZSET, _stored, "stores the result of `ZDIFF`", _GROWS),
+    _ordered("zrangestore", -5, _ZSET, 2, "stores the result of `ZRANGE`", _GROWS),
+    _ordered("zmpop", -4, _ZSET, _AFTER_1, "takes from the first sorted set that exists", "write"),
+    _ordered("bzpopmin", -3, _ZSET, -2, "`ZPOPMIN` that waits", _WAITS),
+    _ordered("bzpopmax", -3, _ZSET, -2, "`ZPOPMAX` that waits", _WAITS),
+    _ordered("bzmpop", -5, _ZSET, _AFTER_2, "`ZMPOP` that waits", _WAITS),
+    _ordered("xadd", -5, "stream", 1, "adds an entry to a stream", _WRITE),
+    _ordered("xlen", 2, "stream", 1, "how many entries there are", _READ),
+    _ordered("xrange", -4, "stream", 1, "the entries between two ids", "readonly"),
+    _ordered("xrevrange", -4, "stream", 1, "the same, the newest first", "readonly"),
+    _ordered("xdel", -3, "stream", 1, "removes entries", _ENDS),
+    _ordered("xtrim", -4, "stream", 1, "removes the oldest entries", "write"),
+    _ordered("xread", -4, "stream", _streams, "newer entries; may wait", "readonly blocking"),
     _other("scan", -2, "generic", "some keys, page by page", "readonly"),
     _other("keys", 2, "generic", "all keys that match a pattern", "readonly"),
     _other("randomkey", 1, "generic", "one of the keys", "readonly"),
@@ -279,3 +357,6 @@ FUNCTIONS: Final[Mapping[bytes, KeyFunction]] = {
     each.word: each.function for each in _ALL if each.function is not None
 }
 """The functions that execute commands on a key, by the `word` of the command."""
+
+NEEDS_ORDER: Final = "ERR '{}' needs an ordered database, 16 to 31: use redis://HOST:PORT/16"
+"""The answer to a command with `needs_order` in another database, given its name."""

@@ -26,7 +26,7 @@ from cluster.core.redis.answers import (
 from cluster.core.redis.cell import CommandError
 from cluster.core.redis.strings import replaces
 from cluster.core.redis.syntax import help_of
-from cluster.core.redis.table import COMMANDS, RedisCommand
+from cluster.core.redis.table import COMMANDS, NEEDS_ORDER, RedisCommand
 from cluster.errors import ClusterError, Forbidden, Unauthorized
 from cluster.gateway.access.permissions import Keys, Permission
 from cluster.gateway.control.channels import ChannelListener
@@ -458,6 +458,8 @@ class RespConnection:
                 f"ERR Can't execute '{command.name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / "
                 "PING / QUIT / RESET are allowed in this context"
             )
+        if command.needs_order:
+            return Problem(NEEDS_ORDER.format(command.name))
         try:
             self._check(command, words)
         except Unauthorized as error:

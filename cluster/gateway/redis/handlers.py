@@ -10,7 +10,8 @@ import trio
 from cluster.core.identity.identity import Scope
 from cluster.core.redis.answers import OK, RESP2, RESP3, Answer, Problem, Written
 from cluster.core.redis.cell import SYNTAX, CommandError, KeyCell, cell_of, integer
-from cluster.core.redis.syntax import wrong_subcommand
+from cluster.core.redis.scans import cursor_in, scan_options
+from cluster.core.redis.syntax import check_flush, measured_key, wrong_subcommand
 from cluster.core.redis.table import COMMANDS
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.record import EXPIRY_BYTES
@@ -28,9 +29,6 @@ from cluster.gateway.redis.scripts import Script, ScriptChannels, Scripts, keys_
 VERSION: Final = b"7.2.0"
 """The release of Redis that this port reports; from 7.4 on, clients expect `CLIENT TRACKING`."""
 
-SCAN_COUNT: Final = 10
-CURSOR_DIGITS_MAX: Final = 20
-"""Digits of the largest number of 64 bits."""
 TEXT_CHARS_MAX: Final = 128
 """How much of a client's words is repeated in an answer."""
 
@@ -246,21 +244,11 @@ def _shown(word: bytes) -> str:
 
 
 async def _scan(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
-    cursor, *options = arguments
-    if not cursor.isdigit() or len(cursor) > CURSOR_DIGITS_MAX:
-        raise CommandError("ERR invalid cursor")
-    if len(options) % 2:
-        raise CommandError(SYNTAX)
-    given = {word.upper(): value for word, value in zip(options[::2], options[1::2], strict=True)}
-    if not given.keys() <= {b"MATCH", b"COUNT", b"TYPE"}:
-        raise CommandError(SYNTAX)
-    count = integer(given.get(b"COUNT", b"%d" % SCAN_COUNT))
-    if count < 1:
-        raise CommandError(SYNTAX)
-    page = await services.keyspace.page(client.database, client.identity, int(cursor), count)
-    keys = await matching(page.keys, given.get(b"MATCH", b"*"))
-    if b"TYPE" in given:
-        keys = await services.keyspace.of_type(client.database, keys, given[b"TYPE"].lower())
+    cursor, options = cursor_in(arguments[0]), scan_options(arguments[1:])
+    page = await services.keyspace.page(client.database, client.identity, cursor, options.count)
+    keys = await matching(page.keys, options.pattern)
+    if options.type_name is not None:
+        keys = await services.keyspace.of_type(client.database, keys, options.type_name)
     return [b"%d" % page.after, list[Answer](keys)]
 
 
@@ -281,20 +269,15 @@ async def _dbsize(services: Services, client: RespClient, _: Sequence[bytes]) ->
 
 
 async def _flushdb(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
-    _check_flush(arguments)
+    check_flush(arguments)
     await services.keyspace.flush(client.database, client.identity)
     return OK
 
 
 async def _flushall(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
-    _check_flush(arguments)
+    check_flush(arguments)
     await services.keyspace.flush(None, client.identity)
     return OK
-
-
-def _check_flush(arguments: Sequence[bytes]) -> None:
-    if arguments and (len(arguments) > 1 or arguments[0].upper() not in (b"SYNC", b"ASYNC")):
-        raise CommandError(SYNTAX)
 
 
 # ---------------------------------------------------------------------- scripts
@@ -411,17 +394,6 @@ async def _memory(services: Services, client: RespClient, arguments: Sequence[by
     if isinstance(record, ClusterError):
         raise record
     return usage_of(key, cell_of(record, services.wall_ms(), services.value_max))
-
-
-def measured_key(arguments: Sequence[bytes]) -> bytes:
-    """The key of MEMORY USAGE; raises `CommandError` for other arguments of MEMORY."""
-    word, *rest = arguments
-    if word.lower() != b"usage" or not rest:
-        raise CommandError(wrong_subcommand("memory", word, ("usage",)))
-    options = [each.upper() for each in rest[1:]]
-    if options and (options[:-1] != [b"SAMPLES"] or integer(options[1]) < 0):
-        raise CommandError(SYNTAX)
-    return rest[0]
 
 
 def usage_of(key: bytes, cell: KeyCell) -> int | None:

@@ -320,11 +320,11 @@ def _keys_of(words: Sequence[bytes]) -> Answer:
     if command is None:
         raise CommandError("ERR Invalid command specified")
     is_script = "movablekeys" in command.flags
-    if not (command.first or is_script or command.name == "watch"):
+    if not (command.first or command.find_keys or is_script or command.name == "watch"):
         raise CommandError("ERR The command has no key arguments")
     if not command.has_arity(len(words)):
         raise CommandError("ERR Invalid number of arguments specified for command")
     if is_script:
         count = int(words[2]) if words[2].isdigit() and len(words[2]) < _DIGITS_MAX else 0
         return list[Answer](words[3 : 3 + count] if 3 + count <= len(words) else ())
-    return list[Answer](command.keys_of(words) if command.first else words[1:])
+    return list[Answer](words[1:] if command.name == "watch" else command.keys_of(words))

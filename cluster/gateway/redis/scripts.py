@@ -33,7 +33,7 @@ from cluster.core.redis.calls import (
     unchanged,
 )
 from cluster.core.redis.cell import WRONG_TYPE, CommandError, KeyCell, cell_of, integer
-from cluster.core.redis.table import COMMANDS, RedisCommand
+from cluster.core.redis.table import COMMANDS, NEEDS_ORDER, RedisCommand
 from cluster.core.storage.record import BYTES, value_of
 from cluster.errors import ClusterError, Contended
 from cluster.gateway.redis.keyspace import script_key
@@ -309,6 +309,8 @@ class ScriptRun:
             return Problem("ERR Wrong number of args calling Redis command from script")
         if (command.is_write or command.name == "publish") and not self._script.writes:
             return Problem("ERR Write commands are not allowed from read-only scripts.")
+        if command.needs_order:
+            return Problem(NEEDS_ORDER.format(command.name))
         if command.function is not None:
             return self._call_on_key(command, words)
         if command.name == "publish":

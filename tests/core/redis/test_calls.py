@@ -134,8 +134,13 @@ def test_a_condition_names_one_version():
 def test_the_table_is_consistent():
     for command in COMMANDS.values():
         assert command.name == command.name.lower()
-        assert (command.function is None) == (command.first != 1), command.name
         assert not {"readonly", "write"} <= command.flags
+        if command.needs_order:
+            assert command.function is None, command.name
+            assert command.flags & {"readonly", "write"}, command.name
+            assert (command.find_keys is None) == (command.first == 1), command.name
+            continue
+        assert (command.function is None) == (command.first != 1), command.name
         if command.function is not None:
             assert command.flags & {"readonly", "write"}, command.name
         assert (command.join is Join.ONE) == (command.last >= 0), command.name

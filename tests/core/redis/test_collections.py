@@ -10,6 +10,7 @@ from cluster.core.redis.calls import calls_that_store, execute
 from cluster.core.redis.cell import KeyCell
 from cluster.core.redis.packed import (
     Hash,
+    List,
     NoCollectionError,
     Set,
     SortedSet,
@@ -22,7 +23,7 @@ from tests.core.redis.run import Key
 NAMES = st.one_of(st.binary(max_size=3), st.integers(250, 70_000).map(bytes))
 FLOATS = st.floats(allow_nan=False)
 COLLECTIONS = st.one_of(
-    st.lists(NAMES, min_size=1, max_size=20),
+    st.lists(NAMES, min_size=1, max_size=20).map(List),
     st.dictionaries(NAMES, NAMES, min_size=1, max_size=20).map(Hash),
     st.dictionaries(NAMES, st.none(), min_size=1, max_size=20).map(Set),
     st.dictionaries(NAMES, FLOATS, min_size=1, max_size=20).map(SortedSet),

@@ -9,6 +9,7 @@ from cluster.core.redis.answers import (
     Answer,
     BigNumber,
     MapItems,
+    MapOfPairs,
     Pairs,
     Problem,
     SetItems,
@@ -53,6 +54,9 @@ def _table_of(
         answer = sorted(answer)  # a script that runs again sees the same order
         if not is_old:
             return bridge.table([(b"set", bridge.table((each, True) for each in answer))])
+    elif isinstance(answer, MapOfPairs) and not is_old:
+        pairs = [(key, to_lua(bridge, value, protocol)) for key, value in answer]
+        return bridge.table([(b"map", bridge.table(pairs))])
     elif isinstance(answer, Pairs) and is_old:
         answer = [part for pair in answer for part in pair]
     return bridge.sequence([to_lua(bridge, each, protocol) for each in answer])

@@ -12,11 +12,12 @@ from cluster.core.identity.identity import Identity
 from cluster.core.redis.answers import NO_LIST, OK, Answer, Problem
 from cluster.core.redis.calls import discarded, limit_in
 from cluster.core.redis.cell import CommandError
+from cluster.core.redis.syntax import measured_key
 from cluster.core.redis.table import RedisCommand
 from cluster.errors import ClusterError
 from cluster.gateway.redis.batches import AnswerRoom, answer_of
 from cluster.gateway.redis.client import RespClient
-from cluster.gateway.redis.handlers import Services, measured_key, script_of
+from cluster.gateway.redis.handlers import Services, script_of
 from cluster.gateway.redis.keyspace import Keyspace, ScanResult, prefix_of
 from cluster.gateway.redis.parsing import WORDS_MAX, bytes_max
 from cluster.gateway.redis.records.store import problem_of

@@ -1,0 +1,192 @@
+"""Union, intersection and difference of sets and sorted sets, and the commands that store them."""
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from itertools import islice
+from math import isnan
+from operator import add
+from typing import Any, Final, TypeAlias
+
+import attrs
+
+from cluster.core.ordered.commands.keys import KeyRows, KeysFunction
+from cluster.core.ordered.commands.members import RowSet, RowSortedSet
+from cluster.core.redis.answers import Answer
+from cluster.core.redis.cell import SYNTAX, CommandError, integer, integer_from
+from cluster.core.redis.sorted_sets import range_to_store, score_in, told
+
+_Items: TypeAlias = Iterable[tuple[bytes, float]]
+_Join: TypeAlias = Callable[[float, float], float]
+_JOINS: Final[Mapping[bytes, _Join]] = {b"SUM": add, b"MIN": min, b"MAX": max}
+_NEGATIVE_LIMIT: Final = "ERR LIMIT can't be negative"
+
+
+@attrs.define
+class _Source:
+    """A set, whose members have the score 1, or a sorted set; with the factor for its scores."""
+
+    members: RowSet | RowSortedSet
+    weight: float = 1.0
+
+    def __len__(self) -> int:
+        return len(self.members)
+
+    def items(self) -> _Items:
+        for name, score in self.members.items():
+            yield name, _number(self.weight * (1.0 if score is None else score))
+
+    def get(self, name: bytes) -> float | None:
+        if isinstance(self.members, RowSet):
+            return self.weight if name in self.members else None
+        score = self.members.get(name)
+        return None if score is None else self.weight * score
+
+
+_Operation: TypeAlias = Callable[[Sequence[_Source], _Join], _Items]
+
+
+def _number(score: float) -> float:
+    return 0.0 if isnan(score) else score
+
+
+def _union(sources: Sequence[_Source], join: _Join) -> _Items:
+    found = dict[bytes, float]()
+    for source in sorted(sources, key=len):  # as Redis does; the rounding of sums depends on it
+        for name, score in source.items():
+            found[name] = _number(join(found[name], score)) if name in found else score
+    return found.items()
+
+
+def _intersection(sources: Sequence[_Source], join: _Join) -> _Items:
+    smallest, *others = sorted(sources, key=len)
+    for name, first in smallest.items():
+        total = first
+        for other in others:
+            score = other.get(name)
+            if score is None:
+                break
+            total = _number(join(total, score))
+        else:
+            yield name, total
+
+
+def _difference(sources: Sequence[_Source], _: _Join) -> _Items:
+    first, *others = sources
+    return (item for item in first.items() if not any(item[0] in each.members for each in others))
+
+
+def _store(
+    keys: KeyRows, key: bytes, kind: type[RowSet | RowSortedSet], items: list[tuple[bytes, Any]]
+) -> int:
+    cell = keys.cell(key)
+    cell.end()
+    members = cell.collection(kind)
+    members.update(items)
+    cell.keep(members)
+    return len(items)
+
+
+def _count(items: _Items, limit: int) -> int:
+    return sum(1 for _ in islice(items, limit or None))
+
+
+# ---------------------------------------------------------------------- sets
+
+
+def _of_sets(operation: _Operation, keys: KeyRows, names: Sequence[bytes]) -> _Items:
+    return operation([_Source(keys.cell(key).collection(RowSet)) for key in names], add)
+
+
+def _sets(operation: _Operation, keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    return frozenset(name for name, _ in _of_sets(operation, keys, arguments))
+
+
+def _store_sets(operation: _Operation, keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    found = _of_sets(operation, keys, arguments[1:])
+    return _store(keys, arguments[0], RowSet, [(name, None) for name, _ in found])
+
+
+def _sintercard(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    stop = 1 + integer_from(1, arguments[0], "ERR numkeys should be greater than 0")
+    if stop > len(arguments):
+        raise CommandError("ERR Number of keys can't be greater than number of args")
+    limit = 0
+    for at in range(stop, len(arguments), 2):
+        if arguments[at].upper() != b"LIMIT" or at + 1 == len(arguments):
+            raise CommandError(SYNTAX)
+        limit = integer_from(0, arguments[at + 1], _NEGATIVE_LIMIT)
+    return _count(_of_sets(_intersection, keys, arguments[1:stop]), limit)
+
+
+# ---------------------------------------------------------------------- sorted sets
+
+_OPERATIONS: Final[Mapping[str, _Operation]] = {
+    "union": _union,
+    "inter": _intersection,
+    "diff": _difference,
+}
+_WEIGHED: Final = (b"WEIGHTS", b"AGGREGATE")
+_OPTIONS: Final[Mapping[str, tuple[bytes, ...]]] = {
+    "zunion": (*_WEIGHED, b"WITHSCORES"),
+    "zinter": (*_WEIGHED, b"WITHSCORES"),
+    "zdiff": (b"WITHSCORES",),
+    "zunionstore": _WEIGHED,
+    "zinterstore": _WEIGHED,
+    "zdiffstore": (),
+    "zintercard": (b"LIMIT",),
+}
+
+
+def _sources(keys: KeyRows, arguments: Sequence[bytes], command: str) -> Iterator[_Source]:
+    count = integer(arguments[0])
+    if count < 1:
+        raise CommandError(f"ERR at least 1 input key is needed for '{command}' command")
+    if count >= len(arguments):
+        raise CommandError(SYNTAX)
+    for cell in map(keys.cell, arguments[1 : 1 + count]):
+        is_set = cell.type_name() == RowSet.type_name
+        yield _Source(cell.collection(RowSet) if is_set else cell.collection(RowSortedSet))
+
+
+def _sorted_sets(command: str, keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    """ZUNION, ZINTER and ZDIFF, also with STORE, and ZINTERCARD."""
+    stores = command.endswith("store")
+    sources = list(_sources(keys, arguments[stores:], command))
+    words = iter(arguments[stores + 1 + len(sources) :])
+    join, has_scores, limit = _JOINS[b"SUM"], False, 0
+    for option in map(bytes.upper, words):
+        wanted = {b"WEIGHTS": len(sources), b"WITHSCORES": 0}.get(option, 1)
+        values = list(islice(words, wanted))
+        if option not in _OPTIONS[command] or len(values) < wanted:
+            raise CommandError(SYNTAX)
+        if option == b"WEIGHTS":
+            for source, value in zip(sources, values, strict=True):
+                source.weight = score_in(value, "ERR weight value is not a float")
+        elif option == b"WITHSCORES":
+            has_scores = True
+        elif option == b"LIMIT":
+            limit = integer_from(0, values[0], _NEGATIVE_LIMIT)
+        elif values[0].upper() in _JOINS:
+            join = _JOINS[values[0].upper()]
+        else:
+            raise CommandError(SYNTAX)
+    found = _OPERATIONS[command[1:].removesuffix("store").removesuffix("card")](sources, join)
+    if stores:
+        return _store(keys, arguments[0], RowSortedSet, list(found))
+    if command == "zintercard":
+        return _count(found, limit)
+    return told(sorted((score, name) for name, score in found), has_scores=has_scores)
+
+
+def _zrangestore(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    found = range_to_store(keys.cell(arguments[1]), arguments[2:])
+    return _store(keys, arguments[0], RowSortedSet, [(name, score) for score, name in found])
+
+
+FUNCTIONS: Final[Mapping[str, KeysFunction]] = {
+    **{f"s{name}": partial(_sets, each) for name, each in _OPERATIONS.items()},
+    **{f"s{name}store": partial(_store_sets, each) for name, each in _OPERATIONS.items()},
+    **{name: partial(_sorted_sets, name) for name in _OPTIONS},
+    "sintercard": _sintercard,
+    "zrangestore": _zrangestore,
+}

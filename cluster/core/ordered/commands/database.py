@@ -1,0 +1,135 @@
+"""Executes commands on the rows of an ordered database."""
+
+from collections.abc import Mapping, Sequence
+from itertools import islice
+from typing import Final
+
+from cluster.core.ordered.commands import all_keys, blocking, combinations, layout, moves, streams
+from cluster.core.ordered.commands.keys import KeyRows, KeysFunction
+from cluster.core.ordered.rows import Rows
+from cluster.core.redis.answers import OK, Answer, Problem
+from cluster.core.redis.cell import CommandError
+from cluster.core.redis.hashes import pairs_of
+from cluster.core.redis.packed import List, SortedSet
+from cluster.core.redis.table import Join, RedisCommand
+
+
+def _mget(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    cells = map(keys.cell, arguments)
+    return [cell.text() if cell.type_name() == "string" else None for cell in cells]
+
+
+def _mset(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    for key, value in pairs_of(arguments, "mset"):
+        keys.cell(key).replace(value)
+    return OK
+
+
+_FUNCTIONS: Final[Mapping[str, KeysFunction]] = {
+    "mget": _mget,
+    "mset": _mset,
+    **all_keys.FUNCTIONS,
+    **blocking.FUNCTIONS,
+    **combinations.FUNCTIONS,
+    **moves.FUNCTIONS,
+    **streams.FUNCTIONS,
+}
+"""The commands that are more than the function of the table on each key."""
+_POPPED: Final[Mapping[tuple[str, str], type]] = {
+    ("list", "list"): List,
+    ("sorted-set", "zset"): SortedSet,
+}
+"""What blocking pops take from, by their group and its type."""
+
+
+def runs(command: RedisCommand) -> bool:
+    """Whether `Database.call` executes a command: all that concern the keys of one database."""
+    return command.function is not None or command.name in _FUNCTIONS
+
+
+class Database:
+    """One transaction's view of a database. It keeps nothing but what is in the rows.
+
+    The errors of `Rows` pass through all methods. The transaction has to be undone then.
+
+    Args:
+        rows: of the database.
+        wall_ms: the wall clock.
+        value_max: most bytes of a text, an element, a field, a member or an entry.
+        seed: of random choices.
+        key_prefixes: if there are any, KEYS, SCAN, DBSIZE, RANDOMKEY and FLUSHDB see only the keys
+            that begin with one.
+    """
+
+    def __init__(
+        self,
+        rows: Rows,
+        wall_ms: int,
+        value_max: int,
+        seed: int,
+        key_prefixes: Sequence[bytes] = (),
+    ) -> None:
+        self._rows: Final = rows
+        self._keys: Final = KeyRows(rows, wall_ms, value_max, seed, tuple(key_prefixes))
+
+    @property
+    def changed(self) -> dict[bytes, None]:
+        """The keys that were written, deleted or found expired."""
+        return dict.fromkeys(self._keys.written)
+
+    @property
+    def is_flushed(self) -> bool:
+        """Whether all rows were deleted; `changed` does not have the keys of those."""
+        return self._keys.is_flushed
+
+    def call(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
+        """Execute a command whose arity is right; none waits.
+
+        One that fails answers a `Problem`, and changes nothing but that expired keys are deleted.
+        """
+        keys = self._keys
+        mark, written = self._rows.mark(), len(keys.written)
+        keys.expired.clear()
+        try:
+            return self._execute(command, words)
+        except CommandError as error:
+            self._rows.undo(mark)
+            del keys.written[written:]
+            for key in keys.expired.copy():  # the error may tell that they are gone
+                keys.cell(key)
+            return Problem(error)
+
+    def _execute(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
+        keys = self._keys
+        if "blocking" in command.flags:
+            blocking.wait_of(command, words)  # checks the timeout
+        if own := _FUNCTIONS.get(command.name):
+            return own(keys, words[1:])
+        assert command.function is not None, "see `runs`"
+        if command.join is Join.SUM:
+            return sum(command.function(keys.cell(key), ()) == 1 for key in words[1:])
+        return command.function(keys.cell(words[1]), words[2:])
+
+    def length(self, key: bytes, group: str) -> int:
+        """How many members the blocking pops of a group could take from a key."""
+        cell = self._keys.cell(key)
+        kind = _POPPED.get((group, cell.type_name()))
+        return 0 if kind is None else len(cell.members(kind))
+
+    def upkeep(self, rows_max: int) -> bool:
+        """Delete this many expired keys and rows of garbage; returns whether more may be due."""
+        rows = self._rows
+        left = rows_max - self._keys.expire(rows_max)
+        for key, _ in list(islice(layout.below(rows, layout.GARBAGE), left)):
+            members = layout.below(rows, layout.MEMBER + key[len(layout.GARBAGE) :])
+            left -= layout.delete_all(rows, islice(members, left))
+            if not left:
+                break
+            rows.delete(key)
+        return not left
+
+    def next_expiry_ms(self) -> int:
+        """When the next key expires; 0 if none does."""
+        for key, _ in layout.below(self._rows, layout.EXPIRY):
+            return int.from_bytes(key[len(layout.EXPIRY) : -layout.DIGEST_BYTES])
+        return 0
