@@ -29,7 +29,7 @@ from cluster.wire.client_messages import (
 
 @attrs.frozen
 class MembersUpdate:
-    """The members that the sender knows, including itself."""
+    """The members that the sender knows, including itself; with a ring, perhaps only its news."""
 
     members: list[MemberEntry]
 

@@ -142,6 +142,7 @@ class PeerDirectory:
         self._own_addresses: set[str] = {own.address}
         self._verdicts: dict[NodeId, tuple[BootId, str, int]] = {}
         self._forgotten: dict[NodeId, BootId] = {}
+        self._changed: dict[NodeId, MemberEntry] = {}
         self.dialled: dict[str, None] = {}
         self.refused = 0
         """Introductions that were malformed, implausible, or beyond the limit."""
@@ -184,6 +185,7 @@ class PeerDirectory:
             self._forgotten.pop(entry.id, None)
             peer = self._peers[entry.id] = _Peer(entry, entry.boot if first_hand else None)
             peer.verdict = self._verdicts.pop(entry.id, peer.verdict)
+            self._changed[entry.id] = entry
             return True
         if first_hand:
             if peer.self_described_boot is not None and entry.boot < peer.self_described_boot:
@@ -191,8 +193,10 @@ class PeerDirectory:
             peer.self_described_boot = entry.boot
         elif entry.boot <= peer.entry.boot or peer.usable_link is not None:
             return False
-        news, peer.entry = entry != peer.entry, entry
-        return news
+        if entry == peer.entry:
+            return False
+        self._changed[entry.id] = peer.entry = entry
+        return True
 
     def linked(self, address: str, node: NodeId, boot: BootId) -> MembershipOutput:
         """Note that the link to an address is up, and which node and boot is at its other end."""
@@ -330,6 +334,15 @@ class PeerDirectory:
         """Return all known members, this node included, sorted by id."""
         known = [peer.entry for peer in self._peers.values()]
         return sorted([self._own, *known], key=lambda entry: entry.id)
+
+    def take_news(self, *, has_ring: bool) -> list[MemberEntry]:
+        """Return the next update for linked peers: this node, and the members that have changed.
+
+        They got all others when their links came up. Without a ring it has all members, because
+        nodes bootstrap by which members the others know.
+        """
+        changed, self._changed = self._changed, {}
+        return [self._own, *changed.values()] if has_ring else self.entries()
 
     def statuses(self) -> list[PeerStatus]:
         """Return the status of all known members, this node included, sorted by id."""

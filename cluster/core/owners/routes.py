@@ -100,8 +100,9 @@ class Routes:
         """How often a node began or finished recovering partitions."""
         self.on_boot: Callable[[], None] = lambda: None
         """Called after a new boot was learned."""
-        self._told: tuple[int, list[tuple[NodeId, BootId]]] | None = None
-        """The sum of the boots that clients get, and these boots; None: they have changed."""
+        self._boots: list[tuple[NodeId, BootId]] | None = None
+        self._boots_sum: int | None = None
+        """The result of `boots`, and their sum as clients get it; None: they have changed."""
         self._confirmed = True
         self.lost_ms = 0
         """When this node saw the removal of a member that may have been the only one with some
@@ -114,7 +115,7 @@ class Routes:
 
     def set_view(self, view: RingView) -> None:
         """Route by this ring from now on."""
-        self.view, self._told = view, None
+        self.view, self._boots, self._boots_sum = view, None, None
         self._regroup()
 
     def note_change(self, known: RingView, view: RingView, reading: int) -> None:
@@ -161,7 +162,7 @@ class Routes:
         known = self._known_boot.get(node, 0)
         if boot <= known or node == self.node_id:
             return False
-        self._known_boot[node], self._told = boot, None
+        self._known_boot[node], self._boots, self._boots_sum = boot, None, None
         self.fences.pop(node, None)
         if is_fence(boot):
             self.fences[node] = boot
@@ -180,12 +181,14 @@ class Routes:
 
         Answers of other nodes never count, so their boots void nothing and need not be passed on.
         """
-        view = self.view
-        return sorted(
-            (node, boot)
-            for node, boot in self._known_boot.items()
-            if view is None or view.member(node) is not None
-        )
+        if self._boots is None:
+            view = self.view
+            self._boots = sorted(
+                (node, boot)
+                for node, boot in self._known_boot.items()
+                if view is None or view.member(node) is not None
+            )
+        return self._boots
 
     def boots_unlike(self, heard: int, own: BootId) -> list[tuple[NodeId, BootId]]:
         """The boots to send to a client; empty if it has exactly these, and that of this node.
@@ -196,11 +199,9 @@ class Routes:
             heard: the sum of the boots that the client received last; 0: none.
             own: the boot of this node, which every answer names.
         """
-        if self._told is None:
-            boots = self.boots()
-            self._told = sum_of((*boots, (self.node_id, own))), boots
-        total, boots = self._told
-        return [] if heard == total else boots
+        if self._boots_sum is None:
+            self._boots_sum = sum_of((*self.boots(), (self.node_id, own)))
+        return [] if heard == self._boots_sum else self.boots()
 
     @property
     def names(self) -> int:

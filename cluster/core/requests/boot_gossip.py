@@ -47,8 +47,10 @@ class BootGossip:
         Returns:
             Whether all were; if not, the message that named them must not count.
         """
-        is_all = True
+        is_all, known_boot = True, self._context.routes.known_boot
         for node, boot in boots:
+            if boot <= known_boot(node):
+                continue
             is_later = node == self._context.settings.node_id and boot > self._context.settings.boot
             if is_later and (is_fence(boot) or self._context.routes.view is not None):
                 self.on_fenced(sender, boot)
@@ -61,7 +63,7 @@ class BootGossip:
 
     def _is_believed(self, sender: NodeId, node: NodeId, boot: BootId) -> bool:
         context, routes = self._context, self._context.routes
-        if node in {sender, routes.node_id} or boot <= routes.known_boot(node):
+        if node in {sender, routes.node_id}:
             return True
         reached = max(context.clock.read(context.wall_ms), routes.known_boots.latest(node))
         if (boot - reached) >> COUNTER_BITS > context.clock.offset_max_ms + BOOT_SLACK_MS:

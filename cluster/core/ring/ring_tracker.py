@@ -206,7 +206,8 @@ class RingTracker:
         self._has_ring[member.id] = epoch != NO_EPOCH
         for node, known in ((member.id, known_there), (self._own.id, known_here)):
             if known:
-                self._known_to[node] = frozenset(known)
+                told, own = frozenset(known), self._known_to.get(self._own.id)
+                self._known_to[node] = own if own == told else told  # equal sets are kept once
         changed = self._bootstrap_if_complete() or self._readdressed()
         heard = self.compare_ring(member.id, epoch, digest)
         return attrs.evolve(

@@ -4,9 +4,11 @@ Peers that coordinate route requests by the first, and void acks of older boots 
 (`voting_copies` explains why). What a peer has not confirmed is sent again, with growing pauses.
 **Until the peer has confirmed it, every answer to it carries the boots** (`unheard_boots`), so that
 each ack of this node arrives together with the restarts that this node knew of when it gave the
-ack. Nothing is sent while all peers are up to date.
+ack. Nothing is sent while all peers are up to date, and an announcement leaves out the boots of
+third nodes that its receiver has confirmed: no node forgets a boot.
 """
 
+from operator import attrgetter
 from typing import Final
 
 import attrs
@@ -36,10 +38,8 @@ class _ToldPeer:
     told_at: float = -AGAIN.max_s
     repeats: int = 0
     """How often the same version was sent again."""
-
-    def due_at(self, version: int, pace_s: float) -> float:
-        """Return when to send the peer this version, which it has not confirmed."""
-        return self.told_at + (pace_s if self.told < version else AGAIN.pause_s(self.repeats))
+    due_at: float = 0.0
+    """When to send the latest version, unless the peer has confirmed it."""
 
 
 class Announcements:
@@ -58,6 +58,8 @@ class Announcements:
         self._unsynced = self._epoch = 0
         self._disk: DiskNews | None = None
         self._boots: list[tuple[NodeId, BootId]] = []
+        self._since: dict[tuple[NodeId, BootId], int] = {}
+        """For each of these boots, the version since which it is among them."""
         self._peers: dict[NodeId, _ToldPeer] = {}
         self.behind: Final[dict[NodeId, _ToldPeer]] = {}
         """Peers that are up and have not confirmed the latest version."""
@@ -70,6 +72,7 @@ class Announcements:
         peer.is_up, peer.told_at, peer.repeats = True, -AGAIN.max_s, 0
         if peer.heard < self._version:
             self.behind[node] = peer
+            self._plan(peer)
 
     def peer_down(self, node: NodeId) -> None:
         """Note that a peer is unreachable; what it has confirmed is kept."""
@@ -102,6 +105,7 @@ class Announcements:
         self._version += 1
         if boots != self._boots:
             self._boots_version = self._version
+            self._since = {each: self._since.get(each, self._version) for each in boots}
         is_progress = bool(unsynced and self._unsynced)
         if not is_progress or not is_same:
             self._pressing = self._version
@@ -111,6 +115,7 @@ class Announcements:
             if peer.is_up:
                 self.behind[node] = peer
                 peer.repeats = 0
+                self._plan(peer)
 
     def informed(self) -> frozenset[NodeId]:
         """Return the peers that have confirmed all boots."""
@@ -126,18 +131,20 @@ class Announcements:
         """Return the messages to send now, each with its peer."""
         found: list[tuple[NodeId, WarmBits]] = []
         for node, peer in self.behind.items():
-            if peer.due_at(self._version, self._pace_for(peer)) > now:
+            if peer.due_at > now:
                 continue
             if peer.told == self._version:
                 peer.repeats += 1
             peer.told, peer.told_at = self._version, now
-            found.append((node, self._message()))
+            self._plan(peer)
+            found.append((node, self._message(node, peer.heard)))
         return found
 
-    def _message(self) -> WarmBits:
+    def _message(self, node: NodeId, heard: int) -> WarmBits:
+        boots = [each for each, since in self._since.items() if since > heard or each[0] == node]
         bits, unsynced = bitmap_of(self.bits), bitmap_of(self._unsynced)
         disk = [] if self._disk is None else [self._disk]
-        return WarmBits(self._version, bits, self._boots, unsynced, self._epoch, disk)
+        return WarmBits(self._version, bits, boots, unsynced, self._epoch, disk)
 
     def on_heard(self, node: NodeId, boot: BootId, message: WarmBitsHeard) -> None:
         """Note that a peer has confirmed a version."""
@@ -151,11 +158,12 @@ class Announcements:
     @property
     def wake_at(self) -> float | None:
         """When to call `due` next; None if all peers are up to date."""
-        if not self.behind:
-            return None
-        return min(
-            peer.due_at(self._version, self._pace_for(peer)) for peer in self.behind.values()
-        )
+        return min(map(attrgetter("due_at"), self.behind.values())) if self.behind else None
+
+    def _plan(self, peer: _ToldPeer) -> None:
+        is_new = peer.told < self._version
+        pause_s = self._pace_for(peer) if is_new else AGAIN.pause_s(peer.repeats)
+        peer.due_at = peer.told_at + pause_s
 
     def _pace_for(self, peer: _ToldPeer) -> float:
         """Return for how long changes for a peer are collected.

@@ -153,7 +153,7 @@ class WarmBits:
         version: counts up within a boot of the sender.
         warming: bitmap over all partitions, beginning with the lowest bit of the first byte,
             without trailing zero bytes.
-        boots: the known boots of nodes.
+        boots: the known boots of nodes; those that the receiver has confirmed may be left out.
         unsynced: bitmap of the partitions that the sender is to own after the ring change, and of
             which it still lacks something.
         epoch: epoch of the ring that is changing; 0 if none is. The message names it since it may

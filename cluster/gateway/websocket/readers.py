@@ -447,16 +447,13 @@ class PeerReader:
                 header, messages = frame.header, frame.messages
                 if header.clock:
                     readings[self._sender] = header.clock
-                for message in messages:
-                    if type(message) not in _REPLICA:
-                        messages = self._sort(header, messages)
-                        break
-                if not messages:
-                    continue
-                if size_bytes < sliced_from:
+                if not _REPLICA.issuperset(map(type, messages)):
+                    messages = self._sort(header, messages)
+                if messages and size_bytes < sliced_from:
                     self._submit(header, messages, size_bytes)
-                else:
+                elif messages:
                     await self._submit_slices(header, messages, size_bytes)
+                del data, frame, messages  # or each quiet connection would keep its last frame
         except ProtocolError:
             traffic.protocol_errors.value += 1
             raise

@@ -326,7 +326,7 @@ class Peers(Behaviour[Any]):
             self._transitions.labels("alive").value += 1
             self._publish(ctx, PeerUp(node, boot, link, *self._supports[node]))
         if output.news and self._members is not None:
-            update = MembersUpdate(self._members.entries())
+            update = MembersUpdate(self._members.take_news(has_ring=self._view is not None))
             for link in self._links.values():
                 ctx.tell(link, self._outgoing(update))
         if self._members is not None:

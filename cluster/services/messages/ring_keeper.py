@@ -13,7 +13,7 @@ from cluster.core.ring.ring_spec import RingMember
 
 @attrs.frozen
 class FrameObserved:
-    """Tells the ring keeper that a frame named another ring than this node's."""
+    """Tells the ring keeper which ring a frame named: another one, or one that was decided."""
 
     sender: str
     epoch: int

@@ -38,7 +38,7 @@ from cluster.services.messages.replicator import (
     PeerBatch,
     RecoveryStatus,
 )
-from cluster.services.messages.ring_keeper import TargetProgress
+from cluster.services.messages.ring_keeper import FrameObserved, TargetProgress
 from cluster.services.node_context import NodeContext
 from cluster.services.replicator.mail import PeerMail
 
@@ -371,6 +371,8 @@ class CopyRecovery:
             self._save_soon()  # pages are given only after that
             return [recovery.read(message, same_ring=same_ring)]
         if isinstance(message, WarmBits):
+            if same_ring and self._view is not None and self._view.founded:
+                ctx.tell(self._keeper, FrameObserved(sender, self._view.epoch, self._view.digest))
             if message.epoch and self._view is not None and message.epoch == self._view.epoch:
                 recovery.accept_writes(sender)
             attempt = recovery.attempt

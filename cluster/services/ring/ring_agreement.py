@@ -3,7 +3,8 @@
 A shell around `core.ring.ring_consensus`, `change_driver` and `ring_propagation`. It asks for
 votes, votes itself, drives a ring change that is under way, and makes sure that every node learns
 the current ring. Its messages go directly to the links, before other actors of this node learn of a
-new ring. So a peer gets the ring ahead of the first message that is routed by it.
+new ring. So a peer gets a ring that was decided here ahead of the first message that is routed by
+it.
 """
 
 from collections.abc import Callable, Iterable
@@ -111,18 +112,20 @@ class RingAgreement:
 
     # ------------------------------------------------------------------ the ring in force
 
-    def enter(self, ctx: Context[Any], ring: RingSpec, state: RingState, *, founded: bool) -> None:
-        """Work by this ring from now on, and send it to the peers.
+    def enter(
+        self, ctx: Context[Any], ring: RingSpec, state: RingState | None, *, founded: bool
+    ) -> None:
+        """Work by this ring from now on.
 
         Args:
             ctx: context of the ring keeper.
             ring: the ring.
-            state: the same ring as a message to peers.
+            state: the same ring as a message to all peers; None if another node has sent it.
             founded: whether this node took part in its bootstrap in this boot.
         """
         self._propagation.enter(ring)
         self._decided_at = None
-        if ring.founded:
+        if ring.founded and state is not None:
             self._send(ring, self._links, state)
         self.register.enter(ring, founded=founded)
         if self._pauses is not None:

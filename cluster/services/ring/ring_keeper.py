@@ -156,7 +156,7 @@ class RingKeeper(Behaviour[Any]):
         self._state: RingTracker | None = None
         self._agreement: Final = RingAgreement(node, register, self._adopt, journal)
         self._last_read: tuple[Any, RingSpec] | None = None
-        """The last ring that was heard, as sent and as read: each peer sends each new ring."""
+        """The last ring that was heard, as sent and as read: each peer that connects sends it."""
         self._placing: Final[dict[int, dict[tuple[type, str], Any]]] = {}
         """By digest of a large ring whose owners are being computed: the messages that wait for
         that, the last one of each type and sender."""
@@ -280,6 +280,7 @@ class RingKeeper(Behaviour[Any]):
         elif isinstance(message, FrameObserved):
             heard = state.compare_ring(message.sender, message.epoch, message.digest)
             self._do(ctx, heard, message.sender)
+            self._agreement.heard(message.sender, message.epoch)
         elif isinstance(message, RingHeard):
             self._on_ring(ctx, state, message)
         elif isinstance(message, _StartupWaitOver):
@@ -406,7 +407,8 @@ class RingKeeper(Behaviour[Any]):
         if output.doubt:
             self._agreement.register.mark_restarted()
         if output.changed is not None:
-            self._publish(ctx, output.changed, driver)
+            is_own = other in ("", self._node.node_id)
+            self._publish(ctx, output.changed, driver, is_own=is_own)
         if output.conflict is None:
             self._conflicts.pop(other, None)
         else:
@@ -429,7 +431,7 @@ class RingKeeper(Behaviour[Any]):
         driver = self._agreement.change_driver.asked if view.is_changing else ""
         return RingState(list(view.as_wire()), list(state.founding.items()), driver)
 
-    def _publish(self, ctx: Context[Any], view: RingView, driver: str) -> None:
+    def _publish(self, ctx: Context[Any], view: RingView, driver: str, *, is_own: bool) -> None:
         state = self._state
         assert state is not None, "it is the one that has changed"
         members = ", ".join(member.id for member in view.members)
@@ -450,7 +452,7 @@ class RingKeeper(Behaviour[Any]):
                 f"{len(view.members)} members: start all founders with the same number",
             )
         self._agreement.change_driver.enter(view, driver, ctx.now())
-        told = self._as_told(state, view)
+        told = self._as_told(state, view) if is_own else None
         self._agreement.enter(ctx, view.spec, told, founded=state.is_founder)
         self._tell_ring(ctx, state)
 

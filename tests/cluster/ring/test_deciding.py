@@ -1,5 +1,6 @@
 """Members of a ring agree on the next one, and all nodes adopt it."""
 
+import pytest
 import trio
 
 from actors.testing import virtual
@@ -57,6 +58,29 @@ async def test_a_change_is_decided_and_everybody_hears_of_it():
         answer = await keeper(cluster, "n3").ask(CancelChange(), timeout_s=15.0)
         assert (answer.refused, answer.epoch) == ("", 3)
         await ring_is(cluster, 3, "n1", "n2", "n3")
+
+
+@pytest.mark.parametrize("is_cut", [False, True])
+@virtual()
+async def test_a_ring_comes_from_its_proposer_and_from_others_if_that_is_lost(monkeypatch, is_cut):
+    senders, on_ring = {}, RingKeeper._on_ring
+
+    def note(self, ctx, state, message):
+        name = self._node.node_id
+        if not (is_cut and (message.sender, name) == ("n1", "n6")):
+            senders.setdefault(name, []).append(message.sender)
+            on_ring(self, ctx, state, message)
+
+    async with memory_cluster(6) as cluster:
+        await trio.sleep(1.0)
+        monkeypatch.setattr(RingKeeper, "_on_ring", note)
+        await change(cluster, "n1", *cluster.names[:5])
+        await ring_is(cluster, 3, *cluster.names[:5])
+        await trio.sleep(2.0)
+        assert ("n1" in senders["n6"]) is not is_cut
+        # A node also asks a peer whose frame has overtaken the ring.
+        from_others = sum(name != "n1" for each in senders.values() for name in each)
+        assert is_cut or from_others <= 10, "not two rings from each of five to four others"
 
 
 async def drives(cluster, at, name):

@@ -144,6 +144,16 @@ def test_introductions_are_passed_on_and_dialled():
     )
 
 
+def test_with_a_ring_an_update_has_only_the_members_that_have_changed():
+    known = members()
+    known.introduced("n2", [entry(2), entry(3), entry(4)], WALL_MS)
+    known.take_news(has_ring=True)
+    known.introduced("n2", [entry(2), entry(3, 300), entry(4), entry(5)], WALL_MS)
+    assert known.take_news(has_ring=True) == [OWN, entry(3, 300), entry(5)]
+    known.introduced("n2", [entry(6)], WALL_MS)
+    assert known.take_news(has_ring=False) == known.entries()
+
+
 def test_an_introduction_of_this_node_by_a_peer_is_ignored():
     known = members()
     assert (

@@ -53,6 +53,18 @@ def test_answers_carry_the_boots_until_the_peer_knows_them():
     assert made.unheard_boots("n2") == [("n2", 5), ("n3", 7)]
 
 
+def test_an_announcement_leaves_out_the_confirmed_boots_of_third_nodes():
+    made = news()
+    confirm(made, made.due(1.0)[0][1])
+    made.update(0b101, [*BOOTS, ("n4", 7)])
+    assert made.due(2.0)[0][1].boots == [("n2", 5), ("n4", 7)]
+    later = [*BOOTS, ("n4", 7), ("n5", 8)]
+    made.update(0b101, later)
+    assert made.due(3.0)[0][1].boots == [("n2", 5), ("n4", 7), ("n5", 8)], "it may have been lost"
+    made.peer_up("n2", 9)
+    assert made.due(4.0)[0][1].boots == later, "a new boot knows nothing"
+
+
 def test_a_stranger_gets_the_boots_with_every_answer():
     assert news().unheard_boots("n9") == BOOTS
 
