@@ -7,7 +7,7 @@ from typing import Final
 from cluster.core.ring.waiting import waiting_advice, waiting_text
 from cluster.diagnosis.answers import ALIVE, Answer, ring_text
 from cluster.diagnosis.data_checks import check_data, lacks_ring, ring_advice
-from cluster.diagnosis.findings import Finding, Survey, judged, named
+from cluster.diagnosis.findings import Finding, Survey, judged, named, nodes_that
 from cluster.diagnosis.node_answers import NodeAnswers
 from cluster.diagnosis.traffic_checks import check_traffic
 
@@ -43,7 +43,8 @@ def diagnose(survey: Survey) -> Iterator[Finding]:
 def _targets(unreachable: Mapping[str, str]) -> Finding:
     wrong = named(f"{target}: {_after(target, reason)}" for target, reason in unreachable.items())
     advice = "start the node, or name another with --target; check host, port and firewall"
-    return judged("targets answer", wrong, advice)
+    headline = "A target does not answer" if len(unreachable) == 1 else "Targets do not answer"
+    return judged("targets answer", wrong, advice, headline=headline)
 
 
 def _after(address: str, reason: str) -> str:
@@ -70,21 +71,28 @@ def _gone_coordinators(survey: Survey) -> Sequence[str]:
 def _members(statuses: Sequence[Answer], gone: Sequence[str]) -> Finding:
     check = "members answer"
     if not statuses:
-        return judged(check, "no member is known", "name a node by --target")
+        return judged(
+            check, "no member is known", "name a node by --target", headline="No node answers"
+        )
     silent = [each for each in statuses if each.body is None]
     wrong = named(
         f"{each.member.id} at {each.member.address}: {_after(each.member.address, each.error)}"
         for each in silent
     )
+    ids = [each.member.id for each in silent]
     if wrong and all(_is_hidden(each, statuses) for each in silent):
         advice = "ask from where their addresses can be reached, too; nodes see them alive"
-        return judged(check, wrong, advice, is_warning=True)
+        hidden = "cannot be reached from here"
+        headline = nodes_that(ids, hidden, hidden)
+        return judged(check, wrong, advice, headline=headline, is_warning=True)
     advice = (
-        "start these nodes, on other machines if need be, with the same --node-id; if they run, "
-        "restart those that do not answer in time, and check that others can dial --advertise"
+        f"start {named(ids, ', ')} again with the same --node-id, on any machine; if a node still "
+        "runs, check that others can reach its --advertise, or restart it"
     )
     away = f"; away, and owns nothing: {named(gone, ', ')}" if gone else ""
-    return judged(check, wrong, advice, named((each.member.id for each in statuses), ", ") + away)
+    well = named((each.member.id for each in statuses), ", ") + away
+    headline = nodes_that(ids, "does not answer", "do not answer")
+    return judged(check, wrong, advice, well, headline=headline)
 
 
 def _is_hidden(silent: Answer, statuses: Sequence[Answer]) -> bool:
@@ -101,9 +109,12 @@ def _ready(survey: Survey) -> Finding:
     wrong = named(f"{each.member.id}: {each.body['reason']}" for each in waiting)
     advice = [ring_advice(survey)] if any(lacks_ring(each) for each in waiting) else []
     if any(each.body.get("warming") for each in waiting if not lacks_ring(each)):
-        advice.append("nodes get their copies from the others: restart none of these meanwhile")
+        advice.append(
+            "nodes recover their replicas from the others: restart none of these meanwhile"
+        )
     told = "; ".join(advice) or "look again in a minute: it passes, or the reason says what to do"
-    return judged("nodes are ready", wrong, told, "all that answer")
+    headline = nodes_that((each.member.id for each in waiting), "is not ready", "are not ready")
+    return judged("nodes are ready", wrong, told, "all that answer", headline=headline)
 
 
 def _pace(survey: Survey) -> Finding:
@@ -113,19 +124,18 @@ def _pace(survey: Survey) -> Finding:
         if answer.body is not None:
             node_id = answer.member.id
             took_s[node_id] = min(answer.took_s, took_s.get(node_id, answer.took_s))
-    slow = [
-        f"{node_id} in {each * 1000:.0f} ms" for node_id, each in took_s.items() if each > SLOW_S
-    ]
+    slow = {node_id: each for node_id, each in took_s.items() if each > SLOW_S}
     advice = (
         "look for what keeps these machines busy (docs/alerts/HyperCacheNodeSlow.md); "
         "if all are slow, at the network and this machine"
     )
-    return Finding(
+    return judged(
         "nodes answer quickly",
-        ok=True,
-        seen=named(slow, ", ") or f"in {max(took_s.values()) * 1000:.0f} ms at most",
-        advice=advice if slow else "",
-        is_warning=bool(slow),
+        named((f"{node_id} in {each * 1000:.0f} ms" for node_id, each in slow.items()), ", "),
+        advice,
+        f"in {max(took_s.values()) * 1000:.0f} ms at most",
+        headline=nodes_that(slow, "answers slowly", "answer slowly"),
+        is_warning=True,
     )
 
 
@@ -134,10 +144,10 @@ def _rings(answered: Sequence[Answer]) -> Finding:
         each.member.id: ring_text(each.body["ring"]) for each in answered if not lacks_ring(each)
     }
     advice = (
-        "nodes that were founded apart never merge: stop the smaller part, start its nodes again "
-        "with --seed of the larger one and without --bootstrap-expect"
+        "clusters that were bootstrapped separately never merge: stop the smaller part, start its "
+        "nodes again with --seed of the larger one and without --bootstrap-expect"
     )
-    return _same("one ring on all nodes", rings, advice)
+    return _same("one ring on all nodes", "ring", rings, advice)
 
 
 def _change(rings: Sequence[Answer]) -> Finding:
@@ -148,20 +158,27 @@ def _change(rings: Sequence[Answer]) -> Finding:
     disks = sorted({node for change in changes for node in change.get("waits_for_disks", ())})
     wrong = f"{texts}: {waiting_text(away, disks)}" if away or disks else ""
     well = f"under way: {texts}" if texts else "none is under way"
-    return judged("a change of the ring goes on", wrong, waiting_advice(away), well)
+    return judged(
+        "a change of the ring goes on",
+        wrong,
+        waiting_advice(away),
+        well,
+        headline="A ring change is stuck",
+        passed="No ring change is stuck",
+    )
 
 
 def _seeds(answered: Sequence[Answer], statuses: Sequence[Answer]) -> Finding:
     """Check for seeds that lead nowhere; members that do not answer have their own check."""
     members = {answer.member.address for answer in statuses}
     wrong = named(
-        f"{answer.member.id} finds no way to {each['address']}: {each['reason']}"
+        f"{answer.member.id} cannot connect to {each['address']}: {each['reason']}"
         for answer in answered
         for each in answer.body.get("silent", ())
         if each["seed"] and each["address"] not in members
     )
     advice = "correct --seed of these nodes, or start the node that is meant"
-    return judged("seeds lead to nodes", wrong, advice)
+    return judged("seeds lead to nodes", wrong, advice, headline="A seed cannot be reached")
 
 
 def _links(members: Sequence[Answer], statuses: Sequence[Answer]) -> Finding:
@@ -175,7 +192,14 @@ def _links(members: Sequence[Answer], statuses: Sequence[Answer]) -> Finding:
         if each["state"] != ALIVE and each["id"] not in silent
     )
     advice = "check firewall and --advertise between these nodes, and the log of both"
-    return judged("every member reaches every other", wrong, advice, "all links are up")
+    return judged(
+        "every member reaches every other",
+        wrong,
+        advice,
+        "all that answer",
+        headline="Some nodes cannot reach each other",
+        passed="Nodes reach each other",
+    )
 
 
 def _clocks(answered: Sequence[Answer], nodes: Sequence[NodeAnswers]) -> Finding:
@@ -192,15 +216,16 @@ def _clocks(answered: Sequence[Answer], nodes: Sequence[NodeAnswers]) -> Finding
         for node_id, off_ms in own_ms.items()
         if abs(off_ms) > limit_ms
     )
+    headline = "The clocks of the nodes differ"
     if wrong:
-        return judged("clocks agree", wrong, advice)
+        return judged("clocks agree", wrong, advice, headline=headline)
     offsets = {each.member.id: _offset_ms(each) for each in answered}
     doubt_ms = sum(sorted(each.took_s * 500 for each in answered)[-2:])
     spread_ms = max(offsets.values()) - min(offsets.values())
     seen = f"{spread_ms:.0f} ms apart at most (give or take {doubt_ms:.0f} ms)"
     is_off = spread_ms - doubt_ms > limit_ms
     wrong = f"{seen}: {_who_is_off(offsets, limit_ms)}" if is_off else ""
-    return judged("clocks agree", wrong, advice, seen)
+    return judged("clocks agree", wrong, advice, seen, headline=headline)
 
 
 def _who_is_off(offsets: Mapping[str, float], limit_ms: float) -> str:
@@ -231,7 +256,7 @@ def _releases(answered: Sequence[Answer]) -> Finding:
         for answer in answered
     }
     advice = "finish the upgrade: neighbouring releases work together, but not for ever"
-    return _same("one release", versions, advice)
+    return _same("one release", "release", versions, advice)
 
 
 def _openness(answered: Sequence[Answer]) -> Finding:
@@ -245,13 +270,14 @@ def _openness(answered: Sequence[Answer]) -> Finding:
         for field, advice in _OPENNESS.items()
         for text in _texts(each.body.get(field))
     ]
-    return Finding(
+    return judged(
         "nobody else gets in",
-        ok=True,
-        seen=named(f"{node_id}: {text}" for text, node_id, _ in found)
-        or "as far as the nodes know",
-        advice="; ".join(dict.fromkeys(advice for *_, advice in found)),
-        is_warning=bool(found),
+        named(f"{node_id}: {text}" for text, node_id, _ in found),
+        "; ".join(dict.fromkeys(advice for *_, advice in found)),
+        "as far as the nodes know",
+        headline=nodes_that((each for _, each, _ in found), "is unprotected", "are unprotected"),
+        passed="No node is open by accident",
+        is_warning=True,
     )
 
 
@@ -266,12 +292,19 @@ def _texts(said: str | Sequence[str] | None) -> Sequence[str]:
     return [said] if isinstance(said, str) and said else said or ()
 
 
-def _same(check: str, by_node: Mapping[str, str], advice: str) -> Finding:
-    """Check that all nodes report the same value."""
+def _same(check: str, noun: str, by_node: Mapping[str, str], advice: str) -> Finding:
+    """Check that all nodes report the same value; `noun` says what the values are."""
     pairs = sorted((value, node_id) for node_id, value in by_node.items())
     groups = {
         value: named((node_id for _, node_id in group), ", ")
         for value, group in groupby(pairs, key=lambda pair: pair[0])
     }
     wrong = "; ".join(f"{value}: {nodes}" for value, nodes in groups.items())
-    return judged(check, wrong if len(groups) > 1 else "", advice, next(iter(groups), "none yet"))
+    return judged(
+        check,
+        wrong if len(groups) > 1 else "",
+        advice,
+        next(iter(groups), "none yet"),
+        headline=f"Nodes have different {noun}s",
+        passed=f"Nodes have the same {noun}",
+    )

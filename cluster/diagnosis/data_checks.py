@@ -10,7 +10,7 @@ from typing import Final
 from cluster.client.control.answers import copies_per_key
 from cluster.core.values import quorum
 from cluster.diagnosis.answers import Answer, memory_of, span_text
-from cluster.diagnosis.findings import Finding, Survey, judged, named
+from cluster.diagnosis.findings import Finding, Survey, judged, named, nodes_that
 from cluster.diagnosis.node_answers import DAY_S, NodeAnswers, age_text
 from cluster.parsing.values import size_text
 
@@ -82,25 +82,26 @@ def _quorums(nodes: Sequence[NodeAnswers], founding: str) -> Finding:
     check = "keys can be read and written"
     found = [(*_without_quorum(each), each) for each in nodes if each.status["ring"]["digest"]]
     if not found:
-        return judged(check, "no key can be read or written: no node has a ring yet", founding)
+        wrong = "no key can be read or written: no node has a ring yet"
+        return judged(check, wrong, founding, headline="The cluster has not formed yet")
     part, what, node = max(found, key=lambda each: each[0])
     if not part:
-        return judged(check, "", "", "all of them, at QUORUM")
+        return judged(check, "", "", "all of them, at QUORUM", headline="")
     names = named(node.away, ", ")
-    advice = "wait until the nodes that have restarted have their copies: hypercache status"
+    advice = "wait until the nodes that have restarted have their replicas: hypercache status"
     if names:
-        advice = (
-            f"start {names} again, on other machines if need be, with the same --node-id"
-            f"{'; --consistency ONE reads what is left' if any(map(_has_copies, nodes)) else ''}"
-        )
+        advice = f"start {names} again, on any machine, with the same --node-id"
+        if any(map(_has_copies, nodes)):
+            advice += "; meanwhile --consistency ONE reads from the remaining replicas"
         if all(each.has_disk for each in nodes if _is_owner(each)):
             advice = _advice_with_disks(node, nodes, advice)
     seen = "no key can" if part == 1 else f"{what} cannot"
     wrong = (
-        f"{seen} be read or written at QUORUM: {node.id} finds no majority of owners that have "
-        f"their copies{names and f'; {names} cannot be reached'}"
+        f"{seen} be read or written at QUORUM: {node.id} finds no majority of complete "
+        f"replicas{names and f'; {names} cannot be reached'}"
     )
-    return judged(check, wrong, advice)
+    headline = f"{what.capitalize()} are unavailable at QUORUM"
+    return judged(check, wrong, advice, headline=headline)
 
 
 def _advice_with_disks(node: NodeAnswers, nodes: Sequence[NodeAnswers], starting: str) -> str:
@@ -151,12 +152,12 @@ def _losses(nodes: Sequence[NodeAnswers]) -> Finding:
     ]
     lost = [*((each, loss["partitions"]) for each, loss in spans), *counts]
     if not lost:
-        return judged(check, "", "", "as far as the nodes know")
+        return judged(check, "", "", "as far as the nodes know", headline="")
     part = max(count / max(count, each.partitions) for each, count in lost)
     ages_s = [(each.status["wall_ms"] - loss["until_ms"]) / 1000 for each, loss in spans]
     ages_s += [each.uptime_s for each, _ in counts]
     seen = []
-    advice = "find out why they ended together, and write again what can be written again; "
+    advice = "find out why they exited together, and write again what can be written again; "
     if spans:
         seen.append(
             f"if they were made {span_text([loss for _, loss in spans])}: too many of their owners "
@@ -177,7 +178,8 @@ def _losses(nodes: Sequence[NodeAnswers]) -> Finding:
             f"{names}"
         )
     wrong = "; ".join(f"writes to {_share(part)} may be lost {each}" for each in seen)
-    return judged(check, wrong, advice, is_warning=min(ages_s) > LOSS_TOLD_S)
+    headline = f"Writes to {_share(part)} may be lost"
+    return judged(check, wrong, advice, headline=headline, is_warning=min(ages_s) > LOSS_TOLD_S)
 
 
 def _memory(nodes: Sequence[NodeAnswers]) -> Finding:
@@ -191,7 +193,11 @@ def _memory(nodes: Sequence[NodeAnswers]) -> Finding:
         f"{size_text(each.status['memory_max'])}"
         for each in full
     ]
+    headline = nodes_that((each.id for each in full), "is low on memory", "are low on memory")
+    if evicted:
+        headline = "Keys were evicted for lack of memory"
     if refused >= 1:
+        headline = "Writes are refused for lack of memory"
         seen.insert(0, f"nodes refuse writes, {refused:.0f} in an hour")
     if evicted:
         seen.insert(0, f"{evicted:.0f} values were evicted so far, {_share(share)} in an hour")
@@ -201,6 +207,7 @@ def _memory(nodes: Sequence[NodeAnswers]) -> Finding:
         "raise --memory-max on all nodes, add nodes (hypercache plan join), or let values live "
         "shorter (--ttl); what was evicted reads as absent",
         "as far as --memory-max goes",
+        headline=headline,
         is_warning=refused < 1 and share < EVICTED_SHARE_MAX,
     )
 
@@ -223,20 +230,22 @@ def _disks(nodes: Sequence[NodeAnswers]) -> Finding:
     """Check that all owners have a disk, and that these work."""
     behind = {each.id: each.metric("journal_behind_seconds") for each in nodes}
     failures = {each.id: (each.status.get("disk") or {}).get("failure") for each in nodes}
+    late = [node for node, seconds in behind.items() if seconds > BEHIND_S or failures[node]]
     seen = [
-        f"{node} has not saved its changes for {age_text(seconds)}"
+        f"{node} has not saved its changes for {age_text(behind[node])}"
         + (f": {failures[node]}" if failures[node] else ", as its disk is too slow")
-        for node, seconds in behind.items()
-        if seconds > BEHIND_S or failures[node]
+        for node in late
     ]
-    advice = []
-    if seen:
+    advice, headlines = [], []
+    if late:
+        headlines.append(nodes_that(late, "is not saving to disk", "are not saving to disk"))
         advice.append(
             "free space on the disk of --data-dir, or replace it "
             "(docs/alerts/HyperCacheDiskBehind.md); the running node then saves everything"
         )
     if damaged := [each.id for each in nodes if each.metric("journal_damaged")]:
         seen.append(f"the journal of {named(damaged, ', ')} was damaged when it was loaded")
+        headlines.append(nodes_that(damaged, "had a damaged journal", "had damaged journals"))
         advice.append(
             "look for faults of the disk; keep the files that end with .damaged until you know "
             "that no keys are missing"
@@ -246,12 +255,15 @@ def _disks(nodes: Sequence[NodeAnswers]) -> Finding:
             f"there is no --data-dir on {named(without, ', ')}, so writes may be lost when all "
             "nodes stop"
         )
+        headlines.append(nodes_that(without, "has no disk", "have no disk"))
         advice.append("restart the nodes that lack it with --data-dir, one at a time")
     return judged(
         "disks keep what nodes hold",
         named(seen),
         "; ".join(advice),
         "with --data-dir",
+        headline="; ".join(headlines),
+        passed="Disks are up to date",
         is_warning=not any(seconds > BEHIND_S for seconds in behind.values()),
     )
 
@@ -267,6 +279,7 @@ def _set_aside(nodes: Sequence[NodeAnswers]) -> Finding:
         "and deleted ones too; if none are, delete the .old files "
         "(docs/operating/disk.md#records-that-were-set-aside)",
         "as far as the nodes know",
+        headline="Records were set aside, so keys may be missing",
         is_warning=True,
     )
 
@@ -279,17 +292,21 @@ def _certificates(nodes: Sequence[NodeAnswers]) -> Finding:
         if (ends_s := each.metric("certificate_expiry_timestamp_seconds"))
     }
     wrong = named(
-        f"that of {node} ends in {age_text(left)}" if left > 0 else f"that of {node} has ended"
+        f"{node}: expires in {age_text(left)}" if left > 0 else f"{node}: has expired"
         for node, left in left_s.items()
         if left < EXPIRY_LOOK_S
     )
+    least_s = min(left_s.values(), default=0.0)
+    when = f"expires in {age_text(least_s)}" if least_s > 0 else "has expired"
     return judged(
         "certificates last",
         wrong,
         "renew them (docs/operating/tls.md), and nothing has to be restarted; nodes and "
-        "clients refuse a node whose certificate has ended",
-        "for a week at least" if left_s else "there are none",
-        is_warning=min(left_s.values(), default=0.0) > EXPIRY_WRONG_S,
+        "clients refuse a node whose certificate has expired",
+        "valid for a week at least" if left_s else "there are none",
+        headline=f"A certificate {when}",
+        passed="No certificate expires soon",
+        is_warning=least_s > EXPIRY_WRONG_S,
     )
 
 
@@ -301,5 +318,6 @@ def _ownership(nodes: Sequence[NodeAnswers]) -> Finding:
         f"{named(idle, ', ')} owns nothing, and only passes requests on" if idle else "",
         f"to let it store keys: hypercache plan join {' '.join(idle)} --commit; if it had another "
         "--node-id before it was restarted: start it with that one",
+        headline=nodes_that(idle, "owns no keys", "own no keys"),
         is_warning=True,
     )

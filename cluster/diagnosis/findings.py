@@ -13,11 +13,14 @@ class Finding:
     """The result of one check: whether it passed, what was seen, and advice if it did not."""
 
     check: str
+    """The name of the check, for programs: the same whatever the result, and in every release."""
     ok: bool
     seen: str
     advice: str = ""
     is_warning: bool = False
     """Whether the cluster works, but what was seen deserves a look."""
+    headline: str = attrs.field(kw_only=True)
+    """The result in a few words, for people: the problem, or what holds if there is none."""
 
     @property
     def word(self) -> str:
@@ -29,6 +32,8 @@ class Finding:
 
 NAMED_MAX: Final = 5
 """Most nodes that a finding describes one by one."""
+HEADLINE_NODES_MAX: Final = 3
+"""Most nodes that a headline names."""
 
 WORDS: Final = ("WRONG", "LOOK", "ok")
 """The words of findings, the gravest first."""
@@ -59,8 +64,25 @@ def named(nodes: Iterable[str], between: str = "; ") -> str:
     return f"{between.join(texts[:NAMED_MAX])} and {more} more"
 
 
+def nodes_that(ids: Iterable[str], one: str, several: str) -> str:
+    """Return a headline about some nodes, with the predicate for one node or for several."""
+    names = list(dict.fromkeys(ids))
+    if len(names) == 1:
+        return f"Node {names[0]} {one}"
+    if len(names) <= HEADLINE_NODES_MAX:
+        return f"Nodes {', '.join(names)} {several}"
+    return f"{len(names)} nodes {several}"
+
+
 def judged(
-    check: str, wrong: str, advice: str, well: str = "all", *, is_warning: bool = False
+    check: str,
+    wrong: str,
+    advice: str,
+    well: str = "all",
+    *,
+    headline: str,
+    passed: str = "",
+    is_warning: bool = False,
 ) -> Finding:
     """Make a finding from the problem that a check has seen, if any.
 
@@ -69,6 +91,8 @@ def judged(
         wrong: the problem; empty: there is none.
         advice: what to do about the problem.
         well: what was seen if there is no problem.
+        headline: the problem in a few words.
+        passed: the headline if there is no problem; empty: the name of the check.
         is_warning: whether the problem only deserves a look.
     """
     return Finding(
@@ -77,4 +101,5 @@ def judged(
         seen=wrong or well,
         advice=advice if wrong else "",
         is_warning=bool(wrong) and is_warning,
+        headline=headline if wrong else passed or check[0].upper() + check[1:],
     )

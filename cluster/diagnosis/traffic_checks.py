@@ -37,8 +37,12 @@ def check_traffic(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
         yield _transactions(nodes)
 
 
-def _warning(check: str, seen: Sequence[str], advice: str, well: str) -> Finding:
-    return judged(check, named(seen), advice, well, is_warning=True)
+def _warning(
+    check: str, seen: Sequence[str], advice: str, well: str, headline: str, *, passed: str = ""
+) -> Finding:
+    return judged(
+        check, named(seen), advice, well, headline=headline, passed=passed, is_warning=True
+    )
 
 
 def _failures(nodes: Sequence[NodeAnswers]) -> Finding:
@@ -54,7 +58,8 @@ def _failures(nodes: Sequence[NodeAnswers]) -> Finding:
         "if the number grows, look for nodes that are down or slow; otherwise this was an earlier "
         "outage"
     )
-    return _warning("requests succeed", seen, advice, "among those that nodes coordinate")
+    well = "among those that nodes coordinate"
+    return _warning("requests succeed", seen, advice, well, "Requests have failed")
 
 
 def _load(nodes: Sequence[NodeAnswers]) -> Finding:
@@ -69,7 +74,8 @@ def _load(nodes: Sequence[NodeAnswers]) -> Finding:
         "look for other programs on these machines, and for swapping; if a node uses a whole core, "
         "add nodes"
     )
-    return _warning("nodes are not overloaded", seen, advice, "timers fire in time")
+    headline = "Nodes have been short of CPU time"
+    return _warning("nodes are not overloaded", seen, advice, "timers fire in time", headline)
 
 
 def _suspicions(nodes: Sequence[NodeAnswers]) -> Finding:
@@ -80,10 +86,11 @@ def _suspicions(nodes: Sequence[NodeAnswers]) -> Finding:
         if (often := each.in_an_hour("refutations_total")) > REFUTATIONS_MAX
     ]
     advice = (
-        "look for what pauses these nodes, and for lost packets; for long ways between nodes, "
+        "look for what pauses these nodes, and for lost packets; for high latency between nodes, "
         "raise --probe-timeout on all"
     )
-    return _warning("no running node is taken for dead", seen, advice, "rarely suspected")
+    headline = "Running nodes are often suspected to be dead"
+    return _warning("no running node is taken for dead", seen, advice, "rarely suspected", headline)
 
 
 def _hints(nodes: Sequence[NodeAnswers]) -> Finding:
@@ -96,9 +103,10 @@ def _hints(nodes: Sequence[NodeAnswers]) -> Finding:
     ]
     advice = (
         "look for a node that is full or slow, or whose clock is wrong; hypercache sync repairs "
-        "its copies without hints"
+        "its replicas without hints"
     )
-    return _warning("missed writes arrive", seen, advice, "no hints wait for reachable nodes")
+    well = "no hints wait for reachable nodes"
+    return _warning("missed writes arrive", seen, advice, well, "Missed writes are not delivered")
 
 
 def _comparisons(nodes: Sequence[NodeAnswers]) -> Finding:
@@ -109,7 +117,14 @@ def _comparisons(nodes: Sequence[NodeAnswers]) -> Finding:
         if (gap_s := each.metric("repair_gap_seconds")) > GAP_S_MAX
     ]
     advice = "hypercache sync compares them now, and says what is in the way"
-    return _warning("copies are compared", seen, advice, "within the last 10 minutes")
+    return _warning(
+        "copies are compared",
+        seen,
+        advice,
+        "within the last 10 minutes",
+        "Replicas are not being compared",
+        passed="Replicas are compared",
+    )
 
 
 def _connections(nodes: Sequence[NodeAnswers]) -> Finding:
@@ -125,7 +140,8 @@ def _connections(nodes: Sequence[NodeAnswers]) -> Finding:
         "let programs keep one client for each process, add nodes, or let these open more files "
         "(docs/operating/memory.md)"
     )
-    return _warning("there is room for connections", seen, advice, "at all nodes")
+    headline = "Connection slots are running out"
+    return _warning("there is room for connections", seen, advice, "at all nodes", headline)
 
 
 def _transactions(nodes: Sequence[NodeAnswers]) -> Finding:
@@ -145,4 +161,11 @@ def _transactions(nodes: Sequence[NodeAnswers]) -> Finding:
         "the logs of these nodes name the clients and commands; keep the data of such a "
         "transaction in one key (docs/redis.md, Transactions)"
     )
-    return _warning("Redis transactions are whole", seen, advice, well)
+    return _warning(
+        "Redis transactions are whole",
+        seen,
+        advice,
+        well,
+        "Redis transactions over several keys were not atomic",
+        passed="No Redis transaction was executed in part",
+    )

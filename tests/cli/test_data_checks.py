@@ -61,7 +61,7 @@ def test_keys_without_a_majority_of_their_owners():
 def test_reading_at_one_is_not_advised_while_all_nodes_recover():
     asked = seen_by("n1", "alive alive dead", partitions_without_quorum=512)
     [(_, _, advice)] = found(asked)
-    assert advice.endswith("; --consistency ONE reads what is left")
+    assert advice.endswith("; meanwhile --consistency ONE reads from the remaining replicas")
     recovering = [attrs.evolve(each, body=each.body | {"warming": 512}) for each in asked.statuses]
     [(_, _, advice)] = found(attrs.evolve(asked, statuses=recovering))
     assert advice.endswith("with the same --node-id")
@@ -218,10 +218,10 @@ def test_memory(used_mib, metrics, uptime_s, word, told):
 @pytest.mark.parametrize(
     ("left_s", "word", "told"),
     [
-        (30 * DAY_S, "ok", "for a week at least"),
-        (5 * DAY_S, "LOOK", "that of n1 ends in 5 days"),
-        (DAY_S, "WRONG", "that of n1 ends in 24 h"),
-        (-1, "WRONG", "that of n1 has ended"),
+        (30 * DAY_S, "ok", "valid for a week at least"),
+        (5 * DAY_S, "LOOK", "n1: expires in 5 days"),
+        (DAY_S, "WRONG", "n1: expires in 24 h"),
+        (-1, "WRONG", "n1: has expired"),
     ],
 )
 def test_certificates(left_s, word, told):
@@ -235,6 +235,37 @@ def test_a_node_that_owns_nothing():
     [(word, seen, advice)] = found(seen_by("n3", role="coordinator"))
     assert (word, seen) == ("LOOK", "n3 owns nothing, and only passes requests on")
     assert "plan join n3 --commit" in advice
+
+
+FULL = {"memory_bytes": 99 * MIB, "memory_max": 100 * MIB}
+EXPIRY = "certificate_expiry_timestamp_seconds"
+
+
+@pytest.mark.parametrize(
+    ("asked", "headline"),
+    [
+        (seen_by("n2", partitions_without_quorum=512), "All keys are unavailable at QUORUM"),
+        (seen_by("n2", partitions_without_quorum=51), "10 % of the keys are unavailable at QUORUM"),
+        (
+            seen_by("n2", metrics=[("possible_data_loss_total", 171)]),
+            "Writes to 33 % of the keys may be lost",
+        ),
+        (seen_by("n2", **FULL), "Node n2 is low on memory"),
+        (seen_by("n2", metrics=[("evicted_total", 9)]), "Keys were evicted for lack of memory"),
+        (
+            seen_by("n2", metrics=[("evicted_total", 9), ("full_refusals_total", 3)], **FULL),
+            "Writes are refused for lack of memory",
+        ),
+        (on_disks("n2", disk={"failure": "full"}), "Node n2 is not saving to disk"),
+        (on_disks("n2", metrics=[("journal_damaged", 1)]), "Node n2 had a damaged journal"),
+        (seen_by("n1", disk=DISK), "Nodes n2, n3 have no disk"),
+        (seen_by("n2", metrics=[(EXPIRY, 1000 + 5 * DAY_S)]), "A certificate expires in 5 days"),
+        (seen_by("n2", metrics=[(EXPIRY, 999)]), "A certificate has expired"),
+        (seen_by("n3", role="coordinator"), "Node n3 owns no keys"),
+    ],
+)
+def test_the_headline_says_what_is_wrong(asked, headline):
+    assert [each.headline for each in check_data(asked) if each.word != "ok"] == [headline]
 
 
 def test_the_data_come_first():

@@ -71,6 +71,14 @@ def test_the_doctor_finds_what_the_alert_is_about(alert):
     assert found & set(checks.split("; or: "))
 
 
+@pytest.mark.parametrize("alert", FAULTS)
+def test_no_fault_has_the_headline_of_a_healthy_cluster(alert):
+    healthy = {each.headline.lower() for each in diagnose(seen_by("n1"))}
+    for each in diagnose(SEEN[alert]):
+        if each.word != "ok":
+            assert each.headline.lower() not in {"", each.check, *healthy}
+
+
 def test_a_cluster_without_these_faults_gets_no_warning():
     assert {each.word for each in diagnose(seen_by("n1"))} == {"ok"}
     hints = {"hints_oldest_age_seconds": 1000}

@@ -37,8 +37,10 @@ async def _doctor(shell: Shell, _: argparse.Namespace) -> int:
     if shell.output.as_json:
         shell.output.json({"findings": [attrs.asdict(each) for each in findings]})
     else:
-        rows = [(each.word, each.check, each.seen, each.advice or None) for each in findings]
-        shell.output.table(["", "check", "seen", "what to do"], rows)
+        columns = ["", "finding", "seen", "what to do", "check"]
+        rows = [(it.word, it.headline, it.seen, it.advice or None, it.check) for it in findings]
+        end = -1 if shell.output.for_people else None  # the name of the check is for programs
+        shell.output.table(columns[:end], [row[:end] for row in rows])
     if not any(answer.body for answer in survey.statuses):
         return UNAVAILABLE
     return DONE if all(each.ok for each in findings) else NOT_FOUND

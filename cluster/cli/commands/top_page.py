@@ -126,9 +126,13 @@ def _totals(overview: Mapping[str, Any]) -> str:
 
 
 def _problems(findings: Sequence[Mapping[str, str]]) -> str:
-    """Return the problems that `hypercache doctor` would report."""
+    """Return the problems that `hypercache doctor` would report.
+
+    Nodes of earlier releases send no headline.
+    """
     return "\n".join(
-        f"{each['word']}  {each['check']}: {readable(each['seen'])}\n       {each['advice']}"
+        f"{each['word']}  {readable(each.get('headline', 'check failed: ' + each['check']))}: "
+        f"{readable(each['seen'])}\n       {each['advice']}"
         for each in findings
         if each["word"] != "ok"
     )

@@ -63,7 +63,7 @@ def test_a_slow_node_is_named_unless_one_answer_alone_was_late():
             {"ring": NO_RING, "silent": [{"address": "n4:1", "reason": "refused", "seed": True}]},
             "start the nodes that are missing, or correct --seed",
         ),
-        ({"warming": 312}, "nodes get their copies from the others"),
+        ({"warming": 312}, "nodes recover their replicas from the others"),
         ({}, "look again in a minute"),
     ],
 )
@@ -107,7 +107,7 @@ ILL = {
                 status("n2", silent=[{"address": "typo:1", "reason": "no such host", "seed": True}])
             )
         ),
-        "n2 finds no way to typo:1: no such host",
+        "n2 cannot connect to typo:1: no such host",
         "--seed",
     ),
     "every member reaches every other": (
@@ -129,13 +129,25 @@ ILL = {
     ),
 }
 
+HEADLINES = {
+    "targets answer": "A target does not answer",
+    "members answer": "Node n3 does not answer",
+    "nodes are ready": "Node n2 is not ready",
+    "one ring on all nodes": "Nodes have different rings",
+    "a change of the ring goes on": "A ring change is stuck",
+    "seeds lead to nodes": "A seed cannot be reached",
+    "every member reaches every other": "Some nodes cannot reach each other",
+    "clocks agree": "The clocks of the nodes differ",
+    "one release": "Nodes have different releases",
+}
+
 
 @pytest.mark.parametrize("check", ILL)
 def test_every_illness_is_found_alone_and_has_an_advice(check):
     ill, seen, advice = ILL[check]
     wrong = [each for each in diagnose(ill) if not each.ok]
     assert [each.check for each in wrong] == [check]
-    assert wrong[0].seen == seen
+    assert (wrong[0].headline, wrong[0].seen) == (HEADLINES[check], seen)
     assert advice in wrong[0].advice
 
 
@@ -179,6 +191,7 @@ def test_of_many_nodes_only_a_few_are_described():
     silent = [Answer(each, None, "refused") for each in many[1:]]
     found = {each.check: each for each in diagnose(survey(statuses=[well, *silent]))}
     seen = found["members answer"].seen
+    assert found["members answer"].headline == "49 nodes do not answer"
     assert seen.startswith("n2 at n2:1: refused; n3 at n3:1: refused; ")
     assert seen.endswith("n6 at n6:1: refused and 44 more")
 
@@ -191,7 +204,7 @@ async def test_a_node_that_is_open_to_everybody_is_told_of_and_is_no_fault():
     assert ran.code == 0
     [line] = [each for each in ran.out.decode().splitlines() if each.startswith("LOOK")]
     assert "n2: whoever reaches 0.0.0.0:7946" in line
-    assert line.endswith("--insecure that this is meant to be")
+    assert line.endswith("--insecure that this is meant to be\tnobody else gets in")
     world.nodes["n3:1"]["status"] |= {"lenient": ["without TLS", "without a secret"]}
     ran = await world.run("doctor")
     [line] = [each for each in ran.out.decode().splitlines() if each.startswith("LOOK")]
@@ -210,6 +223,8 @@ async def test_the_command():
     assert ran.code == 1
     wrong = [each for each in json.loads(ran.out)["findings"] if not each["ok"]]
     assert [each["check"] for each in wrong] == ["members answer"]
+    assert wrong[0]["headline"] == "Node n2 does not answer"
+    assert b"\nWRONG\tNode n2 does not answer\tn2 at " in (await world.run("doctor")).out
 
 
 async def test_doctor_exits_3_when_no_node_answers():

@@ -68,12 +68,16 @@ def test_the_page_begins_with_the_figures_of_all_nodes_and_with_what_is_wrong():
     """The newest step may lack the part of some nodes, so the one before counts."""
     wrong = {"word": "WRONG", "check": "members answer", "seen": "n3", "advice": "start it"}
     well = {"word": "ok", "check": "clocks agree", "seen": "0 ms", "advice": ""}
-    seen = view(node("n1"), history=[step(1.0), step(8412.4), step(2.0)], findings=[wrong, well])
+    findings = [wrong | {"headline": "Node n3 does not answer"}, wrong, well]
+    seen = view(node("n1"), history=[step(1.0), step(8412.4), step(2.0)], findings=findings)
     head, problems, *_ = page(seen, "node", 200).split("\n\n")
     assert "requests 8,412/s" in head
     assert "hits 93.1 %" in head
     assert "p50 0.4 ms   p99 1.5 s" in head
-    assert problems == "WRONG  members answer: n3\n       start it"
+    assert problems.splitlines() == [
+        *("WRONG  Node n3 does not answer: n3", "       start it"),
+        *("WRONG  check failed: members answer: n3", "       start it"),  # an earlier release
+    ]
     assert "no figures yet" in page(view(node("n1")), "node", 200)
 
 
