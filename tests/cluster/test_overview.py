@@ -1,14 +1,24 @@
 """The overview of a cluster: every member reports, and what is wrong is found."""
 
+import re
+
 import attrs
 import pytest
 import trio
 
 from actors.testing import virtual
+from cluster.assembly.wiring import Wiring
 from cluster.core.telemetry.history import STEP_S
 from cluster.diagnosis.answers import Answer, SurveyedMember
 from cluster.errors import InvalidValue
-from cluster.gateway.control.overview import INTERVAL_S, findings_of, row_of, sample_of, shown
+from cluster.gateway.control.overview import (
+    INTERVAL_S,
+    findings_of,
+    row_of,
+    sample_of,
+    shown,
+    summary_of,
+)
 from tests.cli.commands.test_survey import RING
 from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.core.telemetry.test_history import sample
@@ -28,6 +38,56 @@ async def test_an_overview_has_all_members_and_no_finding():
         assert [each["copies"] for each in body["nodes"]] == [256] * 3
         assert (body["node"], body["ring"]["epoch"]) == ("n1", 1)
         assert "ring" in {each["kind"] for each in body["events"]}
+        assert [each["disk"] for each in body["nodes"]] == [None] * 3
+
+
+@virtual()
+async def test_the_summary_counts_each_key_once():
+    async with memory_cluster(5) as cluster, cluster.client() as cache:
+        await cache.set_many({f"key-{number}": b"x" for number in range(1000)})
+        await trio.sleep(1)
+        found = (await cluster.ask("n1", "overview"))["summary"]
+        assert (found["nodes_up"], found["nodes"], len(found["releases"])) == (5, 5, 1)
+        assert (found["keys"], found["is_estimate"]) == (1000, False)
+        cluster.kill("n5")
+        await trio.sleep(30)
+        found = (await cluster.ask("n1", "overview"))["summary"]
+        assert (found["nodes_up"], found["nodes"], found["is_estimate"]) == (4, 5, True)
+        assert found["keys"] == pytest.approx(1000, rel=0.05)
+
+
+def test_the_summary_leaves_out_what_says_nothing():
+    owner = {"error": "", "copies": 6, "primaries": 3, "hints": 0, "release": "1"}
+    recovering = owner | {"keys": 2, "warming": 5}
+    gone = {"error": "it is dead", "copies": 0, "primaries": 0}
+    found = summary_of([owner | {"keys": 9, "warming": 0}, recovering, gone], is_changing=False)
+    assert found == {"nodes": 2, "nodes_up": 2, "keys": 9, "is_estimate": False, "releases": ["1"]}
+    assert summary_of([recovering, recovering], is_changing=False)["keys"] is None
+
+
+@pytest.fixture
+def with_history(monkeypatch):
+    """Let simulated nodes keep samples, as real ones do."""
+    absent = Wiring.absent.fget
+    monkeypatch.setattr(Wiring, "absent", property(lambda wiring: absent(wiring) - {"history"}))
+
+
+@pytest.mark.usefixtures("with_history")
+@virtual()
+async def test_the_history_of_one_member_outlasts_it():
+    async with memory_cluster(3) as cluster, cluster.client() as cache:
+        await cache.set("key", b"x" * 1000)
+        await trio.sleep(3 * STEP_S + 1)
+        together = (await cluster.ask("n1", "overview"))["history"]
+        cluster.kill("n3")
+        await trio.sleep(30)
+        alone = (await cluster.ask("n1", "overview", history_of="n3"))["history"]
+        assert [each["at_ms"] for each in alone] == [each["at_ms"] for each in together]
+        assert 3 * alone[-1]["memory_bytes"] == together[-1]["memory_bytes"] > 3000
+        counts = [each["nodes"] for each in (await cluster.ask("n1", "overview"))["history"]]
+        assert (counts[len(alone) - 1], counts[len(alone)], counts[-1]) == (3, 2, 2)
+        with pytest.raises(InvalidValue, match="no member 'n9'"):
+            await cluster.ask("n1", "overview", history_of="n9")
 
 
 @virtual()
@@ -55,6 +115,15 @@ async def test_one_node_answers_for_another():
 
 
 @virtual()
+async def test_options_are_described_with_their_defaults():
+    async with memory_cluster(1) as cluster:
+        rows = (await cluster.ask("n1", "config", described=1))["options"]
+        assert {row["name"]: row["value"] for row in rows} == await cluster.ask("n1", "config")
+        is_default = {row["flag"]: row["is_default"] for row in rows}
+        assert (is_default["--node-id"], is_default["--read-consistency"]) == (False, True)
+
+
+@virtual()
 async def test_a_read_is_followed_through_all_nodes():
     async with memory_cluster(3) as cluster, cluster.client(direct=False) as cache:
         await cache.set("key", "value")
@@ -66,6 +135,20 @@ async def test_a_read_is_followed_through_all_nodes():
             assert text.count("replicator") >= 2, "the coordinator and another owner"
             assert ("ReplicaRead" in text) is ("key" in asked)
         assert (await cluster.ask("n1", "sequence", chain="abc"))["mermaid"] == []
+
+
+@virtual()
+async def test_a_diagram_has_the_answers_of_the_owners_and_that_to_the_client():
+    async with memory_cluster(3) as cluster, cluster.client(direct=False) as cache:
+        await cache.set("key", "value")
+        await trio.sleep(1)
+        body = await cluster.ask("n1", "sequence", chain=f"{cache.last_chain:x}")
+        text = "\n".join(body["mermaid"])
+        asked = re.findall(r"(p\d)->>(p\d): \S+ ms (\w+)", text)
+        answered = re.findall(r"(p\d)-->>(p\d): \S+ ms (\w+) reply .*ok", text)
+        assert [name for *_, name in asked] == ["ClientRequest", "ReplicaWrite", "ReplicaWrite"]
+        assert sorted(name for *_, name in answered) == ["ReplicaWrite", "ReplicaWrite", "set"]
+        assert sorted((a, b) for a, b, _ in asked) == sorted((b, a) for a, b, _ in answered)
 
 
 RELEASED = {

@@ -50,7 +50,7 @@ from cluster.gateway.control.topics import ARGUMENTS, Topic
 from cluster.net.throttled_log import ThrottledLog
 from cluster.net.tls.certificates import Certificates
 from cluster.parsing.converter import plain
-from cluster.parsing.option_table import release
+from cluster.parsing.option_table import options_of, release
 from cluster.services.asking import ask
 from cluster.services.messages.anti_entropy import SyncNow
 from cluster.services.messages.hint_queue import GetHints, HintStatus, WaitDrained
@@ -331,9 +331,23 @@ class ControlApi:
         """Latency histograms of operations, by op."""
         return latency_body(self.registry)
 
-    async def _configuration(self, _: Arguments, _timeout_s: float) -> Any:
-        """Every option of this node, with the unit in its name."""
-        return self._config.as_json()
+    async def _configuration(self, given: Arguments, _timeout_s: float) -> Any:
+        """Every option of this node, with the unit in its name; `described`: as rows for people."""
+        values = self._config.as_json()
+        if not given.whole("described", 0, 0, 1):
+            return values
+        rows = [
+            {
+                "flag": each.flag,
+                "name": each.field,
+                "value": values[each.field],
+                "default": each.unset if each.default is None else each.default,
+                "is_default": getattr(self._config, each.field) == each.default_value(),
+                "help": each.help,
+            }
+            for each in options_of(Config)
+        ]
+        return {"options": rows}
 
     async def _sync(self, _: Arguments, timeout_s: float) -> Any:
         """Compare copies with all peers now. Comparisons that take longer continue afterwards."""

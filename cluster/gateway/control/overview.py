@@ -43,7 +43,7 @@ EVENTS_MAX: Final = 20
 """Events that are shown: the newest ones."""
 STATUS_FIELDS: Final = (
     *("ready", "reason", "safe_to_restart", "unsafe_reason", "keys", "memory_max"),
-    *("warming", "uptime_s", "release", "ending"),
+    *("warming", "uptime_s", "release", "ending", "disk"),
 )
 """Fields of a member's status that its row has; None if its release does not report one."""
 RECENT: Final = 12
@@ -84,18 +84,29 @@ class Overview:
         """By number: the samples of all nodes together, as they are shown."""
         self._events: Final[deque[dict[str, Any]]] = deque(maxlen=EVENTS_MAX)
         self._body: dict[str, Any] | None = None
+        self._copies = 1
+        """How many nodes own each key."""
         self._fresh_until = 0.0
         self._gathering: Final = trio.Lock()
         self.topics: Final[dict[str, Topic]] = {"overview": self._overview}
 
-    async def _overview(self, _: Arguments, timeout_s: float) -> Any:
-        """The findings of `hypercache doctor`, the members, the ring, and the last ten minutes."""
+    async def _overview(self, given: Arguments, timeout_s: float) -> Any:
+        """The findings of `hypercache doctor`, the members, the ring, and the last ten minutes.
+
+        With `history_of`, `history` is about that member alone, also if it no longer answers.
+        """
         async with self._gathering:
             if self._body is None or self._node.environment.now() >= self._fresh_until:
                 self._body = await self._gather(timeout_s)
                 interval_s: float = self._body["interval_s"]
                 self._fresh_until = self._node.environment.now() + interval_s / 2
-            return self._body
+            if not given.has("history_of"):
+                return self._body
+            wanted = given.text("history_of")
+            if wanted not in self._watched:
+                raise InvalidValue(f"overview: there is no member {wanted!r:.80}")
+            samples = sorted(self._watched[wanted].samples.items())
+            return self._body | {"history": [shown(each, self._copies) for _, each in samples]}
 
     async def _gather(self, timeout_s: float) -> dict[str, Any]:
         members = (await self._answer("members", {}, timeout_s))["members"]
@@ -110,21 +121,24 @@ class Overview:
             if each.body is not None and each.body.get("history") is not None:
                 changed |= self._watched[each.member.id].learn(each.body["history"])
         ring = await self._answer("ring", {}, timeout_s)
-        self._combine(changed, copies_per_key(ring))
+        self._copies = copies_per_key(ring)
+        self._combine(changed)
         last = self._events[-1]["number"] if self._events else 0
         events = await self._answer("events", {"after": last}, timeout_s)
         self._events.extend(events["events"])
         environment = self._node.environment
+        rows = [
+            row_of(row, answer, self._watched[row["id"]].samples.values(), ring)
+            for row, answer in zip(members, reports, strict=True)
+        ]
         return {
             "cluster": self._cluster_name,
             "node": self._node.node_id,
             "at_ms": environment.wall_ms(),
             "interval_s": max(INTERVAL_S, INTERVAL_PER_NODE_S * len(members)),
             "findings": findings_of(reports),
-            "nodes": [
-                row_of(row, answer, self._watched[row["id"]].samples.values(), ring)
-                for row, answer in zip(members, reports, strict=True)
-            ],
+            "summary": summary_of(rows, is_changing=bool(ring["change"])),
+            "nodes": rows,
             "ring": {name: each for name, each in ring.items() if name != "nodes"},
             "history": list(self._history.values()),
             "events": list(self._events),
@@ -168,13 +182,17 @@ class Overview:
             return {topic: await ask(topic) for topic in REPORTED}
         return report
 
-    def _combine(self, changed: Iterable[int], copies: int) -> None:
-        """Add up the samples with these numbers, and drop those that are too old."""
+    def _combine(self, changed: Iterable[int]) -> None:
+        """Add up the samples with these numbers, and drop those that are too old.
+
+        `nodes` tells how many are in a sum: a node that dies takes the samples with it that no
+        overview has asked for.
+        """
         nodes = [each.samples for each in self._watched.values()]
         for number in changed:
             parts = [samples[number] for samples in nodes if number in samples]
             for total in added_up(parts):
-                self._history[number] = shown(total, copies)
+                self._history[number] = shown(total, self._copies) | {"nodes": len(parts)}
         newest = sorted(self._history)[-SAMPLES_MAX:]
         self._history = {number: self._history[number] for number in newest}
 
@@ -222,9 +240,39 @@ def findings_of(reports: Sequence[Answer]) -> list[dict[str, str]]:
     ]
     found = diagnose(Survey({}, statuses, part("members"), part("ring"), part("stats")))
     return [
-        {"word": each.word, "check": each.check, "seen": each.seen, "advice": each.advice}
+        {name: getattr(each, name) for name in ("word", "headline", "check", "seen", "advice")}
         for each in sorted(found, key=lambda each: WORDS.index(each.word))
     ]
+
+
+def summary_of(rows: Sequence[Mapping[str, Any]], *, is_changing: bool) -> dict[str, Any]:
+    """The cluster in a few figures, from the rows of its members.
+
+    A silent node that owns nothing is not missed, so it is not counted. `keys` counts each key
+    once; None: no node with complete copies has told its number. It is an estimate while some
+    owners are left out, hints wait, or copies move.
+
+    Args:
+        rows: see `row_of`.
+        is_changing: whether a ring change is under way.
+    """
+    up = [each for each in rows if not each["error"]]
+    owners = [each for each in rows if each["copies"]]
+    counted = [each for each in owners if each.get("keys") is not None and not each["warming"]]
+    partitions = sum(each["primaries"] for each in rows)
+    whole = [each["keys"] for each in counted if each["copies"] == partitions]
+    keys = max(whole, default=None)
+    if counted and not whole:
+        held, copies = (sum(each[name] for each in counted) for name in ("keys", "copies"))
+        keys = round(held * partitions / copies)
+    is_partial = len(counted) < len(owners) or any(each["hints"] for each in up)
+    return {
+        "nodes": len(up) + sum(bool(each["error"]) for each in owners),
+        "nodes_up": len(up),
+        "keys": keys,
+        "is_estimate": not whole and (is_partial or is_changing),
+        "releases": sorted({each["release"] for each in up}),
+    }
 
 
 def row_of(

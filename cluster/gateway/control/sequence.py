@@ -4,9 +4,14 @@ Every node remembers the trace records of the last requests: on a busy node, of 
 This node gathers those of one request from all members, and draws them like `python -m actors
 --sequence` draws trace files. The request is one that a client has made, or a read of a key that
 this node makes for the purpose.
+
+Answers have no trace records of their own, which would cost time on every request. They are drawn
+from the records of the steps that send them, so the diagram shows when they left, not whether they
+arrived.
 """
 
-from collections.abc import Mapping, Sequence
+import itertools
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 import trio
@@ -70,11 +75,14 @@ class SequenceTopic:
             for each in members:
                 if each["state"] == ALIVE:
                     nursery.start_soon(gather, each["id"], each["address"])
+        traces = [each for each in traces if "anchor_s" in each]  # earlier releases lack it
+        rounds = {row["message_id"] for body in traces for row in body["records"] if _asks(row)}
+        ids = (f"{each:x}" for each in itertools.count(-1, -1))  # no message has these
         entries = sorted(
-            (body["anchor_s"] + row["at"], body["node"], record_of(row))
+            (body["anchor_s"] + row["at"], body["node"], record_of(step))
             for body in traces
-            if "anchor_s" in body  # nodes of earlier releases do not have it
             for row in body["records"]
+            for step in _with_answer(row, rounds, next(ids))
         )
         # Nodes forget old trace records: a message without one may have arrived all the same. So no
         # node counts as complete.
@@ -99,6 +107,34 @@ class SequenceTopic:
             await cache.get(key)
             await trio.sleep(STRAGGLERS_S)
             return cache.last_chain
+
+
+def _asks(row: Mapping[str, Any]) -> bool:
+    """Whether a coordinator has noted here that it sends a round to the owner in `outcome`."""
+    return row["kind"] == "note" and row["message_id"] not in {"0", row["chain_id"]}
+
+
+def _with_answer(
+    row: Mapping[str, Any], rounds: Collection[str], answer_id: str
+) -> Iterator[Mapping[str, Any]]:
+    """A row of `trace` as it is drawn, and the answer that its step has sent.
+
+    Args:
+        row: the row.
+        rounds: ids of the rounds whose coordinator is known.
+        answer_id: an unused message id.
+    """
+    answer = {**row, "kind": "reply", "message_id": answer_id}
+    is_step = row["kind"] == "note" and row["message_id"] == "0"
+    if _asks(row):
+        yield {**row, "outcome": f"sent to {row['outcome']}"}
+    elif is_step and row["cause_id"] == row["chain_id"]:  # the request is complete
+        yield answer | {"cause_id": "0"}
+    elif is_step and row["cause_id"] in rounds and row["outcome"] != "expired":
+        yield {**row, "outcome": ""}
+        yield answer
+    else:
+        yield row
 
 
 def record_of(row: Mapping[str, Any]) -> Record:

@@ -7,6 +7,7 @@ It runs by a command of its own, since it needs a browser:
 """
 
 import os
+import re
 import shutil
 import sys
 
@@ -19,6 +20,7 @@ from cluster.launch import launch_cluster
 pytestmark = pytest.mark.browser
 
 EVIL = "<img src=x onerror=alert(1)>"
+PASSED = re.compile(r"\d+ (other )?checks passed")
 PATIENCE_MS = 60_000
 PHONE = {"width": 390, "height": 844}
 CUT_OFF = """() => [...document.querySelectorAll("main :not(.for-readers)")]
@@ -66,12 +68,17 @@ async def in_browser(address, look, *args):
     return await trio.to_thread.run_sync(run)
 
 
-def look_around(browser):
+def look_around(browser, data):
     page = browser.page()
-    page.get_by_text("checks are well").wait_for()
+    page.get_by_text(PASSED).wait_for()
     members = page.get_by_role("table", name="Members")
     assert members.locator("tbody tr").count() == 3
     page.wait_for_function("() => document.querySelector('.curve').getAttribute('d').length > 20")
+    page.locator("#summary").get_by_text("502 keys").wait_for()
+    assert "3 of 3 nodes up" in page.title()
+    curve, plot = (page.locator(each).first.bounding_box() for each in (".curve", ".plot svg"))
+    assert curve["width"] > 0.95 * plot["width"], "the few samples so far fill the chart"
+    assert re.match(r"\d\d:\d\d", page.locator(".axis span").first.inner_text())
 
     page.get_by_role("link", name="Keys").click()
     page.get_by_role("searchbox").fill("<img")
@@ -86,6 +93,7 @@ def look_around(browser):
     page.go_back()
     page.get_by_role("table", name="Slow requests").get_by_role("link").first.click()
     page.locator(".sequence svg").get_by_text("replicator").first.wait_for()
+    page.locator(".sequence .answer").get_by_text(re.compile(r"^[gs]et: ok after")).wait_for()
 
     page.get_by_role("link", name="Ring").click()
     page.get_by_label("Change", exact=True).select_option("leave")
@@ -98,10 +106,16 @@ def look_around(browser):
 
     page.get_by_role("link", name="Overview", exact=True).click()
     page.get_by_role("link", name="n2").click()
+    page.get_by_role("row", name="--memory-max 256 MiB").wait_for()
+    page.get_by_role("row", name=f"--data-dir {data}/n2").wait_for()
+    page.locator("dt:text-is('Journal') + dd").get_by_text("MiB").wait_for()
+    page.get_by_role("figure", name="Memory").get_by_text("of 256 MiB").wait_for()
+    assert page.locator("main b").count() == 0, "options stay text"
+    page.get_by_text("Actors and their queues").click()
     page.get_by_role("table", name="Actors").get_by_text("replicator").wait_for()
 
     phone = browser.page(viewport=PHONE, is_mobile=True, color_scheme="dark")
-    phone.get_by_text("checks are well").wait_for()
+    phone.get_by_text(PASSED).wait_for()
     assert phone.evaluate(CUT_OFF) == []
     phone.get_by_role("link", name="Keys").click()
     phone.get_by_role("searchbox").fill("long")
@@ -146,11 +160,34 @@ def stop_a_node(browser):
     page.get_by_role("button", name="Stop it").click()
     page.get_by_text("n3 is stopping.").wait_for()
     page.get_by_role("link", name="Overview", exact=True).click()
-    page.locator(".findings").get_by_text("n3").first.wait_for()
+    page.get_by_role("heading", name="Node n3 does not answer").wait_for()
+    assert page.title().startswith("⚠ 2 of 3 nodes up · Node n3 does not answer")
+
+    page.get_by_role("table", name="Events").get_by_text("n3 has left").wait_for()
+    page.locator(".plot").first.scroll_into_view_if_needed()
+    mark = page.locator(".marks").first.bounding_box()
+    page.mouse.move(mark["x"] + mark["width"] - 2, mark["y"] + 10)
+    page.locator(".tip").get_by_text("n3 has left").wait_for()
+
+    page.get_by_role("link", name="n3").click()
+    page.get_by_text("unknown: the node does not answer").wait_for()
+    assert not page.get_by_role("button", name="Stop n3").is_visible()
 
 
-async def test_a_cluster_at_work():
-    options = ("--memory-max", "256MiB")
+def lose_the_connection(browser):
+    page = browser.page()
+    page.get_by_text(PASSED).wait_for()
+    page.context.set_offline(True)
+    page.get_by_role("alert").get_by_text("The figures below are from").wait_for()
+    assert page.inner_text("#summary") == "No connection", "old figures are not shown as true"
+    assert page.title().startswith("⚠ No connection")
+    page.context.set_offline(False)
+    page.locator("#summary").get_by_text("nodes up").wait_for()
+
+
+async def test_a_cluster_at_work(tmp_path):
+    data = tmp_path / "<b>data"
+    options = ("--memory-max", "256MiB", "--data-dir", f"{data}/{{node}}")
     async with (
         launch_cluster(3, options=options) as nodes,
         connect(*nodes.addresses, direct=False) as cache,
@@ -161,8 +198,9 @@ async def test_a_cluster_at_work():
         for _ in range(500):
             await cache.get("hot")
         address = nodes.nodes[0].http
-        assert await in_browser(address, look_around) == []
+        assert await in_browser(address, look_around, data) == []
         assert await in_browser(address, use_the_keyboard) == []
+        assert await in_browser(address, lose_the_connection) == []
         assert await in_browser(address, stop_a_node) == []
         assert await nodes.nodes[2].wait() == 0
 
@@ -219,7 +257,7 @@ def sign_in(browser, token):
     page.get_by_text("The node refuses this token").wait_for()
     page.get_by_label("Token", exact=True).fill(token)
     page.keyboard.press("Enter")
-    page.get_by_text("checks are well").wait_for()
+    page.get_by_text(PASSED).wait_for()
     kept = page.evaluate("[localStorage.length, document.cookie, sessionStorage.length]")
     assert kept == [0, "", 1], "the token stays in this tab"
     page.get_by_role("link", name="Keys").click()

@@ -2,6 +2,7 @@
 
 const TOKEN = "hypercache-token";
 const TIMEOUT_MS = 30000;
+const OVERVIEW_TIMEOUT_MS = 10000; // until then, the page shows old figures as current
 
 /** The node refused a request: `status` is that of HTTP, 0 if there was no answer. */
 export class Refused extends Error {
@@ -29,9 +30,13 @@ export function get(path, query = {}) {
 
 /** The state of the cluster. The first answer is asked for while the other files still load. */
 export function overview() {
-  const answer = early ?? get("/cluster/overview");
+  const answer = early ?? askOverview();
   early = null;
   return answer;
+}
+
+function askOverview() {
+  return ask("/cluster/overview", { signal: AbortSignal.timeout(OVERVIEW_TIMEOUT_MS) });
 }
 
 /** POST an object to a path. */
@@ -45,11 +50,11 @@ async function ask(address, options) {
   let response;
   try {
     response = await fetch(address, {
+      signal: AbortSignal.timeout(TIMEOUT_MS),
       ...options,
       headers,
       cache: "no-store",
       credentials: "same-origin",
-      signal: AbortSignal.timeout(TIMEOUT_MS),
     });
   } catch {
     throw new Refused(0, "This node does not answer.");
@@ -59,5 +64,5 @@ async function ask(address, options) {
   throw new Refused(response.status, body?.message ?? `The node answered ${response.status}.`);
 }
 
-let early = get("/cluster/overview");
+let early = askOverview();
 early.catch(() => {}); // whoever takes it hears of the error

@@ -2,9 +2,12 @@
 
 import { keepToken, overview, Refused, token } from "./api.js";
 import { fill } from "./dom.js";
+import { clock } from "./format.js";
 import { OverviewPage } from "./overview.js";
+import { showSummary } from "./summary.js";
 
 const AGAIN_MS = 3000;
+const BACKGROUND_MS = 30000; // the title of a hidden tab has to stay true, too
 const pages = new Map([["", OverviewPage]]);
 
 const main = document.getElementById("main");
@@ -16,6 +19,8 @@ const identity = document.getElementById("identity");
 let page = null;
 let shown = null;
 let latest = null;
+let title = "";
+let stale = ""; // why `latest` is out of date
 let timer = 0;
 let isComplete = false;
 
@@ -33,14 +38,14 @@ function route() {
   shown = location.hash;
   page?.close?.();
   page = new (pages.get(name) ?? OverviewPage)(...rest);
-  let title = rest[0] ?? "";
+  title = name === "request" ? "Request" : rest[0] ?? "";
   for (const link of document.querySelectorAll("nav a")) {
     const isHere = link.hash.replace(/^#\/?/, "") === name;
     if (isHere) link.setAttribute("aria-current", "page");
     else link.removeAttribute("aria-current");
     if (isHere) title = link.textContent;
   }
-  document.title = title ? `${title} – HyperCache` : "HyperCache";
+  summarize();
   if (latest) show();
   window.scrollTo(0, 0);
 }
@@ -51,6 +56,11 @@ function decoded(part) {
   } catch {
     return part; // an address that somebody has cut
   }
+}
+
+function summarize() {
+  showSummary(latest, { page: title, stale, hasFindings: page instanceof OverviewPage });
+  main.classList.toggle("stale", Boolean(stale));
 }
 
 function show() {
@@ -69,26 +79,39 @@ async function renew() {
   try {
     latest = await overview();
     waitMs = 1000 * latest.interval_s;
+    stale = "";
     trouble.hidden = true;
     fill(document.getElementById("cluster"), latest.cluster === "default" ? "" : latest.cluster);
-    fill(fresh, `as ${latest.node} sees it`);
+    fill(fresh, `seen from ${latest.node} at ${clock(latest.at_ms)}`);
     show();
   } catch (error) {
     if (!(error instanceof Refused)) throw error;
+    stale = { 0: "No connection", 401: "Not signed in" }[error.status] ?? "No current data";
     if (error.status === 401) {
       ask(error.message);
       return;
     }
-    fill(trouble, `${error.message} This page asks again every few seconds.`);
+    fill(trouble, troubleText(error));
     trouble.hidden = false;
   } finally {
-    if (!signIn.open && !document.hidden) timer = setTimeout(renew, waitMs);
+    summarize();
+    fill(identity, token() ? "Sign out …" : "Sign in");
+    clearTimeout(timer); // another call may have set it meanwhile
+    if (!signIn.open) timer = setTimeout(renew, document.hidden ? Math.max(waitMs, BACKGROUND_MS) : waitMs);
   }
+}
+
+function troubleText(error) {
+  if (!latest) return `${error.message} Retrying …`;
+  const what = error.status ? error.message : `Node ${latest.node}, which serves this console, does not answer. The console of any other node works, too.`;
+  return `${what} The figures below are from ${clock(latest.at_ms)}. Retrying …`;
 }
 
 function ask(reason) {
   identity.hidden = false;
-  fill(document.getElementById("sign-in-reason"), token() ? `The node refuses this token: ${reason}` : "");
+  const refused = reason && `The node refuses this token: ${reason}`;
+  fill(document.getElementById("sign-in-reason"), token() ? refused : "This cluster requires a token.");
+  document.getElementById("forget").hidden = !token();
   signIn.returnValue = "";
   if (!signIn.open) signIn.showModal();
 }

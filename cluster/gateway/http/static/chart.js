@@ -1,149 +1,209 @@
-// Curves of the last ten minutes, as SVG.
+// Charts of the last ten minutes, as SVG: of all nodes together, or of one.
 
-import { element, fill, shape } from "./dom.js";
-import { clock } from "./format.js";
+import { element, explained, fill, shape } from "./dom.js";
+import { bytes, clock, number, percent, seconds } from "./format.js";
 
 const WIDTH = 600;
 const HEIGHT = 120;
+const STEP_MS = 5000;
 const SPAN_MS = 600000;
 const GAP_MS = 12000;
+const COMPLETE_MS = 1500; // a younger sample may still lack the part of some nodes
+const TICKS_S = [5, 10, 15, 30, 60, 120, 180];
+const TICKS_MAX = 3.4;
+const EVENTS_SHOWN = 4;
+
+const TERMS = [
+  ["Requests/s", "Requests of clients, and how many of them failed."],
+  ["Latency", "From reading a request to answering it, without the network to the client. Half of the requests were faster than p50, and 99 of 100 were faster than p99. The scale is logarithmic."],
+  ["Hit ratio", "How many of the keys that clients read had a value."],
+  ["Memory", "Memory of the records, with all their replicas. The dashed line is the current limit."],
+  ["Evictions/s", "Keys that were dropped because the memory was full."],
+  ["Missed writes", "A node that was down or slow has missed writes. The others keep them for it as hints, and repair what is still missing later."],
+  ["Shading", "The figures lack a node that reported before. It is down, or it went down before any console had asked for its figures of that time."],
+  ["Marks", "An amber line marks an event, such as a node that went down. Point at it to read the event."],
+];
+
+/** All charts of a page. They have the same time axis, and one cursor. */
+export class Charts {
+  constructor() {
+    this.charts = [
+      new Chart(this, "Requests/s", [{ label: "total", of: (each) => each.requests_per_s }, { label: "failed", of: (each) => each.failures_per_s, class: "bad", quietAt: 0 }], { format: number }),
+      new Chart(this, "Latency", [{ label: "p50", of: (each) => each.p50_s }, { label: "p99", of: (each) => each.p99_s, class: "second" }], { format: seconds, logarithmic: true }),
+      new Chart(this, "Hit ratio", [{ label: "hits", of: (each) => each.hit_ratio }], { format: percent, top: 1 }),
+      new Chart(this, "Memory", [{ label: "used", of: (each) => each.memory_bytes }], { format: bytes, limit: () => this.memoryMax, base: 2 }),
+      new Chart(this, "Evictions/s", [{ label: "evicted", of: (each) => each.evicted_per_s }], { format: number }),
+      new Chart(this, "Missed writes", [{ label: "hints waiting", of: (each) => each.hints }, { label: "repairs/s", of: (each) => each.repaired_per_s, class: "second", quietAt: 0 }], { format: number }),
+    ];
+    this.samples = [];
+    this.pointedMs = null;
+    const grid = element("div", { class: "charts" }, ...this.charts.map((each) => each.root));
+    this.root = element("section", { "aria-label": "Charts" }, grid, explained("What the charts show", TERMS));
+  }
+
+  /** The axis begins with the first sample, so that a young cluster fills the width. `memoryMax` 0: no limit. */
+  update({ history, events, summary, at_ms: nowMs }, memoryMax) {
+    this.nodes = summary.nodes;
+    this.memoryMax = memoryMax;
+    this.endMs = Math.floor((nowMs - COMPLETE_MS) / STEP_MS) * STEP_MS;
+    this.samples = history.filter((each) => each.at_ms <= this.endMs && each.at_ms >= this.endMs - SPAN_MS);
+    this.beginMs = Math.min(this.samples[0]?.at_ms ?? Infinity, this.endMs - STEP_MS);
+    this.events = this.samples.length ? events.filter((each) => each.wall_ms >= this.beginMs) : [];
+    let most = 0;
+    this.partial = this.samples.filter((each) => each.nodes < Math.min(this.nodes, (most = Math.max(most, each.nodes))));
+    const stepS = TICKS_S.find((each) => this.endMs - this.beginMs <= TICKS_MAX * 1000 * each);
+    this.ticks = [];
+    for (let at = Math.ceil(this.beginMs / 1000 / stepS) * 1000 * stepS; at <= this.endMs; at += 1000 * stepS) {
+      this.ticks.push({ part: this.part(at), text: stepS < 60 ? clock(at) : clock(at).slice(0, -3) });
+    }
+    for (const chart of this.charts) chart.draw();
+    this.showFigures();
+  }
+
+  /** Where a time is on the axis, from 0 to 1. */
+  part(ms) {
+    return Math.max(0, Math.min(1, (ms - this.beginMs) / (this.endMs - this.beginMs)));
+  }
+
+  /** Moves the cursor to a part of the axis of one chart; null: back to the present. */
+  point(chart, part) {
+    this.pointedAt = chart;
+    this.pointedMs = chart && this.samples.length ? this.beginMs + part * (this.endMs - this.beginMs) : null;
+    this.showFigures();
+  }
+
+  showFigures() {
+    const atMs = this.pointedMs ?? this.endMs;
+    const distance = (sample) => Math.abs(sample.at_ms - atMs);
+    const sample = this.samples.filter((each) => distance(each) < GAP_MS).sort((a, b) => distance(a) - distance(b))[0];
+    const isNear = (event) => Math.abs(this.part(event.wall_ms) - this.part(atMs)) < 0.025;
+    const events = this.pointedMs === null ? [] : this.events.filter(isNear).slice(-EVENTS_SHOWN);
+    const cursorMs = this.pointedMs === null ? null : sample?.at_ms ?? atMs;
+    for (const chart of this.charts) chart.show(sample, cursorMs, chart === this.pointedAt ? events : []);
+  }
+}
 
 /**
- * One chart: `lines` are { label, of: (sample) => number or null, class }.
+ * One chart of `group`: `lines` are { label, of: (sample) => number or null, class, quietAt }.
  *
- * `format` shows a value, `limit(sample)` is a line of its own, `logarithmic` is for latencies.
+ * `format` shows a value, `limit()` is a line of its own, `logarithmic` is for latencies.
  */
-export class Chart {
-  constructor(title, lines, { format, limit = () => null, logarithmic = false, top = 0, base = 10 }) {
-    Object.assign(this, { lines, format, limit, logarithmic, top, base });
-    this.samples = [];
+class Chart {
+  constructor(group, title, lines, { format, limit = () => 0, logarithmic = false, top = 0, base = 10 }) {
+    Object.assign(this, { group, lines, format, limit, logarithmic, top, base });
     this.paths = lines.map((line) => shape("path", { class: `curve ${line.class ?? ""}` }));
-    this.limitPath = shape("path", { class: "limit" });
-    this.grid = shape("path", { class: "grid" });
-    this.cursor = shape("path", { class: "cursor" });
-    this.svg = shape(
+    [this.shade, this.grid, this.area, this.limitPath, this.marks, this.cursor] = ["shade", "grid", "area", "limit", "marks", "cursor"].map((name) => shape("path", { class: name }));
+    const svg = shape(
       "svg",
       { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", "aria-hidden": "true" },
-      this.grid,
-      this.limitPath,
-      ...this.paths,
-      this.cursor,
+      ...[this.shade, this.grid, this.area, this.limitPath, this.marks, ...this.paths, this.cursor],
     );
     this.figures = lines.map((line) => element("strong", { class: line.class ?? "" }, ""));
     this.ofLimit = element("span", { class: "limit" });
-    this.highest = element("span");
-    this.lowest = element("span");
-    this.when = element("span", { class: "when" }, "now");
-    const legend = lines.map((line, at) =>
-      element("span", { class: "value" }, this.figures[at], lines.length > 1 ? ` ${line.label}` : ""),
-    );
+    this.labels = element("p", { class: "scale", "aria-hidden": "true" });
+    this.axis = element("p", { class: "axis", "aria-hidden": "true" });
+    this.when = element("span", { class: "when" });
+    this.empty = element("p", { class: "no-data" });
+    this.tip = element("ul", { class: "tip", hidden: true });
+    const legend = lines.map((line, at) => element("span", {}, this.figures[at], lines.length > 1 ? ` ${line.label}` : ""));
     this.summary = element("p", { class: "for-readers" });
+    const point = (event) => {
+      const box = svg.getBoundingClientRect();
+      group.point(this, Math.min(1, (event.clientX - box.left) / box.width));
+    };
+    const leave = (event) => event.pointerType !== "touch" && group.point(null); // a finger covers what it points at
     this.root = element(
       "figure",
-      { class: "chart" },
+      { class: "chart card" },
       element("figcaption", {}, element("span", {}, title), this.when),
       element("p", { class: "values" }, ...legend, this.ofLimit),
-      element(
-        "div",
-        { class: "plot", on: { pointermove: (event) => this.point(event), pointerleave: () => this.leave() } },
-        this.svg,
-        element("p", { class: "scale", "aria-hidden": "true" }, this.highest, this.lowest),
-      ),
-      element("p", { class: "axis", "aria-hidden": "true" }, element("span", {}, "10 min ago"), element("span", {}, "now")),
+      element("div", { class: "plot", on: { pointermove: point, pointerdown: point, pointerleave: leave, pointercancel: () => group.point(null) } }, svg, this.labels, this.empty),
+      this.axis,
+      this.tip,
       this.summary,
     );
   }
 
-  update(samples, endMs) {
-    this.samples = samples;
-    this.endMs = endMs;
-    const values = this.lines.flatMap((line) => samples.map(line.of)).filter((each) => each !== null);
-    const limits = samples.map(this.limit).filter(Boolean);
-    this.scale(values, limits);
-    this.lines.forEach((line, at) => this.paths[at].setAttribute("d", this.path(line.of)));
-    this.limitPath.setAttribute("d", limits.length ? this.path((each) => this.limit(each) || null) : "");
-    fill(this.highest, values.length ? this.format(this.high) : "");
-    fill(this.lowest, values.length ? this.format(this.low) : "");
-    if (!this.pointed) this.show(samples.at(-1), "now");
-    this.summarize();
+  draw() {
+    const { samples, partial, ticks, events } = this.group;
+    const series = this.lines.map((line) => samples.map(line.of).filter((each) => each !== null));
+    const values = series.flat();
+    const rows = this.scale(values);
+    const upright = (part) => `M${(WIDTH * part).toFixed(1)} 0V${HEIGHT}`;
+    const level = (y) => `M0 ${y.toFixed(1)}H${WIDTH}`;
+    const levels = Array.from({ length: rows + 1 }, (_, at) => level((HEIGHT * at) / rows));
+    this.grid.setAttribute("d", [...levels, ...ticks.map((each) => upright(each.part))].join(""));
+    const step = (sample) => `${upright(this.group.part(sample.at_ms - STEP_MS))}H${(WIDTH * this.group.part(sample.at_ms)).toFixed(1)}V0Z`;
+    this.shade.setAttribute("d", partial.map(step).join(""));
+    this.marks.setAttribute("d", events.map((each) => upright(this.group.part(each.wall_ms))).join(""));
+    this.limitPath.setAttribute("d", this.limit() ? level(this.y(this.limit())) : "");
+    this.lines.forEach((line, at) => {
+      const runs = series[at].every((each) => each === line.quietAt) ? [] : this.runs(line.of);
+      this.paths[at].setAttribute("d", runs.map((run) => `M${run.join("L")}h0`).join("")); // h0: one point is a dot
+      if (!at) this.area.setAttribute("d", runs.map((run) => `M${run[0][0]},${HEIGHT}L${run.join("L")}V${HEIGHT}Z`).join(""));
+    });
+    fill(this.labels, values.length ? [this.high, this.low].map((each) => element("span", {}, this.format(each))) : []);
+    fill(this.axis, ticks.map(tickLabel));
+    fill(this.empty, values.length ? "" : samples.length ? "No requests to measure" : "No data yet");
+    fill(this.summary, this.lines.map((line, at) => `${line.label}: ${this.range(series[at])}`).join("; "));
   }
 
-  scale(values, limits) {
-    if (this.logarithmic) {
-      const [least, most] = [Math.min(...values), Math.max(...values)];
-      this.low = values.length ? 10 ** Math.floor(Math.log10(least)) : 1e-4;
-      this.high = values.length ? 10 ** Math.ceil(Math.log10(most) + 1e-9) : 1e-1;
-    } else {
+  /** Sets the range of the values that are shown; returns the number of rows of the grid. */
+  scale(values) {
+    if (!this.logarithmic) {
       this.low = 0;
-      this.high = this.top || round(Math.max(0, ...values, ...limits), this.base) || 1;
+      this.high = this.top || round(Math.max(0, ...values, this.limit()), this.base) || 1;
+      return 2;
     }
-    const steps = this.logarithmic ? Math.round(Math.log10(this.high / this.low)) : 2;
-    const rows = Array.from({ length: steps + 1 }, (_, at) => (HEIGHT * at) / steps);
-    this.grid.setAttribute("d", rows.map((y) => `M0 ${y}H${WIDTH}`).join(""));
-  }
-
-  x(sample) {
-    return WIDTH * (1 - (this.endMs - sample.at_ms) / SPAN_MS);
+    this.low = values.length ? 10 ** Math.floor(Math.log10(Math.min(...values))) : 1e-4;
+    this.high = values.length ? 10 ** Math.ceil(Math.log10(Math.max(...values)) + 1e-9) : 1e-2;
+    return Math.round(Math.log10(this.high / this.low));
   }
 
   y(value) {
-    const part = this.logarithmic
-      ? Math.log(value / this.low) / Math.log(this.high / this.low)
-      : (value - this.low) / (this.high - this.low);
+    const part = this.logarithmic ? Math.log(value / this.low) / Math.log(this.high / this.low) : value / this.high;
     return HEIGHT * (1 - Math.max(0, Math.min(1, part)));
   }
 
-  path(of) {
-    let path = "";
+  /** The points of a line, in pieces between the gaps in its data. */
+  runs(of) {
+    const runs = [];
     let before = -Infinity;
-    for (const sample of this.samples) {
-      const value = of(sample);
-      if (value === null || this.x(sample) < 0) continue;
-      const step = sample.at_ms - before > GAP_MS ? "M" : "L";
-      path += `${step}${this.x(sample).toFixed(1)} ${this.y(value).toFixed(1)}`;
+    for (const sample of this.group.samples.filter((each) => of(each) !== null)) {
+      if (sample.at_ms - before > GAP_MS) runs.push([]);
+      runs.at(-1).push([(WIDTH * this.group.part(sample.at_ms)).toFixed(1), this.y(of(sample)).toFixed(1)]);
       before = sample.at_ms;
     }
-    return path;
+    return runs;
   }
 
-  point(event) {
-    const box = this.svg.getBoundingClientRect();
-    const at = (WIDTH * (event.clientX - box.left)) / box.width;
-    const distance = (sample) => Math.abs(this.x(sample) - at);
-    const nearest = this.samples.reduce((a, b) => (a && distance(a) <= distance(b) ? a : b), undefined);
-    if (!nearest) return;
-    this.pointed = true;
-    this.cursor.setAttribute("d", `M${this.x(nearest).toFixed(1)} 0V${HEIGHT}`);
-    this.show(nearest, clock(nearest.at_ms));
+  /** What a line shows, for those who cannot see it. */
+  range(values) {
+    return values.length ? `${this.format(Math.min(...values))} to ${this.format(Math.max(...values))}` : "no data";
   }
 
-  leave() {
-    this.pointed = false;
-    this.cursor.setAttribute("d", "");
-    this.show(this.samples.at(-1), "now");
-  }
-
-  show(sample, when) {
-    const limit = sample ? this.limit(sample) : 0;
-    fill(this.when, when);
-    fill(this.ofLimit, limit ? `of ${this.format(limit)}` : "");
+  /** Shows the figures of a sample, if there is one; `cursorMs` is null for the present. */
+  show(sample, cursorMs, events) {
+    this.cursor.setAttribute("d", cursorMs === null ? "" : `M${(WIDTH * this.group.part(cursorMs)).toFixed(1)} 0V${HEIGHT}`);
+    const source = sample?.nodes < this.group.nodes && `${sample.nodes} of ${this.group.nodes} nodes`;
+    fill(this.when, [source, cursorMs !== null && clock(cursorMs)].filter(Boolean).join(" at "));
+    fill(this.ofLimit, this.limit() ? `of ${this.format(this.limit())}` : "");
     this.lines.forEach((line, at) => {
       const value = sample ? line.of(sample) : null;
       fill(this.figures[at], this.format(value));
       this.figures[at].classList.toggle("quiet", value === null || value === line.quietAt);
     });
+    this.tip.hidden = !events.length;
+    fill(this.tip, events.map((each) => element("li", {}, element("span", { class: "quiet" }, clock(each.wall_ms)), ` ${each.text}`)));
   }
+}
 
-  /** What the curves show, for those who cannot see them. */
-  summarize() {
-    const texts = this.lines.map((line) => {
-      const values = this.samples.map(line.of).filter((each) => each !== null);
-      if (!values.length) return `${line.label}: no data`;
-      const [low, high] = [Math.min(...values), Math.max(...values)];
-      return `${line.label}: ${this.format(low)} to ${this.format(high)} in the last ten minutes`;
-    });
-    fill(this.summary, texts.join("; "));
-  }
+/** A clock time below the axis. Those near an end are moved inwards. */
+function tickLabel({ part, text }) {
+  const label = element("span", {}, text);
+  label.style.left = `${100 * part}%`;
+  label.style.translate = part < 0.08 ? "0" : part > 0.95 ? "-75%" : "-50%";
+  return label;
 }
 
 /** The next number of the form 1, 2 or 5 times a power of ten, or the next power of two. */

@@ -11,6 +11,11 @@ export function number(value) {
   return Math.abs(value) >= 100 ? whole.format(value) : precise.format(value);
 }
 
+/** A count with its noun: "1 key", "5,009 keys". */
+export function counted(count, noun) {
+  return `${whole.format(count)} ${noun}${count === 1 ? "" : "s"}`;
+}
+
 export function bytes(value) {
   if (value === null || value === undefined) return UNKNOWN;
   let unit = 0;

@@ -1,10 +1,12 @@
-// One member: its actors with their queues, its clients, and how to end it.
+// One member: its state and disk, its charts, clients, options and actors, and how to stop it.
 
 import { get, post } from "./api.js";
+import { Charts } from "./chart.js";
 import { element, fill, meter, Table } from "./dom.js";
-import { bytes, number, percent, seconds, span, UNKNOWN } from "./format.js";
-import { stateOf } from "./overview.js";
+import { bytes, number, percent, seconds, span, UNKNOWN, visible } from "./format.js";
+import { memoryOf, stateMark } from "./overview.js";
 import { confirmed, Loader } from "./parts.js";
+import { diskTrouble } from "./summary.js";
 
 const AGAIN_MS = 5000;
 const SHARE = 100;
@@ -13,33 +15,42 @@ const CHILDREN = 50;
 export class NodePage {
   constructor(id) {
     this.id = id;
-    this.head = element("section", { "aria-label": `Node ${id}` });
+    this.state = element("span");
     this.drain = element("button", { type: "button", class: "danger", on: { click: () => this.askDrain() } }, `Stop ${id} …`);
     this.told = element("p", { role: "status" });
-    this.actors = new Table("Actors", ACTOR_COLUMNS, { key: (row) => row.path });
-    this.clients = new Table("Clients", CLIENT_COLUMNS, { key: (row) => row.address, empty: "No client is connected to this node." });
-    this.actorsLoader = new Loader(this.actors.root, async () => {
-      this.actors.update(rows(await get("/actors", { member: id })));
+    this.facts = element("section", { class: "facts", "aria-label": `Node ${id}` });
+    this.charts = new Charts();
+    this.chartsLoader = new Loader(this.charts.root, async () => {
+      this.charts.update(await get("/cluster/overview", { history_of: id }), this.row?.memory_max ?? 0);
     });
-    this.clientsLoader = new Loader(this.clients.root, async () => {
-      const body = await get("/dist/clients", { member: id });
-      this.clients.update(body.clients);
-    });
+    const clients = new Table("Clients", CLIENT_COLUMNS, { key: (row) => row.address, empty: "No client is connected to this node." });
+    this.clients = new Loader(clients.root, async () => clients.update((await get("/dist/clients", { member: id })).clients));
+    this.options = optionsLoader(id);
+    const actors = new Table("Actors", ACTOR_COLUMNS, { key: (row) => row.path });
+    this.actors = new Loader(actors.root, async () => actors.update(rows(await get("/actors", { member: id }))));
+    this.inside = element(
+      "details",
+      { class: "card inside", on: { toggle: () => this.inside.open && this.actors.load() } },
+      element("summary", {}, "Actors and their queues"),
+      this.actors.root,
+    );
+    this.live = element("div", {}, ...[this.clients, this.options].map((each) => element("section", { class: "card long" }, each.root)), this.inside);
     this.root = element(
       "div",
       {},
-      this.head,
-      element("section", {}, this.drain, this.told),
-      element("section", {}, this.actorsLoader.root),
-      element("section", {}, this.clientsLoader.root),
+      element("p", {}, element("a", { href: "#/" }, "← Overview")),
+      element("div", { class: "page-head" }, element("h2", {}, id), this.state, this.drain),
+      this.told,
+      this.facts,
+      this.chartsLoader.root,
+      this.live,
     );
-    this.renew();
   }
 
   /** Asks again and again, but takes at most one part in `SHARE` of the node's time. */
   async renew() {
     const began = performance.now();
-    if (!document.hidden) await Promise.all([this.actorsLoader.load(), this.clientsLoader.load()]);
+    if (!document.hidden && !this.live.hidden) await Promise.all([this.clients.load(), this.inside.open && this.actors.load()]);
     const waitMs = Math.max(AGAIN_MS, SHARE * (performance.now() - began));
     if (!this.closed) this.timer = setTimeout(() => this.renew(), waitMs);
   }
@@ -50,27 +61,19 @@ export class NodePage {
   }
 
   update(body) {
+    const before = this.row;
     const row = body.nodes.find((each) => each.id === this.id);
-    if (!row) {
-      fill(this.head, [element("h2", {}, this.id), element("p", {}, "The cluster does not know this node any more.")]);
-      return;
-    }
     this.row = row;
-    const copies = body.nodes.reduce((sum, each) => sum + each.copies, 0);
-    const facts = [
-      ["Address", row.address],
-      ["State", row.error || row.reason || stateOf(row)[0]],
-      ["Zone", row.zone || "none"],
-      ["Weight", number(row.weight)],
-      ["Release", row.release],
-      ["Uptime", span(row.uptime_s)],
-      ["Keys", number(row.keys)],
-      ["Memory", row.memory_max ? `${bytes(row.memory_bytes)} of ${bytes(row.memory_max)}` : bytes(row.memory_bytes)],
-      ["Share of the copies", copies ? percent(row.copies / copies) : UNKNOWN],
-      ["Can be stopped", stopOf(row)],
-    ];
-    const list = facts.flatMap(([name, text]) => [element("dt", {}, name), element("dd", {}, text ?? UNKNOWN)]);
-    fill(this.head, [element("p", {}, element("a", { href: "#/" }, "← Overview")), element("h2", {}, this.id), element("dl", {}, ...list)]);
+    this.live.hidden = this.drain.hidden = !row || Boolean(row.error);
+    this.chartsLoader.root.hidden = !row;
+    fill(this.state, row ? stateMark(row) : "");
+    fill(this.facts, row ? factsOf(row, body.nodes) : element("p", {}, "The cluster has no such member."));
+    if (!row) return;
+    if (!document.hidden) this.chartsLoader.load();
+    const isNewProcess = !(before?.uptime_s <= row.uptime_s);
+    if (!row.error && isNewProcess) this.options.load();
+    if (!this.isRenewing) this.renew();
+    this.isRenewing = true;
   }
 
   async askDrain() {
@@ -79,23 +82,97 @@ export class NodePage {
       title: `Stop ${this.id}?`,
       text: "It finishes its requests, hands over its hints, and exits. Start it again on its machine.",
       warning: needed && `The cluster needs this node now: ${needed}. Some keys may become unavailable or be lost.`,
-      accept: needed ? "Stop it all the same" : "Stop it",
+      accept: needed ? "Stop it anyway" : "Stop it",
     });
     if (!answer) return;
-    fill(this.told, `${this.id} is asked to stop …`);
+    fill(this.told, `${this.id} is being stopped …`);
     try {
       await post("/dist/drain", { member: this.id, force: Boolean(needed) });
       fill(this.told, `${this.id} is stopping.`);
     } catch (error) {
-      fill(this.told, `${this.id} stays: ${error.message}`);
+      fill(this.told, `${this.id} keeps running: ${error.message}`);
     }
   }
 }
 
+/** Cards with what the overview knows about a member. */
+function factsOf(row, nodes) {
+  const copies = nodes.reduce((sum, each) => sum + each.copies, 0);
+  const node = [
+    ["Address", row.address],
+    ["Problem", row.error || row.reason ? bad(row.error || row.reason) : null],
+    ["Zone", row.zone || "none"],
+    ["Release", row.release],
+    ["Uptime", row.error ? null : span(row.uptime_s)],
+    ["Safe to stop", stopOf(row)],
+  ];
+  const data = [
+    ["Keys", row.error ? null : number(row.keys)],
+    ["Memory", row.error ? null : memoryOf(row)],
+    ["Replicas", copies ? `${percent(row.copies / copies)} of all` : UNKNOWN],
+    ["Weight", number(row.weight)],
+    ["Hints", row.error ? null : number(row.hints)],
+  ];
+  return [card("Node", node), card("Data", data), card("Disk", diskFacts(row))];
+}
+
+function diskFacts({ disk, error }) {
+  if (error) return [["State", "unknown: the node does not answer"]];
+  if (!disk) return [["State", "none: without --data-dir, the records are in memory only"]];
+  const trouble = diskTrouble(disk);
+  return [
+    ["State", trouble ? bad(disk.failure ? `${trouble}: ${disk.failure}` : trouble) : "working"],
+    ["Journal", bytes(disk.bytes)],
+    ["Unsaved changes", disk.behind_s ? `of the last ${seconds(disk.behind_s)}` : "none"],
+    ["Set aside", disk.set_aside_bytes ? bad(`${bytes(disk.set_aside_bytes)} in .old files`) : null],
+  ];
+}
+
+function bad(text) {
+  return element("span", { class: "warning" }, text);
+}
+
+/** `facts` are pairs of a name and its content; those without content are left out. */
+function card(title, facts) {
+  const list = facts.filter(([, content]) => content).flatMap(([name, content]) => [element("dt", {}, name), fill(element("dd"), content)]);
+  return element("div", { class: "card" }, element("h3", {}, title), element("dl", {}, ...list));
+}
+
+/** The options of a member: those that differ from their defaults, and on demand the others. */
+function optionsLoader(member) {
+  const [changed, others] = ["Options", "Options with default values"].map((title) => new Table(title, OPTION_COLUMNS, { key: (row) => row.name }));
+  const summary = element("summary");
+  const more = element("details", { class: "inside" }, summary, others.root);
+  return new Loader(element("div", { class: "options" }, changed.root, more), async () => {
+    const { options } = await get("/dist/config", { member, described: 1 }).catch(async (error) => {
+      if (error.status !== 400) throw error;
+      const values = await get("/dist/config", { member }); // an earlier release has only names and values
+      return { options: Object.entries(values).map(([name, value]) => ({ name, value })) };
+    });
+    changed.update(options.filter((each) => !each.is_default));
+    others.update(options.filter((each) => each.is_default));
+    fill(summary, `${others.data.length} more have their default values`);
+    more.hidden = !others.data.length;
+  });
+}
+
+/** The value of an option, in the unit that its name has. */
+function optionText({ name, value, is_default: isDefault, default: byDefault }) {
+  if (isDefault) return byDefault || "none";
+  if (typeof value !== "number") return visible([value ?? "off"].flat().join(", "));
+  if (name.includes("_bytes")) return bytes(value);
+  return `${value} ${name.match(/_(m?s)$/)?.[1] ?? ""}`.trim();
+}
+
+const OPTION_COLUMNS = [
+  { label: "Option", of: (row) => element("code", { class: "option" }, row.flag ?? row.name) },
+  { label: "Value", wide: true, of: optionText },
+  { label: "Meaning", wide: true, of: (row) => element("span", { class: "quiet" }, row.help ?? "") },
+];
+
 /** Whether the cluster can do without a node; releases before this one do not tell. */
 function stopOf(row) {
-  if (row.error) return "it does not answer";
-  if (row.safe_to_restart === null) return null;
+  if (row.error || row.safe_to_restart === null) return null;
   return row.safe_to_restart ? "yes" : `no: ${row.unsafe_reason}`;
 }
 
@@ -124,8 +201,8 @@ const ACTOR_COLUMNS = [
   { label: "Queue", means: "Messages that wait for the actor, and how many can wait at most.", number: true, of: (row) => meter(row.queue_len, row.queue_capacity, `${number(row.queue_len)} of ${number(row.queue_capacity)}`, `at most ${row.queue_peak} so far`, row.queue_len > FULL * row.queue_capacity ? "warn" : "") },
   { label: "Longest queue", means: "The most messages that have waited at a time since the actor started.", number: true, of: (row) => number(row.queue_peak) },
   { label: "Handled", means: "Messages that the actor has worked on.", number: true, of: (row) => number(row.handled) },
-  { label: "Waits", means: "How long a message waits in the queue on average.", number: true, of: (row) => seconds(row.handled ? row.waited_total_s / row.handled : null) },
-  { label: "Works", means: "How long the actor works on a message on average.", number: true, of: (row) => seconds(row.handled ? row.took_total_s / row.handled : null) },
+  { label: "Wait time", means: "How long a message waits in the queue on average.", number: true, of: (row) => seconds(row.handled ? row.waited_total_s / row.handled : null) },
+  { label: "Work time", means: "How long the actor works on a message on average.", number: true, of: (row) => seconds(row.handled ? row.took_total_s / row.handled : null) },
   { label: "Refused", means: "Messages that found the queue full, or were dropped.", number: true, of: (row) => number(row.refused + row.dropped) },
   { label: "Restarts", means: "How often the actor has failed and was started again.", number: true, of: (row) => element("span", { class: row.restarts ? "state warn" : "", title: row.last_error }, number(row.restarts)) },
 ];
@@ -134,6 +211,6 @@ const CLIENT_COLUMNS = [
   { label: "Address", of: (row) => row.address },
   { label: "Identity", of: (row) => row.identity || "anonymous" },
   { label: "Protocol", of: (row) => row.protocol ?? "websocket" },
-  { label: "Connected for", number: true, of: (row) => span(row.connected_s) },
+  { label: "Connected", number: true, of: (row) => span(row.connected_s) },
   { label: "Requests in flight", number: true, of: (row) => number(row.in_flight) },
 ];

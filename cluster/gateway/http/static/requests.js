@@ -10,14 +10,15 @@ const ROWS = 20;
 export class RequestsPage {
   constructor() {
     this.parts = [
-      new Part("Hot keys", "/dist/hot_keys", HOT, hottest, "No key is used much."),
-      new Part("Slow requests", "/dist/slow_requests", SLOW, slowest, "Nothing was coordinated in the last ten minutes."),
+      new Part("Hot keys", "/dist/hot_keys", HOT, hottest, "No hot keys: there are too few requests."),
+      new Part("Slow requests", "/dist/slow_requests", SLOW, slowest, "No node has coordinated a request in the last ten minutes."),
       new Part("Large keys", "/dist/large_keys", LARGE, largest, "There are no keys."),
     ];
-    this.button = element("button", { type: "button", on: { click: () => this.load() } }, "Ask again");
+    this.button = element("button", { type: "button", on: { click: () => this.load() } }, "Refresh");
     const [hot, slow, large] = this.parts.map((each) => each.root);
     const pair = element("div", { class: "pair" }, hot, large);
-    this.root = element("div", {}, element("p", { class: "tools" }, this.button), pair, slow);
+    this.when = element("span", { class: "quiet" });
+    this.root = element("div", {}, element("div", { class: "page-head" }, element("h2", {}, "Requests"), this.when, this.button), pair, slow);
   }
 
   update(body) {
@@ -30,6 +31,7 @@ export class RequestsPage {
     this.button.disabled = true;
     for (const part of this.parts) await part.load(this.members);
     this.button.disabled = false;
+    fill(this.when, `as of ${clock(Date.now())}`);
   }
 }
 
@@ -47,7 +49,7 @@ class Part {
       this.table.update(merge(found).slice(0, ROWS));
     });
     this.silent = element("p", { class: "quiet" });
-    this.root = element("section", { "aria-label": title }, this.loader.root, this.silent);
+    this.root = element("section", { class: "card", "aria-label": title }, this.loader.root, this.silent);
   }
 
   load(members) {
@@ -85,14 +87,14 @@ const HOT = [
   { label: "Writes/s", means: "Writes a second, estimated from a sample.", number: true, of: (row) => number(row.writes) },
 ];
 
-const LARGE = [KEY, { label: "Size", means: "Memory of the key and its value in one copy.", number: true, of: (row) => bytes(row.size) }];
+const LARGE = [KEY, { label: "Size", means: "Memory of the key and its value in one replica.", number: true, of: (row) => bytes(row.size) }];
 
 const SLOW = [
   { label: "Request", means: "What the client asked for. The link shows its way through all nodes.", of: (row) => element("a", { href: `#/request/${row.chain}/${encodeURIComponent(keyBase64(row.keys[0]))}` }, row.op) },
-  { label: "Took", means: "From reading the request to answering it.", number: true, of: (row) => seconds(row.took_s) },
-  { label: "At", number: true, of: (row) => clock(row.at_ms) },
-  { label: "Coordinator", means: "The node that the client asked. It asks the nodes that have the keys.", of: (row) => row.node },
-  { label: "Level", means: "How many of these nodes had to answer: ONE, a majority (QUORUM), or ALL. LINEARIZABLE: a majority that agrees on the order of changes.", of: (row) => row.level },
+  { label: "Latency", means: "From reading the request to answering it.", number: true, of: (row) => seconds(row.took_s) },
+  { label: "Time", number: true, of: (row) => clock(row.at_ms) },
+  { label: "Coordinator", means: "The node that the client asked. It asks the replicas of the keys.", of: (row) => row.node },
+  { label: "Consistency", means: "How many replicas had to answer: ONE, a majority (QUORUM), or ALL. LINEARIZABLE: a majority that agrees on the order of changes.", of: (row) => row.level },
   { label: "Outcome", of: (row) => element("span", { class: row.outcome === "ok" ? "" : "state bad" }, row.outcome) },
   { label: "Keys", wide: true, of: keysOf },
 ];

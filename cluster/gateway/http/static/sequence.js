@@ -5,27 +5,30 @@ import { element, explained, fill, shape } from "./dom.js";
 import { keyFrom, keyText } from "./format.js";
 import { Loader } from "./parts.js";
 
-const COLUMN = 170;
+const TIMES = 90;
+const COLUMN = 230;
+const HEAD_WIDTH = 130;
 const ROW = 34;
 const HEAD = 52;
 const TERMS = [
   ["Columns", "The client, and the actors that worked on its request: parts of a node, each with a queue."],
-  ["Arrows", "Messages, from top to bottom as they arrived. A cross at the end: the message got lost."],
+  ["Solid arrows", "Requests, at the time when they arrived. A cross at the end: the message got lost."],
+  ["Dashed arrows", "Answers, at the time when they were sent; red ones are failures. Nodes do not record when an answer arrives."],
   ["Dots", "Steps within an actor."],
-  ["Times", "Since the request arrived."],
+  ["Times", "Since the request arrived, by the clock of each node."],
 ];
 
 export class SequencePage {
-  /** `chain` is the id of a request; without it, or if it is forgotten, `key` is read anew. */
+  /** `chain` is the id of a request; without it, or if it is forgotten, `key` is read again. */
   constructor(chain = "", key = "") {
-    this.drawing = element("div", { class: "sequence", tabindex: "0", role: "region", "aria-label": "Sequence diagram" });
+    this.drawing = element("div", { class: "sequence card", tabindex: "0", role: "region", "aria-label": "Sequence diagram" });
     this.steps = element("ol", { class: "for-readers" });
     this.silent = element("p", { class: "quiet" });
     this.title = element("h2", {}, chain ? `Request ${chain}` : `A read of ${keyText(keyFrom(key))}`);
     const content = element("div", {}, this.silent, this.drawing, this.steps, explained("How to read this", TERMS));
     this.loader = new Loader(content, () => this.load(chain, key));
     const back = chain ? element("a", { href: "#/requests" }, "← Requests") : element("a", { href: `#/keys/${encodeURIComponent(key)}` }, "← Keys");
-    this.root = element("div", {}, element("p", {}, back), this.title, this.loader.root);
+    this.root = element("div", {}, element("p", {}, back), element("div", { class: "page-head" }, this.title), this.loader.root);
     this.loader.load();
   }
 
@@ -34,11 +37,13 @@ export class SequencePage {
   async load(chain, key) {
     let body = chain ? await get("/actors/sequence", { chain }) : { mermaid: [], silent: [] };
     let told = "";
-    if (!body.mermaid.length && key) {
+    // Without the records of its coordinator, only fragments of a request are left.
+    const hasClient = parse(body.mermaid).participants.some((each) => !each.box);
+    if (!hasClient && key) {
       body = await get("/actors/sequence", { key_b64: key });
       if (chain) {
         fill(this.title, `A read of ${keyText(keyFrom(key))}`);
-        told = `The nodes remember only the newest requests, and no longer request ${chain}. This is a read of the same key, made just now. `;
+        told = `The trace of request ${chain} is gone: nodes keep only the newest ones. This is a read of the same key, made just now. `;
       }
     }
     const { participants, steps } = parse(body.mermaid);
@@ -79,15 +84,16 @@ function nameOf(participants, id) {
 }
 
 function draw(participants, steps) {
-  const x = new Map(participants.map((each, at) => [each.id, COLUMN * (at + 0.5)]));
-  const [width, height] = [COLUMN * participants.length + 220, HEAD + ROW * (steps.length + 1)];
+  const x = new Map(participants.map((each, at) => [each.id, TIMES + HEAD_WIDTH / 2 + COLUMN * at]));
+  const [width, height] = [TIMES + COLUMN * participants.length, HEAD + ROW * (steps.length + 0.6)];
   const parts = participants.map((each) =>
     shape(
       "g",
       {},
-      shape("line", { class: "life", x1: x.get(each.id), x2: x.get(each.id), y1: HEAD - 6, y2: height }),
-      shape("text", { class: "node", x: x.get(each.id), y: 16 }, each.box),
-      shape("text", { class: "actor", x: x.get(each.id), y: 34 }, each.name.split("/").at(-1)),
+      shape("line", { class: "life", x1: x.get(each.id), x2: x.get(each.id), y1: HEAD - 8, y2: height }),
+      shape("rect", { x: x.get(each.id) - HEAD_WIDTH / 2, y: 1, width: HEAD_WIDTH, height: HEAD - 9, rx: 6 }),
+      shape("text", { class: "node", x: x.get(each.id), y: each.box ? 19 : 27 }, each.box || each.name),
+      shape("text", { class: "actor", x: x.get(each.id), y: 35 }, each.box ? each.name.split("/").at(-1) : ""),
     ),
   );
   steps.forEach((step, at) => parts.push(drawStep(step, x, HEAD + ROW * (at + 0.8))));
@@ -95,19 +101,24 @@ function draw(participants, steps) {
 }
 
 function drawStep(step, x, y) {
+  const [, time = "", text] = step.text.match(/^(?:([+-][\d.]+ ms) )?(.*)$/);
+  const when = shape("text", { class: "time", x: TIMES - 8, y: y + 4 }, time);
   const from = x.get(step.from);
   if (step.to === undefined) {
-    return shape("g", {}, shape("circle", { cx: from, cy: y, r: 3 }), shape("text", { class: "told", x: from + 8, y: y + 4 }, step.text));
+    return shape("g", {}, when, shape("circle", { cx: from, cy: y, r: 3 }), shape("text", { class: "told quiet", x: from + 9, y: y + 4 }, text));
   }
   const to = x.get(step.to);
   const side = to > from ? 1 : -1;
   const isLost = step.sign.endsWith("x");
-  const head = isLost ? `M${to - 5} ${y - 5}l10 10m0 -10l-10 10` : `M${to - 7 * side} ${y - 4}L${to} ${y}L${to - 7 * side} ${y + 4}`;
+  const isAnswer = step.sign.startsWith("--");
+  const head = isLost ? `M${to - 5} ${y - 5}l10 10m0 -10l-10 10` : `M${to - 8 * side} ${y - 4}L${to} ${y}L${to - 8 * side} ${y + 4}`;
+  const label = text.replace(/ reply took (\S+ ms) (.*)/, ": $2 after $1").replace(" reply ", ": ");
   return shape(
     "g",
-    { class: isLost ? "lost" : "" },
-    shape("path", { class: step.sign.startsWith("--") ? "arrow answer" : "arrow", d: `M${from} ${y}H${to}` }),
+    { class: isLost || (isAnswer && !text.endsWith(" ok")) ? "failed" : isAnswer ? "answer" : "" },
+    when,
+    shape("path", { class: isAnswer ? "arrow dashed" : "arrow", d: `M${from} ${y}H${to}` }),
     shape("path", { class: "arrow", d: head }),
-    shape("text", { class: "told", x: Math.min(from, to) + 8, y: y - 5 }, step.text),
+    shape("text", { class: "told", x: from + 10 * side, y: y - 7, "text-anchor": side > 0 ? "start" : "end" }, label),
   );
 }

@@ -1,0 +1,63 @@
+// The state of the cluster in one line: above every page, and in the title and icon of the tab.
+
+import { element, fill } from "./dom.js";
+import { counted } from "./format.js";
+
+const line = document.getElementById("summary");
+const icon = document.querySelector("link[rel=icon]");
+
+/**
+ * `body` is the overview, or null before the first one. `page` is the name of the page, `stale` says why
+ * `body` is out of date, and `hasFindings` whether the page itself lists the findings.
+ */
+export function showSummary(body, { page, stale, hasFindings }) {
+  const { level, verdict, headline = "" } = stale ? { level: "bad", verdict: stale } : healthOf(body?.findings ?? []);
+  const facts = body && !stale ? factsOf(body) : [];
+  const [first, ...rest] = stale ? [stale] : facts;
+  const title = [level === "bad" ? `⚠ ${first}` : first, headline, ...rest, page].filter(Boolean).join(" · ");
+  document.title = title ? `${title} – HyperCache` : "HyperCache";
+  const picture = level === "bad" ? "/console/alert.svg" : "/console/icon.svg";
+  if (icon.getAttribute("href") !== picture) icon.setAttribute("href", picture);
+  line.hidden = !body && !stale;
+  line.className = level;
+  fill(line, [
+    element("strong", { class: "verdict" }, verdict),
+    ...facts.map((each) => element("span", {}, each)),
+    ...(headline && !hasFindings ? [element("a", { href: "#/" }, headline)] : []),
+  ]);
+}
+
+/** Findings come sorted, the gravest first. */
+function healthOf(findings) {
+  const [problems, warnings] = ["WRONG", "LOOK"].map((word) => findings.filter((each) => each.word === word).length);
+  if (!problems && !warnings) return { level: "well", verdict: "Healthy" };
+  const counts = [problems && counted(problems, "problem"), warnings && counted(warnings, "warning")];
+  return { level: problems ? "bad" : "warn", verdict: counts.filter(Boolean).join(", "), headline: findings[0].headline };
+}
+
+function factsOf({ summary, nodes, ring }) {
+  const { keys, is_estimate: isEstimate, releases } = summary;
+  return [
+    `${summary.nodes_up} of ${counted(summary.nodes, "node")} up`,
+    keys !== null && (isEstimate ? `about ${counted(Number(keys.toPrecision(2)), "key")}` : counted(keys, "key")),
+    storageOf(nodes.filter((each) => each.copies && !each.error)),
+    `${releases.length > 1 ? "releases" : "release"} ${releases.join(", ")}`,
+    ring.change && "ring change under way",
+  ].filter(Boolean);
+}
+
+/** Which of the owners that answer have a disk that works. */
+function storageOf(owners) {
+  if (!owners.length) return "";
+  if (!owners.some((each) => each.disk)) return "in memory only";
+  const saving = owners.filter((each) => each.disk && !diskTrouble(each.disk)).length;
+  return saving === owners.length ? "saved to disk" : `${saving} of ${owners.length} save to disk`;
+}
+
+const BEHIND_S = 30; // as in `hypercache doctor`
+
+/** What is wrong with a disk, in a word; empty if it keeps up. */
+export function diskTrouble(disk) {
+  if (disk.failure) return "failing";
+  return disk.behind_s > BEHIND_S ? "too slow" : "";
+}
