@@ -66,7 +66,7 @@ def ring_advice(survey: Survey) -> str:
     )
     return (
         f"{mount}start all nodes again with --bootstrap-expect and their exact number "
-        f"({known} are known here); see docs/operating/outage.md"
+        f"({known} known here), or start those that are missing; see docs/operating/outage.md"
     )
 
 

@@ -13,6 +13,8 @@ const TICKS_S = [5, 10, 15, 30, 60, 120, 180];
 const TICKS_MAX = 3.4;
 const EVENTS_SHOWN = 4;
 
+const compact = new Intl.NumberFormat("en", { notation: "compact" });
+
 const TERMS = [
   ["Requests/s", "Requests of clients, and how many of them failed."],
   ["Latency", "From reading a request to answering it, without the network to the client. Half of the requests were faster than p50, and 99 of 100 were faster than p99. The scale is logarithmic."],
@@ -142,7 +144,7 @@ class Chart {
       this.paths[at].setAttribute("d", runs.map((run) => `M${run.join("L")}h0`).join("")); // h0: one point is a dot
       if (!at) this.area.setAttribute("d", runs.map((run) => `M${run[0][0]},${HEIGHT}L${run.join("L")}V${HEIGHT}Z`).join(""));
     });
-    fill(this.labels, values.length ? [this.high, this.low].map((each) => element("span", {}, this.format(each))) : []);
+    fill(this.labels, values.length ? [this.high, this.low].map((each) => element("span", {}, (this.format === number ? compact.format : this.format)(each))) : []);
     fill(this.axis, ticks.map(tickLabel));
     fill(this.empty, values.length ? "" : samples.length ? "No requests to measure" : "No data yet");
     fill(this.summary, this.lines.map((line, at) => `${line.label}: ${this.range(series[at])}`).join("; "));

@@ -87,7 +87,7 @@ export function keyText(key) {
 const HIDDEN = /[\0-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ufeff]/g;
 
 /** Writes characters as escapes that are invisible, or change the direction of the text around them. */
-export function visible(text, also = /$^/g) {
+export function visible(text, also = /(?!)/g) {
   return text.replace(HIDDEN, escaped).replace(also, escaped);
 }
 

@@ -32,7 +32,8 @@ export class OverviewPage {
     this.showChange(body.ring.change);
     const copies = body.nodes.reduce((sum, each) => sum + each.copies, 0);
     const rows = body.nodes.map((each) => ({ ...each, of_copies: copies }));
-    this.members.update(rows.sort((a, b) => Boolean(stateOf(b)[1]) - Boolean(stateOf(a)[1]) || compare(a.id, b.id)));
+    const isInTrouble = (row) => Boolean(stateOf(row)[1] || (row.disk && diskTrouble(row.disk)));
+    this.members.update(rows.sort((a, b) => isInTrouble(b) - isInTrouble(a) || compare(a.id, b.id)));
     const limits = body.nodes.filter((each) => !each.error).map((each) => each.memory_max ?? 0);
     this.charts.update(body, limits.every(Boolean) ? limits.reduce((a, b) => a + b, 0) : 0);
     this.events.update([...body.events].reverse());
@@ -128,6 +129,7 @@ export function stateOf(row) {
   }
   if (row.error) return ["no answer", "bad"];
   if (row.ending) return ["stopping", "warn"];
+  if (row.reason?.startsWith("no ring")) return ["has no ring yet", "bad"];
   if (row.warming) return [`recovering ${counted(row.warming, "partition")}`, "warn"];
   if (!row.ready) return ["not ready", "bad"];
   return [row.role === "owner" ? "ready" : "ready, owns nothing", ""];
