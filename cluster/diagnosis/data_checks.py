@@ -262,7 +262,7 @@ def _disks(nodes: Sequence[NodeAnswers]) -> Finding:
         named(seen),
         "; ".join(advice),
         "with --data-dir",
-        headline="; ".join(headlines),
+        headline=next(iter(headlines), ""),
         passed="Disks are up to date",
         is_warning=not any(seconds > BEHIND_S for seconds in behind.values()),
     )

@@ -1,4 +1,4 @@
-"""The doctor finds the fault of each alert, by the check that the page of the alert names.
+"""The doctor finds the fault of each alert, with the headline that the page of the alert names.
 
 When an alert comes, `hypercache doctor` is the first thing to run.
 """
@@ -66,9 +66,9 @@ SEEN = {
 @pytest.mark.parametrize("alert", FAULTS)
 def test_the_doctor_finds_what_the_alert_is_about(alert):
     page = (PAGES / f"{alert}.md").read_text()
-    [checks] = re.findall(r"^\| (?:critical|warning) \| (.*) \|$", page, re.MULTILINE)
-    found = {each.check for each in diagnose(SEEN[alert]) if each.word != "ok"}
-    assert found & set(checks.split("; or: "))
+    [headlines] = re.findall(r"^\| (?:critical|warning) \| (.*) \|$", page, re.MULTILINE)
+    found = {each.headline for each in diagnose(SEEN[alert]) if each.word != "ok"}
+    assert found & set(headlines.split("; or: "))
 
 
 @pytest.mark.parametrize("alert", FAULTS)
