@@ -91,7 +91,8 @@ def redis_commands() -> Iterator[str]:
         for each in COMMANDS.values():
             if each.group == group:
                 usage = " ".join([each.name.upper(), *SYNTAX[each.name]])
-                yield f"`{usage}`\n: {_sentence(each.summary)}"
+                only = " Only in databases 16 to 31." * each.needs_order
+                yield f"`{usage}`\n: {_sentence(each.summary)}{only}"
 
 
 async def _metric_families(folder: Path) -> dict[str, Any]:

@@ -24,7 +24,7 @@ set ::denytags {needs:debug needs:config-maxmemory needs:repl slow cluster:only}
 # The first three send ten thousands of commands one by one, the others need DUMP and ZRANGESTORE.
 set ::skiptests {/fuzz {/(?i)stress} {/issue #4906} {/sanitize dump} {ZRANGESTORE RESP3}}
 set ::test_server_fd none
-set ::missing {unknown command|unknown subcommand|options of a node are set}
+set ::missing {unknown command|unknown subcommand|needs an ordered database|options of a node are set}
 
 # Options that choose how values are kept in memory have no counterpart, and change no answer.
 rename r command_of_test

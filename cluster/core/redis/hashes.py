@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from itertools import repeat
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from cluster.core.redis.answers import OK, Answer, Pairs
 from cluster.core.redis.cell import SYNTAX, CommandError, count_in, integer
@@ -94,7 +94,7 @@ def hmget(cell: Value, arguments: Sequence[bytes]) -> Answer:
 
 def hgetall(cell: Value, _: Sequence[bytes]) -> Answer:
     """HGETALL key."""
-    return dict[bytes, Answer](cell.members(Hash).items())
+    return cast("dict[bytes, Answer]", cell.members(Hash).copy())
 
 
 def hdel(cell: Value, arguments: Sequence[bytes]) -> Answer:

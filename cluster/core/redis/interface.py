@@ -21,6 +21,7 @@ class Elements(Protocol):
     def __len__(self) -> int: ...
     def __iter__(self) -> Iterator[bytes]: ...
     def __reversed__(self) -> Iterator[bytes]: ...
+    def __getitem__(self, at: int, /) -> bytes: ...
     def __setitem__(self, at: int, element: bytes, /) -> None: ...
 
     def part(self, places: range) -> list[bytes]:
@@ -31,6 +32,9 @@ class Elements(Protocol):
 
     def take(self, count: int, *, is_left: bool) -> list[bytes]:
         """Remove up to this many elements at one end, one after the other."""
+
+    def trim(self, places: range) -> None:
+        """Keep only the elements at these places."""
 
     def insert(self, at: int, element: bytes, /) -> None:
         """Add an element before a place, or after the last one."""
@@ -56,6 +60,9 @@ class Named(Protocol[_V]):
 
     def update(self, pairs: Iterable[tuple[bytes, _V]], /) -> None:
         """Set the values of names."""
+
+    def copy(self) -> dict[bytes, _V]:
+        """All names with their values, as a new `dict`."""
 
     def items(self) -> Iterable[tuple[bytes, _V]]:
         """All names with their values."""

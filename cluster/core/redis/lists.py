@@ -79,8 +79,9 @@ def lrange(cell: Value, arguments: Sequence[bytes]) -> Answer:
 
 def places_of(length: int, start: int, stop: int) -> range:
     """The places from one to another that exist; negative ones count from the end."""
-    start, stop = (at + length if at < 0 else at for at in (start, stop))
-    return range(length)[max(0, start) : max(0, stop + 1)]
+    first = max(0, start + length) if start < 0 else start
+    end = max(0, stop + length + 1) if stop < 0 else min(stop + 1, length)
+    return range(first, end)
 
 
 def lindex(cell: Value, arguments: Sequence[bytes]) -> Answer:
@@ -89,7 +90,7 @@ def lindex(cell: Value, arguments: Sequence[bytes]) -> Answer:
     if not items:
         return None
     at = integer(arguments[0])
-    return next(iter(items.part(places_of(len(items), at, at))), None)
+    return items[at % len(items)] if -len(items) <= at < len(items) else None
 
 
 def lset(cell: Value, arguments: Sequence[bytes]) -> Answer:
@@ -123,8 +124,7 @@ def ltrim(cell: Value, arguments: Sequence[bytes]) -> Answer:
     if not kept:
         cell.end()
     elif len(kept) < len(items):
-        items.take(len(items) - kept.stop, is_left=False)
-        items.take(kept.start, is_left=True)
+        items.trim(kept)
         cell.keep(items)
     return OK
 

@@ -51,6 +51,10 @@ class List(list[bytes]):
         del self[places]
         return taken if is_left else taken[::-1]
 
+    def trim(self, places: range) -> None:
+        """Keep only the elements at these places."""
+        del self[places.stop :], self[: places.start]
+
     def remove_equal(self, element: bytes, count: int) -> int:
         """Remove elements that equal this one."""
         places = [at for at, item in enumerate(self) if item == element]

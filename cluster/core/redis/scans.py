@@ -16,7 +16,7 @@ _CURSOR_DIGITS_MAX: Final = 20
 """Digits of the largest number of 64 bits."""
 
 
-@attrs.frozen
+@attrs.define
 class ScanOptions:
     """What a scan asks for.
 

@@ -50,6 +50,19 @@ async def test_a_pipeline_keeps_the_order_on_each_key():
 
 
 @virtual()
+async def test_a_command_that_needs_an_ordered_database_names_its_url():
+    async with memory_cluster(3) as cluster, cluster.client() as own:
+        say = await talker(services_on(cluster, own))
+        error = "ERR 'rename' needs an ordered database, 16 to 31: use redis://HOST:PORT/16"
+        assert await say("RENAME a b") == f"-{error}"
+        lines = (b"MULTI", b"SET a 1", b"RENAME a b", b"EXEC", b"GET a")
+        _, _, refused, ended, value = await say.many(*(line.split() for line in lines))
+        assert (refused, ended.split()[0], value) == (error, "EXECABORT", None)
+        assert error in await say("EVAL return(redis.call('rename','a','b')) 1 a")
+        assert await say("COMMAND GETKEYS ZUNIONSTORE a 2 b c WEIGHTS 1 2") == [b"a", b"b", b"c"]
+
+
+@virtual()
 async def test_a_pipeline_of_reads_answers_what_each_key_holds():
     async with (
         memory_cluster(3) as cluster,

@@ -26,14 +26,19 @@ _Taker: TypeAlias = Callable[[RowCell, int, bool], Sequence[Answer]]
 def wait_of(command: RedisCommand, words: Sequence[bytes]) -> tuple[list[bytes], float]:
     """The keys that a blocking command waits for, and how many seconds; 0 means for ever.
 
-    There are no keys for XREAD without BLOCK, which does not wait.
+    There are no keys for XREAD without BLOCK, which does not wait. A caller that asks again would
+    miss entries with `$`, which is another id each time, so it has to replace that first.
 
     Raises:
         CommandError: the arguments are wrong.
     """
     if command.name == "xread":
         wanted = streams.read_in(words[1:])
-        return ([], 0.0) if wanted.block_ms is None else ([*wanted.keys], wanted.block_ms / 1000)
+        if wanted.block_ms is None:
+            return [], 0.0
+        if b"$" in wanted.ids:
+            raise CommandError("ERR XREAD cannot wait after $ here: give the id of the last entry")
+        return [*wanted.keys], wanted.block_ms / 1000
     if command.name in _ENDS:
         names, _, _ = _pop_in(words[2:], _ENDS[command.name])
         return [*names], _seconds(words[1])

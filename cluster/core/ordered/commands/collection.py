@@ -52,7 +52,7 @@ class RowCollection:
         elif self._length:
             layout.delete_all(self._rows, layout.below(self._rows, self._prefix))
 
-    def copy(self) -> "RowCollection":
+    def duplicate(self) -> "RowCollection":
         """A collection with the same members in rows of its own."""
         other = type(self)(self._rows, self._value_max, bytes(8) + self.content()[8:])
         for key, value in list(layout.below(self._rows, self._prefix)):

@@ -59,6 +59,9 @@ class Database:
         seed: of random choices.
         key_prefixes: if there are any, KEYS, SCAN, DBSIZE, RANDOMKEY and FLUSHDB see only the keys
             that begin with one.
+
+    Attributes:
+        changed: the keys that were written, deleted or found expired.
     """
 
     def __init__(
@@ -71,11 +74,7 @@ class Database:
     ) -> None:
         self._rows: Final = rows
         self._keys: Final = KeyRows(rows, wall_ms, value_max, seed, tuple(key_prefixes))
-
-    @property
-    def changed(self) -> dict[bytes, None]:
-        """The keys that were written, deleted or found expired."""
-        return dict.fromkeys(self._keys.written)
+        self.changed: Final = self._keys.changed
 
     @property
     def is_flushed(self) -> bool:
@@ -88,20 +87,21 @@ class Database:
         One that fails answers a `Problem`, and changes nothing but that expired keys are deleted.
         """
         keys = self._keys
-        mark, written = self._rows.mark(), len(keys.written)
+        mark, count = self._rows.mark(), len(self.changed)
         keys.expired.clear()
         try:
             return self._execute(command, words)
         except CommandError as error:
             self._rows.undo(mark)
-            del keys.written[written:]
+            while len(self.changed) > count:
+                self.changed.popitem()
             for key in keys.expired.copy():  # the error may tell that they are gone
                 keys.cell(key)
             return Problem(error)
 
     def _execute(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
         keys = self._keys
-        if "blocking" in command.flags:
+        if "blocking" in command.flags and command.is_write:
             blocking.wait_of(command, words)  # checks the timeout
         if own := _FUNCTIONS.get(command.name):
             return own(keys, words[1:])
@@ -126,6 +126,7 @@ class Database:
             if not left:
                 break
             rows.delete(key)
+            left -= 1
         return not left
 
     def next_expiry_ms(self) -> int:

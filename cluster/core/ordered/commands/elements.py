@@ -26,6 +26,9 @@ class RowList(RowCollection):
     def __reversed__(self) -> Iterator[bytes]:
         return (element for _, element in self._from_end(is_left=False))
 
+    def __getitem__(self, at: int, /) -> bytes:
+        return self._at(range(at, at + 1))[0][1]
+
     def __setitem__(self, at: int, element: bytes, /) -> None:
         self._check(element)
         ((key, _),) = self._at(range(at, at + 1))
@@ -48,6 +51,11 @@ class RowList(RowCollection):
             last = int.from_bytes(found[-1][0][len(self._prefix) :])
             self._low, self._high = (last + 1, self._high) if is_left else (self._low, last)
         return [element for _, element in found]
+
+    def trim(self, places: range) -> None:
+        """Keep only the elements at these places."""
+        self.take(self._length - places.stop, is_left=False)
+        self.take(places.start, is_left=True)
 
     def insert(self, at: int, element: bytes, /) -> None:
         """Add an element, and move those between it and the nearer end."""

@@ -44,7 +44,7 @@ class KeyRows:
         value_max: most bytes of a text or a member.
         seed: of random choices.
         prefixes: if there are any, commands on all keys see only those that begin with one.
-        written: the keys that were changed.
+        changed: the keys that were written or deleted.
         expired: those that were deleted because their time had come.
         is_flushed: whether all rows were deleted.
     """
@@ -54,7 +54,7 @@ class KeyRows:
     value_max: int
     seed: int
     prefixes: tuple[bytes, ...]
-    written: list[bytes] = attrs.Factory(list)
+    changed: dict[bytes, None] = attrs.Factory(dict)
     expired: list[bytes] = attrs.Factory(list)
     is_flushed: bool = False
 
@@ -205,7 +205,7 @@ class RowCell:
             other.replace(self.text() or b"", self.expiry_ms)
         else:
             other.end()
-            other.keep(collection.copy() if is_copy else collection)
+            other.keep(collection.duplicate() if is_copy else collection)
             other.expire_at(self.expiry_ms)
         if not is_copy:
             self._collection = None
@@ -235,7 +235,7 @@ class RowCell:
         if expiry_ms and self.expiry_ms != expiry_ms:
             rows.put(EXPIRY + number_bytes(expiry_ms) + digest, b"")
         self._letter, self._content, self.expiry_ms = letter, content, expiry_ms
-        self._keys.written.append(key)
+        self._keys.changed[key] = None
         if 0 < expiry_ms <= self.wall_ms:
             self.end()
 

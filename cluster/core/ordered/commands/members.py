@@ -14,8 +14,10 @@ from cluster.core.redis.packed import Ranked
 
 ONE_PAGE_MAX: Final = 128
 """A scan returns a collection of up to this many members at once, as in Redis."""
+FAIR_MAX: Final = 32
 SPARE_CANDIDATES: Final = 15
-"""Picks by chance are among neighbours: the more, the less do the gaps between digests matter."""
+"""Up to `FAIR_MAX` members, all have the same chance to be picked. Beyond that, picks are among
+neighbours: the more they are, the less do the gaps between digests matter."""
 
 _V = TypeVar("_V")
 _D = TypeVar("_D")
@@ -74,6 +76,10 @@ class _RowNames(RowCollection, ABC, Generic[_V]):
         for name, value in pairs:
             self[name] = value
 
+    def copy(self) -> dict[bytes, _V]:
+        """All names with their values, as a `dict`."""
+        return dict(self.items())
+
     def items(self) -> Iterator[tuple[bytes, _V]]:
         """All names with their values."""
         return (self._item(row) for _, row in self._scan(BY_NAME, after(BY_NAME)))
@@ -92,7 +98,7 @@ class _RowNames(RowCollection, ABC, Generic[_V]):
         """The names that follow a random digest."""
         digest = rng.randbytes(layout.DIGEST_BYTES)
         found = layout.around(self._rows, self._prefix + BY_NAME, digest)
-        wanted = min(self._length, count + SPARE_CANDIDATES)
+        wanted = min(self._length, count + SPARE_CANDIDATES) if self._length > FAIR_MAX else None
         return [self._item(row)[0] for row in islice(found, wanted)]
 
     def _find(self, digest: bytes) -> tuple[bytes, _V] | None:
@@ -152,11 +158,13 @@ class RowSortedSet(_RowNames[float]):
         """The members within a range of names; all are read unless they have the same score."""
         ends = (self.by_score(-inf, inf, is_reversed=each) for each in (False, True))
         scores = {score for end in ends for score, _ in islice(end, 1)}
-        first, last = BY_SCORE, BY_SCORE
+        first, end = BY_SCORE, after(BY_SCORE)
         if len(scores) == 1:
             score = BY_SCORE + layout.sortable(*scores)
-            first, last = score + start[:SHORT_BYTES], score + (stop or b"")[:SHORT_BYTES]
-        found = self._ranked(first, after(last), is_reversed=is_reversed)
+            first = score + start[:SHORT_BYTES]
+            if stop is not None:
+                end = score + stop if len(stop) < SHORT_BYTES else after(score + stop[:SHORT_BYTES])
+        found = self._ranked(first, end, is_reversed=is_reversed)
         return (row for row in found if start <= row[1] and (stop is None or row[1] < stop))
 
     def size_bytes(self, samples: int) -> int:
