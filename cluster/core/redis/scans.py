@@ -77,6 +77,8 @@ def _page(
     if not members:  # Redis does not read the options then
         return b"0", []
     options = scan_options(words, has_type=False)
-    matches = glob(options.pattern)
     after, items = members.page(cursor, options.count)
+    if options.pattern == b"*":
+        return b"%d" % after, list(items)
+    matches = glob(options.pattern)
     return b"%d" % after, [item for item in items if matches(item[0])]
