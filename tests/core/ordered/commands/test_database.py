@@ -129,6 +129,17 @@ def test_commands_touch_a_handful_of_rows_among_100_000(fill, lines):
         assert store.touched <= 20, line
 
 
+def test_long_members_with_the_same_score_are_in_the_order_of_their_names():
+    ends = (b"", b"\0", b"a", b"ab", b"b", b"\xff", b"\xff\xff")
+    store, names = Store(), sorted(b"x" * size + end for size in (254, 256, 300) for end in ends)
+    store("ZADD k", *[word for name in names for word in (b"0", name)])
+    assert store("ZRANGE k 0 -1") == store("ZREVRANGE k 0 -1")[::-1] == names
+    for at, name in enumerate(names):
+        assert store("ZRANK k", name) == at
+        assert store("ZRANGEBYLEX k", b"[" + name, b"+") == names[at:]
+        assert store("ZRANGEBYLEX k -", b"(" + name) == names[:at]
+
+
 def test_a_range_of_names_touches_only_its_rows():
     store = Store()
     store("ZADD k", *[word for each in range(1000) for word in (b"0", b"b%d" % each)], b"0", b"a")
