@@ -7,6 +7,7 @@ import attrs
 
 from actors import ChildSpec, SupervisorSpec
 from cluster.assembly.membership_actors import is_first
+from cluster.assembly.ordered_actor import ordered_spec
 from cluster.assembly.wiring import Wiring, advertised
 from cluster.client.drivers.limits import SESSION_ID_BITS
 from cluster.core.values import Level
@@ -21,6 +22,7 @@ from cluster.gateway.own_client import HttpDataClient, OwnDriver
 from cluster.gateway.redis.actor import RedisActor
 from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.keyspace import Keyspace
+from cluster.gateway.redis.ordered import OrderedAccess
 from cluster.gateway.redis.port import RespPort
 from cluster.gateway.redis.publisher import Publisher
 from cluster.gateway.redis.records.local_requests import LocalRequests
@@ -68,7 +70,10 @@ class GatewayParts:
 
 def gateway_spec(wiring: Wiring, gateway: GatewayParts) -> SupervisorSpec:
     """Return the specification of those of these actors that this node has."""
-    specs = [ChildSpec("front_door", lambda: _front_door(wiring, gateway))]
+    specs = [
+        ordered_spec(wiring, gateway.bind, gateway.client_environment),
+        ChildSpec("front_door", lambda: _front_door(wiring, gateway)),
+    ]
     if "history" not in wiring.absent:
         specs.append(ChildSpec("history", lambda: HistoryKeeper(wiring.node)))
     if gateway.http_listeners:
@@ -144,6 +149,10 @@ def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort) -> RedisActor:
         store.expect_own_reads()
     places = ClientSlots(config.node_id, gateway.budget.resp, wiring.access_control.usages)
     address = advertised(config.resp or "", port.address)
+    publisher = Publisher(wiring.node, gateway.control().channels, store)
+    scripts = Scripts(
+        store, config.value_max_bytes, environment.wall_ms, config.request_timeout_s, rng
+    )
     services = Services(
         store=store,
         keyspace=Keyspace(
@@ -154,10 +163,9 @@ def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort) -> RedisActor:
             rng,
         ),
         access_control=wiring.access_control,
-        publisher=Publisher(wiring.node, gateway.control().channels, store),
-        scripts=Scripts(
-            store, config.value_max_bytes, environment.wall_ms, config.request_timeout_s, rng
-        ),
+        publisher=publisher,
+        scripts=scripts,
+        ordered=OrderedAccess(wiring.node, scripts, publisher, config.resp_redeliver),
         reports=Reports(
             store,
             config.node_id,

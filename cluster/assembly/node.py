@@ -243,6 +243,7 @@ class Node:
         drained = await self._asked("front_door", Drain(), DRAIN_TIMEOUT_S)
         if self._resp_port:
             await self._asked("resp", Drain(), DRAIN_TIMEOUT_S)
+        await self._asked("ordered", Drain(), DRAIN_TIMEOUT_S)
         idle = await self._asked("replicator", WaitIdle(), DRAIN_TIMEOUT_S)
         await self._asked("front_door", DisconnectClients(idle=drained and idle), PART_TIMEOUT_S)
         if self._wiring.hint_ledger.held:

@@ -108,6 +108,16 @@ class JoiningOptions:
         "name of the master for clients of Redis that use this node as a sentinel",
     )
 
+    resp_redeliver: str = option(
+        "resp-redeliver",
+        one_of("kombu", "all", "none"),
+        "WHICH",
+        "kombu",
+        "whose BLPOP and BRPOP are undone if this node dies before their clients go on",
+    )
+    """Such an element may be delivered twice, but is never lost. `kombu` means the queues of kombu
+    and Celery, which expect that."""
+
     codec: str = option(
         "codec",
         one_of("msgpack", "json"),

@@ -48,9 +48,10 @@ class _Connected(Generic[C]):
         self._connected: C | None = None
         self._turn = trio.Lock()
 
-    async def run(self) -> None:
+    async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Keep the connections open until cancelled."""
         async with trio.open_nursery() as self._nursery:
+            task_status.started()
             await trio.sleep_forever()
 
     async def _get(self) -> C:

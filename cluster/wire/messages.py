@@ -20,6 +20,7 @@ from cluster.core.membership.peer_directory import MemberEntry
 from cluster.core.messages import digests, swim
 from cluster.core.messages import operations as op
 from cluster.core.messages import paxos as register
+from cluster.core.messages.ordered import OrderedPart
 from cluster.core.ring import messages as ring
 from cluster.core.transfer.source import TransferRead, TransferReply, WarmBits, WarmBitsHeard
 from cluster.wire.client_messages import (
@@ -64,6 +65,7 @@ NODE_MESSAGES: Final[Mapping[int, type[Any]]] = MappingProxyType(
         82: TransferReply,
         83: WarmBits,
         84: WarmBitsHeard,
+        91: OrderedPart,
     }
 )
 """Types of the messages that only nodes exchange, by their tags on the wire."""

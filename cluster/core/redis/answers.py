@@ -43,6 +43,11 @@ class Written:
         self.count += len(texts)
         self._parts.append(b"".join([b"$%d\r\n%b\r\n" % (len(text), text) for text in texts]))
 
+    def add_written(self, answer: bytes) -> None:
+        """Add any answer that is written already."""
+        self.count += 1
+        self._parts.append(answer)
+
     @property
     def size_bytes(self) -> int:
         """How long it is."""

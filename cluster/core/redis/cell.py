@@ -320,3 +320,17 @@ def cell_of(record: bytes | None, wall_ms: int, value_max: int, seed: int | byte
     if record is None or not rec.is_visible(record, wall_ms):
         return KeyCell(None, 0, wall_ms, value_max, seed=seed)
     return KeyCell(rec.body_of(record), rec.expiry_of(record), wall_ms, value_max, seed=seed)
+
+
+def keys_of_script(words: Sequence[bytes]) -> tuple[list[bytes], list[bytes]]:
+    """Divide the arguments after a script into keys and others.
+
+    Raises:
+        CommandError: their number is wrong.
+    """
+    count = integer(words[0])
+    if count < 0:
+        raise CommandError("ERR Number of keys can't be negative")
+    if count > len(words) - 1:
+        raise CommandError("ERR Number of keys can't be greater than number of args")
+    return list(words[1 : 1 + count]), list(words[1 + count :])

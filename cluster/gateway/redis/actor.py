@@ -134,6 +134,7 @@ class RedisActor(Behaviour[Any]):
         self._transactions: Final = transactions
         services.reports.clients = lambda: len(self._open)
         services.reports.listed = lambda: [client for client, _ in self._clients.values()]
+        services.reports.blocked = services.ordered.blocked
         services.reports.connections = lambda: self._accepted
         self._accepted = 0
         self._accepting: Final = trio.CancelScope()
@@ -303,6 +304,7 @@ class RedisActor(Behaviour[Any]):
                 client,
                 pipeline,
                 lambda: nursery.start_soon(self._pass_on, client, connection, stream),
+                pipeline.is_open,
             )
             try:
                 problem = await self._answer(client, connection, pipeline, stream)

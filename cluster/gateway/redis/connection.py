@@ -2,7 +2,8 @@
 
 Commands on keys that have arrived together are executed as one batch (`batches`). Each other
 command waits until those before it are done. Between MULTI and EXEC, commands are only noted
-(`transactions`). Most commands that arrive alone never get here (`lone_commands`).
+(`transactions`). Most commands that arrive alone never get here (`lone_commands`). In an ordered
+database, `ordered` takes the place of `batches`.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -23,7 +24,7 @@ from cluster.core.redis.answers import (
     encoded,
     pieces,
 )
-from cluster.core.redis.cell import CommandError
+from cluster.core.redis.cell import CommandError, keys_of_script
 from cluster.core.redis.strings import replaces
 from cluster.core.redis.syntax import help_of
 from cluster.core.redis.table import COMMANDS, NEEDS_ORDER, RedisCommand
@@ -43,10 +44,10 @@ from cluster.gateway.redis.batches import (
 from cluster.gateway.redis.client import RespClient
 from cluster.gateway.redis.handlers import HANDLERS, TEXT_CHARS_MAX, Services, wrong_number
 from cluster.gateway.redis.keyspace import prefix_of
+from cluster.gateway.redis.ordered import OrderedCommands
 from cluster.gateway.redis.parsing import bytes_max
 from cluster.gateway.redis.port import SendingStream
 from cluster.gateway.redis.records.store import problem_of
-from cluster.gateway.redis.scripts import keys_of_script
 from cluster.gateway.redis.transactions.commands import UNQUEUED, TransactionCommands
 from cluster.gateway.redis.transactions.execution import Transactions
 
@@ -85,6 +86,7 @@ class RespConnection:
         client: its protocol, database and identity.
         stream: takes the answers.
         start: runs `pass_on`; called when the client listens to its first channel.
+        is_open: returns whether the client has not closed the connection.
 
     Attributes:
         reader: how its batches read.
@@ -97,6 +99,7 @@ class RespConnection:
         client: RespClient,
         stream: SendingStream,
         start: Callable[[], object],
+        is_open: Callable[[], bool] = lambda: True,
     ) -> None:
         self._services: Final = services
         self._client: Final = client
@@ -106,8 +109,9 @@ class RespConnection:
         self._out_bytes = 0
         self.reader: Final = Reader(self.own_since)
         self._batch = self._new_batch()
+        self._ordered: Final = OrderedCommands(services.ordered, client, is_open)
         self._transaction: Final = TransactionCommands(
-            services, transactions, client, self._refusal, self._handle
+            services, transactions, client, self._ordered, self._refusal, self._handle
         )
         self._listener: Final = ChannelListener(lambda: client.protocol)
         client.subscriptions = lambda: (len(self._listener.channels), len(self._listener.patterns))
@@ -131,6 +135,8 @@ class RespConnection:
     @property
     def is_plain(self) -> bool:
         """Whether commands on keys mean what they say, and no other task sends to the client."""
+        if self._ordered.is_selected:
+            return False
         has_listened = self._start is None
         return not (has_listened or self._client.principal is None or self._transaction.is_open)
 
@@ -155,6 +161,7 @@ class RespConnection:
     async def take(self, requests: Sequence[Sequence[bytes]]) -> None:
         """Begin commands. The last ones on keys wait for further ones, or for `answer`."""
         self._services.reports.commands += len(requests)
+        self._ordered.moves_on()
         if self._client.has_password:
             await self._client.reauthenticate()
         is_free, prefix = self._is_free(), prefix_of(self._client.database)
@@ -199,7 +206,7 @@ class RespConnection:
         client = self._client
         if client.principal is None or client.is_leaving or self._transaction.is_open:
             return False
-        if len(self._listener) and client.protocol == RESP2:
+        if self._ordered.is_selected or (len(self._listener) and client.protocol == RESP2):
             return False
         try:
             return client.identity.is_free
@@ -207,6 +214,9 @@ class RespConnection:
             return False
 
     async def _execute(self, command: RedisCommand, words: Sequence[bytes]) -> None:
+        if self._ordered.takes(command):
+            await self._add_ordered(command, words)
+            return
         if command.function is not None:
             await self._add(command, words)
             return
@@ -232,6 +242,24 @@ class RespConnection:
         if not self._batch.add(command, words, prefix):
             await self._flush()
             self._batch.add(command, words, prefix)
+
+    async def _add_ordered(self, command: RedisCommand, words: Sequence[bytes]) -> None:
+        """The same in an ordered database; a blocking command is executed alone."""
+        if "blocking" in command.flags:
+            await self._flush()
+            await self._send_out()
+            answer = await self._ordered.pop(
+                command, words, lambda: not self._refusal(command, words)
+            )
+            await self._tell_written([answer])
+            return
+        if len(self._batch):  # of commands that were refused
+            await self._flush()
+        try:
+            if self._ordered.add(await self._ordered.prepared(command, words)):
+                await self._flush()
+        except CommandError as error:
+            self._batch.refuse(Problem(error))
 
     async def _handle(self, name: str, arguments: Sequence[bytes], services: Services) -> Answer:
         if name == "ping" and len(self._listener) and self._client.protocol == RESP2:
@@ -263,6 +291,8 @@ class RespConnection:
 
     async def _flush(self) -> None:
         """Execute the commands on keys that wait, and note their answers."""
+        while self._ordered.waiting:
+            await self._tell_written(await self._ordered.run_waiting())
         if len(self._batch):
             batch, self._batch = self._batch, self._new_batch()
             await self._run(batch)
@@ -331,6 +361,19 @@ class RespConnection:
             if not keep(min(size_bytes, self._queued_bytes_max)):
                 raise trio.BrokenResourceError("other answers take all the room")
             await self._tell(answer)
+
+    async def _tell_written(self, answers: Sequence[bytes]) -> None:
+        """Send answers of an ordered database; raises as `_tell_made` does."""
+        size_bytes = sum(map(len, answers))
+        self._out += answers
+        self._out_bytes += size_bytes
+        if size_bytes >= LARGE_BYTES:
+            async with self._making() as keep:
+                if not keep(min(size_bytes, self._queued_bytes_max)):
+                    raise trio.BrokenResourceError("other answers take all the room")
+                await self._send_out()
+        elif self._out_bytes >= SENT_AT_BYTES:
+            await self._send_out()
 
     @property
     def _party(self) -> str:
@@ -433,6 +476,9 @@ class RespConnection:
     # ------------------------------------------------------------------ transactions
 
     async def _exec(self, _: Sequence[bytes]) -> Answer:
+        if self._ordered.is_selected:
+            await self._tell_made(await self._transaction.execute_ordered())
+            return SAID
         async with self._making() as keep:
             room = AnswerRoom(self._queued_bytes_max, keep)
             await self._tell(await self._transaction.execute(room))
@@ -444,7 +490,7 @@ class RespConnection:
         """Why a command is not executed; None if it is."""
         if not command.takes(len(words)):
             return wrong_number(command.name)
-        if len(words) > WORDS_MAX and command.function is None:
+        if len(words) > WORDS_MAX and command.function is None and not command.needs_order:
             return Problem(f"ERR '{command.name}' has at most {WORDS_MAX} words here")
         if self._client.principal is None:
             is_open = command.name in _NO_AUTH
@@ -458,7 +504,7 @@ class RespConnection:
                 f"ERR Can't execute '{command.name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / "
                 "PING / QUIT / RESET are allowed in this context"
             )
-        if command.needs_order:
+        if command.needs_order and not self._ordered.is_selected:
             return Problem(NEEDS_ORDER.format(command.name))
         try:
             self._check(command, words)
@@ -472,7 +518,7 @@ class RespConnection:
         """Check that the client may execute a command on its keys."""
         client = self._client
         assert client.principal is not None, "checked before"
-        if client.identity.is_free:
+        if command.name in _NO_AUTH or client.identity.is_free:  # its identity may be revoked
             return
         if command.name in _CHANNELS:
             permission = _WRITES if command.name == "publish" else _READS

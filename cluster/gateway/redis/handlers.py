@@ -8,6 +8,7 @@ import attrs
 import trio
 
 from cluster.core.identity.identity import Scope
+from cluster.core.ordered.names import DATABASES
 from cluster.core.redis.answers import OK, RESP2, RESP3, Answer, Problem, Written
 from cluster.core.redis.cell import SYNTAX, CommandError, KeyCell, cell_of, integer
 from cluster.core.redis.scans import cursor_in, scan_options
@@ -20,11 +21,12 @@ from cluster.errors import ClusterError, Forbidden, Unauthorized
 from cluster.gateway.access.access_control import AccessControl
 from cluster.gateway.access.permissions import Keys, Permission
 from cluster.gateway.redis.client import DEFAULT_USER, RespClient
-from cluster.gateway.redis.keyspace import DATABASES, Keyspace, matching, prefix_of, slices
+from cluster.gateway.redis.keyspace import Keyspace, matching, prefix_of, slices
+from cluster.gateway.redis.ordered import FLUSH_OTHERS, OrderedAccess
 from cluster.gateway.redis.publisher import Publisher
 from cluster.gateway.redis.records.store import RecordStore, problem_of
 from cluster.gateway.redis.reports import Reports
-from cluster.gateway.redis.scripts import Script, ScriptChannels, Scripts, keys_of_script
+from cluster.gateway.redis.scripts import Script, ScriptChannels, Scripts, key_of_script
 
 VERSION: Final = b"7.2.0"
 """The release of Redis that this port reports; from 7.4 on, clients expect `CLIENT TRACKING`."""
@@ -46,6 +48,7 @@ class Services:
         reports: answers questions about the node.
         scripts: runs scripts.
         publisher: passes messages on to clients that listen.
+        ordered: the ordered databases.
         value_max: most bytes of a value.
         wall_ms: returns the wall clock.
         reads_own: whether connections begin as if they had sent READONLY.
@@ -57,6 +60,7 @@ class Services:
     reports: Reports
     scripts: Scripts
     publisher: Publisher
+    ordered: OrderedAccess
     value_max: int
     wall_ms: Callable[[], int]
     reads_own: bool = False
@@ -107,7 +111,7 @@ async def _readwrite(_: Services, client: RespClient, __: Sequence[bytes]) -> An
 
 async def _select(_: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     database = integer(arguments[0])
-    if not 0 <= database < DATABASES:
+    if not 0 <= database < DATABASES.stop:
         raise CommandError("ERR DB index is out of range")
     client.database = database
     return OK
@@ -277,6 +281,13 @@ async def _flushdb(services: Services, client: RespClient, arguments: Sequence[b
 async def _flushall(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     check_flush(arguments)
     await services.keyspace.flush(None, client.identity)
+    await services.ordered.flush_all(client.identity)
+    return OK
+
+
+async def _flush_others(services: Services, client: RespClient, _: Sequence[bytes]) -> Answer:
+    await services.keyspace.flush(None, client.identity)
+    await services.ordered.flush_all(client.identity, but=client.database)
     return OK
 
 
@@ -299,7 +310,7 @@ async def script_of(
     channels = ScriptChannels(
         partial(_refused_channel, services, client), services.publisher.publish
     )
-    keys, others = keys_of_script(arguments[1:])
+    keys, others = key_of_script(arguments[1:])
     return Script(source, keys, others, channels, writes=COMMANDS[name].is_write)
 
 
@@ -419,6 +430,7 @@ HANDLERS: Final[Mapping[str, Handler]] = {
     **{name: partial(_eval, name) for name in ("eval", "eval_ro", "evalsha", "evalsha_ro")},
     "flushall": _flushall,
     "flushdb": _flushdb,
+    FLUSH_OTHERS: _flush_others,
     "hello": _hello,
     "info": _info,
     "keys": _keys,

@@ -147,6 +147,25 @@ class PipelineStream:
             self._start()
         return data
 
+    def is_open(self) -> bool:
+        """Whether the client has not closed the connection, as far as this node can know now.
+
+        Any task may call this while the owner waits for something else than the stream.
+        """
+        try:
+            while self._ahead is None and self._error is None:
+                data = self._stream.receive_now(RECEIVE_BYTES)
+                if not data:
+                    return data is None
+                self._chunks.append(data)
+                self._count(len(data) + CHUNK_BYTES)
+                if self.held_bytes >= LONG_BYTES:
+                    self._start()
+                    return True
+        except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
+            self._error = error
+        return self._error is None and self._ahead is not None and not self._ahead[1].is_set()
+
     @property
     def is_idle(self) -> bool:
         """Whether nothing is received ahead, so that another task may read the stream."""

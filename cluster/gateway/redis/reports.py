@@ -9,6 +9,7 @@ from contextlib import aclosing
 from typing import Final, TypeAlias
 
 from cluster.config import Config
+from cluster.core.ordered.names import DATABASES as ORDERED_DATABASES
 from cluster.core.redis.answers import NO_LIST, OK, Answer, Problem
 from cluster.core.redis.cell import CommandError
 from cluster.core.redis.patterns import glob
@@ -24,7 +25,7 @@ from cluster.parsing.option_table import release
 from cluster.parsing.values import is_wildcard
 
 SETTINGS: Final[Mapping[str, str]] = {
-    "databases": str(DATABASES),
+    "databases": str(ORDERED_DATABASES.stop),
     "notify-keyspace-events": "",
     "save": "",
     "timeout": "0",
@@ -88,6 +89,7 @@ class Reports:
         self._settings: Final = {**SETTINGS, **(settings or {})}
         self._master_name, self._address = master
         self.clients: Callable[[], int] = lambda: 0
+        self.blocked: Callable[[], int] = lambda: 0
         self.listed: Callable[[], Iterable[RespClient]] = tuple
         self.connections: Callable[[], int] = lambda: 0
         self.commands = 0
@@ -210,7 +212,7 @@ class Reports:
         }
 
     async def _of_clients(self) -> _Fields:
-        return {"connected_clients": self.clients(), "blocked_clients": 0}
+        return {"connected_clients": self.clients(), "blocked_clients": self.blocked()}
 
     async def _memory(self) -> _Fields:
         """The memory that the records of this node need."""

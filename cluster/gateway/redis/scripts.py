@@ -32,8 +32,8 @@ from cluster.core.redis.calls import (
     limit_in,
     unchanged,
 )
-from cluster.core.redis.cell import WRONG_TYPE, CommandError, KeyCell, cell_of, integer
-from cluster.core.redis.table import COMMANDS, NEEDS_ORDER, RedisCommand
+from cluster.core.redis.cell import WRONG_TYPE, CommandError, KeyCell, cell_of, keys_of_script
+from cluster.core.redis.table import COMMANDS, NEEDS_ORDER, SEVERAL_KEYS, RedisCommand
 from cluster.core.storage.record import BYTES, value_of
 from cluster.errors import ClusterError, Contended
 from cluster.gateway.redis.keyspace import script_key
@@ -175,7 +175,7 @@ class Scripts:
 
     def check(self, source: bytes) -> None:
         """Raise `CommandError` if a script cannot be compiled."""
-        _lua(source, (), (), lambda _: None, self._value_max, only_compiles=True)
+        run_lua(source, (), (), lambda _: None, self._value_max, only_compiles=True)
 
     # ------------------------------------------------------------------ what runs
 
@@ -280,7 +280,7 @@ class ScriptRun:
         cell.reseed(seed)
         given = script.source, script.keys, script.arguments
         try:
-            self.answer = _lua(*given, self._call, cell.value_max, seed=seed)
+            self.answer = run_lua(*given, self._call, cell.value_max, seed=seed)
         except CommandError as error:
             self.answer = Problem(error)
 
@@ -323,7 +323,9 @@ class ScriptRun:
 
     def _call_on_key(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
         if [*command.keys_of(words)] != [*self._script.keys]:
-            return Problem("ERR a script uses one key here, which it gets in KEYS[1]")
+            return Problem(
+                f"ERR a script uses one key here, which it gets in KEYS[1]; {SEVERAL_KEYS}"
+            )
         answer, written = call_on(self._cell, [command.word, *words[2:]])
         self.written.extend(written)
         return [None if answer == WRONG_TYPE else answer] if command.name == "mget" else answer
@@ -360,7 +362,7 @@ def _check_written(answers: Sequence[Answer]) -> None:
         raise CommandError(f"ERR the script was executed in part: {limit.removeprefix('ERR ')}")
 
 
-def _lua(*arguments: Any, **options: Any) -> Answer:
+def run_lua(*arguments: Any, **options: Any) -> Answer:
     """Call `run_script`; raises its errors as `CommandError`."""
     try:
         return run_script(*arguments, **options)
@@ -370,17 +372,13 @@ def _lua(*arguments: Any, **options: Any) -> Answer:
         raise CommandError(_NO_LUA) from None
 
 
-def keys_of_script(words: Sequence[bytes]) -> tuple[list[bytes], list[bytes]]:
-    """Divide the arguments after the script into keys and others.
+def key_of_script(words: Sequence[bytes]) -> tuple[list[bytes], list[bytes]]:
+    """Divide the arguments after a script of an ordinary database into its key and the others.
 
     Raises:
         CommandError: their number is wrong, or there are several keys.
     """
-    count = integer(words[0])
-    if count < 0:
-        raise CommandError("ERR Number of keys can't be negative")
-    if count > len(words) - 1:
-        raise CommandError("ERR Number of keys can't be greater than number of args")
-    if count > 1:
-        raise CommandError(f"ERR a script uses one key here, not {count}")
-    return list(words[1 : 1 + count]), list(words[1 + count :])
+    keys, others = keys_of_script(words)
+    if len(keys) > 1:
+        raise CommandError(f"ERR a script uses one key here, not {len(keys)}; {SEVERAL_KEYS}")
+    return keys, others

@@ -40,6 +40,7 @@ from cluster.core.messages.operations import (
     Touch,
     Write,
 )
+from cluster.core.messages.ordered import OrderedPart
 from cluster.core.messages.paxos import (
     RegisterAccept,
     RegisterAccepted,
@@ -73,6 +74,7 @@ from cluster.services.messages.failure_detector import SwimHeard
 from cluster.services.messages.followers import OVER, Followed
 from cluster.services.messages.front_door import CloseSlowClient, Replies
 from cluster.services.messages.link import Outgoing
+from cluster.services.messages.ordered import OrderedHeard
 from cluster.services.messages.peers import MembersHeard
 from cluster.services.messages.rebalancer import TransferHeard
 from cluster.services.messages.replicator import ClientBatch, PeerBatch, PeerMessage
@@ -492,6 +494,8 @@ class PeerReader:
         actor = self._context.node.actor
         if isinstance(message, MembersUpdate):
             actor("peers").tell(MembersHeard(self._sender, header, message.members))
+        elif isinstance(message, OrderedPart):
+            actor("ordered").hand_over(OrderedHeard(self._sender, message))
         elif isinstance(message, (DigestReply, RecordsReply, Compared)):
             for comparer in self._context.node.present("anti_entropy"):
                 comparer.tell(DigestHeard(self._sender, self._boot, message))

@@ -19,6 +19,7 @@ import attrs
 from actors import Behaviour, Context, Outcome, Ref
 from cluster.core.backoff import RetryDelays
 from cluster.core.messages.operations import ReplicaReadReply, ReplicaWrite
+from cluster.core.messages.ordered import OrderedPart
 from cluster.core.messages.paxos import RegisterAccept, RegisterPromise
 from cluster.errors import ClusterError, HandshakeRefused
 from cluster.net.compressed_connection import compressed
@@ -106,6 +107,8 @@ def weigh(message: Any) -> int:
     for each in message.messages:
         if type(each) in _WITH_RECORDS:
             total += sum(map(len, filter(None, each.records)))
+        elif type(each) is OrderedPart:
+            total += len(each.data)
     return total
 
 

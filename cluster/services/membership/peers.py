@@ -58,7 +58,7 @@ MINUTE_S: Final = 60.0
 
 SUBSCRIBERS: Final = (
     *("replicator", "front_door", "rebalancer", "ring_keeper"),
-    *("hint_queue", "anti_entropy"),
+    *("hint_queue", "anti_entropy", "ordered"),
 )
 """The actors that get `PeerUp` and `PeerDown`."""
 

@@ -13,6 +13,7 @@ from cluster.gateway.redis.client import RespClient
 from cluster.gateway.redis.connection import RespConnection
 from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.keyspace import Keyspace
+from cluster.gateway.redis.ordered import OrderedAccess
 from cluster.gateway.redis.publisher import Publisher
 from cluster.gateway.redis.records.local_requests import LocalRequests
 from cluster.gateway.redis.records.own_copy import LocalReads
@@ -89,13 +90,16 @@ def services_on(cluster, cache, identities=None, name="n1", local=None):
 
     store, rng = RecordStore(driver, 5.0, local=local), generator(1)
     identities = identities or Identities()
+    publisher = Publisher(node._wiring.node, node.control.channels, store)
+    scripts = Scripts(store, VALUE_MAX, environment.wall_ms, 5.0, generator(2))
     return Services(
         store=store,
         keyspace=Keyspace(store, name, scan_at(node._wiring.node), node.config.virtual_nodes, rng),
         access_control=AccessControl("n1", identities, environment, node.registry, threads=False),
         reports=Reports(store, "n1", environment.now),
-        publisher=Publisher(node._wiring.node, node.control.channels, store),
-        scripts=Scripts(store, VALUE_MAX, environment.wall_ms, 5.0, generator(2)),
+        publisher=publisher,
+        scripts=scripts,
+        ordered=OrderedAccess(node._wiring.node, scripts, publisher, "none"),
         value_max=VALUE_MAX,
         wall_ms=environment.wall_ms,
     )

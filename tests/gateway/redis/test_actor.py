@@ -17,6 +17,7 @@ from cluster.gateway.redis import actor, pipelines
 from cluster.gateway.redis.actor import RedisActor
 from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.keyspace import Keyspace
+from cluster.gateway.redis.ordered import OrderedAccess
 from cluster.gateway.redis.port import SocketPort, open_resp
 from cluster.gateway.redis.publisher import Publisher
 from cluster.gateway.redis.records.store import RecordStore
@@ -48,12 +49,15 @@ async def port(connections_max=10, certificates=None, identities=None):
                 node = made[0]
                 client = OwnDriver(lambda: town.addresses[0], 30.0)
                 store, rng = RecordStore(client.driver, 30.0), generator(1)
+                publisher = Publisher(node.control._node, node.control.channels, store)
+                scripts = Scripts(store, VALUE_MAX, lambda: WALL_MS, 30.0, rng)
                 services = Services(
                     store=store,
                     keyspace=Keyspace(store, "n1", scan_at(node.context), 256, rng),
                     access_control=node.control.access_control,
-                    publisher=Publisher(node.control._node, node.control.channels, store),
-                    scripts=Scripts(store, VALUE_MAX, lambda: WALL_MS, 30.0, rng),
+                    publisher=publisher,
+                    scripts=scripts,
+                    ordered=OrderedAccess(node.context, scripts, publisher, "none"),
                     reports=Reports(store, "n1", trio.current_time),
                     value_max=VALUE_MAX,
                     wall_ms=lambda: WALL_MS,

@@ -9,6 +9,7 @@ import attrs
 import trio
 
 from cluster.core.identity.identity import Identity
+from cluster.core.ordered.names import DATABASES
 from cluster.core.redis.answers import NO_LIST, OK, Answer, Problem
 from cluster.core.redis.calls import discarded, limit_in
 from cluster.core.redis.cell import CommandError
@@ -19,6 +20,7 @@ from cluster.gateway.redis.batches import AnswerRoom, answer_of
 from cluster.gateway.redis.client import RespClient
 from cluster.gateway.redis.handlers import Services, script_of
 from cluster.gateway.redis.keyspace import Keyspace, ScanResult, prefix_of
+from cluster.gateway.redis.ordered import OTHER_DATABASE, OrderedCommands
 from cluster.gateway.redis.parsing import WORDS_MAX, bytes_max
 from cluster.gateway.redis.records.store import problem_of
 from cluster.gateway.redis.transactions.execution import (
@@ -77,6 +79,7 @@ class TransactionCommands:
         services: of the node.
         shared: by its transactions.
         client: its database and identity.
+        ordered: its commands in ordered databases.
         refusal: returns why the client may not execute a command; None if it may.
         handle: executes a command without a key, given its name, arguments and services.
 
@@ -89,12 +92,14 @@ class TransactionCommands:
         services: Services,
         shared: Transactions,
         client: RespClient,
+        ordered: OrderedCommands,
         refusal: Callable[[RedisCommand, Sequence[bytes]], Problem | None],
         handle: Callable[[str, Sequence[bytes], Services], Awaitable[Answer]],
     ) -> None:
         self._services: Final = services
         self._shared: Final = shared
         self._client: Final = client
+        self._ordered: Final = ordered
         self._refusal: Final = refusal
         self._handle: Final = handle
         self._bytes_max = bytes_max(services.value_max)
@@ -106,6 +111,7 @@ class TransactionCommands:
         self.is_open = False
         self._queued = _Queued()
         self._shared.watches.end(self._watch)
+        self._ordered.unwatch()
         self._watch = Watch()
 
     @property
@@ -130,6 +136,8 @@ class TransactionCommands:
         queued.words += len(words)
         if command.name in _UNQUEUEABLE:
             why = f"{command.name.upper()} is not allowed in transactions"
+        elif command.name == "select" and self._crosses_ordered(words[1]):
+            return self.refuse(command.name, Problem(OTHER_DATABASE))
         elif len(queued.commands) >= QUEUED_MAX:
             why = f"a transaction has at most {QUEUED_MAX} commands"
         elif queued.words > WORDS_MAX:
@@ -140,6 +148,11 @@ class TransactionCommands:
             queued.commands.append((command, words))
             return "QUEUED"
         return self.refuse(command.name, Problem(f"ERR {why} here"))
+
+    def _crosses_ordered(self, database: bytes) -> bool:
+        """Whether SELECT would enter or leave an ordered database."""
+        is_ordered = self._ordered.is_selected or database in [b"%d" % each for each in DATABASES]
+        return is_ordered and database != b"%d" % self._client.database
 
     async def multi(self, _: Sequence[bytes]) -> Answer:
         """MULTI."""
@@ -164,6 +177,9 @@ class TransactionCommands:
         """WATCH key [key ...]. If it fails, so does the next EXEC, which may have been sent."""
         if self.is_open:
             return Problem("ERR WATCH inside MULTI is not allowed")
+        if self._ordered.is_selected:
+            problem = await self._ordered.watch(words)
+            return OK if problem is None else self.refuse("watch", problem)
         prefix, watched = prefix_of(self._client.database), self._watch.versions
         keys = [key for each in dict.fromkeys(words[1:]) if (key := prefix + each) not in watched]
         if len(watched) + len(keys) > QUEUED_MAX:
@@ -176,14 +192,46 @@ class TransactionCommands:
             return problem_of(error)
         return OK
 
-    async def execute(self, room: AnswerRoom) -> Answer:
-        """EXEC, with this room for the answers."""
+    def _why_not_executed(self) -> Problem | None:
+        """The answer to EXEC if the transaction cannot even begin."""
         if not self.is_open:
             return Problem("ERR EXEC without MULTI")
+        if self._queued.is_spoilt:
+            problem = Problem("EXECABORT Transaction discarded because of previous errors.")
+        elif self._ordered.watched_in not in (None, self._client.database) or (
+            self._ordered.is_selected and self.is_watching
+        ):
+            problem = discarded(OTHER_DATABASE)
+        else:
+            return None
+        self.reset()
+        return problem
+
+    async def execute_ordered(self) -> Answer:
+        """EXEC in an ordered database."""
+        if problem := self._why_not_executed():
+            return problem
+
+        async def handle(name: str, arguments: Sequence[bytes]) -> Answer:
+            answer = await self._handle(name, arguments, self._services)
+            return _after_execution(answer) if isinstance(answer, Problem) else answer
+
+        try:
+            if self._watch.until == -inf:
+                return NO_LIST
+            refusals = (self._refusal(*each) for each in self._queued.commands)
+            if problem := next(filter(None, refusals), None):  # its rights have changed
+                return discarded(problem)
+            return await self._ordered.execute(self._queued.commands, handle)
+        finally:
+            self.reset()
+
+    async def execute(self, room: AnswerRoom) -> Answer:
+        """EXEC, with this room for the answers."""
+        if problem := self._why_not_executed():
+            return problem
         queued, watched, until = self._queued, self._watch.versions, self._watch.until
         self.reset()
-        if queued.is_spoilt:
-            return Problem("EXECABORT Transaction discarded because of previous errors.")
         client, plan, outcome = self._client, TransactionPlan(), "done"
         database = client.database
         try:

@@ -35,6 +35,7 @@ from cluster.core.redis.calls import (
     version_of,
 )
 from cluster.core.redis.cell import KeyCell, cell_of
+from cluster.core.redis.table import SEVERAL_KEYS
 from cluster.core.storage.record import HEADER_BYTES
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.telemetry.metrics import Registry
@@ -196,7 +197,7 @@ class Execution:
         elif why is not None and why != NO_ROOM and not self._has_written:
             why = why if why.startswith(DISCARDED) else discarded(why)
         if self._has_written:
-            text = (why or "a watched key has changed").removeprefix(DISCARDED)
+            text = (why or f"a watched key has changed; {SEVERAL_KEYS}").removeprefix(DISCARDED)
             return StoppedError(Problem(IN_PART + text.removeprefix("ERR ")), "partial")
         return StoppedError(NO_LIST, "changed") if why is None else StoppedError(why, "refused")
 

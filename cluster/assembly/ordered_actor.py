@@ -1,0 +1,69 @@
+"""The actor of the ordered databases, and the parts of the gateway that it borrows."""
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+import trio
+
+from actors import ChildSpec, MailboxSpec, Overflow
+from cluster.assembly.wiring import Wiring
+from cluster.core.ordered.flows import OrderedLimits, ScriptCall
+from cluster.core.redis.answers import Answer
+from cluster.environment import Environment
+from cluster.errors import ClusterError
+from cluster.gateway.own_client import OwnDriver
+from cluster.gateway.redis.keyspace import Keyspace
+from cluster.gateway.redis.records.store import RecordStore
+from cluster.gateway.redis.scripts import run_lua
+from cluster.services.asking import ask
+from cluster.services.messages.peers import GetMembers
+from cluster.services.ordered.actor import OrderedActor
+
+MESSAGES_MAX: Final = 16_384
+"""Transactions, and parts of messages of peers, that may wait in its mailbox."""
+
+
+def ordered_spec(
+    wiring: Wiring, bind: Callable[[], str], client_environment: Callable[[], Environment]
+) -> ChildSpec:
+    """Return its specification, given what a client within this node needs."""
+    config = wiring.config
+    limits = OrderedLimits(value_max=config.value_max_bytes, timeout_s=config.request_timeout_s)
+
+    def run_script(
+        source: bytes, keys: Sequence[bytes], others: Sequence[bytes], call: ScriptCall, seed: int
+    ) -> Answer:
+        return run_lua(source, keys, others, call, limits.value_max, seed=seed)
+
+    async def list_keys(prefix: bytes) -> list[bytes]:
+        """List keys by a client that is connected only meanwhile, since sweeps are rare."""
+        node, timeout_s = wiring.node, limits.timeout_s
+        client = OwnDriver(bind, timeout_s, node.token, environment=client_environment)
+        keyspace = Keyspace(
+            RecordStore(
+                client.driver,
+                timeout_s,
+                members=lambda: ask(node, "peers", GetMembers(), timeout_s),
+            ),
+            config.node_id,
+            lambda request: ask(node, "replicator", request, timeout_s),
+            config.virtual_nodes,
+            node.environment.random("sweep"),
+        )
+        found: list[bytes] | ClusterError
+        async with trio.open_nursery() as nursery:
+            await nursery.start(client.run)
+            try:
+                found = [key async for keys in keyspace.stored(prefix) for key in keys]
+            except ClusterError as error:  # the nursery would wrap it in a group
+                found = error
+            nursery.cancel_scope.cancel("the keys are listed")
+        if isinstance(found, ClusterError):
+            raise found
+        return found
+
+    return ChildSpec(
+        "ordered",
+        lambda: OrderedActor(wiring.node, limits, run_script, list_keys),
+        mailbox=MailboxSpec(capacity=MESSAGES_MAX, overflow=Overflow.REJECT),
+    )

@@ -1,0 +1,61 @@
+"""All ordered databases at one node. One that no client of the node has used costs nothing."""
+
+from typing import Final
+
+from cluster.core.messages.ordered import OrderedPart
+from cluster.core.ordered.flows import Flows
+from cluster.core.ordered.parts import PartJoiner, parts_of
+from cluster.core.ordered.sender import DatabaseSender
+from cluster.core.ordered.transactions import NotLeading, TransactionBatch
+from cluster.core.values import NodeId
+
+
+class OrderedDatabases:
+    """Passes messages to the databases, and collects theirs.
+
+    Attributes:
+        flows: see there for the clocks, the requests to the store and the lines for the log.
+        used: the databases that clients of this node have used.
+    """
+
+    def __init__(self, flows: Flows) -> None:
+        self.flows: Final = flows
+        self.used: Final[dict[int, DatabaseSender]] = {}
+        self._joiner: Final = PartJoiner()
+
+    def sender(self, database: int) -> DatabaseSender:
+        """The part of this node in a database."""
+        if database not in self.used:
+            self.used[database] = DatabaseSender(self.flows, database)
+        return self.used[database]
+
+    def on_part(self, node: NodeId, part: OrderedPart) -> None:
+        """Take a message of another node; raises `UnpackError` if it is none."""
+        message, sender = self._joiner.add(node, part), self.used.get(part.database)
+        if sender is None:
+            if isinstance(message, TransactionBatch):
+                self.flows.send(node, part.database, NotLeading())
+        elif message is None:
+            sender.heard(node)
+        else:
+            sender.on_message(node, message)
+
+    def on_down(self, node: NodeId) -> None:
+        """Note that a node cannot be reached."""
+        self._joiner.forget(node)
+        for sender in self.used.values():
+            sender.on_down(node)
+
+    def run(self) -> dict[NodeId, list[OrderedPart]]:
+        """Do all that can be done now; returns the messages for other nodes."""
+        flows, parts = self.flows, dict[NodeId, list[OrderedPart]]()
+        flows.run()
+        while flows.messages:
+            messages, flows.messages = flows.messages, []
+            for node, database, message in messages:
+                if node == flows.node:
+                    self.used[database].on_message(node, message)
+                else:
+                    parts.setdefault(node, []).extend(parts_of(database, message))
+            flows.run()
+        return parts

@@ -1,0 +1,216 @@
+"""Runs procedures that wait for the store, without an event loop, and holds what they share.
+
+A **flow** is a generator. It yields a request and gets the reply. Or it yields a time, and goes on
+at that time or after anything has happened; it then checks again what it waits for.
+"""
+
+import random
+from collections.abc import Callable, Container, Generator, Sequence
+from itertools import count
+from math import inf
+from typing import Any, Final, TypeAlias, TypeVar
+
+import attrs
+
+from cluster.core.messages.operations import ClientRequest, FailureCode, Refused
+from cluster.core.ordered.transactions import OrderedMessage
+from cluster.core.redis.answers import Answer
+from cluster.core.values import NodeId
+
+T = TypeVar("T")
+
+LATE_S: Final = 1.0
+"""How long after its deadline a reply may still come."""
+
+
+@attrs.frozen
+class ListKeys:
+    """Asks for the keys of the whole cluster that have a prefix; the reply is `KeysListed`."""
+
+    request_id: int
+    deadline: float
+    prefix: bytes
+
+
+@attrs.frozen
+class KeysListed:
+    """The reply to `ListKeys`."""
+
+    request_id: int
+    keys: Sequence[bytes]
+
+
+Flow: TypeAlias = Generator[ClientRequest | ListKeys | float, Any, T]
+ScriptCall: TypeAlias = Callable[[list[bytes]], Answer]
+ScriptRunner: TypeAlias = Callable[
+    [bytes, Sequence[bytes], Sequence[bytes], ScriptCall, int], Answer
+]
+"""Runs a script, given its source, keys, arguments, the function for its commands, and a seed.
+Raises `CommandError`, and whatever that function raises."""
+
+
+@attrs.frozen(kw_only=True)
+class OrderedLimits:
+    """Sizes and times.
+
+    Attributes:
+        value_max: most bytes of a value, also of the register and of a part of a page.
+        timeout_s: for each request to the store.
+        page_bytes: about the most bytes of a page.
+        checkpoint_bytes: a tail of this size is written into pages, beside further commits.
+        tail_bytes_max: a commit with a larger tail waits for that.
+        cache_bytes: memory for the pages that the leader of a database keeps loaded.
+        rows_max: most rows that a transaction reads and writes.
+        sweep_s: how often a leader looks for pages that nothing refers to.
+    """
+
+    value_max: int
+    timeout_s: float
+    page_bytes: int = 8 * 1024
+    checkpoint_bytes: int = 16 * 1024
+    tail_bytes_max: int = 256 * 1024
+    cache_bytes: int = 32 << 20
+    rows_max: int = 250_000
+    sweep_s: float = 3600.0
+
+    @property
+    def bytes_max(self) -> int:
+        """Most bytes that a transaction reads and writes, and most bytes of its answers."""
+        return max(32 << 20, 4 * self.value_max)
+
+    @property
+    def give_up_s(self) -> float:
+        """How long a batch is sent: a leader's commit may fail, and another node take over."""
+        return 2 * (self.timeout_s + LATE_S) + 2.0
+
+
+@attrs.define
+class OrderedCounts:
+    """What has happened in all ordered databases at one node; see its metrics."""
+
+    transactions: int = 0
+    unavailable: int = 0
+    unknown: int = 0
+    commits: int = 0
+    takeovers: int = 0
+    repeats: int = 0
+    checkpoints: int = 0
+    pages_loaded: int = 0
+    pages_written: int = 0
+    pages_removed: int = 0
+    refused_full: int = 0
+    redelivered: int = 0
+
+
+class Flows:
+    """The flows of one node, and their surroundings.
+
+    Attributes:
+        now: the time; the caller sets it.
+        wall_ms: the wall clock; the caller sets it.
+        reachable: the nodes that this one has a link to.
+        requests: for the store; the caller takes them.
+        messages: for nodes, also for this one, each with receiver and database; the same.
+        lines: for the log, each with its level; the same.
+    """
+
+    def __init__(
+        self,
+        node: NodeId,
+        limits: OrderedLimits,
+        rng: random.Random,
+        run_script: ScriptRunner,
+        reachable: Container[NodeId],
+        counts: OrderedCounts,
+    ) -> None:
+        self.node: Final = node
+        self.limits: Final = limits
+        self.rng: Final = rng
+        self.run_script: Final = run_script
+        self.counts: Final = counts
+        self.now = 0.0
+        self.wall_ms = 0
+        self.reachable: Final = reachable
+        self.requests: list[ClientRequest | ListKeys] = []
+        self.messages: list[tuple[NodeId, int, OrderedMessage]] = []
+        self.lines: list[tuple[str, str]] = []
+        self._ids: Final = count(1)
+        self._asking: Final[dict[int, tuple[Flow[None], float]]] = {}
+        """By the id of their request, with the time at which it counts as lost."""
+        self._sleeping: Final[dict[Flow[None], float]] = {}
+        self._has_news = False
+
+    def new_request(self) -> tuple[int, float]:
+        """An id and a deadline."""
+        return next(self._ids), self.now + self.limits.timeout_s
+
+    @property
+    def first_open(self) -> int:
+        """No request with a lower id waits for its reply."""
+        return min(self._asking, default=0)
+
+    def send(self, node: NodeId, database: int, message: OrderedMessage) -> None:
+        """Send a message, which may be lost."""
+        self.messages.append((node, database, message))
+
+    def start(self, flow: Flow[None]) -> Flow[None]:
+        """Add a flow; it begins at the next `run`."""
+        self._sleeping[flow] = self.now
+        self._has_news = True
+        return flow
+
+    def cancel(self, flow: Flow[None]) -> None:
+        """End a flow where it waits, unless it has ended."""
+        self._sleeping.pop(flow, None)
+        for request_id in [key for key, (each, _) in self._asking.items() if each is flow]:
+            del self._asking[request_id]
+        flow.close()
+
+    def nudge(self) -> None:
+        """Note that something has happened for which a flow may wait."""
+        self._has_news = True
+
+    def on_reply(self, reply: Any) -> None:
+        """Let the flow go on that waits for a reply."""
+        if asking := self._asking.pop(reply.request_id, None):
+            self._resume(asking[0], reply)
+            self._has_news = True
+
+    def run(self) -> None:
+        """Let all flows go on, until each waits for something that is still to happen."""
+        for request_id in [
+            key for key, (_, lost_at) in self._asking.items() if lost_at <= self.now
+        ]:
+            self.on_reply(
+                Refused(request_id, FailureCode.TIMEOUT, "this node had no answer in time")
+            )
+        self._has_news |= min(self._sleeping.values(), default=inf) <= self.now
+        while self._has_news:
+            self._has_news = False
+            for flow in [*self._sleeping]:
+                if self._sleeping.pop(flow, None) is not None:
+                    self._resume(flow, None)
+
+    def _resume(self, flow: Flow[None], reply: Any) -> None:
+        try:
+            wanted = flow.send(reply)
+        except StopIteration:
+            self._has_news = True
+            return
+        if isinstance(wanted, float):
+            self._sleeping[flow] = wanted
+        else:
+            self._asking[wanted.request_id] = flow, wanted.deadline + LATE_S
+            self.requests.append(wanted)
+
+    @property
+    def wake_at(self) -> float:
+        """When `run` has something to do, if nothing happens."""
+        lost_at = [lost_at for _, lost_at in self._asking.values()]
+        return min([inf, *self._sleeping.values(), *lost_at])
+
+    def sleep(self, seconds: float) -> Flow[None]:
+        """Wait, whatever happens."""
+        until = self.now + seconds
+        while self.now < until:
+            yield until

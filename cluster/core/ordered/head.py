@@ -1,0 +1,95 @@
+"""The head of a database: the value of its register, which each commit replaces.
+
+    leader (64 bytes, padded with zeros) | format (1) | packed list
+
+The list has the root, two numbers (`keep_until_ms`, `forgotten`), the packed ids of nodes, their
+numbers, and the tail. A node takes over by overwriting only the first 64 bytes. A register that has
+nothing else is an empty database.
+"""
+
+from typing import Final
+
+import attrs
+
+from cluster.core.ordered.packing import (
+    UnpackError,
+    packed,
+    packed_numbers,
+    unpacked,
+    unpacked_numbers,
+)
+from cluster.core.ordered.tree import EMPTY, PageId
+from cluster.core.values import NODE_ID_CHARS_MAX, NodeId
+
+NODES_MAX: Final = 256
+"""Most nodes whose last batch is remembered."""
+
+_FORMAT: Final = b"\1"
+
+
+@attrs.define
+class Head:
+    """One commit of a database.
+
+    Attributes:
+        leader: the node that has taken over last; empty: none has.
+        root: of the tree.
+        tail: the changes that the tree lacks; see `rows`.
+        keep_until_ms: no page is removed before this time of the wall clock, for a backup.
+        numbers: of the last batch of each node, the least recent first.
+        forgotten: the highest number that was dropped from these.
+    """
+
+    leader: NodeId = ""
+    root: PageId = EMPTY
+    tail: bytes = b""
+    keep_until_ms: int = 0
+    numbers: dict[NodeId, int] = attrs.field(factory=dict)
+    forgotten: int = 0
+
+    def last_of(self, node: NodeId) -> int:
+        """A batch of a node is new if its number is higher than this."""
+        return self.numbers.get(node, self.forgotten)
+
+    def note(self, node: NodeId, number: int) -> NodeId | None:
+        """Note the last batch of a node; returns a node that is forgotten to make room."""
+        self.numbers.pop(node, None)
+        self.numbers[node] = number
+        if len(self.numbers) <= NODES_MAX:
+            return None
+        oldest = next(iter(self.numbers))
+        self.forgotten = max(self.forgotten, self.numbers.pop(oldest))
+        return oldest
+
+    def written(self) -> bytes:
+        """The value of the register."""
+        items = (
+            self.root,
+            packed_numbers((self.keep_until_ms, self.forgotten)),
+            packed([node.encode() for node in self.numbers]),
+            packed_numbers(self.numbers.values()),
+            self.tail,
+        )
+        return leader_field(self.leader) + _FORMAT + packed(items)
+
+
+def leader_field(node: NodeId) -> bytes:
+    """The first bytes of the head while a node leads."""
+    return node.encode().ljust(NODE_ID_CHARS_MAX, b"\0")
+
+
+def head_of(value: bytes) -> Head:
+    """Read the value of a register; empty bytes stand for none.
+
+    Raises:
+        UnpackError: it is no head that this release knows.
+    """
+    leader = value[:NODE_ID_CHARS_MAX].rstrip(b"\0").decode("latin-1")
+    if len(value) <= NODE_ID_CHARS_MAX:
+        return Head(leader)
+    if not value.startswith(_FORMAT, NODE_ID_CHARS_MAX):
+        raise UnpackError("a later release has written this database")
+    root, fixed, nodes, numbers, tail = unpacked(value, NODE_ID_CHARS_MAX + len(_FORMAT))
+    keep_until_ms, forgotten = unpacked_numbers(fixed)
+    last = dict(zip(map(bytes.decode, unpacked(nodes)), unpacked_numbers(numbers), strict=True))
+    return Head(leader, root, tail, keep_until_ms, last, forgotten)

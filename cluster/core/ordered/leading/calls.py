@@ -1,0 +1,136 @@
+"""The commands of one transaction and of its scripts, with the checks before each of them."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from cluster.core.identity.identity import ALL_SCOPES, Identity, shown
+from cluster.core.ordered.commands.database import Database, runs
+from cluster.core.ordered.flows import Flows
+from cluster.core.ordered.rows import Rows, TooManyRowsError
+from cluster.core.ordered.transactions import Transaction, Words, command_of
+from cluster.core.redis.answers import Answer, Problem, encoded
+from cluster.core.redis.cell import CommandError, keys_of_script
+from cluster.core.redis.table import RedisCommand
+
+FULL: Final = Problem(
+    "OOM command not allowed when used memory > 'maxmemory': a node is at --memory-max, and "
+    "ordered databases are never evicted"
+)
+SCRIPTS: Final = frozenset(("eval", "eval_ro"))
+
+_SEED_BITS: Final = 48
+
+
+class TransactionCalls:
+    """Executes commands. Raises what `Rows` raises.
+
+    Args:
+        flows: for the limits, the clock and random numbers.
+        number: of the database.
+        rows: of the database.
+        transaction: for its client's rights and protocol.
+        time_us: returns the answer to TIME in a script.
+
+    Attributes:
+        database: knows which keys have changed.
+        messages: that scripts have published: channels and messages in turn.
+        answer_bytes: of all answers and messages so far.
+    """
+
+    def __init__(
+        self,
+        flows: Flows,
+        number: int,
+        rows: Rows,
+        transaction: Transaction,
+        time_us: Callable[[], int],
+    ) -> None:
+        self._flows: Final = flows
+        self._rows: Final = rows
+        self._transaction: Final = transaction
+        self._time_us: Final = time_us
+        self._own: tuple[bytes, ...] = ()
+        """The prefixes of the keys that a restricted client may use."""
+        if transaction.key_prefixes:
+            prefix = b"redis-db%d:" % number
+            within = Identity("", ALL_SCOPES, transaction.key_prefixes).within(prefix)
+            self._own = tuple(each.removeprefix(prefix) for each in within)
+        seen = () if b"" in self._own else self._own
+        seed = flows.rng.getrandbits(_SEED_BITS)
+        self.database: Final = Database(rows, flows.wall_ms, flows.limits.value_max, seed, seen)
+        self.messages: Final[list[bytes]] = []
+        self.answer_bytes = 0
+
+    def written(self, answer: Answer) -> bytes:
+        """An answer as the client gets it."""
+        data = encoded(answer, self._transaction.protocol)
+        self._count(len(data))
+        return data
+
+    def _count(self, size_bytes: int) -> None:
+        self.answer_bytes += size_bytes
+        if self.answer_bytes > self._flows.limits.bytes_max:
+            raise TooManyRowsError("the answers are too large")
+
+    def call(self, words: Words, *, is_full: bool) -> Answer:
+        """Execute a command of the client."""
+        command = command_of(words)
+        if command is None or not (runs(command) or command.name in SCRIPTS):
+            return Problem("ERR the node that leads this database does not know the command")
+        if not command.takes(len(words)):
+            return Problem(f"ERR wrong number of arguments for '{command.name}' command")
+        if command.name not in SCRIPTS:
+            return self._call_on_keys(command, words, is_full=is_full)
+        mark = self._rows.mark() if is_full else -1
+        call = partial(self._call_of_script, writes=command.is_write, full_at=mark)
+        try:
+            keys, arguments = keys_of_script(words[2:])
+            seed = self._flows.rng.getrandbits(_SEED_BITS)
+            return self._flows.run_script(words[1], keys, arguments, call, seed)
+        except CommandError as error:
+            return Problem(error)
+
+    def _call_on_keys(self, command: RedisCommand, words: Words, *, is_full: bool) -> Answer:
+        if self._transaction.key_prefixes and not (
+            self._own and all(key.startswith(self._own) for key in command.keys_of(words))
+        ):
+            return self._forbidden()
+        if is_full and "denyoom" in command.flags:
+            self._flows.counts.refused_full += 1
+            return FULL
+        return self.database.call(command, words)
+
+    def _forbidden(self) -> Problem:
+        prefixes = shown(self._transaction.key_prefixes)
+        return Problem(f"NOPERM this identity may only use keys that begin with {prefixes}")
+
+    def _call_of_script(self, words: list[bytes], *, writes: bool, full_at: int) -> Answer:
+        """Execute a command of a script. One that has written may go on at a full node."""
+        command = command_of(words)
+        if command is None:
+            return Problem("ERR Unknown Redis command called from script")
+        if not command.takes(len(words)):
+            return Problem("ERR Wrong number of args calling Redis command from script")
+        if (command.is_write or command.name == "publish") and not writes:
+            return Problem("ERR Write commands are not allowed from read-only scripts.")
+        if runs(command):
+            return self._call_on_keys(command, words, is_full=self._rows.mark() == full_at)
+        if command.name == "publish":
+            return self._publish(*words[1:])
+        if command.name == "time":
+            return [b"%d" % part for part in divmod(self._time_us(), 10**6)]
+        if command.name in ("echo", "ping") and not words[2:]:
+            return words[1] if words[1:] else "PONG"
+        return Problem("ERR This Redis command is not allowed from script")
+
+    def _publish(self, channel: bytes, message: bytes) -> Answer:
+        """Note a message, which the client's node publishes after the commit."""
+        prefixes, value_max = self._transaction.key_prefixes, self._flows.limits.value_max
+        if prefixes and not channel.startswith(prefixes):
+            return self._forbidden()
+        if max(len(channel), len(message)) > value_max:
+            return Problem(f"ERR a message has at most {value_max} bytes here")
+        self._count(len(channel) + len(message))
+        self.messages.extend((channel, message))
+        return 0

@@ -1,0 +1,174 @@
+"""The tree of one leader: loads the pages that are needed, and writes the tail into new ones."""
+
+from collections.abc import Callable, Collection, Sequence
+from itertools import count
+from math import inf
+from typing import Final, TypeVar
+
+from cluster.core.ordered.flows import Flow, Flows
+from cluster.core.ordered.head import Head
+from cluster.core.ordered.leading.space import REMOVE_AFTER_S, DatabaseSpace
+from cluster.core.ordered.rows import Rows
+from cluster.core.ordered.storing import NAME_BYTES, DatabaseStore, LostPageError, StoreFailedError
+from cluster.core.ordered.tree import MissingPagesError, PageCache, PageId, TreeRewrite
+
+T = TypeVar("T")
+
+QUIET_S: Final = 10.0
+"""A short tail is written after this time, too: its deletes may free large values."""
+RETRY_S: Final = 1.0
+"""The same if the owners are full, and the pause after a checkpoint has failed."""
+CACHES_MAX: Final = 8
+"""One transaction or checkpoint loads at most so many times the size of the cache."""
+
+
+class Checkpoints:
+    """See the module.
+
+    Attributes:
+        rows: of the database, with all changes that this leader has made.
+        damage: why no checkpoint can be made until the database is flushed; empty: one can.
+    """
+
+    def __init__(
+        self, flows: Flows, store: DatabaseStore, space: DatabaseSpace, head: Head
+    ) -> None:
+        self._flows: Final = flows
+        self._store: Final = store
+        self._space: Final = space
+        self._cache: Final = PageCache()
+        self.rows: Final = Rows(self._cache, head.root, head.tail)
+        self.damage = ""
+        self._replaced: list[PageId] = []
+        """By checkpoints whose root is not committed yet."""
+        self._writing: Collection[PageId] = ()
+        self._is_running = False
+        self._loaders = 0
+        self._changed_at = flows.now if head.tail else inf
+        self._not_before = -inf
+        self._clears = 0
+
+    def loading(self, read: Callable[[], T], *, needs_all: bool = False) -> Flow[T]:
+        """Call a function until it misses no page, and return at once after that call.
+
+        Each attempt loads twice as many neighbours of the missing page, so long reads need few.
+
+        Raises:
+            StoreFailedError: a page cannot be read.
+        """
+        most = None if needs_all else 1
+        self._loaders += 1
+        try:
+            while True:
+                try:
+                    return read()
+                except MissingPagesError as missing:
+                    ids = missing.ids[:most]
+                yield from self._load(ids)
+                most = most and 2 * most
+        finally:
+            self._loaders -= 1
+
+    def _load(self, ids: Sequence[PageId]) -> Flow[None]:
+        if self._cache.memory_bytes > CACHES_MAX * self._flows.limits.cache_bytes:
+            raise StoreFailedError("it needs more pages at a time than a node loads")
+        pages = yield from self._store.load(ids)
+        for page_id, data in pages.items():
+            self._cache.load(page_id, data)
+        if ids[0] not in pages:
+            raise LostPageError(
+                "a part of this database is lost, since a majority of its owners has lost its "
+                "memory: empty it by FLUSHDB, and import a backup if you have one"
+            )
+
+    def trim(self) -> None:
+        """Forget pages beyond the size of the cache, unless a flow is collecting them."""
+        if not self._loaders:
+            self._cache.trim(self._flows.limits.cache_bytes)
+
+    def changed(self) -> None:
+        """Note that rows have changed."""
+        self._changed_at = min(self._changed_at, self._flows.now)
+        if self.rows.clears != self._clears:
+            self._clears, self.damage = self.rows.clears, ""
+            self._space.sweep_soon(REMOVE_AFTER_S)
+        self._flows.nudge()
+
+    def take_replaced(self) -> list[PageId]:
+        """Return the pages that are unused once the present root is committed."""
+        replaced, self._replaced = self._replaced, []
+        return replaced
+
+    def unused_among(self, keys: Sequence[bytes]) -> Flow[list[bytes]]:
+        """Return those keys of pages that are unused once the present root is committed."""
+        used = yield from self.loading(
+            lambda: self._cache.reachable(self.rows.root), needs_all=True
+        )
+        used.update(self._writing)
+        return [key for key in keys if self._store.page_of(key) not in used]
+
+    def shorten_tail(self, bytes_max: int) -> Flow[None]:
+        """Wait until the tail has at most so many bytes; raises `StoreFailedError`."""
+        while self.rows.tail_bytes > bytes_max:
+            if self._is_running:
+                yield inf
+            else:
+                yield from self._checkpoint()
+
+    def run(self, tail_bytes: int) -> Flow[None]:
+        """Make a checkpoint whenever the tail has so many bytes, or is old."""
+        flows = self._flows
+        while True:
+            quiet_s = RETRY_S if self._space.is_full else QUIET_S
+            due_at = -inf if self.rows.tail_bytes > tail_bytes else self._changed_at + quiet_s
+            due_at = inf if self._is_running else max(due_at, self._not_before)
+            if due_at > flows.now:
+                yield due_at
+                continue
+            try:
+                yield from self._checkpoint()
+            except LostPageError:  # the leader says so, once it knows that it still leads
+                self._not_before = flows.now + RETRY_S
+            except StoreFailedError as error:
+                self._not_before = flows.now + RETRY_S
+                flows.lines.append(("warning", f"pages cannot be written now: {error}"))
+
+    def _checkpoint(self) -> Flow[None]:
+        rows, store = self.rows, self._store
+        root, changes, clears = rows.root, rows.changes(), rows.clears
+        name, numbers = self._flows.rng.randbytes(NAME_BYTES), count()
+        changed_at, self._changed_at, self._is_running = self._changed_at, inf, True
+
+        def rewrite() -> TreeRewrite:
+            page_bytes = self._flows.limits.page_bytes
+            return TreeRewrite(self._cache, root, changes, page_bytes, new_id)
+
+        def new_id(size_bytes: int) -> PageId:
+            return store.page_id(name, next(numbers), size_bytes)
+
+        try:
+            new = yield from self.loading(rewrite, needs_all=True)
+            self._writing = [*new.written]
+            self._space.is_full = not (yield from store.has_room())
+            yield from store.save(new.written)
+            if rows.clears == clears:
+                rows.saved(new.root, changes)
+                self._replaced += new.replaced
+                self._forget(new.replaced)
+                self._writing, self.damage = (), ""
+                self._flows.counts.checkpoints += 1
+        except StoreFailedError as error:
+            self._changed_at = min(self._changed_at, changed_at)
+            if isinstance(error, LostPageError) and rows.clears == clears:
+                self.damage = str(error)
+            raise
+        finally:
+            self._is_running = False
+            self._flows.nudge()
+            unpublished, self._writing = self._writing, ()
+            self._forget(unpublished)
+            self._space.add_pages(unpublished)
+
+    def _forget(self, pages: Collection[PageId]) -> None:
+        for page_id in pages:
+            self._cache.drop(page_id)

@@ -1,0 +1,252 @@
+"""Executes transactions on the rows of a leader, and keeps track of watched keys and waiting pops.
+
+Nothing here is committed yet. If the commit fails, all of it is dropped with the leader.
+"""
+
+from collections import OrderedDict
+from collections.abc import Callable, Mapping
+from functools import partial
+from itertools import count
+from math import inf
+from typing import Any, Final, TypeVar
+
+from cluster.core.ordered.commands.blocking import wait_of
+from cluster.core.ordered.commands.database import Database
+from cluster.core.ordered.flows import Flows
+from cluster.core.ordered.leading import redelivery
+from cluster.core.ordered.leading.calls import FULL, TransactionCalls
+from cluster.core.ordered.leading.waiters import STREAM, Waiters
+from cluster.core.ordered.rows import Rows, TooManyRowsError
+from cluster.core.ordered.transactions import (
+    POPS,
+    Ending,
+    Transaction,
+    TransactionKind,
+    TransactionOutcome,
+    command_of,
+)
+from cluster.core.ordered.tree import MissingPagesError
+from cluster.core.redis.answers import NO_LIST, Problem, encoded
+from cluster.core.redis.table import COMMANDS
+from cluster.core.values import NodeId, hash_of
+
+T = TypeVar("T")
+
+WATCHED_MAX: Final = 200_000
+"""Most watched keys of a database. Beyond that, those that were watched first count as changed."""
+SHARE_ROWS: Final = 5_000
+SHARE_BYTES: Final = 1 << 20
+"""Once a pipeline or a batch has used so many rows, or has answers of so many bytes, its rest waits
+for the next commit."""
+UPKEEP_ROWS: Final = 1_000
+
+_FIRST_US_MAX: Final = 500
+
+
+class Executor:
+    """See the module. After `MissingPagesError`, nothing was done.
+
+    Attributes:
+        waiters: the blocking pops.
+        rows_used: by all transactions so far.
+        has_changed: whether rows have changed since the caller has cleared this.
+    """
+
+    def __init__(self, flows: Flows, database: int, rows: Rows) -> None:
+        self._flows: Final = flows
+        self._database: Final = database
+        self._rows: Final = rows
+        self.waiters: Final = Waiters()
+        self._watched: Final = OrderedDict[int, tuple[bytes, bool]]()
+        """By the hash of a key that is unchanged since WATCH: its token, and whether it exists."""
+        self._tokens: Final = count(flows.rng.getrandbits(63) << 64)
+        self._time_us = 0
+        self.rows_used = 0.0
+        self.has_changed = False
+
+    def run(self, node: NodeId, transaction: Transaction, *, is_full: bool) -> TransactionOutcome:
+        """Execute a transaction of a node."""
+        rows, limits = self._rows, self._flows.limits
+        calls = TransactionCalls(self._flows, self._database, rows, transaction, self._next_time_us)
+        if transaction.kind in POPS:
+            run = partial(self._pop, node)
+        else:
+            run = partial(self._watch if transaction.kind is TransactionKind.WATCH else self._all)
+        rows.allow(limits.rows_max, limits.bytes_max)
+        try:
+            return self._whole(calls.database, partial(run, transaction, calls, is_full=is_full))
+        except TooManyRowsError:
+            self.waiters.remove((node, transaction.ticket))
+            error = encoded(
+                Problem(
+                    f"ERR nothing was done: a command or transaction handles at most "
+                    f"{limits.rows_max} keys and members here, and {limits.bytes_max} bytes"
+                )
+            )
+            is_pipeline = transaction.kind is TransactionKind.PIPELINE  # only its first one fails
+            return TransactionOutcome(Ending.DONE if is_pipeline else Ending.REFUSED, [error])
+        finally:
+            self.rows_used += limits.rows_max - rows.rows_left
+            rows.allow(inf, inf)
+
+    def _whole(self, database: Database, change: Callable[[], T]) -> T:
+        """Make all of a change or nothing, and tell those that watch or wait."""
+        rows, clears = self._rows, self._rows.clears
+        try:
+            result = change()
+        except (MissingPagesError, TooManyRowsError):
+            rows.undo(0)
+            raise
+        self.has_changed |= rows.keep()
+        if rows.clears != clears:
+            for key_hash in [each for each, (_, exists) in self._watched.items() if exists]:
+                del self._watched[key_hash]
+        changed = database.changed
+        for key in changed if self._watched else ():
+            self._watched.pop(hash_of(key), None)
+        self.waiters.changed(changed)
+        return result
+
+    def _next_time_us(self) -> int:
+        """Limiters use the time as the name of a member, so scripts should not see the same one."""
+        if self._time_us // 1000 == self._flows.wall_ms:
+            self._time_us += 1
+        else:
+            self._time_us = self._flows.wall_ms * 1000 + self._flows.rng.randrange(_FIRST_US_MAX)
+        return self._time_us
+
+    # ------------------------------------------------------------------ kinds of transactions
+
+    def _all(
+        self, transaction: Transaction, calls: TransactionCalls, *, is_full: bool
+    ) -> TransactionOutcome:
+        if transaction.kind is TransactionKind.PIPELINE:
+            return self._pipeline(transaction, calls, is_full=is_full)
+        if transaction.watched and not self._is_unchanged(transaction.watched, calls.database):
+            return TransactionOutcome(Ending.CHANGED)
+        commands = filter(None, map(command_of, transaction.commands))
+        if is_full and any("denyoom" in each.flags for each in commands):
+            self._flows.counts.refused_full += 1
+            return TransactionOutcome(Ending.REFUSED, [encoded(FULL)])
+        answers = [
+            calls.written(calls.call(words, is_full=is_full)) for words in transaction.commands
+        ]
+        return TransactionOutcome(Ending.DONE, answers, calls.messages)
+
+    def _is_unchanged(self, watched: Mapping[bytes, bytes], database: Database) -> bool:
+        for key, token in watched.items():
+            known = self._watched.get(hash_of(key))
+            if known is None or known[0] != token:
+                return False
+            _exists(database, key)
+        return not database.changed
+
+    def _pipeline(
+        self, transaction: Transaction, calls: TransactionCalls, *, is_full: bool
+    ) -> TransactionOutcome:
+        rows, answers = self._rows, list[bytes]()
+        share_left = rows.rows_left - SHARE_ROWS
+        for words in transaction.commands:
+            mark, published = rows.mark(), len(calls.messages)
+            try:
+                answers.append(calls.written(calls.call(words, is_full=is_full)))
+            except TooManyRowsError:
+                if not answers:
+                    raise
+                rows.undo(mark)
+                del calls.messages[published:]
+                break
+            if rows.rows_left < share_left or calls.answer_bytes > SHARE_BYTES:
+                break
+        return TransactionOutcome(Ending.DONE, answers, calls.messages)
+
+    def _watch(
+        self, transaction: Transaction, calls: TransactionCalls, *, is_full: bool
+    ) -> TransactionOutcome:
+        del calls, is_full
+        keys, database, tokens = transaction.commands[0][1:], self._own_view(), list[bytes]()
+        # First, since a key that has expired before WATCH is no change.
+        existing = self._whole(database, lambda: [_exists(database, key) for key in keys])
+        for key, exists in zip(keys, existing, strict=True):
+            new = next(self._tokens).to_bytes(16), exists
+            tokens.append(self._watched.setdefault(hash_of(key), new)[0])
+            self._watched.move_to_end(hash_of(key))
+        while len(self._watched) > WATCHED_MAX:
+            self._watched.popitem(last=False)
+        return TransactionOutcome(Ending.DONE, tokens)
+
+    def _pop(
+        self, node: NodeId, transaction: Transaction, calls: TransactionCalls, *, is_full: bool
+    ) -> TransactionOutcome:
+        (words,), ticket = transaction.commands, (node, transaction.ticket)
+        command = command_of(words)
+        answer: Any = None
+        if command is None or "blocking" not in command.flags:  # of a later release
+            return TransactionOutcome(Ending.DONE, [calls.written(calls.call([], is_full=is_full))])
+        awaited = [(key, command.group) for key in wait_of(command, words)[0]]
+        may_wait = transaction.kind is not TransactionKind.POP_LAST
+        if not may_wait or self._has_turn(ticket, transaction, awaited, calls.database):
+            answer = calls.call(words, is_full=is_full)
+        if may_wait and (answer is None or answer is NO_LIST):
+            self.waiters.add(ticket, awaited, self._flows.now)
+            return TransactionOutcome(Ending.BLOCKED)
+        outcome = TransactionOutcome(Ending.DONE, [calls.written(answer)])
+        if transaction.redelivers and type(answer) is list and command.name in redelivery.PUSHES:
+            push = [redelivery.PUSHES[command.name], *answer]
+            redelivery.hold(self._rows, ticket, push, self._flows.wall_ms)
+            outcome.ending = Ending.HELD
+        self.waiters.remove(ticket)
+        return outcome
+
+    def _has_turn(
+        self,
+        ticket: tuple[NodeId, int],
+        transaction: Transaction,
+        awaited: list[tuple[bytes, str]],
+        database: Database,
+    ) -> bool:
+        """Whether a pop is executed now. A new one also is for empty keys, to learn of errors."""
+        is_new = transaction.kind is TransactionKind.POP
+        for each in awaited:
+            if each[1] == STREAM:
+                return True
+            if length := database.length(*each):
+                return self.waiters.may_take(ticket, each, length, is_new=is_new)
+        return is_new
+
+    # ------------------------------------------------------------------ without a client
+
+    def _own_view(self) -> Database:
+        return Database(self._rows, self._flows.wall_ms, self._flows.limits.value_max, 0)
+
+    def wake(self) -> dict[NodeId, list[int]]:
+        """Return the pops that have to be woken, for each node."""
+        database = self._own_view()
+
+        def length(key: bytes, group: str) -> int:
+            mark = self._rows.mark()
+            try:
+                return database.length(key, group)
+            except MissingPagesError:  # the pop itself will load them
+                self._rows.undo(mark)
+                return 1
+
+        return self._whole(database, partial(self.waiters.wake, length, self._flows.now))
+
+    def upkeep(self) -> int:
+        """Remove what has expired, and undo late pops. Returns when more is due; 0: never."""
+        database, wall_ms = self._own_view(), self._flows.wall_ms
+
+        def change() -> tuple[int, int]:
+            put_back, late_ms = redelivery.put_back(self._rows, database, wall_ms)
+            expiry_ms = wall_ms if database.upkeep(UPKEEP_ROWS) else database.next_expiry_ms()
+            return put_back, min(filter(None, (late_ms, expiry_ms)), default=0)
+
+        put_back, due_ms = self._whole(database, change)
+        self._flows.counts.redelivered += put_back
+        return due_ms
+
+
+def _exists(database: Database, key: bytes) -> bool:
+    """Whether a key exists. One that has expired is deleted, which is a change."""
+    return bool(database.call(COMMANDS["exists"], (b"exists", key)))

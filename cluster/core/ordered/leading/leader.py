@@ -1,0 +1,332 @@
+"""The leader of a database, from its takeover to the first commit that fails.
+
+It executes all batches that wait, replaces the register if nobody else has written it since, and
+only then answers. It does so for reads, too. So all that a client learns comes from an unbroken
+chain of commits, and it does no harm if several nodes believe that they lead.
+
+The number of each node's last batch is committed with it, and so are the answers of its writes. So
+any later leader answers that batch again without executing it again.
+"""
+
+from collections.abc import Sequence
+from functools import partial
+from math import inf
+from typing import Final
+
+from cluster.core.ordered.flows import Flow, Flows
+from cluster.core.ordered.head import Head
+from cluster.core.ordered.leading import redelivery
+from cluster.core.ordered.leading.checkpoints import Checkpoints
+from cluster.core.ordered.leading.execution import SHARE_BYTES, SHARE_ROWS, Executor
+from cluster.core.ordered.leading.space import DatabaseSpace
+from cluster.core.ordered.packing import packed, unpacked
+from cluster.core.ordered.parts import outcome_in, written_outcome
+from cluster.core.ordered.storing import DatabaseStore, LostPageError, StoreFailedError
+from cluster.core.ordered.transactions import (
+    BatchCommitted,
+    BatchUnderWay,
+    Ending,
+    NotLeading,
+    Transaction,
+    TransactionBatch,
+    TransactionKind,
+    TransactionOutcome,
+    WakePops,
+)
+from cluster.core.redis.answers import Problem, encoded
+from cluster.core.values import NODE_ID_CHARS_MAX, NodeId, Stamp
+
+UPKEEP_S: Final = 1.0
+"""How soon after a change the leader looks for expired keys and deleted collections."""
+UPKEEP_PAUSE_S: Final = 0.01
+"""The pause between two steps of that, while more is due."""
+UPKEEP_MAX_S: Final = 60.0
+"""The longest wait for an expiry, since the wall clock may be set meanwhile."""
+KEEP_MS_MAX: Final = 600_000
+
+_ANSWERS: Final = b"\0a"
+"""The prefix of the rows that hold the outcomes of each node's last batch."""
+_HEAD_BYTES: Final = 160
+_NODE_BYTES: Final = NODE_ID_CHARS_MAX + 12
+"""Most bytes of the head without tail and nodes, and for each node."""
+_ANSWERS_GONE: Final = TransactionOutcome(Ending.UNKNOWN, [b"its answers were lost"])
+
+
+class DatabaseLeader:
+    """See the module. It begins to take over when it is made.
+
+    Attributes:
+        has_ended: whether it leads no longer.
+        damage: why a part of the database cannot be read; empty: no such part is known.
+    """
+
+    def __init__(
+        self, flows: Flows, database: int, store: DatabaseStore, space: DatabaseSpace
+    ) -> None:
+        self._flows: Final = flows
+        self._database: Final = database
+        self._store: Final = store
+        self._space: Final = space
+        self._waiting: dict[NodeId, TransactionBatch] = {}
+        self._under_way: dict[NodeId, TransactionBatch] = {}
+        self._term: _Term | None = None
+        self.has_ended = False
+        flows.start(self._lead())
+
+    @property
+    def damage(self) -> str:
+        """See the class."""
+        return "" if self._term is None or self.has_ended else self._term.damage
+
+    def take(self, node: NodeId, batch: TransactionBatch) -> None:
+        """Take a batch for the next commit."""
+        known = self._waiting.get(node) or self._under_way.get(node)
+        if known is None or known.number < batch.number:
+            self._waiting[node] = batch
+            self._flows.nudge()
+        elif known.number == batch.number:
+            self._flows.send(node, self._database, BatchUnderWay(batch.number))
+
+    def forget(self, node: NodeId) -> None:
+        """Note that a node cannot be reached: it would not get what its pops take."""
+        self._waiting.pop(node, None)
+        if self._term is not None:
+            self._term.executor.waiters.drop(node)
+            self._flows.nudge()
+
+    def _lead(self) -> Flow[None]:
+        flows, why = self._flows, ""
+        try:
+            stamp, head = yield from self._store.take_over()
+            flows.counts.takeovers += 1
+            flows.lines.append(("info", f"this node leads ordered database {self._database}"))
+            self._term = _Term(flows, self._database, self._store, self._space, stamp, head)
+            yield from self._commit_all(self._term)
+        except StoreFailedError as error:
+            why = str(error)
+        flows.lines.append(
+            ("info", f"this node does not lead ordered database {self._database}: {why}")
+        )
+        self.has_ended = True
+        waiting = [] if self._term is None else self._term.end()
+        for node in dict.fromkeys([flows.node, *self._under_way, *self._waiting, *waiting]):
+            flows.send(node, self._database, NotLeading())
+
+    def _commit_all(self, term: "_Term") -> Flow[None]:
+        while True:
+            while not self._waiting and term.due_at > self._flows.now:
+                yield term.due_at
+            self._under_way, self._waiting = self._waiting, {}
+            answers = dict[NodeId, BatchCommitted]()
+            for node, batch in self._under_way.items():
+                outcomes = yield from term.execute(node, batch)
+                answers[node] = BatchCommitted(batch.number, outcomes, term.last_of(node))
+            yield from term.commit(has_answers=bool(answers))
+            self._under_way = {}
+            for node, answer in answers.items():
+                self._flows.send(node, self._database, answer)
+
+
+class _Term:
+    """The state of a leader that has taken over: the last commit, and the changes since."""
+
+    def __init__(
+        self,
+        flows: Flows,
+        database: int,
+        store: DatabaseStore,
+        space: DatabaseSpace,
+        stamp: Stamp,
+        head: Head,
+    ) -> None:
+        self._flows: Final = flows
+        self._database: Final = database
+        self._store: Final = store
+        self._space: Final = space
+        self._stamp = stamp
+        self._head: Final = head
+        self.last_of: Final = head.last_of
+        self._tree: Final = Checkpoints(flows, store, space, head)
+        self._rows: Final = self._tree.rows
+        self.executor: Final = Executor(flows, database, self._rows)
+        self._upkeep_at = flows.now + UPKEEP_S
+        self.damage = ""
+        self._suspicion = ""
+        """A page was missing. It is lost if the next commit shows that this node still leads."""
+        self._clears = 0
+        space.begin(head.keep_until_ms)
+        tail_bytes = min(flows.limits.checkpoint_bytes, self._tail_bytes_max() // 2)
+        self._checkpoints: Final = flows.start(self._tree.run(tail_bytes))
+
+    def end(self) -> list[NodeId]:
+        """Stop; returns the nodes whose pops wait here."""
+        self._flows.cancel(self._checkpoints)
+        self._space.end()
+        return self.executor.waiters.nodes
+
+    def _tail_bytes_max(self) -> int:
+        limits = self._flows.limits
+        left = limits.value_max - _HEAD_BYTES - _NODE_BYTES * len(self._head.numbers)
+        return max(0, min(limits.tail_bytes_max, left))
+
+    @property
+    def due_at(self) -> float:
+        """When there is something to do without a batch."""
+        if self._rows.root != self._head.root or self._space.listed is not None:
+            return -inf
+        if self._tree.damage and not self.damage:
+            return -inf
+        return min(self._upkeep_at, self.executor.waiters.due_at)
+
+    # ------------------------------------------------------------------ batches
+
+    def execute(self, node: NodeId, batch: TransactionBatch) -> Flow[list[TransactionOutcome]]:
+        """Execute a batch, unless that was done before; returns its outcomes."""
+        if batch.number == self._head.numbers.get(node):
+            self._flows.counts.repeats += 1
+            return (yield from self._repeat(node, batch))
+        if batch.number <= self.last_of(node):
+            return [_ANSWERS_GONE] * len(batch.transactions)
+        if forgotten := self._head.note(node, batch.number):
+            self._rows.delete(_ANSWERS + forgotten.encode())
+        for ticket in batch.confirmed:
+            redelivery.confirm(self._rows, (node, ticket))
+        for ticket in batch.left:
+            self.executor.waiters.remove((node, ticket))
+        self._keep()
+        outcomes = yield from self._run_all(node, batch.transactions)
+        stored = [
+            written_outcome(outcome) if each.may_write else b""
+            for each, outcome in zip(batch.transactions, outcomes, strict=True)
+        ]
+        if any(stored):
+            self._rows.put(_ANSWERS + node.encode(), packed([batch.number.to_bytes(8), *stored]))
+            self._keep()
+        return outcomes
+
+    def _keep(self) -> None:
+        self.executor.has_changed |= self._rows.keep()
+
+    def _repeat(self, node: NodeId, batch: TransactionBatch) -> Flow[list[TransactionOutcome]]:
+        """Answer a batch again: writes as before, and reads as of now."""
+        writes = [each.may_write for each in batch.transactions]
+        stored = dict[int, bytes]()
+        if any(writes):
+            try:
+                row = yield from self._tree.loading(
+                    partial(self._rows.get, _ANSWERS + node.encode())
+                )
+            except LostPageError as error:
+                row, self._suspicion = None, str(error)
+            number, *items = unpacked(row) if row else [b""]
+            stored = dict(enumerate(items)) if int.from_bytes(number) == batch.number else {}
+        reads = [each for each, write in zip(batch.transactions, writes, strict=True) if not write]
+        read = iter((yield from self._run_all(node, reads)))
+        return [
+            (outcome_in(stored[at]) if stored else _ANSWERS_GONE) if write else next(read)
+            for at, write in enumerate(writes)
+        ]
+
+    def _run_all(
+        self, node: NodeId, transactions: Sequence[Transaction]
+    ) -> Flow[list[TransactionOutcome]]:
+        outcomes, answer_bytes, failure = list[TransactionOutcome](), 0, None
+        rows_max = self.executor.rows_used + SHARE_ROWS
+        for transaction in transactions:
+            if failure or answer_bytes > SHARE_BYTES or self.executor.rows_used > rows_max:
+                outcomes.append(TransactionOutcome(Ending.LATER))
+                continue
+            try:
+                outcome = yield from self._run(node, transaction)
+            except LostPageError as error:
+                self._suspicion = str(error)
+                outcome = _refused(str(error))
+            except StoreFailedError as error:
+                failure = outcome = TransactionOutcome(Ending.UNAVAILABLE, [str(error).encode()])
+            outcomes.append(outcome)
+            answer_bytes += sum(map(len, outcome.answers))
+        return outcomes
+
+    def _run(self, node: NodeId, transaction: Transaction) -> Flow[TransactionOutcome]:
+        if transaction.kind is TransactionKind.KEEP_PAGES:
+            until_ms = self._flows.wall_ms + min(transaction.keep_ms, KEEP_MS_MAX)
+            self._space.keep_until_ms = max(self._space.keep_until_ms, until_ms)
+            return TransactionOutcome(Ending.DONE)
+        if self._tree.damage and transaction.may_write and not _flushes(transaction):
+            return _refused(self._tree.damage)
+        run = partial(self.executor.run, node, transaction, is_full=self._space.is_full)
+        outcome = yield from self._tree.loading(run)
+        if self._rows.clears != self._clears:
+            self._clears, self.damage, self._suspicion = self._rows.clears, "", ""
+            self._tree.changed()
+        return outcome
+
+    # ------------------------------------------------------------------ commits
+
+    def commit(self, *, has_answers: bool) -> Flow[None]:
+        """Do what is due, and replace the register; raises `StoreFailedError`."""
+        flows, head, executor = self._flows, self._head, self.executor
+        if self._upkeep_at <= flows.now:
+            yield from self._upkeep()
+        for node, tickets in executor.wake().items():  # asking again does no harm
+            flows.send(node, self._database, WakePops(tickets))
+        has_changed, executor.has_changed = executor.has_changed, False
+        if has_changed:
+            self._upkeep_at = min(self._upkeep_at, flows.now + UPKEEP_S)
+            self._tree.changed()
+        yield from self._tree.shorten_tail(self._tail_bytes_max())
+        unused = yield from self._swept()
+        suspicion, self._suspicion = self._suspicion or self._tree.damage, ""
+        if has_answers or has_changed or unused or suspicion or head.root != self._rows.root:
+            replaced = self._tree.take_replaced()
+            head.root, head.tail = self._rows.root, self._rows.tail()
+            head.keep_until_ms = self._space.keep_until_ms
+            self._stamp = yield from self._store.commit(self._stamp, head)
+            flows.counts.commits += 1
+            self._space.add_pages(replaced)
+            self._space.add_keys(unused)
+        if suspicion and not self.damage:
+            self.damage = suspicion
+            flows.lines.append(("error", f"ordered database {self._database}: {suspicion}"))
+        self._tree.trim()
+
+    def _upkeep(self) -> Flow[None]:
+        flows = self._flows
+        try:
+            due_ms = yield from self._tree.loading(self.executor.upkeep)
+        except StoreFailedError as error:
+            self._note(error, "expired keys cannot be removed now")
+            self._upkeep_at = flows.now + UPKEEP_MAX_S / 10
+            return
+        wait_s = (due_ms - flows.wall_ms) / 1000
+        wait_s = UPKEEP_PAUSE_S if wait_s <= 0 else min(max(wait_s, UPKEEP_S), UPKEEP_MAX_S)
+        self._upkeep_at = flows.now + wait_s if due_ms else inf
+
+    def _swept(self) -> Flow[list[bytes]]:
+        """The keys of a sweep that are unused, once a commit that begins now has succeeded.
+
+        Who has written a listed page had taken over before the list was made. So it is this leader,
+        or one that can never commit again.
+        """
+        listed, self._space.listed = self._space.listed, None
+        try:
+            return (yield from self._tree.unused_among(listed)) if listed else []
+        except StoreFailedError as error:
+            self._note(error, "unused pages cannot be found now")
+            if not isinstance(error, LostPageError):
+                self._space.sweep_soon()
+            return []
+
+    def _note(self, error: StoreFailedError, what: str) -> None:
+        if isinstance(error, LostPageError):
+            self._suspicion = str(error)
+        else:
+            self._flows.lines.append(("warning", f"{what}: {error}"))
+
+
+def _refused(why: str) -> TransactionOutcome:
+    return TransactionOutcome(Ending.REFUSED, [encoded(Problem(f"ERR {why}"))])
+
+
+def _flushes(transaction: Transaction) -> bool:
+    return bool(transaction.commands) and transaction.commands[0][0].lower() == b"flushdb"

@@ -1,0 +1,114 @@
+"""The space that a database takes in the store: unused pages, and whether there is room for more.
+
+A page is removed only once a commit has shown that nothing will ever refer to it again. That stays
+true, so this outlives the leaders of its node. Pages that a leader could not remove, or that it
+wrote after it was replaced, are found by a **sweep**: a list of all pages, which the leader then
+compares with its tree.
+"""
+
+from collections import deque
+from collections.abc import Iterable, Sequence
+from math import inf
+from typing import Final
+
+from cluster.core.ordered.flows import Flow, Flows
+from cluster.core.ordered.storing import DatabaseStore, StoreFailedError
+from cluster.core.ordered.tree import PageId
+
+REMOVE_AFTER_S: Final = 1.0
+"""Unused pages stay this long. So they are removed in few requests, and an owner whose copy of the
+register is a little behind still has a whole database if all others lose their memory."""
+UNUSED_MAX: Final = 1_000_000
+"""Most keys that wait to be removed; further ones are left to a sweep."""
+SWEEP_SOON_S: Final = 10.0
+ROOM_S: Final = 1.0
+"""How often the leader of a full database looks for room."""
+
+
+class DatabaseSpace:
+    """See the module.
+
+    Attributes:
+        is_full: whether the owners had no room when they were last asked.
+        keep_until_ms: no page is removed before this time.
+        listed: the keys of all pages, while they wait for the leader; else None.
+    """
+
+    def __init__(self, flows: Flows, store: DatabaseStore) -> None:
+        self._flows: Final = flows
+        self._store: Final = store
+        self._unused: Final = deque[tuple[float, bytes]]()
+        self._sweep_at = inf
+        self._is_leading = False
+        self.is_full = False
+        self.keep_until_ms = 0
+        self.listed: Sequence[bytes] | None = None
+        for flow in (self._remove(), self._list(), self._look_for_room()):
+            flows.start(flow)
+
+    def begin(self, keep_until_ms: int) -> None:
+        """This node has taken over."""
+        self._is_leading, self.keep_until_ms = True, keep_until_ms
+        self.sweep_soon()
+
+    def end(self) -> None:
+        """It leads no longer. So it cannot know how long a backup still needs old pages."""
+        self._is_leading = False
+        if self.keep_until_ms > self._flows.wall_ms:
+            self._unused.clear()
+
+    def sweep_soon(self, within_s: float = SWEEP_SOON_S) -> None:
+        """Note that there may be unused pages that nobody knows of."""
+        self._sweep_at = min(self._sweep_at, self._flows.now + within_s)
+        self._flows.nudge()
+
+    def add_pages(self, pages: Iterable[PageId]) -> None:
+        """Remove these pages."""
+        self.add_keys([key for each in pages for key in self._store.keys_of(each)])
+
+    def add_keys(self, keys: Sequence[bytes]) -> None:
+        """Remove these keys."""
+        if len(self._unused) >= UNUSED_MAX:
+            self.sweep_soon()
+        elif keys:
+            self._unused.extend([(self._flows.now + REMOVE_AFTER_S, key) for key in keys])
+            self._flows.nudge()
+
+    def _remove(self) -> Flow[None]:
+        flows, unused = self._flows, self._unused
+        while True:
+            if not unused or unused[0][0] > flows.now:
+                yield unused[0][0] if unused else inf
+                continue
+            keys = list[bytes]()
+            while unused and unused[0][0] <= flows.now and self.keep_until_ms <= flows.wall_ms:
+                keys.append(unused.popleft()[1])
+            try:
+                yield from self._store.remove(keys)
+            except StoreFailedError:  # the leader finds them again
+                self.sweep_soon()
+            yield from flows.sleep(REMOVE_AFTER_S)
+
+    def _list(self) -> Flow[None]:
+        flows = self._flows
+        while True:
+            if not self._is_leading or self._sweep_at > flows.now:
+                yield self._sweep_at if self._is_leading else inf
+                continue
+            self._sweep_at = flows.now + flows.limits.sweep_s
+            try:
+                self.listed = yield from self._store.listed()
+            except StoreFailedError as error:
+                flows.lines.append(("warning", f"unused pages cannot be listed now: {error}"))
+                self.sweep_soon()
+
+    def _look_for_room(self) -> Flow[None]:
+        while True:
+            if not (self.is_full and self._is_leading):
+                yield inf
+                continue
+            yield from self._flows.sleep(ROOM_S)
+            try:
+                self.is_full = not (yield from self._store.has_room())
+            except StoreFailedError as error:
+                self._flows.lines.append(("warning", f"the room for pages is unknown: {error}"))

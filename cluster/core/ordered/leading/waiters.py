@@ -1,0 +1,133 @@
+"""The blocking pops that wait in one database, at its leader.
+
+The leader hands no element to a pop that waits: its client may have left, or its node may be dead.
+It wakes the pop, whose node checks the client and asks again. Meanwhile the element is reserved.
+All of this is about order and speed only: nodes ask again every second anyway.
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+from itertools import islice, takewhile
+from math import inf
+from typing import Final, TypeAlias
+
+import attrs
+
+from cluster.core.values import NodeId
+
+TURN_S: Final = 0.25
+"""How long an element is reserved for a pop that was woken."""
+UNHEARD_S: Final = 3.0
+"""A pop that has not asked again for so long has left."""
+
+Ticket: TypeAlias = tuple[NodeId, int]
+Awaited: TypeAlias = tuple[bytes, str]
+"""A key, and the group of the commands that wait for it."""
+Length: TypeAlias = Callable[[bytes, str], int]
+"""Returns how many elements of a key a pop of a group could take."""
+
+STREAM: Final = "stream"
+_GROUPS: Final = ("list", "sorted-set", STREAM)
+
+
+@attrs.define
+class _Waiter:
+    awaited: Sequence[Awaited]
+    asked_at: float
+
+
+class Waiters:
+    """The queue of pops for each key."""
+
+    def __init__(self) -> None:
+        self._all: Final[dict[Ticket, _Waiter]] = {}
+        """The one that has asked least recently first."""
+        self._queues: Final[dict[Awaited, dict[Ticket, None]]] = {}
+        self._woken: Final[dict[Ticket, float]] = {}
+        """With the end of their turns, the earliest first."""
+        self._stirred: Final[dict[Awaited, None]] = {}
+        """Queues of which a pop may have to be woken."""
+        self._dropped: Final[list[Ticket]] = []
+
+    @property
+    def nodes(self) -> list[NodeId]:
+        """The nodes that have pops here."""
+        return [*dict.fromkeys(node for node, _ in self._all)]
+
+    @property
+    def due_at(self) -> float:
+        """When `wake` has something to do."""
+        return -inf if self._stirred or self._dropped else next(iter(self._woken.values()), inf)
+
+    def may_take(self, ticket: Ticket, awaited: Awaited, length: int, *, is_new: bool) -> bool:
+        """Whether a pop may take one of so many elements: it is its turn, or all others get one."""
+        queue = self._queues.get(awaited)
+        return not queue or next(iter(queue)) == ticket or (is_new and length > len(queue))
+
+    def add(self, ticket: Ticket, awaited: Sequence[Awaited], now: float) -> None:
+        """Let a pop wait; one that waits already keeps its place."""
+        self._all.pop(ticket, None)
+        self._woken.pop(ticket, None)
+        self._all[ticket] = _Waiter(awaited, now)
+        for each in awaited:
+            self._queues.setdefault(each, {})[ticket] = None
+            if each[1] != STREAM:
+                self._stirred[each] = None
+
+    def remove(self, ticket: Ticket) -> None:
+        """Forget a pop, if it waits."""
+        self._woken.pop(ticket, None)
+        waiter = self._all.pop(ticket, None)
+        for each in dict.fromkeys(waiter.awaited) if waiter else ():
+            del self._queues[each][ticket]
+            if not self._queues[each]:
+                del self._queues[each]
+            elif each[1] != STREAM:
+                self._stirred[each] = None
+
+    def drop(self, node: NodeId) -> None:
+        """Forget the pops of a node that does not answer. They are woken, in case that it does."""
+        for ticket in [each for each in self._all if each[0] == node]:
+            self.remove(ticket)
+            self._dropped.append(ticket)
+
+    def changed(self, keys: Iterable[bytes]) -> None:
+        """Note keys that may have elements now."""
+        for key in keys if self._queues else ():
+            for group in _GROUPS:
+                if (key, group) in self._queues:
+                    self._stirred[key, group] = None
+
+    def wake(self, length: Length, now: float) -> dict[NodeId, list[int]]:
+        """Return the tickets that have to be woken, for each node.
+
+        These are the first of a queue, as long as they are of one node: it keeps their order.
+        Readers of a stream take nothing from each other, so all of them are woken.
+        """
+        self._drop_late(now)
+        tickets, self._dropped[:] = [*self._dropped], ()
+        for awaited in self._stirred:
+            queue = self._queues.get(awaited, {})
+            if awaited[1] == STREAM:
+                tickets += queue
+            elif queue:
+                for ticket in _of_first_node(islice(queue, length(*awaited))):
+                    if ticket not in self._woken:
+                        self._woken[ticket] = now + TURN_S
+                        tickets.append(ticket)
+        self._stirred.clear()
+        by_node = dict[NodeId, list[int]]()
+        for node, number in tickets:
+            by_node.setdefault(node, []).append(number)
+        return by_node
+
+    def _drop_late(self, now: float) -> None:
+        while next(iter(self._woken.values()), inf) <= now:
+            self.drop(next(iter(self._woken))[0])
+        while self._all and next(iter(self._all.values())).asked_at + UNHEARD_S <= now:
+            self._dropped.append(ticket := next(iter(self._all)))
+            self.remove(ticket)
+
+
+def _of_first_node(tickets: Iterable[Ticket]) -> list[Ticket]:
+    found = [*tickets]
+    return [*takewhile(lambda each: each[0] == found[0][0], found)]

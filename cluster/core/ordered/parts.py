@@ -1,0 +1,155 @@
+"""Messages about ordered databases as bytes, in parts that fit into any frame.
+
+A message is a packed list whose first item is numbers: its tag, and then its own. Its other items
+are transactions or outcomes, each a packed list that begins with numbers, too.
+"""
+
+from collections.abc import Sequence
+from itertools import chain
+from typing import Final
+
+from cluster.core.messages.ordered import OrderedPart
+from cluster.core.ordered.packing import (
+    UnpackError,
+    packed,
+    packed_numbers,
+    unpacked,
+    unpacked_numbers,
+)
+from cluster.core.ordered.transactions import (
+    BatchCommitted,
+    BatchUnderWay,
+    Ending,
+    NotLeading,
+    OrderedMessage,
+    Transaction,
+    TransactionBatch,
+    TransactionKind,
+    TransactionOutcome,
+    WakePops,
+)
+from cluster.core.values import NodeId, hash_of
+
+PART_BYTES: Final = 48 * 1024
+PARTS_MAX: Final = 1 << 15
+"""Enough for the largest transaction at the highest `--value-max`."""
+
+_BATCH, _COMMITTED, _UNDER_WAY, _NOT_LEADING, _WAKE = range(1, 6)
+
+
+def parts_of(database: int, message: OrderedMessage) -> list[OrderedPart]:
+    """Write a message."""
+    data = packed(_items_of(message))
+    checksum, starts = hash_of(data), range(0, len(data), PART_BYTES)
+    return [
+        OrderedPart(database, checksum, index, len(starts), data[start : start + PART_BYTES])
+        for index, start in enumerate(starts)
+    ]
+
+
+def _items_of(message: OrderedMessage) -> list[bytes]:
+    if isinstance(message, TransactionBatch):
+        numbers = (_BATCH, message.number, len(message.left), *message.left, *message.confirmed)
+        return [packed_numbers(numbers), *map(_written_transaction, message.transactions)]
+    if isinstance(message, BatchCommitted):
+        outcomes = map(written_outcome, message.outcomes)
+        return [packed_numbers((_COMMITTED, message.number, message.last)), *outcomes]
+    if isinstance(message, BatchUnderWay):
+        return [packed_numbers((_UNDER_WAY, message.number))]
+    if isinstance(message, WakePops):
+        return [packed_numbers((_WAKE, *message.tickets))]
+    return [packed_numbers((_NOT_LEADING,))]
+
+
+def _message_in(data: bytes) -> OrderedMessage:
+    first, *items = unpacked(data)
+    tag, *numbers = unpacked_numbers(first)
+    if tag == _BATCH:
+        number, count, *tickets = numbers
+        transactions = [*map(_transaction_in, items)]
+        return TransactionBatch(number, transactions, tickets[:count], tickets[count:])
+    if tag == _COMMITTED:
+        return BatchCommitted(numbers[0], [*map(outcome_in, items)], numbers[1])
+    if tag == _UNDER_WAY:
+        return BatchUnderWay(numbers[0])
+    if tag == _WAKE:
+        return WakePops(numbers)
+    if tag == _NOT_LEADING:
+        return NotLeading()
+    raise UnpackError(f"no message has the tag {tag}")
+
+
+def _written_transaction(each: Transaction) -> bytes:
+    numbers = packed_numbers((each.kind, each.protocol, each.ticket, each.redelivers, each.keep_ms))
+    watched = packed([*chain.from_iterable(each.watched.items())])
+    return packed([numbers, watched, packed(each.key_prefixes), *map(packed, each.commands)])
+
+
+def _transaction_in(data: bytes) -> Transaction:
+    numbers, watched, key_prefixes, *commands = unpacked(data)
+    kind, protocol, ticket, redelivers, keep_ms, *_ = unpacked_numbers(numbers)
+    pairs = unpacked(watched)
+    return Transaction(
+        [*map(unpacked, commands)],
+        TransactionKind(kind),
+        protocol,
+        dict(zip(pairs[::2], pairs[1::2], strict=True)),
+        tuple(unpacked(key_prefixes)),
+        ticket,
+        bool(redelivers),
+        keep_ms,
+    )
+
+
+def written_outcome(outcome: TransactionOutcome) -> bytes:
+    """Write an outcome, for a message or to be stored."""
+    numbers = packed_numbers((outcome.ending, len(outcome.answers)))
+    return packed([numbers, *outcome.answers, *outcome.messages])
+
+
+def outcome_in(data: bytes) -> TransactionOutcome:
+    """Read what `written_outcome` has written."""
+    numbers, *items = unpacked(data)
+    ending, count, *_ = unpacked_numbers(numbers)
+    return TransactionOutcome(Ending(ending), items[:count], items[count:])
+
+
+class PartJoiner:
+    """Joins parts to messages. It holds one unfinished message for each node and database."""
+
+    def __init__(self) -> None:
+        self._unfinished: Final[dict[tuple[NodeId, int], tuple[int, dict[int, bytes]]]] = {}
+
+    def add(self, sender: NodeId, part: OrderedPart) -> OrderedMessage | None:
+        """Take a part; returns its message once that is whole.
+
+        Raises:
+            UnpackError: it is no message.
+        """
+        if not part.index < part.count <= PARTS_MAX or len(part.data) > PART_BYTES:
+            raise UnpackError(f"part {part.index} of {part.count} has {len(part.data)} bytes")
+        data = [part.data] if part.count == 1 else self._joined(sender, part)
+        if data is None:
+            return None
+        if hash_of(whole := b"".join(data)) != part.checksum:
+            raise UnpackError("a message has another checksum than it says")
+        try:
+            return _message_in(whole)
+        except (ValueError, IndexError) as error:
+            raise UnpackError(f"no message about an ordered database: {error}") from None
+
+    def _joined(self, sender: NodeId, part: OrderedPart) -> Sequence[bytes] | None:
+        checksum, parts = self._unfinished.get((sender, part.database), (None, {}))
+        if checksum != part.checksum:
+            parts = {}
+        parts[part.index] = part.data
+        self._unfinished[sender, part.database] = part.checksum, parts
+        if len(parts) < part.count:
+            return None
+        del self._unfinished[sender, part.database]
+        return [parts[index] for index in sorted(parts)]
+
+    def forget(self, sender: NodeId) -> None:
+        """Drop the parts of a node that is gone."""
+        for slot in [slot for slot in self._unfinished if slot[0] == sender]:
+            del self._unfinished[slot]

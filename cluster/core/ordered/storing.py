@@ -1,0 +1,216 @@
+"""The register and the pages of one database, as keys of the store.
+
+A page that is larger than a value lies in several keys. Its id is 8 random bytes of the checkpoint
+that wrote it, its number there, and the number of its parts. A key is that id and the number of the
+part. Numbers have 4 bytes.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from cluster.core.key_limits import ROUND_KEYS_MAX
+from cluster.core.messages.operations import Atomic, AtomicKind, FailureCode, Read, Refused, Write
+from cluster.core.ordered.flows import Flow, Flows, ListKeys
+from cluster.core.ordered.head import Head, head_of, leader_field
+from cluster.core.ordered.names import DATABASES, page_prefix, register_key
+from cluster.core.ordered.packing import UnpackError
+from cluster.core.ordered.tree import PageId
+from cluster.core.redis.answers import Problem, decoded
+from cluster.core.redis.calls import Call, body_of_calls
+from cluster.core.reserved_keys import ROOM_PREFIX
+from cluster.core.storage import record as rec
+from cluster.core.values import CoreError, Level, Stamp
+
+REQUEST_BYTES_MAX: Final = 256 * 1024
+REQUEST_BYTES_MIN: Final = 16 * 1024
+"""A request has as many bytes as the largest value, within these bounds, to fit a frame."""
+READ_KEYS_MAX: Final = 64
+LISTING_S: Final = 600.0
+NAME_BYTES: Final = 8
+
+_NUMBER_BYTES: Final = 4
+_BYTES: Final = bytes((rec.BYTES,))
+_AT_ONCE_MS: Final = 1
+"""Pages are removed by an expiry: its marker is purged in minutes, a tombstone in hours."""
+
+
+class StoreFailedError(CoreError):
+    """Raised if a request to the store has failed; a write may still take effect."""
+
+    def __init__(self, text: str, code: FailureCode = FailureCode.INTERNAL) -> None:
+        super().__init__(text)
+        self.code: Final = code
+
+
+class LostPageError(StoreFailedError):
+    """Raised if a page does not exist: a later leader has removed it, or it is lost."""
+
+
+class DatabaseStore:
+    """Flows that read and write one database. All raise `StoreFailedError`."""
+
+    def __init__(self, flows: Flows, database: int) -> None:
+        self._flows: Final = flows
+        self._register: Final = register_key(database)
+        self._prefix: Final = page_prefix(database)
+        self._value_max: Final = flows.limits.value_max
+
+    # ------------------------------------------------------------------ the register
+
+    def read_head(self) -> Flow[Head]:
+        """Read the last commit."""
+        request_id, deadline = self._flows.new_request()
+        reply = _checked((yield Read(request_id, Level.LINEARIZABLE, deadline, [self._register])))
+        return _head_in(self._value_in(reply.records[0]) or b"")
+
+    def take_over(self) -> Flow[tuple[Stamp, Head]]:
+        """Name this node as the leader, whatever the register holds; returns what it holds then.
+
+        That it needs no condition lets it succeed beside a leader that commits all the time.
+        """
+        calls = [[b"setrange", b"0", leader_field(self._flows.node)], [b"get"]]
+        stamp, answers = yield from self._execute(calls, b"")
+        return stamp, _head_in(answers[1])
+
+    def commit(self, stamp: Stamp, head: Head) -> Flow[Stamp]:
+        """Replace the head if the register still has a stamp; returns its new one."""
+        stamp, _ = yield from self._execute([[b"set", head.written()]], b"\0" + stamp)
+        return stamp
+
+    def _execute(self, calls: Sequence[Call], condition: bytes) -> Flow[tuple[Stamp, Any]]:
+        request_id, deadline = self._flows.new_request()
+        body = body_of_calls(calls, self._value_max)
+        keys, kind = [self._register], AtomicKind.COMMAND
+        request = Atomic(request_id, Level.LINEARIZABLE, deadline, keys, kind, [body], [condition])
+        reply = _checked((yield request))
+        if reply.records[0] is None:
+            raise StoreFailedError("another node has taken over")
+        answers: Any = decoded(rec.value_of(reply.records[0]))
+        if problems := [each for each in answers if isinstance(each, Problem)]:
+            raise StoreFailedError(f"its head does not fit into a value: {problems[0]}")
+        return reply.stamps[0], answers
+
+    # ------------------------------------------------------------------ pages
+
+    def page_id(self, checkpoint: bytes, number: int, size_bytes: int) -> PageId:
+        """The id of a new page."""
+        parts = -(-size_bytes // self._value_max)
+        return checkpoint + number.to_bytes(_NUMBER_BYTES) + parts.to_bytes(_NUMBER_BYTES)
+
+    def keys_of(self, page_id: PageId) -> list[bytes]:
+        """The keys in which a page lies."""
+        parts = range(int.from_bytes(page_id[-_NUMBER_BYTES:]))
+        return [self._prefix + page_id + part.to_bytes(_NUMBER_BYTES) for part in parts]
+
+    def page_of(self, key: bytes) -> PageId:
+        """The page that a key is a part of."""
+        return key[len(self._prefix) : -_NUMBER_BYTES]
+
+    def load(self, ids: Sequence[PageId]) -> Flow[dict[PageId, bytes]]:
+        """Read pages; returns those that exist."""
+        left, values = [key for each in ids for key in self.keys_of(each)], dict[bytes, bytes]()
+        while left:
+            keys, left = left[:READ_KEYS_MAX], left[READ_KEYS_MAX:]
+            request_id, deadline = self._flows.new_request()
+            reply = yield Read(request_id, Level.QUORUM, deadline, keys)
+            if isinstance(reply, Refused) or not _are_left_out(reply.failures):
+                _checked(reply)
+            left += [keys[each.index] for each in reply.failures]
+            for key, record in zip(keys, reply.records, strict=True):
+                if value := self._value_in(record):
+                    values[key] = value
+        whole = [each for each in ids if all(key in values for key in self.keys_of(each))]
+        self._flows.counts.pages_loaded += len(whole)
+        return {each: b"".join(map(values.__getitem__, self.keys_of(each))) for each in whole}
+
+    def save(self, pages: Mapping[PageId, bytes]) -> Flow[None]:
+        """Write new pages."""
+        size = self._value_max
+        values = {
+            key: data[part * size : (part + 1) * size]
+            for page_id, data in pages.items()
+            for part, key in enumerate(self.keys_of(page_id))
+        }
+        yield from self._write(values, 0)
+        self._flows.counts.pages_written += len(pages)
+
+    def remove(self, keys: Sequence[bytes]) -> Flow[None]:
+        """Remove the keys of pages that nothing refers to."""
+        yield from self._write(dict.fromkeys(keys, b""), _AT_ONCE_MS)
+        self._flows.counts.pages_removed += len(keys)
+
+    def listed(self) -> Flow[Sequence[bytes]]:
+        """The keys of all pages."""
+        request_id, _ = self._flows.new_request()
+        reply = yield ListKeys(request_id, self._flows.now + LISTING_S, self._prefix)
+        if isinstance(reply, Refused):
+            _checked(reply)
+        keys: Sequence[bytes] = reply.keys
+        return keys
+
+    def has_room(self) -> Flow[bool]:
+        """Whether the owners of a random key have room for a page.
+
+        Pages themselves are always taken, since the tree needs new ones before it frees any.
+        """
+        key = ROOM_PREFIX + self._flows.rng.randbytes(NAME_BYTES)
+        value = bytes(min(self._value_max, self._flows.limits.page_bytes))
+        try:
+            yield from self._write({key: value}, _AT_ONCE_MS)
+        except StoreFailedError as error:
+            if error.code is not FailureCode.FULL:
+                raise
+            return False
+        return True
+
+    def _write(self, values: Mapping[bytes, bytes], ttl_ms: int) -> Flow[None]:
+        bytes_max = min(max(self._value_max, REQUEST_BYTES_MIN), REQUEST_BYTES_MAX)
+        for keys in _in_requests(values, bytes_max):
+            request_id, deadline = self._flows.new_request()
+            bodies = [_BYTES + values[key] for key in keys]
+            _checked((yield Write(request_id, Level.QUORUM, deadline, keys, bodies, ttl_ms)))
+
+    def _value_in(self, record: bytes | None) -> bytes | None:
+        is_there = record is not None and rec.is_visible(record, self._flows.wall_ms)
+        return rec.value_of(record) if record is not None and is_there else None
+
+
+def used_databases(flows: Flows) -> Flow[list[int]]:
+    """The databases that have a register; raises `StoreFailedError`."""
+    request_id, deadline = flows.new_request()
+    reply = yield Read(request_id, Level.QUORUM, deadline, [*map(register_key, DATABASES)])
+    if isinstance(reply, Refused) or not _are_left_out(reply.failures):
+        _checked(reply)
+    left_out = [each.index for each in reply.failures]
+    return [each for at, each in enumerate(DATABASES) if reply.records[at] or at in left_out]
+
+
+def _in_requests(values: Mapping[bytes, bytes], bytes_max: int) -> Iterator[list[bytes]]:
+    keys, size_bytes = list[bytes](), 0
+    for key, value in values.items():
+        size_bytes += len(key) + len(value)
+        if keys and (size_bytes > bytes_max or len(keys) == ROUND_KEYS_MAX):
+            yield keys
+            keys, size_bytes = [], len(key) + len(value)
+        keys.append(key)
+    if keys:
+        yield keys
+
+
+def _are_left_out(failures: Sequence[Any]) -> bool:
+    """Whether keys have failed only because the reply had no room for their records."""
+    return all(each.code is FailureCode.OVERLOADED and each.index for each in failures)
+
+
+def _checked(reply: Any) -> Any:
+    failure = reply if isinstance(reply, Refused) else next(iter(reply.failures), None)
+    if failure is not None:
+        raise StoreFailedError(failure.message, failure.code)
+    return reply
+
+
+def _head_in(value: bytes) -> Head:
+    try:
+        return head_of(value)
+    except UnpackError as error:
+        raise StoreFailedError(str(error)) from None

@@ -1,0 +1,165 @@
+"""What nodes ask the leader of a database, and what it answers."""
+
+import enum
+from collections.abc import Mapping, Sequence
+from typing import Final, TypeAlias
+
+import attrs
+
+from cluster.core.redis.answers import RESP3
+from cluster.core.redis.table import COMMANDS, RedisCommand
+
+Words: TypeAlias = Sequence[bytes]
+
+_BY_WORD: Final = {each.word: each for each in COMMANDS.values()}
+
+
+class TransactionKind(enum.IntEnum):
+    """How the commands of a transaction are executed; the number is part of the protocol."""
+
+    WHOLE = 1
+    """All or none, as between MULTI and EXEC."""
+    PIPELINE = 2
+    """The first ones, at least one. The client asks again for the rest."""
+    WATCH = 3
+    """The only command is WATCH. There is an answer for each key: its token for `watched`."""
+    POP = 4
+    """The only command is a blocking pop, at its first attempt."""
+    POP_AGAIN = 5
+    """The same after it has waited."""
+    POP_LAST = 6
+    """The same when its time is over: it does not wait again."""
+    KEEP_PAGES = 7
+    """There is no command: no page is removed for `keep_ms`."""
+
+
+POPS: Final = frozenset((TransactionKind.POP, TransactionKind.POP_AGAIN, TransactionKind.POP_LAST))
+
+
+@attrs.define
+class Transaction:
+    """Commands that take effect at one moment.
+
+    Attributes:
+        commands: with the right number of words. Scripts come as EVAL or EVAL_RO.
+        kind: how they are executed.
+        protocol: the version of RESP in which the answers are written.
+        watched: the tokens of keys that must be unchanged.
+        key_prefixes: those of the client's identity; empty: it may use all keys and channels.
+        ticket: identifies a blocking pop among those of its node.
+        redelivers: whether a popped element is put back, unless the node confirms the ticket.
+        keep_ms: see `TransactionKind.KEEP_PAGES`.
+    """
+
+    commands: Sequence[Words]
+    kind: TransactionKind = TransactionKind.WHOLE
+    protocol: int = RESP3
+    watched: Mapping[bytes, bytes] = attrs.field(factory=dict)
+    key_prefixes: tuple[bytes, ...] = ()
+    ticket: int = 0
+    redelivers: bool = False
+    keep_ms: int = 0
+
+    @property
+    def may_write(self) -> bool:
+        """Whether executing it twice could do harm."""
+        commands = [command_of(words) for words in self.commands]
+        return any(each is not None and each.is_write for each in commands)
+
+    @property
+    def size_bytes(self) -> int:
+        """About how large it is."""
+        return sum([sum(map(len, words)) + 4 * len(words) for words in self.commands])
+
+
+def command_of(words: Words) -> RedisCommand | None:
+    """The command that some words call; None if this release does not know it."""
+    return _BY_WORD.get(words[0].lower()) if words else None
+
+
+class Ending(enum.IntEnum):
+    """How a transaction has ended; the number is part of the protocol."""
+
+    DONE = 1
+    REFUSED = 2
+    """Nothing was done; the only answer is the error."""
+    CHANGED = 3
+    """Nothing was done, since a watched key has changed."""
+    BLOCKED = 4
+    """Nothing was done: a pop waits, and the leader wakes it. For its client: that has left."""
+    LATER = 5
+    """Nothing was done, since its batch has had its share of a commit."""
+    UNKNOWN = 6
+    """It may have taken effect, or may still do so; the only answer is the reason."""
+    UNAVAILABLE = 7
+    """Nothing was done, since too few nodes answer; the only answer is the reason."""
+    HELD = 8
+    """A pop is done, but will be undone unless its ticket is confirmed."""
+
+
+@attrs.define
+class TransactionOutcome:
+    """The outcome of a transaction.
+
+    Attributes:
+        ending: how it has ended.
+        answers: one for each executed command, written in RESP.
+        messages: that scripts have published: a channel, its message, the next channel and so on.
+    """
+
+    ending: Ending
+    answers: Sequence[bytes] = ()
+    messages: Sequence[bytes] = ()
+
+
+# --------------------------------------------------------------------------- between nodes
+
+
+@attrs.define
+class TransactionBatch:
+    """The transactions that have waited at one node. It is sent until it is answered.
+
+    Attributes:
+        number: higher than that of each earlier batch of the node.
+        transactions: in the order in which they came.
+        left: the tickets of pops that wait no longer.
+        confirmed: the tickets of pops whose clients have their elements.
+    """
+
+    number: int
+    transactions: Sequence[Transaction]
+    left: Sequence[int] = ()
+    confirmed: Sequence[int] = ()
+
+
+@attrs.define
+class BatchCommitted:
+    """The outcomes of a batch, and the number that the next one has to exceed."""
+
+    number: int
+    outcomes: Sequence[TransactionOutcome]
+    last: int
+
+
+@attrs.frozen
+class BatchUnderWay:
+    """The leader has this batch, and works on it."""
+
+    number: int
+
+
+@attrs.frozen
+class NotLeading:
+    """The sender does not lead the database, or no longer."""
+
+
+@attrs.frozen
+class WakePops:
+    """The pops with these tickets should ask again."""
+
+    tickets: Sequence[int]
+
+
+OrderedMessage: TypeAlias = (
+    TransactionBatch | BatchCommitted | BatchUnderWay | NotLeading | WakePops
+)

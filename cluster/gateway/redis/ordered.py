@@ -1,0 +1,337 @@
+"""The commands of a connection that has selected an ordered database.
+
+They are checked here, and executed by the leader of the database (`core.ordered`), which also
+writes their answers. Messages are published here, after the commit.
+"""
+
+from collections.abc import Awaitable, Callable, Sequence
+from math import inf
+from typing import Any, Final, TypeAlias
+
+import attrs
+
+from cluster.core.identity.identity import Identity
+from cluster.core.ordered.commands.blocking import wait_of
+from cluster.core.ordered.commands.database import runs
+from cluster.core.ordered.commands.streams import read_in
+from cluster.core.ordered.leading.redelivery import PUSHES
+from cluster.core.ordered.names import DATABASES
+from cluster.core.ordered.transactions import (
+    Ending,
+    Transaction,
+    TransactionKind,
+    TransactionOutcome,
+    Words,
+)
+from cluster.core.redis.answers import (
+    NO_LIST,
+    OK,
+    RESP3,
+    Answer,
+    Problem,
+    Written,
+    decoded,
+    encoded,
+)
+from cluster.core.redis.calls import discarded
+from cluster.core.redis.cell import CommandError
+from cluster.core.redis.table import RedisCommand
+from cluster.core.values import KEY_BYTES_MAX
+from cluster.errors import ClusterError, Timeout
+from cluster.gateway.redis.client import RespClient
+from cluster.gateway.redis.keyspace import prefix_of
+from cluster.gateway.redis.publisher import Publisher
+from cluster.gateway.redis.records.store import problem_of
+from cluster.gateway.redis.scripts import Scripts
+from cluster.services.asking import ask
+from cluster.services.messages.ordered import ConfirmPop, ListDatabases, RunTransaction
+from cluster.services.node_context import NodeContext
+
+PIPELINE_COMMANDS_MAX: Final = 500
+PIPELINE_BYTES_MAX: Final = 128 * 1024
+"""Commands that have arrived together go to the leader once they are so many, or so large."""
+WATCHED_MAX: Final = 10_000
+"""Most keys that a client watches."""
+KOMBU_MARK: Final = b"\x06\x16"
+"""Stands between the name of a queue and its priority in the keys that kombu waits for."""
+
+OTHER_DATABASE: Final = "ERR a transaction of an ordered database has all its keys in that one"
+FLUSH_OTHERS: Final = "flush others"
+"""The name of the handler for the rest of FLUSHALL, once the client's own database is flushed."""
+_TICKET_BYTES: Final = 8
+
+Handle: TypeAlias = Callable[[str, Sequence[bytes]], Awaitable[Answer]]
+"""Executes a command that concerns no key, given its name and arguments."""
+
+
+@attrs.frozen
+class OrderedAccess:
+    """The way of all connections to the ordered databases.
+
+    Attributes:
+        node: this node.
+        scripts: knows the scripts by their names.
+        publisher: passes messages on.
+        redeliver: the pops whose elements may be put back: `kombu`, `all` or `none`.
+    """
+
+    node: NodeContext
+    scripts: Scripts
+    publisher: Publisher
+    redeliver: str
+
+    async def run(self, request: RunTransaction) -> TransactionOutcome:
+        """Execute a transaction; raises `ClusterError`."""
+        return await ask(self.node, "ordered", request, inf)
+
+    async def used(self) -> list[int]:
+        """The databases that have ever been used; raises `ClusterError`."""
+        return await ask(self.node, "ordered", ListDatabases(), inf)
+
+    def blocked(self) -> int:
+        """How many clients of this node wait in a pop."""
+        family = self.node.registry.find("hypercache_dist_ordered_blocked")
+        series: Any = None if family is None else family.labels()
+        return int(series.value) if series else 0
+
+    async def flush_all(self, identity: Identity, but: int | None = None) -> None:
+        """Empty all ordered databases, or all but one, as far as an identity may.
+
+        Raises:
+            Timeout: it has failed, maybe after some deletes.
+        """
+        flush = Transaction([[b"flushdb"]], key_prefixes=identity.key_prefixes)
+        try:
+            for database in await self.used():
+                if database != but and identity.within(prefix_of(database)):
+                    (answer,) = (await self.run(RunTransaction(database, flush))).answers
+                    if answer != encoded(OK):
+                        raise Timeout(str(decoded(answer)))
+        except ClusterError as error:
+            what = "the command was executed in part, so that some keys may be deleted"
+            raise Timeout(f"{what}; for others: {error}") from error
+
+
+class OrderedCommands:
+    """The commands of one client in ordered databases.
+
+    Args:
+        access: of the node.
+        client: its database, protocol and identity.
+        is_there: returns whether the client has not closed its connection.
+
+    Attributes:
+        waiting: the commands that have arrived together, until `run_waiting`.
+    """
+
+    def __init__(
+        self, access: OrderedAccess, client: RespClient, is_there: Callable[[], bool]
+    ) -> None:
+        self._access: Final = access
+        self._client: Final = client
+        self._is_there: Final = is_there
+        self.waiting: list[Words] = []
+        self._waiting_bytes = 0
+        self._watched: dict[bytes, bytes] = {}
+        self._watched_in = 0
+        self._popped: ConfirmPop | None = None
+
+    @property
+    def is_selected(self) -> bool:
+        """Whether the client's database is an ordered one."""
+        return self._client.database in DATABASES
+
+    def takes(self, command: RedisCommand) -> bool:
+        """Whether the leader executes a command of the client."""
+        return self.is_selected and (runs(command) or command.name.startswith("eval"))
+
+    def moves_on(self) -> None:
+        """Note that the client has sent more commands, so that it has read earlier answers."""
+        if self._popped is not None:
+            self._access.node.actor("ordered").tell(self._popped)
+            self._popped = None
+
+    def _transaction(
+        self, commands: Sequence[Words], kind: TransactionKind, **more: Any
+    ) -> RunTransaction:
+        client = self._client
+        prefixes = client.identity.key_prefixes
+        transaction = Transaction(commands, kind, client.protocol, key_prefixes=prefixes, **more)
+        return RunTransaction(client.database, transaction)
+
+    async def prepared(self, command: RedisCommand, words: Words) -> Words:
+        """A command as the leader gets it: a script with its source. Raises `CommandError`."""
+        if not command.name.startswith("eval"):
+            return words
+        if command.name.startswith("evalsha"):
+            source = await self._access.scripts.named(words[1])
+            return [b"eval" if command.is_write else b"eval_ro", source, *words[2:]]
+        self._access.scripts.load(words[1])
+        return words
+
+    async def _publish(self, outcome: TransactionOutcome) -> Problem | None:
+        """Publish the messages of scripts; returns the error if that fails."""
+        messages = outcome.messages
+        try:
+            for channel, message in zip(messages[::2], messages[1::2], strict=True):
+                await self._access.publisher.publish(channel, message)
+        except ClusterError as error:
+            return Problem(f"ERR the script was executed, but its messages may be lost: {error}")
+        return None
+
+    async def _answers_of(
+        self, commands: Sequence[Words], outcome: TransactionOutcome
+    ) -> list[bytes]:
+        """The answers of executed commands, once their messages are published."""
+        problem = await self._publish(outcome) if outcome.messages else None
+        return [
+            encoded(problem) if problem and words[0].lower() == b"eval" else answer
+            for words, answer in zip(commands, outcome.answers, strict=False)
+        ]
+
+    # ------------------------------------------------------------------ pipelines
+
+    def add(self, words: Words) -> bool:
+        """Let a command wait for others; returns whether they should be executed now."""
+        self.waiting.append(words)
+        self._waiting_bytes += sum(map(len, words))
+        is_large = self._waiting_bytes >= PIPELINE_BYTES_MAX
+        return is_large or len(self.waiting) >= PIPELINE_COMMANDS_MAX
+
+    async def run_waiting(self) -> list[bytes]:
+        """Execute the first commands that wait, at least one; returns their answers."""
+        commands = self.waiting
+        try:
+            outcome = await self._access.run(self._transaction(commands, TransactionKind.PIPELINE))
+            answers = await self._answers_of(commands, outcome)
+            if outcome.ending is not Ending.DONE:
+                answers *= len(commands)
+        except ClusterError as error:
+            answers = [encoded(problem_of(error))] * len(commands)
+        self.waiting, self._waiting_bytes = commands[len(answers) :], 0
+        return answers
+
+    # ------------------------------------------------------------------ pops that block
+
+    async def pop(
+        self, command: RedisCommand, words: Words, is_allowed: Callable[[], bool]
+    ) -> bytes:
+        """Execute a blocking command; returns its answer, or nothing if the client has left."""
+        access = self._access
+        try:
+            keys, seconds = wait_of(command, words)
+            words = await self._from_last_entries(words) if command.name == "xread" else words
+            is_kombu = access.redeliver == "kombu" and any(KOMBU_MARK in key for key in keys)
+            redelivers = command.name in PUSHES and (is_kombu or access.redeliver == "all")
+            ticket = int.from_bytes(access.node.environment.entropy(_TICKET_BYTES)) | 1
+            kind = TransactionKind.POP if keys else TransactionKind.WHOLE
+            request = self._transaction([words], kind, ticket=ticket, redelivers=redelivers)
+            request.blocks_s = seconds or inf
+            request.is_there = lambda: is_allowed() and self._is_there()
+            outcome = await access.run(request)
+        except CommandError as error:
+            return encoded(Problem(error))
+        except ClusterError as error:
+            return encoded(problem_of(error))
+        if outcome.ending is Ending.HELD:
+            self._popped = ConfirmPop(request.database, ticket)
+        self._client.is_leaving |= outcome.ending is Ending.BLOCKED
+        return b"".join(outcome.answers)
+
+    async def _from_last_entries(self, words: Words) -> Words:
+        """XREAD with the id of the last entry in place of `$`, since it is executed many times."""
+        read = read_in(words[1:])
+        if b"$" not in read.ids or read.block_ms is None:
+            return words
+        request = self._transaction(
+            [[b"xrevrange", key, b"+", b"-", b"count", b"1"] for key in read.keys],
+            TransactionKind.WHOLE,
+        )
+        request.transaction.protocol = RESP3
+        outcome = await self._access.run(request)
+        found: list[Any] = [*map(decoded, outcome.answers)]
+        if problems := [each for each in found if isinstance(each, Problem)]:
+            raise CommandError(problems[0])
+        ids = [
+            given if given != b"$" else entries[0][0] if entries else b"0-0"
+            for given, entries in zip(read.ids, found, strict=True)
+        ]
+        return [*words[: -len(ids)], *ids]
+
+    # ------------------------------------------------------------------ transactions
+
+    @property
+    def watched_in(self) -> int | None:
+        """The database in which the client watches keys; None: it watches none."""
+        return self._watched_in if self._watched else None
+
+    def unwatch(self) -> None:
+        """Forget the watched keys."""
+        self._watched = {}
+
+    async def watch(self, words: Words) -> Problem | None:
+        """WATCH; returns the error if it fails."""
+        keys = [key for key in dict.fromkeys(words[1:]) if key not in self._watched]
+        if self.watched_in not in (None, self._client.database):
+            return Problem(OTHER_DATABASE)
+        if len(self._watched) + len(keys) > WATCHED_MAX or max(map(len, words)) > KEY_BYTES_MAX:
+            return Problem(
+                f"ERR a client watches at most {WATCHED_MAX} keys of {KEY_BYTES_MAX} bytes here"
+            )
+        try:
+            request = self._transaction([[b"watch", *keys]], TransactionKind.WATCH)
+            outcome = await self._access.run(request)
+        except ClusterError as error:
+            return problem_of(error)
+        if outcome.ending is not Ending.DONE:
+            return Problem(decoded(outcome.answers[0]))
+        self._watched.update(zip(keys, outcome.answers, strict=True))
+        self._watched_in = request.database
+        return None
+
+    async def execute(self, queue: Sequence[tuple[RedisCommand, Words]], handle: Handle) -> Answer:
+        """EXEC. Commands that concern no key are executed after the commit."""
+        watched, self._watched = self._watched, {}
+        commands, early = await self._divided(queue, handle)
+        try:
+            request = self._transaction(commands, TransactionKind.WHOLE, watched=watched)
+            outcome = await self._access.run(request)
+        except ClusterError as error:
+            return problem_of(error)
+        if outcome.ending is Ending.CHANGED:
+            return NO_LIST
+        if outcome.ending is not Ending.DONE:
+            return discarded(str(decoded(outcome.answers[0])))
+        executed, answers = iter(await self._answers_of(commands, outcome)), Written()
+        for at, (command, words) in enumerate(queue):
+            if at in early:
+                answer = encoded(early[at], self._client.protocol)
+            elif self.takes(command):
+                answer = next(executed)
+            elif command.name == "flushall":
+                answer = next(executed)
+                if answer == encoded(OK):
+                    answer = encoded(await handle(FLUSH_OTHERS, ()))
+            else:
+                answer = encoded(await handle(command.name, words[1:]), self._client.protocol)
+            answers.add_written(answer)
+        return answers
+
+    async def _divided(
+        self, queue: Sequence[tuple[RedisCommand, Words]], handle: Handle
+    ) -> tuple[list[Words], dict[int, Answer]]:
+        """The commands for the leader, and by position the answers that are known before."""
+        commands, early = list[Words](), dict[int, Answer]()
+        for at, (command, words) in enumerate(queue):
+            if self.takes(command):
+                try:
+                    commands.append(await self.prepared(command, words))
+                except CommandError as error:
+                    early[at] = Problem(error)
+            elif command.name == "flushall":
+                commands.append([b"flushdb", *words[1:]])
+            elif command.name == "script":  # those behind it may need the script
+                early[at] = await handle(command.name, words[1:])
+            elif command.name == "unwatch":
+                early[at] = OK
+        return commands, early

@@ -1,0 +1,68 @@
+"""Messages to `ordered`, the actor of the ordered databases."""
+
+from collections.abc import Callable, Sequence
+from math import inf
+
+import attrs
+
+from actors import Request
+from cluster.core.messages.ordered import OrderedPart
+from cluster.core.ordered.head import Head
+from cluster.core.ordered.transactions import Transaction, TransactionOutcome
+
+
+@attrs.define  # made for every command
+class RunTransaction(Request[TransactionOutcome]):
+    """Asks for a transaction to be executed. It always ends, except for a pop that waits for ever.
+
+    It fails with `Unavailable` or `Draining` if nothing was done, and with `Timeout` if that is not
+    known.
+
+    Attributes:
+        database: its number.
+        transaction: the commands.
+        blocks_s: how long a pop waits.
+        is_there: returns whether its client still does. If not, it ends as `Ending.BLOCKED`.
+    """
+
+    database: int
+    transaction: Transaction
+    blocks_s: float = inf
+    is_there: Callable[[], bool] = lambda: True
+
+
+@attrs.frozen
+class ConfirmPop:
+    """The client of a pop that may be undone has its element."""
+
+    database: int
+    ticket: int
+
+
+@attrs.frozen
+class ReadHead(Request[Head]):
+    """Asks for the last commit of a database, whose pages then stay for at least `keep_s`."""
+
+    database: int
+    keep_s: float = 0.0
+
+
+@attrs.frozen
+class ReadPages(Request[dict[bytes, bytes]]):
+    """Asks for pages of a database by their ids, for `PageCache.load`; lost ones are left out."""
+
+    database: int
+    ids: Sequence[bytes]
+
+
+@attrs.frozen
+class ListDatabases(Request[list[int]]):
+    """Asks for the numbers of the ordered databases that have ever been used."""
+
+
+@attrs.frozen
+class OrderedHeard:
+    """A peer has sent a message about an ordered database."""
+
+    sender: str
+    part: OrderedPart

@@ -1,0 +1,293 @@
+"""The actor of the ordered databases: a shell around `core.ordered.databases`.
+
+Its requests reach the replicator as those of a client do, but without a connection. Messages for
+other nodes go by the links to them.
+"""
+
+import random
+from collections.abc import Awaitable, Callable, Sequence
+from functools import cached_property, partial
+from math import inf
+from typing import Any, Final, TypeAlias
+
+import attrs
+
+from actors import Behaviour, Context, Ref, Reply
+from cluster.core.messages.operations import FailureCode, Refused, Settled
+from cluster.core.ordered.databases import OrderedDatabases
+from cluster.core.ordered.flows import (
+    Flow,
+    Flows,
+    KeysListed,
+    ListKeys,
+    OrderedCounts,
+    OrderedLimits,
+    ScriptRunner,
+)
+from cluster.core.ordered.packing import UnpackError
+from cluster.core.ordered.sender import PendingTransaction
+from cluster.core.ordered.storing import DatabaseStore, StoreFailedError, used_databases
+from cluster.core.ordered.transactions import (
+    Ending,
+    Transaction,
+    TransactionKind,
+    TransactionOutcome,
+)
+from cluster.errors import ClusterError, Draining, Timeout, Unavailable
+from cluster.services.messages.front_door import CloseSlowClient, Drain, Replies
+from cluster.services.messages.link import Outgoing
+from cluster.services.messages.ordered import (
+    ConfirmPop,
+    ListDatabases,
+    OrderedHeard,
+    ReadHead,
+    ReadPages,
+    RunTransaction,
+)
+from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
+from cluster.services.messages.replicator import ClientBatch, ClientGone
+from cluster.services.messages.republish import Republish
+from cluster.services.node_context import NodeContext
+from cluster.services.ordered import metrics
+from cluster.wire.client_messages import FrameHeader
+
+KeyLister: TypeAlias = Callable[[bytes], Awaitable[Sequence[bytes]]]
+"""Lists the keys of the whole cluster that have a prefix. Raises `ClusterError`."""
+
+SETTLED_EVERY: Final = 16
+"""Requests after which the replicator is told which replies have arrived."""
+BUGGIFIED: Final[dict[str, Any]] = {
+    "page_bytes": 200,
+    "checkpoint_bytes": 300,
+    "tail_bytes_max": 1500,
+    "cache_bytes": 200_000,
+    "sweep_s": 15.0,
+}
+"""The limits when buggify chooses so."""
+
+_HEADER: Final = FrameHeader(0, 0, 0)
+_CONNECTION: Final = 1
+_ID_BYTES: Final = 8
+
+
+@attrs.frozen
+class _Due:
+    """A time that the core waits for has come."""
+
+
+class OrderedActor(Behaviour[Any]):
+    """See the module.
+
+    Args:
+        node: this node.
+        limits: of the databases.
+        run_script: runs a Lua script.
+        list_keys: for sweeps.
+    """
+
+    never_waits = True
+
+    def __init__(
+        self,
+        node: NodeContext,
+        limits: OrderedLimits,
+        run_script: ScriptRunner,
+        list_keys: KeyLister,
+    ) -> None:
+        self._node: Final = node
+        self._limits: Final = limits
+        self._run_script: Final = run_script
+        self._list_keys: Final = list_keys
+        self._links: Final[dict[str, Ref[Any]]] = {}
+        self._counts: Final = OrderedCounts()
+        self._session_id = 0
+        """0 until the databases are used for the first time."""
+        self._armed_for = inf
+        self._open = 0
+        """Transactions without an outcome."""
+        self._is_draining = False
+        self._drained: Reply[None] | None = None
+        self._handlers: Final[dict[type, Callable[[Context[Any], Any], Any]]] = {
+            RunTransaction: self._on_run,
+            Replies: self._on_replies,
+            OrderedHeard: self._on_heard,
+            ConfirmPop: lambda _, pop: self._core.sender(pop.database).confirm(pop.ticket),
+            ReadHead: self._on_read_head,
+            ReadPages: self._on_read_pages,
+            ListDatabases: lambda ctx, _: self._read(ctx.take_reply(), used_databases(self._flows)),
+            KeysListed: lambda _, reply: self._flows.on_reply(reply),
+            Refused: lambda _, reply: self._flows.on_reply(reply),
+            CloseSlowClient: lambda _ctx, _: None,  # replies were dropped: their requests time out
+            PeerUp: lambda _, up: self._links.update({up.node_id: up.link}),
+            PeerDown: lambda _, down: self._on_down(down.node_id),
+            PeersReset: lambda _ctx, _: [*map(self._on_down, [*self._links])],
+            Drain: self._on_drain,
+            _Due: self._on_due,
+        }
+        metrics.show(
+            node.registry, self._counts, lambda: self._core.used if self._session_id else {}
+        )
+
+    @cached_property
+    def _core(self) -> OrderedDatabases:
+        environment, limits = self._node.environment, self._limits
+        self._session_id = int.from_bytes(environment.entropy(_ID_BYTES)) | 1
+        if environment.buggify("ordered_small_pages", 1.0):
+            limits = attrs.evolve(limits, **BUGGIFIED)
+        rng = random.Random(environment.entropy(2 * _ID_BYTES))  # noqa: S311 - for unique names
+        flows = Flows(self._node.node_id, limits, rng, self._run_script, self._links, self._counts)
+        flows.now, flows.wall_ms = environment.now(), environment.wall_ms()
+        return OrderedDatabases(flows)
+
+    @property
+    def _flows(self) -> Flows:
+        return self._core.flows
+
+    async def started(self, ctx: Context[Any]) -> None:
+        """Ask for the peers that can be reached."""
+        self._node.actor("peers").tell_control(Republish(ctx.ref))
+
+    async def stopping(self, ctx: Context[Any]) -> None:
+        """Let the replicator forget this session."""
+        del ctx
+        if self._session_id:
+            self._node.actor("replicator").tell_control(ClientGone(self._session_id, _CONNECTION))
+
+    def receive(self, ctx: Context[Any], message: Any) -> None:
+        """Pass a message to the core; its output leaves in `settled`."""
+        if self._session_id:
+            flows = self._flows
+            flows.now, flows.wall_ms = ctx.now(), self._node.environment.wall_ms()
+        self._handlers[type(message)](ctx, message)
+
+    # ------------------------------------------------------------------ clients
+
+    def _on_run(self, ctx: Context[Any], run: RunTransaction) -> None:
+        reply = ctx.take_reply()
+        self._submit(run, reply, reply.send)
+
+    def _submit(
+        self, run: RunTransaction, reply: Reply[Any], then: Callable[[TransactionOutcome], Any]
+    ) -> None:
+        def is_there() -> bool:
+            return reply.open and not self._is_draining and run.is_there()
+
+        def end(outcome: TransactionOutcome) -> None:
+            self._open -= 1
+            if error := _error_of(run.database, outcome):
+                reply.fail(error)
+            else:
+                then(outcome)
+
+        if self._is_draining:
+            reply.fail(Draining(f"{self._node.node_id} shuts down: nothing was done"))
+            return
+        self._open += 1
+        pending = PendingTransaction(run.transaction, end, is_there, self._flows.now + run.blocks_s)
+        self._core.sender(run.database).submit(pending)
+
+    def _on_drain(self, ctx: Context[Any], _: Drain) -> None:
+        """Refuse further transactions, end pops that wait, and answer when all have ended."""
+        self._is_draining, self._drained = True, ctx.take_reply()
+        for sender in self._core.used.values() if self._session_id else ():
+            sender.drain()
+
+    def _on_read_head(self, ctx: Context[Any], read: ReadHead) -> None:
+        reply, flow = ctx.take_reply(), DatabaseStore(self._flows, read.database).read_head()
+        if not read.keep_s:
+            self._read(reply, flow)
+            return
+        keep = Transaction((), TransactionKind.KEEP_PAGES, keep_ms=int(1000 * read.keep_s))
+        self._submit(RunTransaction(read.database, keep), reply, lambda _: self._read(reply, flow))
+
+    def _on_read_pages(self, ctx: Context[Any], read: ReadPages) -> None:
+        self._read(ctx.take_reply(), DatabaseStore(self._flows, read.database).load(read.ids))
+
+    def _read(self, reply: Reply[Any], flow: Flow[Any]) -> None:
+        def answer() -> Flow[None]:
+            try:
+                reply.send((yield from flow))
+            except StoreFailedError as error:
+                reply.fail(Unavailable(f"an ordered database cannot be read: {error}"))
+
+        self._flows.start(answer())
+
+    # ------------------------------------------------------------------ other actors and nodes
+
+    def _on_replies(self, _: Context[Any], replies: Replies) -> None:
+        for reply in replies.replies:
+            self._flows.on_reply(reply)
+
+    def _on_heard(self, _: Context[Any], heard: OrderedHeard) -> None:
+        try:
+            self._core.on_part(heard.sender, heard.part)
+        except UnpackError as error:
+            self._node.log("warning", f"{heard.sender} has sent {error}", peer=heard.sender)
+
+    def _on_down(self, node: str) -> None:
+        self._links.pop(node, None)
+        if self._session_id:
+            self._core.on_down(node)
+
+    def _on_due(self, _ctx: Context[Any], _: _Due) -> None:
+        self._armed_for = inf
+
+    def settled(self, ctx: Context[Any]) -> None:
+        """Do all that can be done, and send the output."""
+        while self._session_id:
+            for node, parts in self._core.run().items():
+                if link := self._links.get(node):
+                    link.hand_over(Outgoing(_HEADER, parts))
+            if not self._flows.requests:
+                self._log_and_arm(ctx)
+                break
+            self._ask_store(ctx)
+        if self._drained is not None and not self._open:
+            self._drained.send(None)
+            self._drained = None
+
+    def _ask_store(self, ctx: Context[Any]) -> None:
+        flows, requests = self._flows, list[Any]()
+        taken, flows.requests = flows.requests, []
+        for each in taken:
+            if isinstance(each, ListKeys):
+                ctx.start_task(partial(self._list, ctx.ref, each), name="sweep")
+            else:
+                requests.append(each)
+        if not requests:
+            return
+        is_due = any(not each.request_id % SETTLED_EVERY for each in requests)
+        settled = [Settled(flows.first_open)] if is_due else []
+        size_bytes = sum([len(body) for each in requests for body in getattr(each, "bodies", ())])
+        batch = ClientBatch(
+            self._session_id, ctx.ref, _HEADER, requests + settled, size_bytes, _CONNECTION,
+            is_ordered=True,
+        )  # fmt: skip
+        if not self._node.actor("replicator").hand_over(batch):
+            for each in requests:
+                why = f"{self._node.node_id} is overloaded"
+                flows.on_reply(Refused(each.request_id, FailureCode.OVERLOADED, why))
+
+    async def _list(self, own: Ref[Any], request: ListKeys) -> None:
+        try:
+            own.tell_control(KeysListed(request.request_id, await self._list_keys(request.prefix)))
+        except ClusterError as error:
+            own.tell_control(Refused(request.request_id, FailureCode.UNAVAILABLE, str(error)))
+
+    def _log_and_arm(self, ctx: Context[Any]) -> None:
+        flows = self._flows
+        while flows.lines:
+            self._node.log(*flows.lines.pop(0))
+        wake_at = flows.wake_at
+        if wake_at < self._armed_for:  # one that comes too early only sets the next
+            self._armed_for = wake_at
+            ctx.set_timer("due", max(0.0, wake_at - ctx.now()), _Due())
+
+
+def _error_of(database: int, outcome: TransactionOutcome) -> ClusterError | None:
+    if outcome.ending not in (Ending.UNKNOWN, Ending.UNAVAILABLE):
+        return None
+    text = f"ordered database {database}: {b''.join(outcome.answers).decode(errors='replace')}"
+    if outcome.ending is Ending.UNKNOWN:
+        return Timeout(f"{text}: it may or may not have taken effect")
+    return Unavailable(f"{text}: nothing was done")

@@ -1,0 +1,50 @@
+"""The metrics of the ordered databases."""
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from cluster.core.ordered.flows import OrderedCounts
+from cluster.core.ordered.sender import DatabaseSender
+from cluster.core.telemetry.metrics import CounterRow, Registry
+
+_FAILED: Final = "ordered_failures", "Transactions of this node's clients that have failed, by how."
+_PAGES: Final = "ordered_pages", "Pages of ordered databases that this node has handled."
+_ROWS: Final[Mapping[str, CounterRow]] = {
+    "transactions": (
+        "ordered_transactions",
+        "Transactions, pipelines and single commands of this node's clients in ordered databases.",
+    ),
+    "unavailable": (*_FAILED, "outcome", "unavailable"),
+    "unknown": (*_FAILED, "outcome", "unknown"),
+    "commits": ("ordered_commits", "Commits of this node as the leader of ordered databases."),
+    "takeovers": ("ordered_takeovers", "Times that this node has become such a leader."),
+    "repeats": ("ordered_repeats", "Batches that it has answered again without executing them."),
+    "checkpoints": ("ordered_checkpoints", "Times that it has written recent commits into pages."),
+    "pages_loaded": (*_PAGES, "action", "loaded"),
+    "pages_written": (*_PAGES, "action", "written"),
+    "pages_removed": (*_PAGES, "action", "removed"),
+    "refused_full": ("ordered_refused_full", "Commands that it has refused for lack of memory."),
+    "redelivered": (
+        "ordered_redelivered",
+        "Popped elements that it has put back, since their clients may not have got them.",
+    ),
+}
+
+
+def show(
+    registry: Registry, counts: OrderedCounts, used: Callable[[], Mapping[int, DatabaseSender]]
+) -> None:
+    """Let the metrics follow the counts, and the databases that this node has used."""
+
+    def gauge(name: str, help_: str, count: Callable[[DatabaseSender], int]) -> None:
+        family = registry.gauge(f"hypercache_dist_ordered_{name}", help_)
+        family.follow(lambda: sum(map(count, used().values())))
+
+    registry.follow(counts, _ROWS)
+    gauge("led", "Ordered databases that this node leads.", lambda each: each.leader is not None)
+    gauge("blocked", "Blocking pops of this node's clients that wait.", lambda each: each.blocked)
+    gauge(
+        "damaged",
+        "Ordered databases that this node leads, and of which pages are lost.",
+        lambda each: each.leader is not None and bool(each.leader.damage),
+    )

@@ -1,0 +1,122 @@
+"""Changes of the leader of an ordered database, and the pages that it leaves behind."""
+
+import trio
+
+from actors.testing import virtual
+from cluster.core.ordered.names import page_prefix
+from cluster.core.ordered.tree import EMPTY
+from cluster.services.asking import ask as ask_actor
+from cluster.services.messages.ordered import ReadHead, ReadPages
+from cluster.services.messages.replicator import ScanKeys
+from tests.gateway.redis.ordered.kit import ask, counted, ordered
+from tests.gateway.redis.ports import say
+
+
+async def count_on(link, until, numbers):
+    while trio.current_time() < until:
+        numbers.append(await say(link, "INCR n"))
+
+
+async def at(cluster, name, actor, request):
+    return await ask_actor(cluster[name].node._wiring.node, actor, request, 30.0)
+
+
+async def pages_at(cluster, name):
+    keys, cursor = [], "0."
+    while cursor:
+        page = await at(cluster, name, "replicator", ScanKeys(cursor, 1000, page_prefix(16)))
+        keys, cursor = keys + page.keys, page.cursor
+    return keys
+
+
+@virtual()
+async def test_clients_of_other_nodes_do_not_notice_that_the_leader_dies():
+    async with ordered() as (cluster, connect):
+        cluster.network.faults.delay(cluster.names, cluster.names, 0.002, 0.004)
+        await say(await connect("n1"), "GET n")
+        numbers, until = [], trio.current_time() + 2
+        async with trio.open_nursery() as nursery:
+            for node in ("n2", "n2", "n3"):
+                nursery.start_soon(count_on, await connect(node), until, numbers)
+            await trio.sleep(0.5)
+            before = len(numbers)
+            cluster.kill("n1")
+        assert sorted(numbers) == [*range(1, len(numbers) + 1)]
+        assert len(numbers) > 2 * before
+
+
+@virtual()
+async def test_no_node_starves_if_two_cannot_reach_each_other():
+    async with ordered() as (cluster, connect):
+        cluster.network.faults.delay(cluster.names, cluster.names, 0.002, 0.004)
+        cluster.network.faults.partition("n1", "n2")
+        await trio.sleep(20)
+        numbers, until = {"n1": [], "n2": []}, trio.current_time() + 8
+        async with trio.open_nursery() as nursery:
+            for node, own in numbers.items():
+                nursery.start_soon(count_on, await connect(node), until, own)
+        both = sorted(numbers["n1"] + numbers["n2"])
+        assert both == [*range(1, len(both) + 1)]
+        assert min(map(len, numbers.values())) > len(both) / 5
+
+
+@virtual()
+async def test_without_a_majority_errors_say_whether_anything_may_have_happened():
+    async with ordered() as (cluster, connect):
+        link = await connect("n1")
+        await say(link, "SET n 5")
+        cluster.network.faults.partition("n1", ["n2", "n3"])
+        assert "may or may not" in (await say(link, "INCR n")).text
+        for line in ("INCR n", "GET n"):
+            assert (await say(link, line)).text.startswith("CLUSTERDOWN")
+        assert await say(await connect("n2"), "INCR n") == 6
+
+
+@virtual()
+async def test_the_pages_of_a_dead_leader_of_expired_keys_and_of_a_flush_are_removed():
+    async with ordered() as (cluster, connect):
+        one, two = await connect("n1"), await connect("n2")
+        for number in range(100):
+            await ask(one, "SET", f"k{number}", "x" * 3000, "EX", 30)
+        cluster.kill("n1")
+        await say(two, "GET k")
+        assert len(await pages_at(cluster, "n2")) > 30
+        await trio.sleep(60)
+        assert len(await pages_at(cluster, "n2")) == 1  # with the last answers of the nodes
+        await ask(two, "RPUSH", "list", *["x" * 3000] * 100)
+        await say(two, "FLUSHDB")
+        await trio.sleep(5)
+        assert await pages_at(cluster, "n2") == []
+
+
+@virtual()
+async def test_the_pages_of_a_backup_stay_through_changes_and_a_change_of_the_leader():
+    async with ordered() as (cluster, connect):
+        one, two = await connect("n1"), await connect("n2")
+        await ask(one, "RPUSH", "list", *["x" * 3000] * 100)
+        root = (await at(cluster, "n2", "ordered", ReadHead(16, keep_s=60))).root
+        assert root != EMPTY
+        await say(one, "FLUSHDB")
+        cluster.kill("n1")
+        await say(two, "GET k")
+        await trio.sleep(50)
+        assert [*await at(cluster, "n2", "ordered", ReadPages(16, [root]))] == [root]
+        await trio.sleep(20)
+        assert await at(cluster, "n2", "ordered", ReadPages(16, [root])) == {}
+
+
+@virtual()
+async def test_lost_pages_are_an_error_until_the_database_is_flushed():
+    async with ordered(5, replication_factor=1) as (cluster, connect):
+        head = (await cluster.ask("n1", "ring", key_b64="/29yZGVyZWQ6MTY6aGVhZA=="))["owners"][0]
+        leader, other, *_ = [name for name in cluster.names if name != head]
+        await ask(await connect(leader), "RPUSH", "list", *["x" * 3000] * 200)
+        cluster.kill(leader)
+        await cluster.start(leader, seeds=(other,), replication_factor=1)
+        await trio.sleep(10)
+        link = await connect(other)
+        assert "is lost" in (await say(link, "LRANGE list 0 -1")).text
+        assert counted(cluster, "damaged") == 1
+        assert await say(link, "FLUSHDB") == "OK"
+        assert await say(link, "RPUSH list a", "LRANGE list 0 -1") == ["a"]
+        assert counted(cluster, "damaged") == 0

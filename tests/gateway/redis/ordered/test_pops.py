@@ -1,0 +1,150 @@
+"""Pops that block: when they wake, in which order, and for whom."""
+
+import pytest
+import trio
+
+from actors.testing import virtual
+from cluster.errors import ConnectionLost
+from tests.gateway.redis.ordered.kit import ask, counted, ordered
+from tests.gateway.redis.ports import say
+
+QUEUE_OF_KOMBU = ("q", "q\x06\x163")
+
+
+async def blocked(link, *words):
+    await link.send(words)
+    await trio.sleep(0.1)
+    return link
+
+
+@pytest.mark.parametrize(
+    ("pop", "push", "answer"),
+    [
+        ("BLPOP other q 0", "RPUSH q a b", ["q", "a"]),
+        ("BRPOP q 5", "RPUSH q a b", ["q", "b"]),
+        ("BLMOVE q to LEFT LEFT 0", "RPUSH q a b", "a"),
+        ("BRPOPLPUSH q to 0", "RPUSH q a b", "b"),
+        ("BZPOPMIN q 0", "ZADD q 2 b 1 a", ["q", "a", "1"]),
+        ("XREAD BLOCK 0 STREAMS s $", "XADD s 2-0 f v", [["s", [["2-0", ["f", "v"]]]]]),
+    ],
+)
+@virtual()
+async def test_a_pop_wakes_at_once(pop, push, answer):
+    async with ordered() as (_, connect):
+        await say(await connect("n1"), "XADD s 1-0 f old")
+        waiter, pusher = await blocked(await connect("n2"), *pop.split()), await connect("n3")
+        await say(pusher, push)
+        with trio.fail_after(0.05):
+            assert await waiter.receive() == answer
+
+
+@pytest.mark.parametrize("pushes", [["RPUSH q 0 1 2 3 4 5"], [f"RPUSH q {n}" for n in range(6)]])
+@virtual()
+async def test_pops_are_served_in_the_order_in_which_they_came(pushes):
+    async with ordered() as (_, connect):
+        nodes = ["n2", "n1", "n3", "n3", "n2", "n1"]
+        waiters = [await blocked(await connect(node), "BLPOP", "q", 0) for node in nodes]
+        await trio.sleep(5)
+        pusher = await connect("n3")
+        for push in pushes:
+            await say(pusher, push)
+        with trio.fail_after(0.1):
+            assert [await each.receive() for each in waiters] == [["q", str(n)] for n in range(6)]
+
+
+@virtual()
+async def test_a_pop_ends_with_its_timeout_and_the_commands_behind_it_follow():
+    async with ordered() as (_, connect):
+        link, began = await connect("n1"), trio.current_time()
+        assert await link.ask([["INCR", "n"], ["BLPOP", "q", "1.5"], ["INCR", "n"]], 9) == [
+            1,
+            None,
+            2,
+        ]
+        assert 1.5 <= trio.current_time() - began < 1.6
+        assert await say(link, "MULTI", "BLPOP q 0", "EXEC") == [None]
+        assert (await say(link, "BLPOP n 0")).text.startswith("WRONGTYPE")
+        assert (await say(link, "BLPOP q -1")).text == "ERR timeout is negative"
+
+
+@pytest.mark.parametrize("node", ["n1", "n2"])
+@virtual()
+async def test_a_client_that_has_left_gets_no_element(node):
+    async with ordered() as (cluster, connect):
+        pusher = await connect("n1")
+        await say(pusher, "GET k")
+        gone = await blocked(await connect(node), "BLPOP", "q", 0)
+        next_one = await blocked(await connect("n3"), "BLPOP", "q", 0)
+        assert "blocked_clients:1" in await say(await connect(node), "INFO clients")
+        await gone.send(["PING"])
+        await gone.close()
+        await say(pusher, "RPUSH q a b")
+        with trio.fail_after(0.05):
+            assert await next_one.receive() == ["q", "a"]
+        assert await say(pusher, "LRANGE q 0 -1") == ["b"]
+        assert counted(cluster, "blocked") == 0
+
+
+@virtual()
+async def test_the_pops_of_a_silent_node_take_nothing_and_hold_up_others_only_briefly():
+    async with ordered() as (cluster, connect):
+        pusher = await connect("n1")
+        await say(pusher, "GET k")
+        for _ in range(5):
+            await blocked(await connect("n2"), "BLPOP", "q", 0)
+        waiter = await blocked(await connect("n3"), "BLPOP", "q", 0)
+        cluster.network.faults.partition("n2", ["n1", "n3"])
+        await say(pusher, "RPUSH q a b")
+        with trio.fail_after(0.5):
+            assert await waiter.receive() == ["q", "a"]
+        assert await say(pusher, "LRANGE q 0 -1") == ["b"]
+
+
+@virtual()
+async def test_a_pop_goes_on_waiting_when_the_leader_dies():
+    async with ordered() as (cluster, connect):
+        await say(await connect("n1"), "GET k")
+        waiter = await blocked(await connect("n2"), "BLPOP", "q", 0)
+        cluster.kill("n1")
+        await say(await connect("n3"), "RPUSH q a")
+        with trio.fail_after(1.5):
+            assert await waiter.receive() == ["q", "a"]
+
+
+@virtual()
+async def test_a_node_that_stops_ends_the_connections_of_its_pops_at_once():
+    async with ordered() as (cluster, connect):
+        waiter = await blocked(await connect("n2"), "BLPOP", "q", 0)
+        with trio.fail_after(1.5):
+            await cluster.stop("n2")
+        with pytest.raises(ConnectionLost):
+            await waiter.receive()
+
+
+@pytest.mark.parametrize(
+    ("which", "keys", "then", "left"),
+    [
+        ("kombu", QUEUE_OF_KOMBU, "", ["a", "b"]),
+        ("kombu", QUEUE_OF_KOMBU, "LLEN q", ["a"]),
+        ("kombu", QUEUE_OF_KOMBU, "waits", ["a"]),
+        ("kombu", ["q"], "", ["a"]),
+        ("none", QUEUE_OF_KOMBU, "", ["a"]),
+        ("all", ["q"], "", ["a", "b"]),
+    ],
+)
+@virtual()
+async def test_an_element_comes_back_if_its_node_dies_before_its_client_goes_on(
+    which, keys, then, left
+):
+    async with ordered(resp_redeliver=which) as (cluster, connect):
+        worker, other = await connect("n1"), await connect("n2")
+        await say(worker, "RPUSH q a b")
+        assert await ask(worker, "BRPOP", *keys, 1) == ["q", "b"]
+        if then == "waits":
+            await trio.sleep(3)
+        elif then:
+            await say(worker, then)
+        cluster.kill("n1")
+        assert await say(other, "LRANGE q 0 -1") == ["a"]
+        await trio.sleep(12)
+        assert await say(other, "LRANGE q 0 -1") == left
