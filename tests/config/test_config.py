@@ -72,7 +72,7 @@ def test_every_option_can_come_from_each_source(tmp_path):
         "tls-cert": "/c", "tls-key": "/k", "tls-ca": "/a", "tls-client-auth": "required",
         "tls-mode": "prefer", "allowed-host": "cache.example",
         "data-dir": "/d", "fsync-interval": "2s",
-        "resp": "127.0.0.1:3", "resp-master": "web",
+        "resp": "127.0.0.1:3", "resp-master": "web", "resp-redeliver": "all",
     }  # fmt: skip
     assert set(texts) == {each.name for each in options_of(Config)}
     switches = {each.name for each in options_of(Config) if each.switch}

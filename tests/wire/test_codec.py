@@ -93,6 +93,7 @@ def test_tags_and_fields_are_part_of_the_protocol():
         71: "DigestRequest", 72: "DigestReply", 73: "RecordsRequest", 74: "RecordsReply",
         75: "Compared",
         81: "TransferRead", 82: "TransferReply", 83: "WarmBits", 84: "WarmBitsHeard",
+        91: "OrderedPart",
     }  # fmt: skip
 
 

@@ -1,6 +1,7 @@
 """Rows and their tree behave as a sorted dict, through checkpoints, undo and cold caches."""
 
 import random
+from functools import partial
 from itertools import count
 
 import pytest
@@ -57,10 +58,7 @@ def test_rows_are_a_sorted_dict(seed):
     rng = random.Random(seed)
     stored, model, begun = Stored(rng.choice([1, 60, 300])), {}, None
 
-    def key():
-        return b"%03d" % rng.randrange(keys)
-
-    keys = rng.choice([5, 60, 400])
+    key = partial(rng.choice, [b"%03d" % number for number in range(rng.choice([5, 60, 400]))])
     for _ in range(150):
         rows, before, deletes = stored.rows, dict(model), rng.random()
         for _ in range(rng.choice([1, 5, 90])):

@@ -36,8 +36,6 @@ def wait_of(command: RedisCommand, words: Sequence[bytes]) -> tuple[list[bytes],
         wanted = streams.read_in(words[1:])
         if wanted.block_ms is None:
             return [], 0.0
-        if b"$" in wanted.ids:
-            raise CommandError("ERR XREAD cannot wait after $ here: give the id of the last entry")
         return [*wanted.keys], wanted.block_ms / 1000
     if command.name in _ENDS:
         names, _, _ = _pop_in(words[2:], _ENDS[command.name])

@@ -190,7 +190,8 @@ class Executor:
         if may_wait and (answer is None or answer is NO_LIST):
             self.waiters.add(ticket, awaited, self._flows.now)
             return TransactionOutcome(Ending.BLOCKED)
-        outcome = TransactionOutcome(Ending.DONE, [calls.written(answer)])
+        written = calls.written(NO_LIST if answer is None else answer)  # also for BLMOVE
+        outcome = TransactionOutcome(Ending.DONE, [written])
         if transaction.redelivers and type(answer) is list and command.name in redelivery.PUSHES:
             push = [redelivery.PUSHES[command.name], *answer]
             redelivery.hold(self._rows, ticket, push, self._flows.wall_ms)
