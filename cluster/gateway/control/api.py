@@ -102,6 +102,7 @@ class ControlApi:
         web_names: names under which browsers may use this node.
         channels: the clients of Redis that listen to channels here.
         timeout_s: longest time for requests that set no limit.
+        wall_ms: returns the wall clock of the node.
     """
 
     def __init__(
@@ -136,6 +137,7 @@ class ControlApi:
         self.registry: Final = node.registry
         self.events: Final = events
         self.timeout_s: Final = config.request_timeout_s
+        self.wall_ms: Final = node.environment.wall_ms
         self.http_address: Final = http_address
         self.access_control: Final = access_control
         self.web_names: Final = WebNames(config)

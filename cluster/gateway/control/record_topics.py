@@ -120,7 +120,7 @@ class RecordTopics:
         """A page of this node's own keys: `cursor`, `limit`, `prefix`, `match` (a glob)."""
         limit = given.whole("limit", KEYS_LIMIT_DEFAULT, 1, LISTED_KEYS_MAX)
         prefix, match = given.raw("prefix"), given.raw("match")
-        like, part = _glob(match), literal_of(match)
+        like, part = matcher_of(match), literal_of(match)
         # An identity that may see only some keys gets the keys of one permitted prefix after the
         # other. So not even a cursor reveals another key.
         prefixes = given.asker.within(prefix)
@@ -194,7 +194,7 @@ def turn_of(given: Arguments, prefixes: int) -> tuple[int, str]:
     return turns.index(turn), cursor
 
 
-def _glob(pattern: bytes) -> Callable[[bytes], bool]:
+def matcher_of(pattern: bytes) -> Callable[[bytes], bool]:
     """A function that tells whether a key matches a glob: `*`, `?`, `[a-z]`, `[!a-z]`.
 
     An empty glob matches every key.

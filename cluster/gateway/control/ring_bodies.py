@@ -6,6 +6,7 @@ from typing import Any, Final
 from cattrs import Converter
 from cattrs.gen import make_dict_unstructure_fn, override
 
+from cluster.core.ring.placement.assign import Table
 from cluster.core.ring.plan import NodeLoad, RingPlan, change_text
 from cluster.core.ring.ring import RingView
 from cluster.services.messages.ring_keeper import RingStatus
@@ -37,6 +38,30 @@ def ring_body(status: RingStatus, key: bytes | None) -> dict[str, Any]:
         body["partition"] = None if view is None else view.partition_of(key)
         body["owners"] = [] if view is None else list(view.owners_of(key))
     return body
+
+
+def partitions_body(status: RingStatus) -> dict[str, Any]:
+    """The body of `partitions`: that of `ring`, and the owners of each partition.
+
+    Owners are positions in `members`, the primary first. `target` has the owners after the change
+    that is under way, or is None.
+    """
+    view, body = status.view, ring_body(status, None)
+    if view is None:
+        return {**body, "members": [], "owners": [], "target": None}
+    zones = {each.id: each.zone for each in (*view.members, *view.target)}
+    places = {name: at for at, name in enumerate(zones)}
+
+    def numbered(table: Table) -> list[list[int]]:
+        rows = {row: [places[name] for name in row] for row in dict.fromkeys(table.rows)}
+        return [rows[row] for row in table.rows]
+
+    return {
+        **body,
+        "members": [{"id": name, "zone": zone} for name, zone in zones.items()],
+        "owners": numbered(view.table),
+        "target": None if view.target_table is None else numbered(view.target_table),
+    }
 
 
 def _change_body(view: RingView, status: RingStatus) -> dict[str, Any]:

@@ -16,7 +16,7 @@ from cluster.core.ring.ring_spec import EPOCH_MAX
 from cluster.errors import InvalidValue, Unavailable
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.control.node_reports import reports_of
-from cluster.gateway.control.ring_bodies import plan_body, ring_body
+from cluster.gateway.control.ring_bodies import partitions_body, plan_body, ring_body
 from cluster.gateway.control.topics import Topic
 from cluster.services.asking import ask
 from cluster.services.background_work import run_in_slices
@@ -41,6 +41,7 @@ class RingTopics:
         self._status: Final = status
         self.topics: Final[dict[str, Topic]] = {
             "ring": self._ring,
+            "partitions": self._partitions,
             "plan": self._plan,
             "change": self._change,
             "cancel": self._cancel,
@@ -51,6 +52,10 @@ class RingTopics:
         key = given.key() if given.has("key", "key_b64") else None
         status = await ask(self._node, "ring_keeper", GetRing(), timeout_s)
         return ring_body(status, key)
+
+    async def _partitions(self, _: Arguments, timeout_s: float) -> Any:
+        """Like `ring`, with the owners of every partition."""
+        return partitions_body(await ask(self._node, "ring_keeper", GetRing(), timeout_s))
 
     async def _plan(self, given: Arguments, timeout_s: float) -> Any:
         """The effects of a change: copies that move, and the load of each node."""

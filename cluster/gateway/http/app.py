@@ -58,6 +58,7 @@ from cluster.gateway.http.batch_endpoints import (
     SET_MANY_PATH,
     BatchEndpoints,
 )
+from cluster.gateway.http.browsing.endpoints import CHANGE_PATH, DESCRIBE_PATH, BrowsingEndpoints
 from cluster.gateway.http.console import console_routes
 from cluster.gateway.http.data_endpoints import (
     EXPIRE_PATH,
@@ -94,8 +95,8 @@ RETRY_AFTER_S: Final = 1.0
 
 DECIDED: Final = ("change", "cancel")
 """Topics that wait until a majority of the members has decided."""
-CONSOLE_ORDERS: Final = ("plan", "change", "cancel", "drain", "sync")
-"""Topics of POSTs that the node accepts from its own page, the console."""
+CONSOLE_ORDERS: Final = ("plan", "change", "cancel", "drain", "sync", DESCRIBE_PATH, CHANGE_PATH)
+"""Topics or paths of POSTs that the node accepts from its own page, the console."""
 
 STATUS_BY_ERROR: Final[Mapping[type[ClusterError], int]] = {
     InvalidKey: 400,
@@ -157,6 +158,7 @@ def make_app(control: ControlApi, data: DataEndpoints) -> Starlette:
         GET_MANY_PATH: batches.get_many,
         SET_MANY_PATH: batches.set_many,
         DELETE_MANY_PATH: batches.delete_many,
+        **BrowsingEndpoints(control, data, batches).pages,
     }
     own: Mapping[str, Page] = {
         "/readyz": pages.readyz,
@@ -236,7 +238,7 @@ class _ControlEndpoints:
 
         async def guarded(request: Request) -> ASGIApp:
             if endpoint.method != "GET" and "origin" in request.headers:
-                own = endpoint.topic in CONSOLE_ORDERS
+                own = (endpoint.topic or endpoint.path) in CONSOLE_ORDERS
                 if not own or not web_names.is_own_page(request.scope["scheme"], request.headers):
                     raise HTTPException(403, "no web page may do this")
             if not permission.is_open:

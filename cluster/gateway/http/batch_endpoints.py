@@ -10,6 +10,7 @@ from base64 import b64decode, b64encode
 from collections.abc import Awaitable, Mapping, Sequence
 from typing import Any, Final
 
+import attrs
 import msgpack
 import trio
 from starlette.requests import Request
@@ -67,6 +68,17 @@ VALUES: Final = ("text", "b64", "json", "msgpack_b64")
 """Fields for a value, by how it is stored: text, bytes, and for the last two msgpack."""
 
 
+@attrs.frozen
+class ClusterKeys:
+    """A page of keys, and the owners that have not answered. The last page has no `cursor`."""
+
+    keys: list[bytes]
+    cursor: str | None
+    silent: dict[str, str]
+    done: float
+    """The share of the ring that has been searched, with the pages before."""
+
+
 class BatchEndpoints:
     """Handles requests about many keys.
 
@@ -86,28 +98,43 @@ class BatchEndpoints:
         given = Arguments("keys", query_of(request), principal.identity)
         given.allow("cursor", "limit", "prefix", "prefix_b64", "match", "match_b64")
         limit = given.whole("limit", KEYS_LIMIT_DEFAULT, 1, LISTED_KEYS_MAX)
+        page = await self.page(given, given.raw("prefix"), given.raw("match"), limit, limit)
+        keys = [text_or_b64(key) for key in page.keys]
+        return JSONResponse({"keys": keys, "cursor": page.cursor, "silent": page.silent})
+
+    async def page(
+        self, given: Arguments, prefix: bytes, match: bytes, limit: int, keys_max: int
+    ) -> ClusterKeys:
+        """Return a page of the keys of the cluster.
+
+        Args:
+            given: has the cursor, and the identity that asks.
+            prefix: of the wanted keys.
+            match: a glob that they match; empty for all.
+            limit: most keys that each owner lists.
+            keys_max: most keys of the page.
+        """
         # As in the topic `keys`: one permitted prefix after the other.
-        prefixes = given.asker.within(given.raw("prefix"))
+        prefixes = given.asker.within(prefix)
         turn, cursor = turn_of(given, len(prefixes))
-        keys, after, silent = list[bytes](), None, dict[str, str]()
-        if prefixes:
-            listing = KeyListing(self._ask, self._poll, prefixes[turn], given.raw("match"))
-            page = await listing.page(cursor, limit)
-            counts, silent = page.counts(), dict(page.silent)
-            keys, after = sorted(counts, key=page.place), page.after
-            if len(keys) > limit:
-                del keys[limit:]
-                after = f"{page.place(keys[-1])[1]:x}.{keys[-1].hex()}"
-            gone = await self._absent([key for key in keys if counts[key] < page.witnesses])
-            keys = [key for key in keys if key not in gone]
+        if not prefixes:
+            return ClusterKeys([], None, {}, 1.0)
+        page = await KeyListing(self._ask, self._poll, prefixes[turn], match).page(cursor, limit)
+        counts = page.counts()
+        keys, after, partition = sorted(counts, key=page.place), page.after, page.partition
+        if len(keys) > keys_max:
+            del keys[keys_max:]
+            partition = page.place(keys[-1])[1]
+            after = f"{partition:x}.{keys[-1].hex()}"
+        gone = await self._absent([key for key in keys if counts[key] < page.witnesses])
+        done = (turn + partition / page.partitions) / len(prefixes)
         if not after and turn + 1 < len(prefixes):
             turn, after = turn + 1, "0."
-        return JSONResponse(
-            {
-                "keys": [text_or_b64(key) for key in keys],
-                "cursor": (f"{turn}{TURN}{after}" if turn else after) if after else None,
-                "silent": silent,
-            }
+        return ClusterKeys(
+            [key for key in keys if key not in gone],
+            (f"{turn}{TURN}{after}" if turn else after) if after else None,
+            dict(page.silent),
+            done,
         )
 
     async def _ask(self, topic: str, node: str | None = None, **arguments: Any) -> Any:

@@ -4,7 +4,7 @@ from typing import Final
 
 import attrs
 
-from cluster.gateway.control.topics import ARGUMENTS, Parameter
+from cluster.gateway.control.topics import ARGUMENTS, BASE64, Parameter
 from cluster.gateway.http.event_stream import CONTENT_TYPE
 
 JSON: Final = "application/json"
@@ -91,6 +91,14 @@ _IF_NONE_MATCH: Final = Parameter(
     "execute only if the key has none of these stamps; `*`: only if it is absent",
     place="header",
 )
+_DATABASE: Final = Parameter(
+    "database", "the number of a Redis database", schema={"type": "integer", "minimum": 0}
+)
+_IN_DATABASE: Final = (
+    _DATABASE,
+    Parameter("key", "a key, without the prefix of its database"),
+    Parameter("key_b64", "the key in base64, in place of `key`", schema=BASE64),
+)
 
 ENDPOINTS: Final = (
     Endpoint("/healthz", "The process runs."),
@@ -102,6 +110,7 @@ ENDPOINTS: Final = (
         "The share of the ring that each node owns; with a key also its partition and owners.",
         "ring",
     ),
+    _question("/cluster/partitions", "The ring with the owners of every partition.", "partitions"),
     _question(
         "/cluster/overview",
         "The whole cluster: what is wrong and what to do, the members, the last ten minutes.",
@@ -266,6 +275,44 @@ ENDPOINTS: Final = (
         "Lets a key end in `ttl` seconds, sooner or later than it would; null: never.",
         body=(attrs.evolve(_TTL_OR_NULL, required=True), _CONSISTENCY),
         failures=(400, 404, 413, 503),
+        method="POST",
+        status=204,
+    ),
+    Endpoint(
+        "/v1/browse/keys",
+        "For the console: a page of the keys of a database, or of all, by database.",
+        parameters=(
+            _DATABASE,
+            Parameter("search", "the beginning of the keys, or a glob"),
+            Parameter("cursor", "where to continue; from the page before"),
+        ),
+        failures=(400, 503),
+    ),
+    Endpoint(
+        "/v1/browse/describe",
+        "For the console: type, size and expiry of the first of these keys; null for absent ones.",
+        body=(_DATABASE, attrs.evolve(_KEYS, schema={**_KEYS.as_json(), "maxItems": 100})),
+        failures=(400, 413, 503),
+        method="POST",
+    ),
+    Endpoint(
+        "/v1/browse/value",
+        "For the console: a value as people read it, and its source for an edit.",
+        parameters=_IN_DATABASE,
+        failures=(400, 404, 503),
+    ),
+    Endpoint(
+        "/v1/browse/change",
+        "For the console: edits a value and keeps its type and expiry, sets its expiry, or deletes "
+        "it.",
+        body=(
+            *_IN_DATABASE,
+            Parameter("stamp", "edit or delete only if the value still has this stamp"),
+            Parameter("source", "the edited source of the value; needs `stamp`"),
+            _TTL_OR_NULL,
+            Parameter("delete", "delete the key", "boolean"),
+        ),
+        failures=(400, 404, 412, 413, 503, 507),
         method="POST",
         status=204,
     ),

@@ -179,13 +179,14 @@ def test_a_node_knows_its_own_page(scheme, host, others, is_own):
     assert names.is_own_page(scheme, headers) is is_own
 
 
-async def test_only_the_console_may_change_the_ring_and_nothing_else():
+async def test_the_console_may_send_its_own_requests_and_no_others():
     async with served() as (_, get):
         own = "Host: 127.0.0.1:1\r\nOrigin: http://127.0.0.1:1\r\n"
         for each in ENDPOINTS:
             if each.method != "GET":
                 reply = await get(each.path.replace("{key}", "k"), each.method, own, b"[]")
-                assert reply.status == (400 if each.topic in CONSOLE_ORDERS else 403), each.path
+                is_for_console = (each.topic or each.path) in CONSOLE_ORDERS
+                assert reply.status == (400 if is_for_console else 403), each.path
 
 
 BROWSER = {"connection": "keep-alive", "accept-language": "en-US,en;q=0.5"}

@@ -83,7 +83,7 @@ def look_around(browser, data):
     page.get_by_role("link", name="Keys").click()
     page.get_by_role("searchbox").fill("<img")
     page.keyboard.press("Enter")
-    page.get_by_role("button", name=EVIL).click()
+    page.get_by_role("link", name=EVIL).click()
     page.get_by_label("Value").get_by_text("<b>bold</b>\\u202e").wait_for()
     assert page.locator("main img, main b").count() == 0, "keys and values stay text"
 
@@ -120,7 +120,7 @@ def look_around(browser, data):
     phone.get_by_role("link", name="Keys").click()
     phone.get_by_role("searchbox").fill("long")
     phone.keyboard.press("Enter")
-    phone.get_by_role("button", name="long").click()
+    phone.get_by_role("link", name="long").click()
     phone.get_by_label("Value").wait_for()
     assert phone.evaluate(CUT_OFF) == []
 

@@ -1,142 +1,143 @@
-// The keys of the cluster: search, value, remaining life.
+// The keys of the cluster: a search, the tree of the keys that it finds, and one key with its value.
 
 import { get, token } from "./api.js";
-import { element, fill, Table } from "./dom.js";
-import { bytes, keyBase64, keyFrom, keyText, span, visible } from "./format.js";
+import { element, fill } from "./dom.js";
+import { counted, keyBase64, keyFrom, number } from "./format.js";
+import { KeyTree } from "./keys-tree.js";
+import { failure, KeyView } from "./keys-value.js";
 import { field } from "./parts.js";
 
-const PAGE = 100;
-const SHOWN_BYTES = 20000;
-const SHOWN_HEX = 4096;
+const STEP = 200000; // keys that are listed until the user asks for more
+const KEYS_MAX = 600000;
+const REDRAW_MS = 1500;
+const NO_NAME = "-"; // Redis allows an empty key
 
+let browser = null;
+
+/** The address is #/keys/KEY/DATABASE OF THE KEY/SEARCH/SEARCHED DATABASE, with the key in base64. */
 export class KeysPage {
-  /** `key` is a key in base64 that is shown first; without it, the page lists any keys. */
-  constructor(key = "") {
-    this.first = key;
-    this.input = element("input", { type: "search", placeholder: "user:", spellcheck: "false", autocomplete: "off" });
-    this.told = element("p", { role: "status", class: "quiet" });
-    this.rows = [];
-    this.table = new Table("Keys", [{ label: "Press a key to see its value", wide: true, of: (row) => row.entry.root }], { key: (row) => row.id, empty: "" });
-    this.more = element("button", { type: "button", hidden: true, on: { click: () => this.next() } }, "More keys");
+  constructor(key = "", database = "", search = "", searched = "") {
+    if (!browser?.root.isConnected) browser = new KeyBrowser(); // else the list stays as it is
+    const chosen = key ? { key: key === NO_NAME ? "" : keyFrom(key), database: Number(database) || 0 } : null;
+    this.place = { chosen, search, searched };
+    this.root = browser.root;
+  }
+
+  update(overview) {
+    browser.show(this.place, overview);
+  }
+}
+
+function address({ chosen, search, searched }) {
+  const key = chosen ? keyBase64(chosen.key) || NO_NAME : "";
+  const parts = [key, chosen?.database || "", search, searched].map(encodeURIComponent);
+  return `#/keys/${parts.join("/")}`.replace(/\/+$/, "");
+}
+
+class KeyBrowser {
+  constructor() {
+    this.input = element("input", { type: "search", placeholder: "user:*:name", spellcheck: "false", autocomplete: "off", autocapitalize: "off" });
+    this.database = element("select", { on: { change: (event) => this.search(event) } }, element("option", { value: "" }, "All"));
     const form = element(
       "form",
-      { class: "search", role: "search", on: { submit: (event) => this.search(event) } },
-      field("The beginning of keys, or a pattern such as user:*:name", this.input),
+      { class: "key-search", role: "search", on: { submit: (event) => this.search(event) } },
+      field("Prefix or pattern", this.input),
+      field("Redis database", this.database),
       element("button", { class: "first" }, "Search"),
     );
-    this.root = element("div", { class: "keys" }, form, this.told, this.table.root, this.more);
+    this.told = element("div", { role: "status", class: "total" });
+    this.more = element("button", { type: "button", hidden: true, on: { click: () => this.list() } }, "List more");
+    const refresh = element("button", { type: "button", on: { click: () => this.refresh() } }, "Refresh");
+    this.tree = new KeyTree((chosen) => address({ ...this.place, chosen }));
+    this.view = new KeyView((chosen, summary) => this.tree.learn(chosen, summary));
+    this.back = element("a", { class: "to-list" }, "← Keys");
+    const head = element("div", { class: "list-head" }, this.told, this.more, refresh);
+    const list = element("section", { class: "key-list", "aria-label": "Keys" }, form, head, this.tree.root);
+    this.root = element("div", { class: "keys" }, list, element("div", { class: "key-pane" }, this.back, this.view.root));
   }
 
-  update() {
-    if (this.query) return;
-    if (this.first) this.showOne(keyFrom(this.first));
-    else this.search();
-  }
-
-  close() {
-    this.query = null; // a search that still runs ends
-  }
-
-  showOne(key) {
-    this.query = {};
-    this.input.value = typeof key === "string" ? key : "";
-    this.add([key]);
-    this.table.update(this.rows);
-    this.rows[0].entry.toggle();
+  show(place, overview) {
+    const before = token() === this.token ? this.place : null;
+    this.token = token();
+    this.place = place;
+    this.silent = overview.nodes.filter((each) => each.copies && each.error).map((each) => each.id);
+    this.view.silent = this.silent;
+    this.tree.tick();
+    if (place === before) return;
+    this.root.classList.toggle("has-key", Boolean(place.chosen));
+    this.back.href = address({ ...place, chosen: null });
+    this.input.value = place.search;
+    if (place.search !== before?.search || place.searched !== before?.searched) this.begin();
+    this.database.value = place.searched;
+    this.tree.choose(place.chosen);
+    this.view.show(place.chosen);
   }
 
   search(event) {
-    event?.preventDefault();
-    const text = this.input.value;
-    this.query = /[*?[]/.test(text) ? { match: text } : { prefix: text };
-    this.rows = [];
-    this.cursor = "";
-    this.next();
+    event.preventDefault();
+    const wanted = { chosen: null, search: this.input.value, searched: this.database.value };
+    if (wanted.search === this.place.search && wanted.searched === this.place.searched) this.begin();
+    location.hash = address(wanted);
   }
 
-  add(keys) {
-    this.rows.push(...keys.map((key) => ({ id: keyBase64(key), entry: new Entry(key) })));
+  refresh() {
+    this.begin();
+    this.view.refresh();
   }
 
-  async next() {
-    const query = this.query;
-    const before = this.rows.length;
+  begin() {
+    this.listing = { search: this.place.search, database: this.place.searched, cursor: "", count: 0, done: 0 };
+    this.tree.clear();
+    this.list();
+  }
+
+  /** Lists further keys, and shows them as they come. */
+  async list() {
+    const { listing } = this;
+    const { search, database } = listing;
+    const until = listing.count + STEP;
+    let drawnAt = -Infinity;
     this.more.hidden = true;
-    fill(this.told, "Searching …");
+    if (!listing.count) fill(this.told, "Searching …");
     try {
       do {
-        const page = await get("/v1/cache", { ...query, cursor: this.cursor, limit: PAGE });
-        if (query !== this.query) return; // the user searches for something else by now
-        this.add(page.keys);
-        this.table.update(this.rows);
-        this.cursor = page.cursor;
-      } while (this.cursor && this.rows.length < before + PAGE); // a node answers early if keys are rare
+        const page = await get("/v1/browse/keys", { search, database, cursor: listing.cursor });
+        if (listing !== this.listing || !this.root.isConnected) return;
+        this.offer(page.databases);
+        for (const [at, keys] of Object.entries(page.keys)) {
+          this.tree.add(Number(at), keys);
+          listing.count += keys.length;
+        }
+        Object.assign(listing, { cursor: page.cursor, done: page.done });
+        fill(this.told, `Searching … ${total(listing)}`);
+        if (listing.count && performance.now() > drawnAt + REDRAW_MS) {
+          this.tree.draw();
+          drawnAt = performance.now();
+        }
+      } while (listing.cursor && listing.count < until);
+      fill(this.told, total(listing));
     } catch (error) {
-      if (query === this.query) fill(this.told, error.status === 403 ? `You may not see the keys: ${error.message}` : error.message);
-      return;
+      if (listing !== this.listing) return;
+      const what = listing.count ? "the rest of the keys" : "the keys";
+      fill(this.told, failure(error, `see ${what}`, this.silent));
     }
-    this.more.hidden = !this.cursor;
-    const count = `${this.rows.length} ${this.rows.length === 1 ? "key" : "keys"}${this.cursor ? " so far" : ""}`;
-    fill(this.told, this.rows.length ? count : "No key is like this.");
+    this.more.hidden = !listing.cursor || listing.count >= KEYS_MAX;
+    this.tree.draw();
+  }
+
+  /** Offers the databases that the node has. */
+  offer(count) {
+    if (this.database.length > count) return;
+    this.database.append(...Array.from({ length: count }, (_, at) => element("option", { value: at }, `${at}`)));
+    this.database.value = this.place.searched;
   }
 }
 
-/** One key of the list. Pressing it shows its value below it, or hides it again. */
-class Entry {
-  constructor(key) {
-    this.key = key;
-    this.button = element(
-      "button",
-      { type: "button", class: "link", "aria-expanded": "false", on: { click: () => this.toggle() } },
-      element("span", { class: "key" }, keyText(key)),
-    );
-    this.value = element("div", { class: "value", hidden: true });
-    this.root = element("div", {}, this.button, this.value);
-  }
-
-  async toggle() {
-    const isOpen = this.value.hidden;
-    this.value.hidden = !isOpen;
-    this.button.setAttribute("aria-expanded", isOpen);
-    if (!isOpen) return;
-    fill(this.value, element("p", { class: "quiet", role: "status" }, "Loading …"));
-    const shown = await read(this.key);
-    const follow = element("a", { href: `#/request//${encodeURIComponent(keyBase64(this.key))}` }, "Follow a read of this key through all nodes");
-    fill(this.value, [...shown, element("p", {}, follow)]);
-  }
-}
-
-/** The value of a key as elements. */
-async function read(key) {
-  const path = typeof key === "string" ? encodeURIComponent(key) : Array.from(atob(key.b64), (each) => `%${each.charCodeAt(0).toString(16).padStart(2, "0")}`).join("");
-  const headers = { accept: "application/json" };
-  if (token()) headers.authorization = `Bearer ${token()}`;
-  const response = await fetch(`/v1/cache/${path}`, { headers, cache: "no-store", credentials: "same-origin" }).catch(() => null);
-  if (!response) return [element("p", {}, "This node does not answer.")];
-  if (response.status === 404) return [element("p", {}, "This key does not exist.")];
-  const body = await response.arrayBuffer();
-  if (!response.ok) return [element("p", {}, JSON.parse(new TextDecoder().decode(body)).message)];
-  const type = response.headers.get("content-type") ?? "";
-  const expires = response.headers.get("x-hypercache-expires");
-  const life = expires ? `expires in ${span(Math.max(0, expires - Date.now() / 1000))}` : "never expires";
-  const isBinary = type.includes("octet-stream") || type.includes("msgpack");
-  const part = body.slice(0, SHOWN_BYTES);
-  const text = isBinary ? textOrHex(part) : new TextDecoder().decode(part);
-  const rest = body.byteLength > SHOWN_BYTES ? `; the first ${bytes(SHOWN_BYTES)} are shown` : "";
-  return [
-    element("p", { class: "quiet" }, `${bytes(body.byteLength)}, ${life}${rest}`),
-    element("pre", { tabindex: "0", role: "region", "aria-label": "Value" }, visible(text)),
-  ];
-}
-
-/** Bytes as text if they are readable, else in hexadecimal. */
-function textOrHex(buffer) {
-  try {
-    const text = new TextDecoder("utf-8", { fatal: true }).decode(buffer, { stream: true }); // it may be cut
-    // eslint-disable-next-line no-control-regex
-    if (!/[\x00-\x08\x0e-\x1f]/.test(text)) return text;
-  } catch {
-    // no text
-  }
-  return Array.from(new Uint8Array(buffer.slice(0, SHOWN_HEX)), (each) => each.toString(16).padStart(2, "0")).join(" ");
+/** How many keys there are. Keys are spread evenly over the ring, so a part of it tells the whole. */
+function total({ count, cursor, done, search, database }) {
+  if (!cursor && !count) return `${search ? "No key matches" : "There are no keys"}${database ? ` in database ${database}` : ""}.`;
+  if (!cursor) return counted(count, "key");
+  if (count < 100 || !done) return `${number(count)} so far`;
+  const estimate = Math.max(count, Number((count / done).toPrecision(2)));
+  return `${number(count)} of about ${number(estimate)} keys${count >= KEYS_MAX ? ". Search to see others." : ""}`;
 }

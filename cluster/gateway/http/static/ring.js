@@ -1,205 +1,203 @@
-// Who owns how much, and how to change that: first the plan with its costs, then the question.
+// The ring: its picture, the nodes with their shares, the owners of a key, and below them the form for changes.
 
-import { post } from "./api.js";
-import { element, explained, fill, Table } from "./dom.js";
-import { bytes, number } from "./format.js";
+import { get } from "./api.js";
+import { compare, element, explained, fill, meter, Table } from "./dom.js";
+import { keyBase64, keyFrom, keyText, number, UNKNOWN } from "./format.js";
 import { changeProgress } from "./overview.js";
-import { confirmed, field } from "./parts.js";
+import { field } from "./parts.js";
+import { ChangeForm } from "./ring-form.js";
+import { RingPicture } from "./ring-picture.js";
+
+const CHANGING_MS = 1000; // between two looks at a ring that changes
+const TYPING_MS = 200;
 
 const TERMS = [
-  ["Ring", "It says which nodes own which keys: which of them have the copies."],
-  ["Epoch", "The number of the ring. Each decision about a change raises it by one."],
-  ["Copies", "The keys are divided into partitions, and each partition has copies on several nodes."],
+  ["Partition", "The hash of a key decides its partition. The picture sorts the partitions by their owners."],
+  ["Owners", "The nodes that store the copies of a partition, its replicas. From the outside inwards, the picture has one circle for each."],
+  ["Primary", "The first owner of a partition. It coordinates atomic operations on its keys."],
+  ["Zone", "A place that may fail as a whole. The copies of a partition are spread over the zones."],
   ["Weight", "A node with weight 2 owns twice as much as a node with weight 1."],
+  ["Synced", "During a change: how much of the partitions that move the node has fetched, or compared with the other owners."],
+  ["Epoch", "The number of the ring. Each decision about a change raises it by one."],
 ];
-
-const FORCE = "accept fewer copies or too little memory";
-const LOSS = "accept that writes may be lost";
-
-const KINDS = {
-  join: "Let nodes join",
-  leave: "Let nodes leave",
-  replace: "Replace a node",
-  remove: "Remove dead nodes",
-  weights: "Change the weight of a node",
-};
 
 export class RingPage {
-  constructor() {
-    this.state = element("div");
-    this.stop = element("button", { type: "button", hidden: true, on: { click: () => this.cancel() } }, "Cancel this change …");
-    this.head = element("section", { "aria-label": "The ring" }, this.state, this.stop, explained("What these words mean", TERMS));
-    this.kind = element("select", { on: { change: () => this.offer() } }, ...Object.entries(KINDS).map(([value, text]) => element("option", { value }, text)));
-    this.nodes = [];
-    this.boxes = new Map();
-    this.choices = element("div", { class: "choices" });
-    this.several = element("fieldset", { class: "field" }, element("legend", {}, "Nodes"), this.choices);
-    this.node = element("select", { required: true, on: { change: () => this.showWeight() } });
-    this.nodeField = field("Node", this.node);
-    this.successor = element("select", { required: true });
-    this.successorField = field("by", this.successor);
-    this.weight = element("input", { type: "number", min: "0.01", max: "100", step: "any", required: true });
-    this.weightField = field("to", this.weight);
-    this.told = element("p", { role: "status" });
-    this.loads = new Table("What the plan does", LOADS);
-    this.costs = element("ul", { class: "findings" });
-    this.loss = element("input", { type: "checkbox" });
-    this.force = element("input", { type: "checkbox" });
-    this.commit = element("button", { type: "button", class: "danger", on: { click: () => this.begin() } }, "Begin this change …");
-    this.plan = element("section", { hidden: true, "aria-label": "Plan" }, this.costs, this.loads.root, this.commit);
-    this.form = element(
-      "form",
-      { class: "search", on: { submit: (event) => this.preview(event) } },
-      field("Change", this.kind),
-      this.several,
-      this.nodeField,
-      this.successorField,
-      this.weightField,
-      element("button", { class: "first" }, "Show the plan"),
-      element("label", {}, this.force, ` ${FORCE}`),
-      element("label", {}, this.loss, ` ${LOSS}`),
-    );
-    this.form.addEventListener("change", () => {
-      this.forget();
-      fill(this.told, "");
-    });
-    this.root = element("div", {}, this.head, this.form, this.told, this.plan);
+  /** `key` is a key in base64 whose owners are shown at first. */
+  constructor(key = "") {
+    this.key = key ? keyFrom(key) : "";
+    this.form = new ChangeForm(() => this.look());
+    this.picture = new RingPicture();
+    this.state = element("div", { class: "ring-state" });
+    this.trouble = element("p", { class: "warning", role: "status" });
+    this.progress = element("div");
+    this.change = element("section", { class: "change card", hidden: true, "aria-label": "The change under way" }, this.progress, this.form.stop);
+    this.input = element("input", { type: "search", placeholder: "user:42", spellcheck: "false", autocomplete: "off", autocapitalize: "off", on: { input: () => this.typed() } });
+    this.input.value = keyText(this.key);
+    this.owners = element("div", { class: "owners", role: "status" });
+    this.table = new Table("Nodes", this.columns());
+    const point = (event) => this.picture.point(event.target.closest("tr")?.querySelector("[data-node]")?.dataset.node);
+    for (const name of ["pointerover", "focusin"]) this.table.root.addEventListener(name, point);
+    for (const name of ["pointerleave", "focusout"]) this.table.root.addEventListener(name, () => this.picture.point());
+    const lookup = element("div", { class: "lookup" }, field("Find the owners of a key", this.input), this.owners);
+    this.shown = element("div", { class: "ring-parts", hidden: true }, this.picture.root, lookup, element("div", {}, this.table.root, explained("What these words mean", TERMS)));
+    this.root = element("div", { class: "ring" }, this.state, this.trouble, this.change, this.shown, this.form.root);
   }
 
-  update(body) {
-    const { ring, nodes } = body;
-    const state = ring.digest ? `${nodes.filter((each) => each.copies).length} nodes own the keys. Epoch ${ring.epoch}.` : "There is no ring yet.";
-    fill(this.state, ring.change ? changeProgress(ring.change) : [element("h2", {}, "The ring"), element("p", {}, state)]);
-    this.stop.hidden = !ring.change;
-    const known = JSON.stringify(nodes.map((each) => [each.id, each.copies > 0, each.error !== ""]));
-    if (known === this.known) return;
-    this.known = known;
-    this.nodes = nodes;
-    this.offer();
+  columns() {
+    const name = (row) => element("a", { href: `#/node/${encodeURIComponent(row.id)}`, "data-node": row.id }, this.picture.swatch(row), row.id);
+    const copies = ({ copies: now, after = now }) => (after === now ? number(now) : `${number(now)} → ${number(after)}`);
+    const share = (row) => meter(row.copies, this.mostCopies, copies(row), "Partitions of which the node has a copy");
+    return [
+      { label: "Node", of: name },
+      { label: "Zone", of: (row) => row.zone || UNKNOWN },
+      { label: "State", wide: true, of: (row) => stateOf(row) },
+      { label: "Weight", number: true, of: (row) => number(row.weight) },
+      { label: "Primary of", number: true, of: (row) => `${((100 * row.primaries) / this.layout.owners.length).toFixed(1)} %` },
+      { label: "Copies", number: true, of: share },
+    ];
   }
 
-  /** Offers the nodes for which the chosen change makes sense. */
-  offer() {
-    const kind = this.kind.value;
-    const owners = this.nodes.filter((each) => each.copies);
-    const guests = this.nodes.filter((each) => !each.copies && !each.error);
-    const offered = { join: guests, remove: owners.filter((each) => each.error) }[kind] ?? owners;
-    const isOne = kind === "replace" || kind === "weights";
-    this.boxes = new Map(offered.map(({ id }) => [id, this.boxes.get(id) ?? element("input", { type: "checkbox" })]));
-    const labels = offered.map(({ id }) => element("label", {}, this.boxes.get(id), ` ${id}`));
-    this.choices.replaceChildren(...(labels.length ? labels : ["none"]));
-    this.several.hidden = isOne;
-    choose(this.node, owners.map((each) => each.id));
-    choose(this.successor, guests.map((each) => each.id));
-    show(this.nodeField, this.node, isOne);
-    show(this.successorField, this.successor, kind === "replace");
-    show(this.weightField, this.weight, kind === "weights");
-    this.showWeight();
+  update(overview) {
+    this.members = overview.nodes;
+    this.look();
   }
 
-  /** Fills in the present weight of the chosen node. */
-  showWeight() {
-    const chosen = this.nodes.find((each) => each.id === this.node.value);
-    this.weight.value = chosen?.weight ?? 1;
+  close() {
+    this.isClosed = true;
+    clearTimeout(this.timer);
   }
 
-  /** Drops the plan that is shown or asked for: the form says something else by now. */
-  forget() {
-    this.planned = null;
-    this.plan.hidden = true;
-  }
-
-  wish() {
-    const kind = this.kind.value;
-    const value = { replace: this.successor.value, weights: Number(this.weight.value) }[kind];
-    const nodes = value === undefined ? this.chosen() : { [this.node.value]: value };
-    return { [kind]: nodes, ...(this.force.checked && { force: true }), ...(this.loss.checked && { accept_data_loss: true }) };
-  }
-
-  chosen() {
-    return [...this.boxes].filter(([, box]) => box.checked).map(([id]) => id);
-  }
-
-  async preview(event) {
-    event.preventDefault();
-    this.forget();
-    if (!this.several.hidden && !this.chosen().length) {
-      fill(this.told, this.boxes.size ? "Choose the nodes first." : NOBODY[this.kind.value]);
-      return;
-    }
-    fill(this.told, "Planning …");
-    const planned = { wish: this.wish(), made: null };
-    this.planned = planned;
+  /** Asks for the ring, and for the owners of all partitions if they have changed. */
+  async look() {
+    if (this.isLooking) return;
+    this.isLooking = true;
+    clearTimeout(this.timer);
+    let ring;
     try {
-      planned.made = await post("/dist/plan", planned.wish);
+      ring = this.layout && (await get("/cluster/ring"));
+      if (!ring || ring.digest !== this.layout.digest) {
+        ring = await get("/cluster/partitions");
+        this.layout = ring;
+        this.place = null;
+      }
     } catch (error) {
-      const reason = error.message.replace("--force", `“${FORCE}”`).replace("--accept-data-loss", `“${LOSS}”`);
-      if (this.planned === planned) fill(this.told, `Not possible: ${reason}`);
+      fill(this.trouble, `${this.layout ? "This may be out of date" : "The ring cannot be shown"}: ${error.message}`);
+      return;
+    } finally {
+      this.isLooking = false;
+    }
+    if (this.isClosed) return;
+    fill(this.trouble, ring.conflict ? `Nodes disagree about the ring: ${ring.conflict}` : "");
+    this.show(ring);
+    if (!this.place) this.locate();
+    if (ring.change) this.timer = setTimeout(() => document.hidden || this.look(), CHANGING_MS);
+  }
+
+  show(ring) {
+    const { layout } = this;
+    this.nodes = nodesOf(this.members, ring, layout);
+    this.mostCopies = Math.max(...this.nodes.map((each) => each.copies));
+    this.shown.hidden = this.form.root.hidden = !ring.digest;
+    this.change.hidden = !ring.change;
+    fill(this.progress, ring.change ? changeProgress(ring.change) : []);
+    if (!ring.digest) {
+      fill(this.state, element("h2", {}, "There is no ring yet."));
       return;
     }
-    if (this.planned !== planned) {
-      if (!this.planned) fill(this.told, "");
+    const isDown = layout.members.map(({ id }) => this.node(id).isDown);
+    const health = layout.owners.map((owners, at) => healthOf([owners, layout.target?.[at] ?? owners], isDown));
+    fill(this.state, summary(ring, this.nodes, health));
+    this.picture.draw(layout, this.nodes, health, ring.change);
+    this.table.update(this.nodes);
+    this.form.update(this.nodes, Boolean(ring.change));
+    this.showOwners();
+  }
+
+  node(id) {
+    return this.nodes.find((each) => each.id === id);
+  }
+
+  typed() {
+    this.key = this.input.value;
+    clearTimeout(this.typing);
+    this.typing = setTimeout(() => this.locate(), TYPING_MS);
+  }
+
+  /** Asks for the partition of the key. */
+  async locate() {
+    const { key } = this;
+    const place = key ? await get("/cluster/ring", { key_b64: keyBase64(key) }).catch((error) => ({ error })) : {};
+    if (key !== this.key) return;
+    this.place = place;
+    this.showOwners();
+  }
+
+  showOwners() {
+    const { partition, error } = this.place ?? {};
+    const { members, owners, target } = this.layout;
+    this.picture.mark(owners[partition] ? partition : null);
+    if (!owners[partition]) {
+      fill(this.owners, element("p", { class: error ? "warning" : "quiet" }, error?.message ?? "In Redis database 1, the key a is redis-db1:a."));
       return;
     }
-    const { text, moves, bytes: size, costs, lost_partitions: lost, nodes } = planned.made;
-    fill(this.told, `${text}: ${number(moves)} copies move, about ${bytes(size)}. Nothing has changed yet.`);
-    const warnings = [...costs, ...(lost ? [`writes may be lost in ${number(lost)} partitions`] : [])];
-    fill(this.costs, warnings.map((each) => element("li", { class: "look" }, each)));
-    this.loads.update(nodes);
-    this.plan.hidden = false;
-  }
-
-  async begin() {
-    const { wish, made } = this.planned; // what was shown, whatever the form says by now
-    const { text, moves, bytes: size, epoch, costs, lost_partitions: lost } = made;
-    const answer = await confirmed({
-      title: `Change the ring: ${text}?`,
-      text: `${number(moves)} copies move, about ${bytes(size)}. Clients keep working meanwhile, and you can cancel the change until it is complete.`,
-      warning: [...costs, ...(lost ? ["Some acknowledged writes may be lost for good."] : [])].join(" "),
-      accept: "Begin",
-    });
-    if (answer) await this.order("/dist/commit", { ...wish, epoch }, "The change has begun.");
-  }
-
-  async cancel() {
-    const answer = await confirmed({ title: "Cancel this change?", text: "All owners stay as they were before it.", accept: "Cancel the change" });
-    if (answer) await this.order("/dist/cancel", {}, "Cancelled: the ring is as it was before the change.");
-  }
-
-  async order(path, body, done) {
-    this.forget();
-    try {
-      await post(path, body);
-      fill(this.told, done);
-    } catch (error) {
-      fill(this.told, `Refused: ${error.message}`);
-    }
+    const line = (text, row) => {
+      const names = row.map((at, rank) => {
+        const { id, zone, isDown } = this.node(members[at].id);
+        const notes = [rank ? "" : "primary", zone, isDown ? "no answer" : ""].filter(Boolean).join(", ");
+        return element("span", { class: "owner" }, this.picture.swatch({ id, isDown }), id, element("span", { class: isDown ? "warning" : "quiet" }, notes && ` ${notes}`));
+      });
+      return element("p", {}, element("span", {}, text), ...names);
+    };
+    const moves = target && `${target[partition]}` !== `${owners[partition]}`;
+    fill(this.owners, [line(`Partition ${partition}:`, owners[partition]), ...(moves ? [line("After the change:", target[partition])] : [])]);
   }
 }
 
-const NOBODY = {
-  join: "Every node owns keys already. Start another one with a --seed of this cluster, and it appears here.",
-  leave: "No node owns keys.",
-  remove: "Every owner of keys answers. A node that answers can leave, and hands over its copies.",
-};
-
-function show(part, input, isNeeded) {
-  part.hidden = !isNeeded;
-  input.disabled = !isNeeded;
+/** The nodes of the ring and all other members, by zone. The ring may be newer than the overview. */
+function nodesOf(members, ring, layout) {
+  const nodes = new Map();
+  const absent = { copies: 0, primaries: 0, error: "it is not known" };
+  const learn = (id, more) => nodes.set(id, { ...(nodes.get(id) ?? absent), ...more, id });
+  for (const each of members) learn(each.id, { ...each, copies: 0, primaries: 0 });
+  for (const each of [...ring.nodes, ...layout.members]) learn(each.id, each);
+  if (layout.target) {
+    const counts = layout.members.map(() => 0);
+    for (const at of layout.target.flat()) counts[at] += 1;
+    layout.members.forEach(({ id }, at) => learn(id, { after: counts[at] }));
+  }
+  const { nodes: receivers = [], join = [], leave = [], remove = [] } = ring.change ?? {};
+  for (const each of receivers) learn(each.id, { done: each.partitions ? 1 - each.to_go / each.partitions : null });
+  for (const [move, ids] of Object.entries({ joins: join, leaves: leave, "is removed": remove })) {
+    for (const id of ids) learn(id, { move });
+  }
+  const all = [...nodes.values()].map((each) => ({ ...each, isDown: Boolean(each.error) }));
+  return all.sort((a, b) => compare(a.zone, b.zone) || compare(a.id, b.id));
 }
 
-function choose(select, names) {
-  const before = select.value;
-  const options = names.map((name) => element("option", { value: name }, name));
-  fill(select, options.length ? options : element("option", { value: "" }, "none"));
-  if (names.includes(before)) select.value = before;
+function stateOf({ isDown, state, move, done, warming, copies }) {
+  const progress = done === undefined || done === null ? "" : `${Math.floor(100 * done)} % synced`;
+  const own = isDown ? (state === "left" ? "stopped" : "no answer") : warming ? "recovering" : move ? "" : copies ? "up" : "owns nothing";
+  const level = isDown ? "bad" : warming ? "warn" : "";
+  return element("span", { class: `state ${level}` }, [own, move, progress].filter(Boolean).join(", "));
 }
 
-const LOADS = [
-  { label: "Node", of: (row) => row.id },
-  { label: "Copies", means: "Partitions of which the node has a copy now.", number: true, of: (row) => number(row.copies) },
-  { label: "Copies after", number: true, of: (row) => number(row.copies_after) },
-  { label: "Receives", means: "Copies that the node gets from others.", number: true, of: (row) => number(row.receives) },
-  { label: "Data", means: "Memory of the copies.", number: true, of: (row) => bytes(row.bytes) },
-  { label: "Data after", number: true, of: (row) => bytes(row.bytes_after) },
-];
+/** "well" if all owners of a partition answer, "short" if a majority does, else "lost". A change needs old and new owners. */
+function healthOf(rows, isDown) {
+  const down = Math.max(...rows.map((owners) => owners.filter((each) => isDown[each]).length / owners.length));
+  return !down ? "well" : down < 0.5 ? "short" : "lost";
+}
+
+function summary(ring, nodes, health) {
+  const owners = nodes.filter((each) => each.copies);
+  const zones = new Set(owners.map((each) => each.zone).filter(Boolean)).size;
+  const who = `${owners.length === 1 ? "1 node owns" : `${owners.length} nodes own`} the keys${zones > 1 ? `, in ${zones} zones` : ""}`;
+  const part = (kind, text) => {
+    const count = health.filter((each) => each === kind).length;
+    return count ? [element("p", { class: kind }, `${number(count)} of ${number(health.length)} partitions: ${text}`)] : [];
+  };
+  return [
+    element("h2", {}, `${who}. Epoch ${ring.epoch}.`),
+    ...part("lost", "too few owners answer. Their keys cannot be read or written at QUORUM."),
+    ...part("short", "a majority of the owners answers, but not all."),
+  ];
+}

@@ -1,0 +1,86 @@
+"""Finds the keys of Redis databases, and their records: a database is a prefix of stored keys.
+
+Database 0 has no prefix, so it holds the keys of all other clients. How a database is stored is
+known only here.
+"""
+
+import re
+from collections.abc import Sequence
+from typing import Any, Final
+
+import trio
+
+from cluster.client import Consistency
+from cluster.client.machine.operation import ReadOperation
+from cluster.client.values import encode_key, has_value
+from cluster.core.key_limits import LISTED_KEYS_MAX
+from cluster.errors import ClusterError
+from cluster.gateway.arguments import Arguments
+from cluster.gateway.bodies import text_or_b64
+from cluster.gateway.control.record_topics import KEYS_AT_ONCE, matcher_of
+from cluster.gateway.http.batch_endpoints import BatchEndpoints
+from cluster.gateway.http.data_endpoints import DataEndpoints
+from cluster.gateway.redis.keyspace import DATABASES, database_of, prefix_of
+
+PAGE_KEYS_MAX: Final = 3 * LISTED_KEYS_MAX
+"""Most keys of a page. In a large cluster the owners together list more than one of them may."""
+
+_PATTERN: Final = re.compile(rb"[*?\[]")
+
+
+class BrowsedDatabases:
+    """The databases of a cluster, for one node's console.
+
+    Args:
+        batches: lists the stored keys.
+        data: has the client of the cluster.
+        timeout_s: for each read.
+    """
+
+    count: Final = DATABASES
+
+    def __init__(self, batches: BatchEndpoints, data: DataEndpoints, timeout_s: float) -> None:
+        self._batches: Final = batches
+        self._data: Final = data
+        self._timeout_s: Final = timeout_s
+
+    async def page(self, database: int | None, search: bytes, given: Arguments) -> dict[str, Any]:
+        """A page of the keys of a database, or of all: by database, and without its prefix.
+
+        Args:
+            database: its number; None for all.
+            search: the beginning of the keys, or a glob.
+            given: has the cursor, and the identity that asks.
+        """
+        is_glob = bool(_PATTERN.search(search))
+        glob = search if is_glob else search + b"*"
+        if database is None:
+            prefix, match = b"", search and b"*" + glob
+        else:
+            front = prefix_of(database)
+            prefix, match = (front, front + glob) if is_glob else (front + search, b"")
+        page = await self._batches.page(given, prefix, match, LISTED_KEYS_MAX, PAGE_KEYS_MAX)
+        like, found = matcher_of(glob), dict[str, list[Any]]()
+        for at, key in enumerate(page.keys):
+            if is_glob and not at % KEYS_AT_ONCE:
+                await trio.lowlevel.checkpoint()
+            number = database_of(key)
+            if number is not None and database in (None, number):
+                name = key.removeprefix(prefix_of(number))
+                if like(name):
+                    found.setdefault(str(number), []).append(text_or_b64(name))
+        return {"keys": found, "cursor": page.cursor, "done": page.done, "databases": self.count}
+
+    def stored_key(self, database: int, name: bytes) -> bytes:
+        """The key under which the cluster stores a key of a database. Raises `InvalidKey`."""
+        return encode_key(prefix_of(database) + name)
+
+    async def records(self, keys: Sequence[bytes]) -> list[bytes | ClusterError | None]:
+        """The record of each of these distinct stored keys; None if it has no value."""
+        driver = (await self._data.cache())._driver  # noqa: SLF001 - values hide type and expiry
+        reading = ReadOperation(Consistency.QUORUM, driver.deadline(self._timeout_s), list(keys))
+        await driver.run(reading)
+        return [
+            each if isinstance(each, ClusterError) or has_value(each) else None
+            for each in reading.outcomes
+        ]

@@ -1,0 +1,253 @@
+// One key: its value as people read it, and the forms that edit it, set its expiry, and delete it.
+
+import { get, post } from "./api.js";
+import { element, fill } from "./dom.js";
+import { bytes, counted, keyBase64, keyText, span, visible } from "./format.js";
+import { typeLabel } from "./keys-tree.js";
+import { confirmed, field } from "./parts.js";
+
+const COLUMNS = { hash: ["Field", "Content"], list: ["Index", "Element"], set: ["Member"], "sorted set": ["Member", "Score"] };
+const UNITS = { seconds: 1, minutes: 60, hours: 3600, days: 86400 };
+const DEPTH_MAX = 16; // deeper levels of JSON are not indented further
+
+export class KeyView {
+  /** `onRead` is told what was read of a key: null if it does not exist. */
+  constructor(onRead) {
+    this.onRead = onRead;
+    this.silent = [];
+    this.head = element("div", { class: "key-head" });
+    this.told = element("div", { role: "status", class: "told" });
+    this.body = element("div", { class: "key-body" });
+    this.root = element("section", { "aria-label": "The chosen key" }, this.head, this.told, this.body);
+  }
+
+  show(chosen) {
+    this.chosen = chosen;
+    this.isEditing = false;
+    fill(this.head, chosen ? this.title() : []);
+    fill(this.told, chosen ? "Loading …" : "Select a key to see its value.");
+    this.body.replaceChildren();
+    if (chosen) this.read();
+  }
+
+  refresh() {
+    if (this.chosen && !this.isEditing) this.read();
+  }
+
+  title() {
+    return element("h2", { class: "key" }, keyText(this.chosen.key) || "(empty)");
+  }
+
+  async read(message = "") {
+    const { chosen } = this;
+    let value = null;
+    try {
+      value = await get("/v1/browse/value", named(chosen));
+      this.onRead(chosen, value);
+    } catch (error) {
+      if (error.status === 404) this.onRead(chosen, null);
+      message = error.status === 404 ? message || "This key does not exist." : failure(error, "see this value", this.silent);
+    }
+    if (chosen !== this.chosen) return;
+    this.value = value;
+    fill(this.head, [this.title(), ...(value ? [facts(value, chosen.database)] : [])]);
+    fill(this.told, message);
+    this.showValue();
+  }
+
+  showValue() {
+    const { value } = this;
+    const hadFocus = this.body.contains(document.activeElement);
+    this.isEditing = false;
+    this.body.replaceChildren(...(value ? [this.actions(), content(value), ...limits(value), links(value.stored_key)] : []));
+    if (hadFocus) this.body.querySelector("button")?.focus();
+  }
+
+  actions() {
+    if (!this.value.may_change) return element("p", { class: "quiet" }, "To change this key, you need the scope write.");
+    return element(
+      "div",
+      { class: "actions" },
+      this.value.source === null ? null : button("Edit", () => this.edit()),
+      button("Set expiry", () => this.expire()),
+      button("Delete …", () => this.remove(), "danger"),
+    );
+  }
+
+  edit() {
+    const { type, source, stamp } = this.value;
+    const text = element("textarea", { spellcheck: "false", autocapitalize: "off", rows: 16 });
+    text.value = type === "string" ? source : indented(source).map(([each]) => each).join("");
+    const hint = element("p", { class: "quiet" }, "The type and the time of expiry stay as they are.");
+    this.ask([field(type === "string" ? "Text" : `The ${type} as JSON`, text), hint], () => ({ stamp, source: text.value }));
+  }
+
+  expire() {
+    const amount = element("input", { type: "number", min: "0.001", step: "any", required: true });
+    const unit = element("select", {}, ...Object.entries(UNITS).map(([name, value]) => element("option", { value }, name)));
+    const never = element("input", { type: "checkbox", on: { change: () => (amount.disabled = unit.disabled = never.checked) } });
+    const line = element("div", { class: "actions" }, field("Expires in", amount), field("Unit", unit), element("label", {}, never, " never"));
+    this.ask([line], () => ({ ttl: never.checked ? null : amount.value * unit.value }));
+  }
+
+  /** Shows a form in place of the value; `changeOf` returns what it asks for. */
+  ask(fields, changeOf) {
+    const save = element("button", { class: "first" }, "Save");
+    const submit = async (event) => {
+      event.preventDefault();
+      save.disabled = true;
+      await this.change(changeOf(), "Saved.");
+      save.disabled = false;
+    };
+    const form = element("form", { on: { submit } }, ...fields, element("div", { class: "actions" }, save, button("Cancel", () => this.read())));
+    this.isEditing = true;
+    fill(this.told, "");
+    this.body.replaceChildren(form);
+    form.querySelector("textarea, input").focus();
+  }
+
+  async remove() {
+    const { chosen, value } = this;
+    const name = keyText(chosen.key);
+    const title = `Delete ${name.length > 60 ? `${name.slice(0, 60)}…` : name}?`;
+    if (!(await confirmed({ title, text: "This cannot be undone.", accept: "Delete" })) || chosen !== this.chosen) return;
+    if ((await this.change({ delete: true, stamp: value.stamp }, "Deleted.")) !== 412) return;
+    await this.read("Not deleted: the key has changed since you opened it.");
+    const agrees = await confirmed({ title, text: "The key has changed since you opened it.", accept: "Delete it anyway" });
+    if (agrees && chosen === this.chosen) await this.change({ delete: true }, "Deleted.");
+  }
+
+  /** Asks for a change, and says how it went. Returns the status of a refusal. */
+  async change(change, done) {
+    const { chosen } = this;
+    try {
+      await post("/v1/browse/change", { ...named(chosen), ...change });
+    } catch (error) {
+      if (chosen !== this.chosen) return null;
+      fill(this.told, refusal(error, this.silent));
+      return error.status;
+    }
+    if (chosen === this.chosen) await this.read(done);
+    return null;
+  }
+}
+
+function named({ database, key }) {
+  return { database, key_b64: keyBase64(key) };
+}
+
+function button(label, click, className = null) {
+  return element("button", { type: "button", class: className, on: { click } }, label);
+}
+
+/** Why the user cannot do `what` now, as elements; `silent` has the owners that do not answer. */
+export function failure(error, what, silent) {
+  if (error.status === 403) return [problem(`You may not ${what}: ${error.message}`)];
+  if (error.status !== 503 && error.status !== 504) return [problem(`You cannot ${what}: ${error.message}`)];
+  const who = silent.length ? ` No answer from ${silent.join(", ")}.` : "";
+  return [problem(`You cannot ${what} now, because too few replicas answer.${who}`), details(error)];
+}
+
+function refusal(error, silent) {
+  if (error.status === 412) return [problem("Nothing was changed: the key has changed since you opened it. Cancel to see its new value.")];
+  if (error.status === 404) return [problem("Nothing was changed: the key no longer exists.")];
+  if (error.status === 400) return [problem(`Nothing was changed: ${error.message}`)];
+  if (![0, 500, 504].includes(error.status)) return failure(error, "change this key", silent);
+  return [problem("It is not known whether the change was made. Look at the key again before you repeat it."), details(error)];
+}
+
+function problem(text) {
+  return element("p", { class: "warning" }, text);
+}
+
+function details(error) {
+  return element("details", {}, element("summary", {}, "Details"), error.message);
+}
+
+function facts({ type, bytes: size, members, ttl, written_ms: written }, database) {
+  const when = (ms) => new Date(ms).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" });
+  const texts = [
+    members === null ? bytes(size) : `${counted(members, "member")}, ${bytes(size)}`,
+    ttl === null ? "never expires" : `expires in ${span(ttl)}, at ${when(Date.now() + 1000 * ttl)}`,
+    `written ${when(written)}`,
+    ...(database ? [`database ${database}`] : []),
+  ];
+  return element("p", { class: "key-facts" }, typeLabel(type), ...texts.map((each) => element("span", {}, each)));
+}
+
+function links(storedKey) {
+  const key = encodeURIComponent(keyBase64(storedKey));
+  return element(
+    "p",
+    { class: "links" },
+    element("a", { href: `#/ring/${key}` }, "Show its owners on the ring"),
+    element("a", { href: `#/request//${key}` }, "Follow a read of this key through all nodes"),
+  );
+}
+
+function content(value) {
+  const region = { tabindex: "0", role: "region", "aria-label": "Value" };
+  if (value.rows) return element("div", { ...region, class: "collection" }, table(value));
+  if (value.b64 !== undefined) return element("pre", { ...region, class: "hex" }, ...hexLines(atob(value.b64)));
+  const shown = element("pre", region);
+  if (value.type === "msgpack" || isJson(value)) {
+    for (const [text, kind] of indented(value.text)) shown.append(kind ? element("span", { class: kind }, visible(text)) : visible(text));
+  } else {
+    shown.append(visible(value.text));
+  }
+  return shown;
+}
+
+/** What this page cannot do with a value. */
+function limits({ is_cut: isCut, source, may_change: mayChange }) {
+  const note = (...parts) => element("p", { class: "quiet" }, ...parts);
+  const cut = note("This is only a part of the value. Clients and ", element("code", {}, "hypercache get"), " read all of it.");
+  const fixed = note("It cannot be edited here: ", isCut ? "it is too large." : "a text field cannot hold it exactly.");
+  return [isCut && cut, mayChange && source === null && fixed].filter(Boolean);
+}
+
+function table({ type, rows }) {
+  const text = (cell) => (typeof cell === "string" ? visible(cell) : keyText(cell));
+  const head = element("tr", {}, ...COLUMNS[type].map((each) => element("th", { scope: "col" }, each)));
+  const lines = rows.map((row) => element("tr", {}, ...row.map((cell) => element("td", { class: "key" }, text(cell)))));
+  return element("table", { "data-type": type }, element("thead", {}, head), element("tbody", {}, ...lines));
+}
+
+/** Bytes in hexadecimal and as ASCII, in groups of eight that fill the lines. */
+function hexLines(raw) {
+  return raw.match(/[^]{1,8}/g).map((group) => {
+    const digits = Array.from(group, (each) => each.charCodeAt(0).toString(16).padStart(2, "0")).join(" ");
+    return element("span", {}, `${digits.padEnd(23)}  `, element("span", { class: "quiet" }, group.replace(/[^ -~]/g, ".")));
+  });
+}
+
+function isJson({ text, is_cut: isCut }) {
+  if (isCut) return /^\s*(\[\s*)*\{\s*"/.test(text);
+  try {
+    return typeof JSON.parse(text) === "object";
+  } catch {
+    return false;
+  }
+}
+
+const TOKEN = /b?"(?:[^"\\]|\\.)*"?|b?'(?:[^'\\]|\\.)*'?|\[\s*\]|\{\s*\}|[[\]{},:]|[^\s[\]{},:"']+/gs;
+
+/**
+ * Indents JSON, or a value as Python writes it. Returns pairs of a text and its kind.
+ *
+ * It only moves white space: parsing would round large numbers, and reorder names.
+ */
+function indented(text) {
+  const tokens = text.match(TOKEN) ?? [];
+  let depth = 0;
+  const line = () => `\n${"  ".repeat(Math.max(0, Math.min(depth, DEPTH_MAX)))}`;
+  return tokens.map((token, at) => {
+    if (token === "[" || token === "{") depth += 1;
+    if (token === "]" || token === "}") depth -= 1;
+    if (["[", "{", ","].includes(token)) return [token + line()];
+    if (["]", "}"].includes(token)) return [line() + token];
+    if (token === ":") return [": "];
+    if (tokens[at + 1] === ":") return [token, "json-name"];
+    return [token, /^b?["']/.test(token) ? "json-text" : null];
+  });
+}
