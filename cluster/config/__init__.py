@@ -4,6 +4,7 @@
 variables, TOML keys and `--help` are derived from it. `load` reads all sources, and refuses
 unknown, malformed or contradictory options with a one-line message. The object is immutable, so any
 code may share it. The options themselves are defined in the modules of this package, by topic.
+The manual shows the docstring of an option after its help text.
 """
 
 import os

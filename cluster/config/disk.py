@@ -27,8 +27,7 @@ class DiskOptions:
         unset="memory only",
         protects=True,
     )
-    """Directory of this node's journal, created if there is none. Each node needs its own. See
-    docs/operating/disk.md."""
+    """It is created if there is none. Each node needs its own. See docs/operating/disk.md."""
 
     fsync_interval_s: float = option(
         "fsync-interval",
@@ -37,4 +36,4 @@ class DiskOptions:
         "1s",
         "most seconds of writes that a power cut may lose; 0: write to the disk before each answer",
     )
-    """Seconds after which a change is on the disk, as long as that keeps up; 0: replies wait."""
+    """That holds as long as the disk keeps up."""

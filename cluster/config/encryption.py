@@ -19,9 +19,8 @@ class EncryptionOptions:
         "certificate of this node; turns TLS on at all ports",
         protects=True,
     )
-    """PEM file with the certificate and the intermediate ones between it and its authority. With
-    it, every connection is encrypted: those of peers and clients, HTTP, and those to other
-    nodes."""
+    """A PEM file, with the intermediate certificates up to the CA. Connections to other nodes are
+    encrypted, too."""
 
     tls_key: str | None = option(
         "tls-key",
@@ -42,8 +41,7 @@ class EncryptionOptions:
         unset="those that this machine trusts",
         protects=True,
     )
-    """PEM file with the authorities that this node trusts; it holds two while one replaces the
-    other."""
+    """A PEM file; it holds two CAs while one replaces the other."""
 
     tls_client_auth: str = option(
         "tls-client-auth",

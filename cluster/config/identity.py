@@ -37,5 +37,3 @@ class IdentityOptions:
         "insecure",
         "confirm that other machines may use this node without access control; ends the warning",
     )
-    """Whether to silence the warning of a node that listens beyond its own machine and has no
-    identities."""

@@ -20,10 +20,9 @@ class JoiningOptions:
         unset="host name and port of --bind",
         empty="",
     )
-    """Stable name of the node: it owns its partitions under this name, in this boot and the next
-    ones. Letters, digits and `. _ : -`, 1 to 64. Two nodes of one cluster must never share it.
-    Default: `<host name>-<port of bind>`; with port 0, the process id replaces the port, since
-    nothing about such a node is stable."""
+    """The node owns its partitions under this name, also after a restart, and no other node of the
+    cluster may have it. 1 to 64 letters, digits and `. _ : -`. With port 0, the default has the
+    process id in place of the port."""
 
     cluster_name: str = option("cluster-name", name, "NAME", "default", "name of the cluster")
     """The handshake refuses nodes and clients with another cluster name, so that a mistyped seed
@@ -36,8 +35,7 @@ class JoiningOptions:
         "127.0.0.1:7946",
         "address at which peers and clients connect; port 0 picks a free one",
     )
-    """Address of the websocket port. IPv6 is written as `[::1]:7946`. Port 0 takes a free port,
-    which the `listening` line shows."""
+    """IPv6 is written as `[::1]:7946`. The `listening` line shows the port that was picked."""
 
     advertise: str = option(
         "advertise",
@@ -48,9 +46,8 @@ class JoiningOptions:
         unset="the bound address",
         empty="",
     )
-    """Address that peers and clients are told. Required if `bind` is a wildcard, which names no
-    machine. Port 0 stands for the bound port. If the attribute is empty, it is the bound
-    address."""
+    """Required if `--bind` is a wildcard, which names no machine. Port 0 stands for the bound
+    port."""
 
     seeds: tuple[str, ...] = option(
         "seed",
@@ -62,8 +59,8 @@ class JoiningOptions:
         repeatable=True,
         empty=(),
     )
-    """Where to look for the cluster. Host names are looked up again and again, and may stand for
-    several nodes. Seeds are tried for ever."""
+    """Host names are looked up again and again, and may stand for several nodes. Seeds are tried
+    for ever."""
 
     bootstrap_expect: int | None = count(
         "bootstrap-expect",
@@ -73,8 +70,6 @@ class JoiningOptions:
         "create a new cluster once N members know each other",
         unset="without seeds, create one alone; else join theirs",
     )
-    """Number of members that bootstrap the cluster together. If unset, a node with seeds only
-    joins, and a node without seeds becomes a cluster of one."""
 
     join: bool = switch(
         "join", "ask the cluster for a share of the keys as soon as it is reachable"
@@ -98,7 +93,7 @@ class JoiningOptions:
         "also serve clients of Redis, at this address",
         unset="off",
     )
-    """Address at which the node understands the protocol of Redis. It needs the extra `redis`."""
+    """It needs the extra `redis`."""
 
     resp_master: str = option(
         "resp-master",
@@ -125,8 +120,7 @@ class JoiningOptions:
         "msgpack",
         "encoding of frames to peers: msgpack or json",
     )
-    """Encoding of frames on the connections that this node dials. On accepted ones, it answers in
-    the encoding of the other side."""
+    """On connections that it has accepted, a node answers in the encoding of the other side."""
 
     compression: str = option(
         "compression",
@@ -135,7 +129,7 @@ class JoiningOptions:
         "none",
         "compression of frames, if the other side supports it: none or zstd",
     )
-    """Compresses frames of 1 KiB and more if that makes them smaller. It costs processor time, and
+    """Frames of 1 KiB and more are compressed if that makes them smaller. It costs CPU time, and
     saves network time."""
 
     @property

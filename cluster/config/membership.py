@@ -25,8 +25,8 @@ class MembershipOptions:
     probe_interval_s: float = seconds(
         "probe-interval", "50ms", "1m", "1s", "pause between two probes of other members"
     )
-    """Seconds. An unreachable member is suspected after at most as many intervals as there are
-    members, and usually far sooner. It is declared dead at least four intervals later."""
+    """An unreachable member is suspected after at most as many intervals as there are members, and
+    usually far sooner. It is declared dead at least four intervals later."""
 
     probe_timeout_s: float = seconds(
         "probe-timeout",
@@ -35,8 +35,8 @@ class MembershipOptions:
         "500ms",
         "time without an answer after which other members probe, too",
     )
-    """Seconds. After twice this time without any answer, the member is suspected. At most
-    `probe_interval`."""
+    """After twice this time without any answer, the member is suspected. At most
+    `--probe-interval`."""
 
     probe_sample: int = count(
         "probe-sample",
@@ -45,7 +45,7 @@ class MembershipOptions:
         "0",
         "random members to probe in each interval; 0: one, in turn",
     )
-    """Members probed in each interval. A member that was not chosen is never suspected for that."""
+    """A member that was not chosen is never suspected for that."""
 
     remove_dead_after_s: float | None = option(
         "remove-dead-after",
@@ -54,5 +54,5 @@ class MembershipOptions:
         "never",
         "remove members that were unreachable for this long, unless data would be lost",
     )
-    """Seconds. Other nodes then hold its copies, and it no longer belongs to the ring when it comes
-    back. So set this to more than any repair takes of a machine that keeps its name."""
+    """Other nodes then hold its copies, and it no longer belongs to the ring when it comes back. So
+    set this to more than any repair takes of a machine that keeps its name."""

@@ -17,9 +17,8 @@ class MemoryOptions:
         "0",
         "memory for records; 0: no limit",
     )
-    """Bytes that the records of this node may take: keys, values, and 145 to 153 for each record.
-    The process takes more: see docs/operating/memory.md. At least 16 * value_max. 0 sets no
-    limit, and saves the cost of counting."""
+    """Keys and values count, and 145 to 153 bytes for each record. The process takes more: see
+    docs/operating/memory.md. At least 16 times `--value-max`. 0 also saves the cost of counting."""
 
     eviction: str = option(
         "eviction",
@@ -28,5 +27,5 @@ class MemoryOptions:
         "lfu",
         "keys to evict when --memory-max is reached: lfu (least used) or none (refuse writes)",
     )
-    """What happens when `memory_max` is reached. With `lfu`, the least popular of a sample of
-    records are evicted. With `none`, writes that need more memory are refused with `StoreFull`."""
+    """`lfu` evicts the least popular of a sample of records. With `none`, writes that need more
+    memory fail with `StoreFull`."""

@@ -19,9 +19,8 @@ class PlacementOptions:
     replication_factor: int = count(
         "replication-factor", "1", str(REPLICATION_FACTOR_MAX), "3", "copies of every key"
     )
-    """Copies of every record, on distinct nodes; fewer while there are fewer members. A quorum is
-    floor(n/2)+1 of n = min(replication factor, members). It must be the same on all nodes: the
-    handshake refuses a difference."""
+    """Each replica is on another node, so there are fewer while there are fewer members. A quorum
+    is a majority of the replicas. The handshake refuses nodes with another factor."""
 
     virtual_nodes: int = option(
         "virtual-nodes",
@@ -30,9 +29,8 @@ class PlacementOptions:
         str(VIRTUAL_NODES_DEFAULT),
         "partitions of the whole cluster, a power of two",
     )
-    """Partitions of the hash ring, in the whole cluster, 256 to 65,536. It must be the same on all
-    nodes. Balance is within 5 % as long as each node gets a few dozen copies: virtual_nodes *
-    replication_factor / nodes."""
+    """256 to 65,536, and the same on all nodes. Balance is within 5 % as long as each node gets a
+    few dozen copies: partitions times replicas, divided by nodes."""
 
     zone: str = option(
         "zone",

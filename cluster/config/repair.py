@@ -14,21 +14,20 @@ class RepairOptions:
         "no-hints",
         "keep no hints for unreachable peers; they get missed writes by comparison of copies",
     )
-    """Whether to turn off the hint queue. A node then gets the writes that it missed through
-    comparisons of copies, and through reads."""
+    """Reads repair them, too."""
 
     hint_ttl_s: float = seconds(
         "hint-ttl", "1s", "1d", "3h", "how long to keep hints for an unreachable peer"
     )
-    """Seconds that hints wait for their peer, counted for each partition from its first hint. After
-    that, only a comparison of copies repairs the peer."""
+    """It is counted for each partition from its first hint. After that, only a comparison of copies
+    repairs the peer."""
 
     tombstone_ttl_ms: int = milliseconds(
         "tombstone-ttl", "1m", "30d", "4h", "shortest time to keep tombstones of deleted keys"
     )
-    """Milliseconds for which a tombstone is kept at least. It is purged later, once every owner is
-    known to have it. Writes and hints older than half of this are refused. Restart a node that was
-    cut off for longer. Must exceed `hint_ttl` by at least 10 minutes."""
+    """A tombstone is purged later, once every owner is known to have it. Writes and hints older
+    than half of this are refused. Restart a node that was cut off for longer. Must exceed
+    `--hint-ttl` by more than 10 minutes."""
 
     hint_count_max: int = count(
         "hint-count-max", "0", "1000000000", "1000000", "most hints in total"
@@ -37,8 +36,7 @@ class RepairOptions:
     hint_bytes_max: int = size(
         "hint-bytes-max", "0B", "1024GiB", "256MiB", "most memory for all hints"
     )
-    """Memory for hints: each takes its key and 160 bytes, and also the record if this node does not
-    own the key."""
+    """Each takes its key and 160 bytes, and also the record if this node does not own the key."""
 
     hint_node_count_max: int = count(
         "hint-node-count-max", "0", "1000000000", "500000", "most hints for one peer"
@@ -47,8 +45,7 @@ class RepairOptions:
     hint_node_bytes_max: int = size(
         "hint-node-bytes-max", "0B", "1024GiB", "128MiB", "most memory for the hints of one peer"
     )
-    """Memory for the hints of one peer, counted like `hint_bytes_max`. It ensures that a peer that
-    is unreachable for long leaves room for others."""
+    """So a peer that is unreachable for long leaves room for others."""
 
     rebalance_rate: int | None = option(
         "rebalance-rate",
@@ -57,8 +54,7 @@ class RepairOptions:
         "0B",
         "bytes per second to pull in a ring change; 0: any, but clients first; max: clients wait",
     )
-    """Most bytes of keys and records that this node pulls per second during a ring change. With a
-    limit, and with 0 (no limit), pulling gives way to clients; with None it does not. Copies that
+    """Keys and records count. Pulling gives way to clients, except with `max` (None). Copies that
     were lost in a restart are always pulled as fast as possible."""
 
     rebalance_sources: int = count(
@@ -68,12 +64,10 @@ class RepairOptions:
     no_rebalance: bool = switch(
         "no-rebalance", "pull no copies during a ring change, which then waits"
     )
-    """Whether this node pulls no copies for the target owners of a ring change; for emergencies. It
-    still pulls the copies that it lost in a restart."""
+    """For emergencies. The node still pulls the copies that it lost in a restart."""
 
     no_read_repair: bool = switch("no-read-repair", "do not repair owners that a read finds behind")
-    """Whether to turn off read repair. Write-back, which guarantees depend on, still takes place
-    before a read answers."""
+    """Write-back, which guarantees depend on, still takes place before a read answers."""
 
     sync_interval_s: float = seconds(
         "sync-interval",
@@ -82,11 +76,10 @@ class RepairOptions:
         "10s",
         "longest time between two comparisons of copies with a peer",
     )
-    """Seconds within which this node compares its copies with every other reachable owner, unless
-    they are unchanged. It compares sooner if it has found differences or knows of a missed
-    write."""
+    """Unchanged copies are not compared. A node compares sooner if it has found differences or
+    knows of a missed write."""
 
     no_anti_entropy: bool = switch("no-anti-entropy", "do not compare copies with other owners")
-    """Whether this node starts no comparisons of its copies; it still answers those of other
-    owners. If all nodes have this set, an owner that missed a write stays behind until the key is
-    read or written again, and tombstones are kept for ever."""
+    """The node still answers the comparisons of other owners. If all nodes have this set, an owner
+    that missed a write stays behind until the key is read or written again, and tombstones are kept
+    for ever."""

@@ -14,8 +14,7 @@ class RequestOptions:
     request_timeout_s: float = seconds(
         "request-timeout", "1ms", "1h", "2s", "time limit of one HTTP request"
     )
-    """Seconds that a request to the management port may take, including its requests to actors.
-    Requests over the websocket, for data and management, carry a deadline from their client."""
+    """Requests of the Python client and of `hypercache` carry a deadline of their own."""
 
     read_consistency: Level = option(  # noqa: RUF009 - makes an attrs field, not a value
         "read-consistency",
@@ -24,8 +23,7 @@ class RequestOptions:
         "QUORUM",
         "level of Redis reads, and of HTTP reads that name none",
     )
-    """Level of `GET /v1/cache/{key}` without `?consistency=`. Requests over the websocket always
-    name a level: clients have their own default. With `ONE`, Redis clients begin as `READONLY`."""
+    """The Python client has its own default. With `ONE`, Redis clients begin as `READONLY`."""
 
     write_consistency: Level = option(  # noqa: RUF009 - as above
         "write-consistency",
@@ -34,8 +32,7 @@ class RequestOptions:
         "QUORUM",
         "level of HTTP writes and deletes that name none",
     )
-    """Level of `PUT` and `DELETE /v1/cache/{key}` without `?consistency=` and without a
-    condition."""
+    """Requests with a condition are always `LINEARIZABLE`."""
 
     value_max_bytes: int = size(
         "value-max",
@@ -44,19 +41,16 @@ class RequestOptions:
         "1MiB",
         "largest value that clients can store",
     )
-    """Largest value in bytes, as the client encoded it. Larger ones are refused with
-    `ValueTooLarge`; those that nodes hold already stay."""
+    """It is counted as the client has encoded it. Larger ones are refused with `ValueTooLarge`;
+    those that nodes hold already stay."""
 
     frame_max_bytes: int = size("frame-max", "64KiB", "256MiB", "4MiB", "largest websocket message")
-    """Largest websocket message in bytes; nothing larger is ever read or allocated. At least 2 *
-    value_max."""
+    """Nothing larger is ever read or allocated. At least twice `--value-max`."""
 
     clock_offset_max_ms: int = milliseconds(
         "clock-offset-max", "1ms", "1h", "500ms", "how far the clock of another node may be ahead"
     )
-    """Milliseconds that a peer's clock may be ahead of this node's before its stamps are refused. A
-    client's clock may be ahead by half of that."""
+    """Beyond that, its stamps are refused. A client's clock may be ahead by half as much."""
 
     no_hedging: bool = switch("no-hedging", "do not ask a further owner when a read is slow")
-    """Whether to turn off hedged reads. Without them, a read only asks another owner when it
-    resends its first message, after 200 ms."""
+    """A read then asks another owner only when it resends its first message, after 200 ms."""

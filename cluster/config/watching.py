@@ -18,8 +18,7 @@ class WatchingOptions:
         "write the actor trace log to this file",
         unset="memory only",
     )
-    """File for the trace of all actors (read it with `python -m actors`). If unset, there is only
-    the flight recorder in memory."""
+    """`python -m actors` reads it. Without it, there is only the flight recorder in memory."""
 
     trace_sample: float = option(
         "trace-sample",
@@ -28,8 +27,7 @@ class WatchingOptions:
         "1.0",
         "share of request chains written to --trace",
     )
-    """Share of chains in the trace file, 0 to 1, chosen by a hash of the chain id, so that all
-    nodes choose the same."""
+    """0 to 1. They are chosen by a hash of the chain id, so that all nodes choose the same."""
 
     otlp: str | None = option(
         "otlp",
@@ -39,8 +37,8 @@ class WatchingOptions:
         "send spans to the OpenTelemetry collector at this URL, such as http://collector:4318",
         unset="no spans",
     )
-    """Where spans of traced requests, and of the node's own work, are sent by OTLP over HTTP. It
-    needs the extra `otel`."""
+    """Spans of traced requests, and of the node's own work, go there by OTLP over HTTP. It needs
+    the extra `otel`."""
 
     otlp_sample: float = option(
         "otlp-sample",
@@ -54,12 +52,11 @@ class WatchingOptions:
     watch_steps: bool = switch(
         "watch-steps", "measure the longest step of the event loop; costs 1 to 2 % of throughput"
     )
-    """Whether to measure the CPU and wall time of each step of the event loop once the node serves.
-    The longest steps are in the metrics."""
+    """The CPU and wall time of the longest steps are in the metrics."""
 
     chaos: bool = switch("chaos", "allow fault injection at run time; for tests only")
-    """Whether faults can be injected at run time: into the network, the clock, the event loop and
-    single actors. Without it, the code for faults affects nothing."""
+    """Faults affect the network, the clock, the event loop and single actors. Without it, the code
+    for faults affects nothing."""
 
     log_level: str = option(
         "log-level",
