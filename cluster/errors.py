@@ -51,7 +51,8 @@ class ClusterError(Exception):
 class Unavailable(ClusterError):
     """Too few owners of the key are reachable for the level, or no node at all.
 
-    Nothing was attempted.
+    Or other clients kept changing the key, so that the operation never had its turn. It has had no
+    effect.
     """
 
 
@@ -94,9 +95,10 @@ class Overloaded(ClusterError):
 
 
 class ClockSkew(ClusterError):
-    """A clock was further ahead than `clock_offset_max`.
+    """A clock was further ahead than `--clock-offset-max`.
 
-    Nothing was attempted; set the clocks of the nodes.
+    Nothing was attempted; set the clocks of the nodes. Callers usually get a `Timeout` instead,
+    whose message names the owner that refused.
     """
 
 
@@ -105,9 +107,9 @@ class Draining(ClusterError):
 
 
 class NotOwner(ClusterError):
-    """The node asked has another ring than the one who asks.
+    """The node asked has another ring than the sender.
 
-    Nothing was attempted.
+    Nothing was attempted. Callers usually get a `Timeout` instead, as for `ClockSkew`.
     """
 
 
@@ -126,7 +128,8 @@ class ValueTooLarge(ClusterError):
 class StoreFull(ClusterError):
     """The node has no memory left for a write (`--memory-max`, `--eviction`).
 
-    Nothing was attempted. Deleting, reading and making values shorter still work.
+    It may not evict, or cannot evict as fast as clients write. Nothing was attempted. Deleting,
+    reading and making values shorter still work.
     """
 
 
@@ -149,8 +152,9 @@ class WrongValue(ClusterError):
 class WrongContext(ClusterError):
     """A client was used where it cannot work.
 
-    Outside of trio; in another thread or `trio.run` than the one that it was connected in; or in a
-    process that was forked off since. Nothing was attempted.
+    In a kind of program that it is not for (the message says what to import); in another event loop
+    than that of `connect`; in a process that was forked off since; or in a signal handler that has
+    interrupted it. Or a lock was used for a second block. Nothing was attempted.
     """
 
 

@@ -99,7 +99,9 @@ class ClientOptions:
     )
     """`client_options` puts its parts into the other fields."""
 
-    timeout_s: float = option("timeout", _timeout, "DURATION", "2s", "time limit of one operation")
+    timeout_s: float = option(
+        "timeout", _timeout, "DURATION", "2s", "time limit for connecting, and for each operation"
+    )
     """Seconds for connecting, and for each operation."""
 
     consistency: Level = option(  # noqa: RUF009 - makes an attrs field, not a value

@@ -23,7 +23,7 @@ include_patterns = ["*.md", "docs/**.md"]
 exclude_patterns = [".*", "actors", "build", "chaos", "cluster", "dist", "tests"]  # not searched
 
 myst_heading_anchors = 4
-myst_enable_extensions = ["deflist"]
+myst_enable_extensions = ["deflist", "html_image"]
 nitpick_ignore = [("myst", "../../security/advisories/new")]  # a page of the repository's host
 highlight_language = "text"
 
@@ -41,6 +41,7 @@ html_extra_path = ["index.html"]
 html_static_path = ["style.css"]
 html_css_files = ["style.css"]
 html_copy_source = False
+html_show_search_summary = False  # excerpts need a server
 html_show_copyright = False
 html_show_sphinx = False
 html_theme_options = {"top_of_page_buttons": []}

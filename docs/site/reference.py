@@ -123,6 +123,11 @@ def metrics() -> Iterator[str]:
             yield f"`{name}` ({kind})\n: {_markdown(family['help'])}{old}"
 
 
+def example(name: str) -> Iterator[str]:
+    """Show a program of docs/examples."""
+    yield f"```python\n{(Path(__file__).parents[1] / 'examples' / name).read_text()}```"
+
+
 def python(module_name: str, *names: str) -> Iterator[str]:
     """Describe these names of a public module, or all.
 
@@ -153,7 +158,7 @@ def _is_ours(kind: type) -> bool:
 
 GENERATORS: dict[str, Callable[..., Iterator[str]]] = {
     each.__name__: each
-    for each in (client_options, commands, metrics, node_options, python, redis_commands)
+    for each in (client_options, commands, example, metrics, node_options, python, redis_commands)
 }
 
 

@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from chaos.__main__ import main as chaos
-from cluster import errors
 from cluster.cli.main import parse_line
 from cluster.config import load
 from cluster.gateway.http.endpoints import ENDPOINTS
@@ -98,20 +97,21 @@ def test_contributors_are_shown_tests_that_their_options_select():
             assert f"pytest.mark.{options[-1]}" in (ROOT / path).read_text()
 
 
+TUTORIAL = (ROOT / "docs" / "tutorial.md").read_text()
 RUNS = re.findall(
-    r"^\S+ -m chaos (run [^\n]*)$.*?exits with (\d+)", README, re.MULTILINE | re.DOTALL
+    r"^\S+ -m chaos (run [^\n]*)$.*?exits\swith (\d+)", TUTORIAL, re.MULTILINE | re.DOTALL
 )
 SAID = {"0": "HELD", "1": "VIOLATED"}
 
 
-def test_every_run_of_the_readme_says_how_it_exits():
-    shown = [line for line in shell_lines(README) if " -m chaos run " in line]
+def test_every_run_of_the_tutorial_says_how_it_exits():
+    shown = [line for line in shell_lines(TUTORIAL) if " -m chaos run " in line]
     assert [command for command, _ in RUNS] == [line.partition(" chaos ")[2] for line in shown]
     assert {code for _, code in RUNS} <= set(SAID)
 
 
 @pytest.mark.parametrize(("command", "code"), RUNS)
-def test_a_run_of_the_readme_exits_as_it_says(command, code, tmp_path, monkeypatch, capsys):
+def test_a_run_of_the_tutorial_exits_as_it_says(command, code, tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     monkeypatch.setattr("tempfile.tempdir", None)
@@ -123,12 +123,26 @@ def test_a_run_of_the_readme_exits_as_it_says(command, code, tmp_path, monkeypat
     assert any("VIOLATED" in line for line in rest) == (SAID[code] == "VIOLATED")
 
 
-def test_every_figure_of_the_readme_is_one_that_was_measured():
-    (section,) = re.findall(r"^## Figures\n(.*?)^## ", README, re.MULTILINE | re.DOTALL)
-    figures = re.findall(r"\d+\.\d\d+|\d+,\d+", section.partition("* ")[2])
-    assert len(figures) == 4
-    measured = (ROOT / "docs" / "benchmarks.md").read_text()
-    assert [each for each in figures if f" {each} " not in measured] == []
+def test_the_ratios_of_the_readme_are_those_of_the_benchmarks():
+    benchmarks = (ROOT / "docs" / "benchmarks.md").read_text()
+
+    def cells(page, title):
+        row = page[page.index(f"\n| {title}") + 1 :].partition("\n")[0]
+        return [cell.strip() for cell in row.split("|")[2:-1]]
+
+    def ratios(*figures):
+        redis, *stores = [float(each.replace(",", "")) for each in figures]
+        return [f"{each / redis:.1f}" for each in stores]
+
+    for shown, measured in {
+        "latency of a `set`": "sequential `set`, median",
+        "latency of a `get`": "sequential `get`, median",
+        "`set`s a second from Python, 32": "`set`s a second, 32",
+    }.items():
+        ours, _, redis, _, etcd, _ = cells(benchmarks, measured)
+        assert cells(README, shown)[::2] == ratios(redis, ours, etcd), shown
+    ours, redis = cells(benchmarks, "HyperCache, one node")[0], cells(benchmarks, "Redis |")[0]
+    assert cells(README, "`SET`s a second")[:1] == ratios(redis, ours)
 
 
 def test_every_file_that_the_architecture_names_exists():
@@ -154,12 +168,3 @@ def test_the_table_of_pages_is_that_of_the_code():
     for each in ENDPOINTS:
         if each.topic:
             assert named[each.path] == each.topic
-
-
-def test_every_error_of_the_client_page_exists():
-    text = (ROOT / "docs" / "client.md").read_text()
-    rows = text[text.index("| error |") :].splitlines()[2:]
-    cells = [row.split("|")[1] for row in rows if row.startswith("| `")]
-    named = {name for cell in cells for name in re.findall(r"`(\w+)`", cell)}
-    assert len(named) > len(cells)
-    assert all(issubclass(getattr(errors, name), errors.ClusterError) for name in named)

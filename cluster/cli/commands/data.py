@@ -58,7 +58,9 @@ def add_commands(commands: Commands) -> None:
     )
     _add_ttl(mset, "expire after this time (default: never)")
 
-    touch = commands.add("touch", _touch, "extend the time to live of a key; never shortens it")
+    touch = commands.add(
+        "touch", _touch, "extend the time to live of a key; prints unchanged if it lives that long"
+    )
     touch.add_argument("key", type=unquoted, metavar="KEY")
     _add_ttl(touch, "time to live from now", required=True)
 

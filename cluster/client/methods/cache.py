@@ -179,8 +179,10 @@ class Cache(AtomicCache):
         deleted before does not come. Keys that are written or deleted meanwhile may come or not.
 
         Args:
-            prefix: of the wanted keys. If it is `bytes`, so are the keys.
-            match: a pattern for the whole key, with `*`, `?`, `[a-z]` and `[!a-z]`.
+            prefix: of the wanted keys. If it is `bytes`, so are the keys. It is no pattern: a
+                `str` that ends with `*` is refused.
+            match: a pattern for the whole key, with `*`, `?` (one byte), `[a-z]` and `[!a-z]`.
+                Unlike in Redis, `^` and the backslash are ordinary characters.
             timeout: seconds for each request.
 
         Raises:

@@ -216,7 +216,8 @@ class DataCache(Calls):
     ) -> bool:
         """Let a key expire `ttl` seconds from now at the earliest; False if it is absent.
 
-        A touch never makes a key expire earlier, and never overwrites a newer value.
+        A touch never makes a key expire earlier, and never overwrites a newer value. A key without
+        expiry stays without.
 
         Raises:
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.

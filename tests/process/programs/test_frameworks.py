@@ -1,4 +1,4 @@
-"""The code of docs/frameworks.md works with the real frameworks, as it is pasted."""
+"""The code of docs/frameworks.md and the FastAPI example work with the real frameworks."""
 
 import os
 import re
@@ -16,6 +16,7 @@ pytestmark = pytest.mark.process
 ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "docs" / "frameworks.md").read_text()
 BLOCKS = re.findall(r"^```python\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
+EXAMPLE = (ROOT / "docs" / "examples" / "fastapi_app.py").read_text()
 ADDRESS = "127.0.0.1:7946"
 HURRIED = '"timeout": 1.0, '
 """A short timeout in an example of the docs, which a busy machine cannot keep."""
@@ -89,16 +90,13 @@ CASES = {
 }
 
 
-BELOW = {"fastapi-limit": "fastapi", "fastapi-session": "fastapi"}
-"""Examples that are pasted below another one."""
+PASTED = [name for name in CASES if not name.startswith("fastapi")]
+"""The cases whose code is on the page, in its order."""
 
 
 async def paste(name, address, folder, script):
     """Save the page's code of that name, with this address, and run a script that imports it."""
-    names = list(CASES)
-    block = BLOCKS[names.index(name)]
-    if name in BELOW:
-        block = BLOCKS[names.index(BELOW[name])] + block
+    block = BLOCKS[PASTED.index(name)] if name in PASTED else EXAMPLE
     assert ADDRESS in block
     folder /= name
     folder.mkdir()
@@ -112,7 +110,7 @@ async def paste(name, address, folder, script):
 
 
 async def test_the_documented_framework_examples_print_the_expected_output(tmp_path):
-    assert len(BLOCKS) == len(CASES)
+    assert len(BLOCKS) == len(PASTED)
     assert HURRIED in PAGE
     said = {}
     async with launch_cluster(1, log_dir=tmp_path / "nodes") as cluster:
