@@ -26,6 +26,7 @@ myst_heading_anchors = 4
 myst_enable_extensions = ["deflist", "html_image"]
 nitpick_ignore = [("myst", "../../security/advisories/new")]  # a page of the repository's host
 highlight_language = "text"
+smartquotes = False  # they would turn the beginning of a flag into a dash
 
 default_role = "literal"  # docstrings mark code as Markdown does
 add_module_names = False

@@ -1,7 +1,8 @@
 """Makes the reference from the code.
 
 In a page, a line `<!-- generated: NAME ARGUMENT ... -->` is replaced by the Markdown that the
-function NAME of `GENERATORS` returns.
+function NAME of `GENERATORS` returns. So is a quotation directly below it, which tells readers of
+the Markdown where else to look.
 """
 
 import importlib
@@ -28,7 +29,7 @@ from cluster.core.telemetry.metrics import OLD_NAMES
 from cluster.launch import launch_cluster
 from cluster.parsing.option_table import Option, options_of
 
-MARK = re.compile(r"^<!-- generated: (.+) -->$", re.MULTILINE)
+MARK = re.compile(r"^<!-- generated: (.+) -->(?:\n>.*)*$", re.MULTILINE)
 PATIENCE_S = 300
 REDIS_GROUPS = {"generic": "Keys", "pubsub": "Channels", "sorted-set": "Sorted set"}
 """Titles of groups, where they differ from the name."""

@@ -29,9 +29,13 @@ def add_commands(commands: Commands) -> None:
     """Add the commands."""
     commands.add("clients", _clients, "list the connected clients", without_level=EACH_BY_ITSELF)
     for name, run, text in (
-        ("hot-keys", _hot_keys, "list the keys that clients use most"),
+        ("hot-keys", _hot_keys, "list the keys that clients use most, by a sample"),
         ("large-keys", _large_keys, "list the keys whose records are largest"),
-        ("slow-requests", _slow_requests, "list the slowest requests of the last ten minutes"),
+        (
+            "slow-requests",
+            _slow_requests,
+            "list the slowest requests of the last ten minutes, with trace ids",
+        ),
     ):
         commands.add(name, run, text, without_level=EACH_BY_ITSELF).add_argument(
             "--limit",

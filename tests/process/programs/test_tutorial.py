@@ -51,7 +51,6 @@ async def test_the_tutorial_and_the_readme_print_what_they_say(tmp_path):
         done = await run("-m", "cluster", *command.split()[1:], env=shell)
         assert done.stdout.decode() == printed + "\n"
 
-        await run("-m", "cluster", "del", "visits", env=shell)
         await play(CODE.search((ROOT / "README.md").read_text())[1], first)
 
 
