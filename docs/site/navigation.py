@@ -26,7 +26,8 @@ def _add_trees(app: Sphinx, page: str, source: list[str]) -> None:
             entries = [f"{title} <{target}>" for title, target in ITEM.findall(section)]
             source[0] += _tree(entries, caption=section.partition("\n")[0])
     elif page.startswith("docs/") and posixpath.basename(page) == "README":
-        source[0] += _tree(list(dict.fromkeys(NEIGHBOUR.findall(source[0]))))
+        entries = list(dict.fromkeys(NEIGHBOUR.findall(source[0])))
+        source[0] += _tree(entries) if entries else ""
 
 
 def setup(app: Sphinx) -> dict[str, bool]:

@@ -132,7 +132,7 @@ def test_the_ratios_of_the_readme_are_those_of_the_benchmarks():
 
     def ratios(*figures):
         redis, *stores = [float(each.replace(",", "")) for each in figures]
-        return [f"{each / redis:.1f}" for each in stores]
+        return [f"{each / redis:.1f}\N{MULTIPLICATION SIGN}" for each in stores]
 
     for shown, measured in {
         "latency of a `set`": "sequential `set`, median",
