@@ -63,7 +63,7 @@ def see_rings(browser):
     page = browser.page()
     page.get_by_role("link", name="Ring", exact=True).click()
     page.get_by_text("1 node owns the keys.").wait_for()
-    page.get_by_text("1 copy of each").wait_for()
+    page.get_by_text("1 replica of each").wait_for()
     page.close()
     for count in (3, 12, 24):
         ring = DrawnRing(browser, ring_of(count), viewport=PHONE, is_mobile=True)

@@ -60,7 +60,7 @@ export class ChangeForm {
     const heading = element("h2", {}, "Change the ring");
     this.busy = element("p", { class: "quiet", hidden: true }, "The next change can begin when this one is complete.");
     const risks = this.risks.map((each) => each.root);
-    this.root = element("section", { class: "ring-form" }, heading, this.busy, this.form, this.told, ...risks, this.plan);
+    this.root = element("section", { class: "ring-form" }, heading, this.form, this.told, this.busy, ...risks, this.plan);
   }
 
   /** `nodes` are the rows of the overview, with their share of the present ring. */
@@ -158,7 +158,7 @@ export class ChangeForm {
       return;
     }
     const { text, moves, bytes: size, costs, lost_partitions: lost, nodes } = planned.made;
-    fill(this.told, `${text}: ${number(moves)} copies move, about ${bytes(size)}. Nothing has changed yet.`);
+    fill(this.told, `${text}: ${number(moves)} replicas move, about ${bytes(size)}. Nothing has changed yet.`);
     const warnings = [...costs, ...(lost ? [`writes may be lost in ${number(lost)} partitions`] : [])];
     fill(this.costs, warnings.map((each) => element("li", { class: "look" }, each)));
     this.loads.update(nodes);
@@ -170,11 +170,13 @@ export class ChangeForm {
     const { text, moves, bytes: size, epoch, costs, lost_partitions: lost } = made;
     const answer = await confirmed({
       title: `Change the ring: ${text}?`,
-      text: `${number(moves)} copies move, about ${bytes(size)}. Clients keep working meanwhile, and you can cancel the change until it is complete.`,
+      text: `${number(moves)} replicas move, about ${bytes(size)}. Clients keep working meanwhile, and you can cancel the change until it is complete.`,
       warning: [...costs, ...(lost ? ["Some acknowledged writes may be lost for good."] : [])].join(" "),
       accept: "Begin",
     });
-    if (answer) await this.order("/dist/commit", { ...wish, epoch }, BEGUN);
+    if (!answer) return;
+    await this.order("/dist/commit", { ...wish, epoch }, BEGUN);
+    if (this.root.isConnected && this.told.textContent === BEGUN) window.scrollTo(0, 0); // to its progress
   }
 
   async cancel() {
@@ -197,7 +199,7 @@ export class ChangeForm {
 const NOBODY = {
   join: "Every node owns keys already. Start another one with a --seed of this cluster, and it appears here.",
   leave: "No node owns keys.",
-  remove: "Every owner of keys answers. A node that answers can leave, and hands over its copies.",
+  remove: "Every owner of keys answers. A node that answers can leave, and hands over its replicas.",
 };
 
 function show(part, input, isNeeded) {
@@ -214,9 +216,9 @@ function choose(select, names) {
 
 const LOADS = [
   { label: "Node", of: (row) => row.id },
-  { label: "Copies", means: "Partitions of which the node has a copy now.", number: true, of: (row) => number(row.copies) },
-  { label: "Copies after", number: true, of: (row) => number(row.copies_after) },
-  { label: "Receives", means: "Copies that the node gets from others.", number: true, of: (row) => number(row.receives) },
-  { label: "Data", means: "Memory of the copies.", number: true, of: (row) => bytes(row.bytes) },
+  { label: "Replicas", means: "Partitions of which the node has a replica now.", number: true, of: (row) => number(row.copies) },
+  { label: "Replicas after", number: true, of: (row) => number(row.copies_after) },
+  { label: "Receives", means: "Replicas that the node gets from others.", number: true, of: (row) => number(row.receives) },
+  { label: "Data", means: "Memory of the replicas.", number: true, of: (row) => bytes(row.bytes) },
   { label: "Data after", number: true, of: (row) => bytes(row.bytes_after) },
 ];

@@ -2,7 +2,7 @@
 // A node has one path for each circle, so the picture has few elements however large the ring is.
 
 import { element, fill, shape } from "./dom.js";
-import { number } from "./format.js";
+import { counted, number } from "./format.js";
 
 const HALF = 280;
 const ZONES = { radius: 250, width: 3 };
@@ -28,6 +28,7 @@ export class RingPicture {
     this.legend = element("figcaption");
     this.root = element("figure", { class: "ring-picture" }, this.svg, this.legend);
     this.colours = new Map();
+    this.known = new Map(); // in the order of first sight, so that nodes keep their colours in a change
   }
 
   /**
@@ -51,7 +52,9 @@ export class RingPicture {
 
   /** Gives each node its colour and sector, and each partition its place. Nodes that join get free sectors. */
   arrange({ members, owners, target }, nodes) {
-    this.colours = coloursOf(nodes);
+    for (const each of nodes) this.known.set(each.id, each);
+    const colours = coloursOf([...this.known.values()]);
+    this.colours = new Map(nodes.map(({ id }) => [id, colours.get(id)]));
     const order = nodes.map(({ id }) => members.findIndex((each) => each.id === id));
     const ranks = members.map((_, at) => order.indexOf(at));
     const byOwners = (a, b) => a.reduce((found, each, at) => found || ranks[each] - (ranks[b[at]] ?? 0), 0);
@@ -97,7 +100,7 @@ export class RingPicture {
       name.style.setProperty("--behind", this.colours.get(nodes[at].id));
       this.names.append(name);
     }
-    const text = [`${number(owners.length)} partitions`, copies === 1 ? "1 copy of each" : `${copies} copies of each`];
+    const text = [`${number(owners.length)} partitions`, `${counted(copies, "replica")} of each`];
     const middle = target ? [] : text.map((each, at) => shape("text", { class: at ? "middle" : "middle first", y: at ? 18 : -8 }, each));
     this.circles.replaceChildren(...parts, ...this.zones(members), ...middle);
     this.flows.replaceChildren(...(target ? this.flowsOf(owners, target, nodes) : []));
@@ -107,7 +110,7 @@ export class RingPicture {
       nodes.some((each) => each.isDown) && ["down", "no answer"],
       health.includes("short") && ["short", "a majority answers"],
       health.includes("lost") && ["lost", "too few answer"],
-      target && ["", "The innermost circle shows who gets a new copy. The lines lead from old to new owners."],
+      target && ["", "The innermost circle shows who gets a new replica. The lines lead from old to new owners."],
     ];
     fill(this.legend, notes.filter(Boolean).map(([kind, words]) => element("span", {}, kind ? element("span", { class: `swatch ${kind}` }) : null, words)));
   }
@@ -161,7 +164,7 @@ export class RingPicture {
       const end = point(this.inner, middle(taker));
       const d = `M${point(this.inner, middle(giver))}Q0 0 ${end}${taker.isNew ? `L${point(REPLICAS.outer, middle(taker))}` : ""}`;
       const width = 1.5 + (5 * count) / largest[0][1] / Math.sqrt(largest.length);
-      const title = shape("title", {}, `${number(count)} copies move from ${nodes[ends[0]].id} to ${nodes[ends[1]].id}`);
+      const title = shape("title", {}, `${counted(count, "replica")} from ${nodes[ends[0]].id} to ${nodes[ends[1]].id}`);
       return [shape("path", { d, class: "flow", stroke: this.colours.get(nodes[ends[0]].id), "stroke-width": width, "data-node": nodes[ends[0]].id }, title)];
     });
   }

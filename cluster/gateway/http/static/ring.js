@@ -13,9 +13,9 @@ const TYPING_MS = 200;
 
 const TERMS = [
   ["Partition", "The hash of a key decides its partition. The picture sorts the partitions by their owners."],
-  ["Owners", "The nodes that store the copies of a partition, its replicas. From the outside inwards, the picture has one circle for each."],
+  ["Owners", "The nodes that store the replicas of a partition. From the outside inwards, the picture has one circle for each."],
   ["Primary", "The first owner of a partition. It coordinates atomic operations on its keys."],
-  ["Zone", "A place that may fail as a whole. The copies of a partition are spread over the zones."],
+  ["Zone", "A place that may fail as a whole. The replicas of a partition are spread over the zones."],
   ["Weight", "A node with weight 2 owns twice as much as a node with weight 1."],
   ["Synced", "During a change: how much of the partitions that move the node has fetched, or compared with the other owners."],
   ["Epoch", "The number of the ring. Each decision about a change raises it by one."],
@@ -46,14 +46,14 @@ export class RingPage {
   columns() {
     const name = (row) => element("a", { href: `#/node/${encodeURIComponent(row.id)}`, "data-node": row.id }, this.picture.swatch(row), row.id);
     const copies = ({ copies: now, after = now }) => (after === now ? number(now) : `${number(now)} → ${number(after)}`);
-    const share = (row) => meter(row.copies, this.mostCopies, copies(row), "Partitions of which the node has a copy");
+    const share = (row) => meter(row.copies, this.mostCopies, copies(row), "Partitions of which the node has a replica");
     return [
       { label: "Node", of: name },
+      { label: "State", wide: true, of: stateOf },
       { label: "Zone", of: (row) => row.zone || UNKNOWN },
-      { label: "State", wide: true, of: (row) => stateOf(row) },
       { label: "Weight", number: true, of: (row) => number(row.weight) },
       { label: "Primary of", number: true, of: (row) => `${((100 * row.primaries) / this.layout.owners.length).toFixed(1)} %` },
-      { label: "Copies", number: true, of: share },
+      { label: "Replicas", number: true, of: share },
     ];
   }
 
@@ -171,7 +171,7 @@ function nodesOf(members, ring, layout) {
     for (const id of ids) learn(id, { move });
   }
   const all = [...nodes.values()].map((each) => ({ ...each, isDown: Boolean(each.error) }));
-  return all.sort((a, b) => compare(a.zone, b.zone) || compare(a.id, b.id));
+  return all.sort((a, b) => !a.zone - !b.zone || compare(a.zone, b.zone) || compare(a.id, b.id));
 }
 
 function stateOf({ isDown, state, move, done, warming, copies }) {
