@@ -2,9 +2,7 @@
 
 from typing import Final
 
-from cluster.core.reserved_keys import PREFIX, ROOM_PREFIX
-
-__all__ = ["DATABASES", "PREFIX", "ROOM_PREFIX", "page_prefix", "register_key"]
+from cluster.core.reserved_keys import PREFIX
 
 DATABASES: Final = range(16, 32)
 

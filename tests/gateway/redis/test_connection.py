@@ -444,7 +444,7 @@ async def test_databases_and_all_keys():
     async with memory_cluster(3) as cluster, cluster.client() as own, cluster.client() as cache:
         say = await talker(services_on(cluster, own))
         await cache.set_many({f"k:{number}": "v" for number in range(50)})
-        assert await say("SELECT 16") == "-ERR DB index is out of range"
+        assert await say("SELECT 32") == "-ERR DB index is out of range"
         assert [await say("SELECT 1"), await say("SET k:7 other"), await say("KEYS *")] == [
             "OK", "OK", [b"k:7"],
         ]  # fmt: skip

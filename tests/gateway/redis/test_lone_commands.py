@@ -52,10 +52,11 @@ async def at_once(links, lines):
     found, began = [None] * len(links), trio.current_time()
 
     async def ask(at):
-        found[at] = await say(links[at], lines[at]), trio.current_time() - began
+        found[at] = await links[at].receive(), trio.current_time() - began
 
     async with trio.open_nursery() as nursery:
         for at in range(len(links)):
+            await links[at].send(lines[at].split())
             nursery.start_soon(ask, at)
     return found
 

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.core.redis.answers import Problem, encoded
+from cluster.core.redis.answers import encoded
 from cluster.core.redis.cell import KeyCell
 from cluster.gateway.redis.keyspace import script_key
 from cluster.gateway.redis.scripts import Script, ScriptChannels, ScriptRun
@@ -123,7 +123,8 @@ async def test_clients_that_only_read_do_not_change_the_scripts_of_the_cluster()
 def test_a_script_without_a_key_writes_none():
     script = Script(b"return redis.pcall('SET', '', 1)", [], [], None)
     answer = ScriptRun(script, KeyCell(None, 0, 1, VALUE_MAX), 0, 0).answer
-    assert answer == Problem("ERR a script uses one key here, which it gets in KEYS[1]")
+    assert answer.startswith("ERR a script uses one key here, which it gets in KEYS[1]; ")
+    assert answer.endswith("use redis://HOST:PORT/16")
 
 
 @virtual()

@@ -9,6 +9,7 @@ import trio
 from actors.testing import virtual
 from cluster.core.redis import calls
 from cluster.core.redis.answers import Problem
+from cluster.core.redis.table import SEVERAL_KEYS
 from cluster.errors import ClusterError, Timeout, Unavailable
 from cluster.gateway.redis.batches import TOO_LONG
 from cluster.gateway.redis.transactions import watches
@@ -211,7 +212,7 @@ async def test_nil_means_that_nothing_was_written():
         assert await say("MGET a b moved") == [b"10", b"10", None]
         await say("WATCH a b")
         before_step(say, 1, lambda: other("INCRBY b 0"))
-        assert await run(say, *move) == f"{IN_PART}a watched key has changed"
+        assert await run(say, *move) == f"{IN_PART}a watched key has changed; {SEVERAL_KEYS}"
         assert await say("MGET a b moved") == [b"9", b"10", None]
         await say("WATCH a b")
         assert await run(say, *move) == [11, 8, "OK"]

@@ -93,6 +93,7 @@ def test_it_starts_with_nobody_and_asks_for_what_was_published():
     assert world.told() == [
         ("replicator", PeersReset()),
         ("front_door", PeersReset()),
+        ("ordered", PeersReset()),
         ("ring_keeper", Republish(me)),
         ("front_door", Republish(me)),
     ]
@@ -124,6 +125,7 @@ def test_a_peer_that_can_be_reached_is_told_to_all_who_send():
     assert [each for each in told if isinstance(each[1], PeerUp)] == [
         ("replicator", up),
         ("front_door", up),
+        ("ordered", up),
     ]
 
 
@@ -138,6 +140,7 @@ def test_a_peer_that_cannot_be_reached_any_more_is_told_too(loss):
     assert [each for each in told if isinstance(each[1], PeerDown)] == [
         ("replicator", down),
         ("front_door", down),
+        ("ordered", down),
     ]
     assert ("warning", "n2 cannot be reached") in world.log
     assert world.links() == ["link-1"], "the link goes on dialling"
@@ -179,11 +182,11 @@ def test_invalid_member_entries_are_counted_and_start_no_link():
 def test_peer_events_are_sent_on_the_unbounded_control_lane():
     world = World("h2:1")
     controls = [each.control for each in world.harness.world.told]
-    assert controls == [True] * 4
+    assert controls == [True] * 5
     for event in (world.up, lambda: world.deliver(LinkDown("h2:1", "lost"))):
         event()
         lanes = [e.control for e in world.harness.world.told if isinstance(e.message, PEER_EVENTS)]
-        assert lanes == [True, True]
+        assert lanes == [True] * 3
     world.up()
     world.deliver(Republish(world.ref("replicator")))
     assert [each.control for each in world.harness.world.told] == [True]

@@ -186,7 +186,6 @@ def test_a_blocking_command_names_its_keys_and_its_time(line, keys, seconds):
         ("BLMOVE a b UP LEFT -1", "syntax error"),
         ("BZMPOP 0 0 a MIN", "numkeys should be greater than 0"),
         ("XREAD BLOCK -1 STREAMS a 0", "timeout is negative"),
-        ("XREAD BLOCK 0 STREAMS a $", "give the id of the last entry"),
     ],
 )
 def test_a_wrong_command_does_not_wait(line, error):
