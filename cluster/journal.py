@@ -11,6 +11,7 @@ from typing import Final
 
 from cluster.core.journal.frames import Damage, Stored, frames_in
 from cluster.core.journal.replay import InvalidEntryError, Moment
+from cluster.core.ordered.pieces import KeyPiece, name_of
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.record import expiry_of, is_tombstone, value_of
 from cluster.core.storage.unsaved import Portion
@@ -105,7 +106,10 @@ def described_export(data: Stored, *, keys: bool) -> Iterator[str]:
         if keys:
             for key, record in zip(part.keys, part.records, strict=True):
                 yield f"{_name(key)} {_told(record)}"
-        count, end = count + len(part.keys), part.end
+            for piece in (each for each in part.pieces if each.is_last):
+                yield f"{_name(name_of(part.database, piece.key))} {_told_piece(piece)}"
+        count += len(part.keys) + sum(each.is_last for each in part.pieces)
+        end = part.end
         total = part.total if part.total is not None else total
     of = "an unknown number of" if total is None else total
     yield f"{count} of {of} keys, {len(data) - end} unreadable bytes at the end"
@@ -133,6 +137,11 @@ def _name(key: bytes) -> str:
         return repr(key.decode())
     except UnicodeDecodeError:
         return repr(key)
+
+
+def _told_piece(piece: KeyPiece) -> str:
+    expires = f", expires {piece.expiry_ms}" if piece.expiry_ms else ""
+    return f"ordered {piece.type_name} of length {piece.length}{expires}"
 
 
 def _told(record: bytes) -> str:

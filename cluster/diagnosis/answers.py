@@ -56,6 +56,19 @@ def memory_of(status: Mapping[str, Any]) -> int:
     return int(status["bytes"] + RECORD_OVERHEAD_BYTES * status["records"])
 
 
+def holder_of_ordered(statuses: Sequence[Answer]) -> SurveyedMember | None:
+    """Return a member that holds records of ordered databases; None if these are not used."""
+    return next((x.member for x in statuses if (x.body or {}).get("ordered_records")), None)
+
+
+def database_text(row: Mapping[str, Any]) -> str:
+    """Describe one of the ordered databases in the answer to `databases`."""
+    if "error" in row:
+        return f"database {row['database']}: {'lost pages' if row['is_damaged'] else row['error']}"
+    keys = "1 key" if row["keys"] == 1 else f"{row['keys']} keys"
+    return f"database {row['database']}: {keys}, led by {row['leader']}"
+
+
 def ring_text(ring: Mapping[str, Any], digits: int = 16) -> str:
     """Return epoch and digest of a ring as text."""
     return f"{ring['epoch']}/{ring['digest'][:digits]}" if ring["digest"] else "none yet"

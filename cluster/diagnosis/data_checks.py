@@ -9,7 +9,7 @@ from typing import Final
 
 from cluster.client.control.answers import copies_per_key
 from cluster.core.values import quorum
-from cluster.diagnosis.answers import Answer, memory_of, span_text
+from cluster.diagnosis.answers import Answer, database_text, memory_of, span_text
 from cluster.diagnosis.findings import Finding, Survey, judged, named, nodes_that
 from cluster.diagnosis.node_answers import DAY_S, NodeAnswers, age_text
 from cluster.parsing.values import size_text
@@ -36,12 +36,33 @@ def check_data(survey: Survey) -> Iterator[Finding]:
     nodes = [NodeAnswers.of(survey, each) for each in survey.statuses if each.body is not None]
     yield _quorums(nodes, ring_advice(survey))
     yield _losses(nodes)
+    if survey.databases is not None:
+        yield _ordered(survey.databases)
     yield _memory(nodes)
     if any(each.has_disk for each in nodes):
         yield _disks(nodes)
         yield _set_aside(nodes)
     yield _certificates(nodes)
     yield _ownership(nodes)
+
+
+def _ordered(answer: Answer) -> Finding:
+    rows = [] if answer.body is None else answer.body["databases"]
+    wrong = answer.error or named(database_text(each) for each in rows if "error" in each)
+    headline = "Ordered databases cannot be read now"
+    advice = (
+        "if this stays, look for owners that are silent, slow, or have trouble with their disks"
+    )
+    if damaged := [str(each["database"]) for each in rows if each.get("is_damaged")]:
+        headline = f"Ordered database {', '.join(damaged)} has lost data"
+        advice = (
+            "a majority of the owners of some pages has lost its memory: empty the database by "
+            "FLUSHDB, and import a backup if you have one; --data-dir prevents this"
+        )
+    well = named(map(database_text, rows))
+    return judged(
+        "ordered databases", wrong, advice, well, headline=headline, is_warning=not damaged
+    )
 
 
 def lacks_ring(status: Answer) -> bool:

@@ -53,6 +53,8 @@ class Survey:
     """Their answers to `ring`."""
     stats: Sequence[Answer] = ()
     """Their answers to `stats`."""
+    databases: Answer | None = None
+    """The answer of one of them to `databases`, if it holds records of ordered ones."""
 
 
 def named(nodes: Iterable[str], between: str = "; ") -> str:

@@ -5,15 +5,15 @@ one line that names the topic and the argument.
 """
 
 import base64
-from collections.abc import Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Annotated, Any, Final, TypeAlias, TypeVar
 
 import attrs
 
 from actors.tracing import ids_of
-from cluster.core.identity.identity import UNRESTRICTED, Identity
+from cluster.core.identity.identity import UNRESTRICTED, ForbiddenError, Identity, Scope
 from cluster.core.values import CoreError, check_key
-from cluster.errors import InvalidKey, InvalidValue
+from cluster.errors import Forbidden, InvalidKey, InvalidValue
 from cluster.parsing.converter import FieldError, exact, strict_converter, structure
 
 N = TypeVar("N", int, float)
@@ -78,6 +78,13 @@ class Arguments:
             return check_key(self.raw("key"))
         except CoreError as error:
             raise InvalidKey(f"{self.topic}: {error}") from None
+
+    def check_keys(self, keys: Iterable[bytes], scopes: Collection[Scope] = ()) -> None:
+        """Raise `Forbidden` unless the asker may use these keys, and has these further scopes."""
+        try:
+            self.asker.check(scopes, keys)
+        except ForbiddenError as error:
+            raise Forbidden(str(error)) from None
 
     def whole(self, name: str, default: int, low: int, high: int) -> int:
         """A whole number within bounds, written as a number or as text."""

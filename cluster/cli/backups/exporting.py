@@ -1,8 +1,9 @@
 """Writes all keys of a running cluster into an export, page by page.
 
-The keys of each page are read at level QUORUM.
+The keys of each page are read at level QUORUM. Ordered databases come first, see `ordered_keys`.
 """
 
+from contextlib import aclosing
 from functools import partial
 from typing import Final
 
@@ -10,6 +11,7 @@ import attrs
 import trio
 
 from cluster.cli.backups.formats import ExportWriter
+from cluster.cli.backups.ordered_keys import ordered_parts
 from cluster.cli.backups.retrying import Retry
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.progress import Show
@@ -69,9 +71,9 @@ def place_in(data: Stored, prefix: bytes) -> Place:
             break
         if not is_begun and part.prefix != prefix:
             raise ConfigError("export: --resume needs the --prefix that it was begun with")
-        keys += len(part.keys)
+        keys += len(part.keys) + sum(each.is_last for each in part.pieces)
         listed.update(part.keys)
-        if part.cursor or not is_begun:
+        if part.cursor:  # before the first one it begins again, with new commits of databases
             place = Place(part.end, keys, part.cursor, listed)
             listed = set()
         is_begun = True
@@ -100,6 +102,7 @@ class Exporter:
         prefix: bytes = b"",
     ) -> None:
         self._shell: Final = shell
+        self._control: Final = control
         self._listing: Final = KeyListing(control, OwnerPoll(), prefix)
         self._store: Final = store
         self._put: Final = writer.put
@@ -119,7 +122,7 @@ class Exporter:
         """
         place = self.place
         if not place.end:
-            self._put(wall_ms=int(self._shell.wall_s() * 1000), prefix=self._prefix)
+            await self._begin(retry)
         page = None
         if place.cursor is not None:
             page = await retry(partial(self._list, place.cursor))
@@ -128,6 +131,17 @@ class Exporter:
             show(page.partitions, page.partitions - page.partition, "")
             page = next_page
         self._put(total=place.keys)
+
+    async def _begin(self, retry: Retry) -> None:
+        """Write the first frame, and the keys of the ordered databases."""
+        wall_ms = int(self._shell.wall_s() * 1000)
+        async with aclosing(ordered_parts(self._control, self._prefix, retry)) as parts:
+            part = await anext(parts, None)
+            self._put(wall_ms=wall_ms, prefix=self._prefix, has_ordered=part is not None)
+            while part is not None:
+                self._put(database=part.database, pieces=part.pieces)
+                self.place.keys += sum(each.is_last for each in part.pieces)
+                part = await anext(parts, None)
 
     async def _list(self, cursor: str) -> ListedPage:
         page = await self._listing.page(cursor, LISTED_KEYS_MAX)

@@ -4,8 +4,8 @@ import zlib
 from collections.abc import Callable
 from typing import Any, Final
 
-from cluster.cli.backups.json_lines import line_of
-from cluster.services.journal.exports import START, frame_of
+from cluster.cli.backups.json_lines import line_of, line_of_piece
+from cluster.services.journal.exports import START, START_ORDERED, frame_of
 from cluster.services.journal.unpacking import GZIP
 
 BINARY: Final = "hc"
@@ -35,12 +35,16 @@ class ExportWriter:
         self._gzip: Final = zlib.compressobj(wbits=GZIP) if kind.endswith(".gz") else None
         self._end = end
 
-    def put(self, **fields: Any) -> None:
-        """Write some fields of `ExportPart`; `total` ends the file."""
+    def put(self, *, has_ordered: bool = False, **fields: Any) -> None:
+        """Write some fields of `ExportPart`; `total` ends the file.
+
+        The first call says whether the file `has_ordered` databases.
+        """
         if self._is_lines:
             data = b"".join(map(line_of, fields.get("keys", ()), fields.get("records", ())))
+            data += b"".join(line_of_piece(fields["database"], x) for x in fields.get("pieces", ()))
         else:
-            data = b"" if self._end else START
+            data = b"" if self._end else START_ORDERED if has_ordered else START
             data += frame_of(self._end + len(data), **fields)
         self._end += len(data)
         if self._gzip is not None:

@@ -71,7 +71,7 @@ class RedisCopy:
         total, seen = sum(sizes.values()), 0
         for database, size in sizes.items():
             if database >= DATABASES:
-                why = f"nodes have databases 0 to {DATABASES - 1}"
+                why = f"only databases 0 to {DATABASES - 1} are copied"
                 self._importer.leave_out(f"database {database} with {size} keys", why, size)
                 continue
             _required(await self._select(database), "SELECT")

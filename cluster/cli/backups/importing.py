@@ -3,7 +3,8 @@
 Each portion of the file is written before the next one is read, so that memory is needed for one
 portion, and the nodes set the pace. Values are stored byte for byte as they were, and expire when
 they would have expired. Writing a key again has the same result, so any part can be repeated. A key
-that the nodes refuse is reported, and the import continues.
+that the nodes refuse is reported, and the import continues. Keys of ordered databases are left to
+`ordered_import`.
 """
 
 from collections import defaultdict
@@ -14,15 +15,18 @@ from typing import Any, Final
 import attrs
 import trio
 
+from cluster.cli.backups.ordered_import import PieceSender
 from cluster.cli.backups.retrying import Retry
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.progress import Show
 from cluster.cli.terminal.quoting import quoted_key
+from cluster.client.control.key_listing import Control
 from cluster.client.drivers.base import Driver
 from cluster.client.machine.operation import AtomicOperation, BatchOperation, WriteOperation
 from cluster.client.values import has_stamp
 from cluster.core.journal.frames import Damage
 from cluster.core.messages.operations import AtomicKind
+from cluster.core.ordered.pieces import name_of
 from cluster.core.redis.calls import body_of_calls
 from cluster.core.replication.admission import TTL_MS_MAX
 from cluster.core.storage.clock import STAMP_BYTES
@@ -106,13 +110,20 @@ class Importer:
     Args:
         shell: the surroundings of the command.
         driver: of a connected client.
+        control: asks a node by that client.
         prefix: with which the keys begin that are wanted.
         skip_existing: whether to leave keys alone that have a value. Looking and writing are one
             atomic step, so that no write of another client gets between them.
     """
 
     def __init__(
-        self, shell: Shell, driver: Driver, *, prefix: bytes = b"", skip_existing: bool = False
+        self,
+        shell: Shell,
+        driver: Driver,
+        control: Control,
+        *,
+        prefix: bytes = b"",
+        skip_existing: bool = False,
     ) -> None:
         self._shell: Final = shell
         self._driver: Final = driver
@@ -124,6 +135,13 @@ class Importer:
         self._cut_short: Final[dict[bytes, tuple[Stamp, int]]] = {}
         """Stamp and true expiry of stored values that live longer than a write can say."""
         self.done: Final = Imported()
+        self._pieces: Final = PieceSender(
+            control,
+            f"{driver.core.session_id:x}",
+            self._count,
+            self._refuse,
+            skip_existing=skip_existing,
+        )
 
     @property
     def value_max(self) -> int:
@@ -153,10 +171,26 @@ class Importer:
             if part.keys:
                 await self.write(part, retry)
                 done.read += len(part.keys)
+            if part.pieces:
+                await self._write_pieces(part, retry)
             if part.total is not None:
                 done.total = part.total
-            done.end = part.end
+            if not self._pieces.is_within_key:
+                done.end = part.end
             show(size, size - part.end, "")
+        self._pieces.end_key()
+
+    async def _write_pieces(self, part: ExportPart, retry: Retry) -> None:
+        wanted = [x for x in part.pieces if name_of(part.database, x.key).startswith(self.prefix)]
+        await self._pieces.send(part.database, wanted, self.wall_ms(), self.value_max, retry)
+        self.done.read += sum(each.is_last for each in part.pieces)
+
+    def _count(self, field: str, keys: int) -> None:
+        setattr(self.done, field, getattr(self.done, field) + keys)
+
+    def _refuse(self, field: str, key: bytes, why: str) -> None:
+        self._count(field, 1)
+        self._name(key, why)
 
     async def write(self, part: ExportPart, retry: Retry) -> None:
         """Store the keys of one part that are wanted, fit and have not expired."""

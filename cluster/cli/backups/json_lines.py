@@ -17,12 +17,15 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
+import attrs
 import msgpack
 
 from cluster.cli.backups.importing import record_of
 from cluster.cli.terminal.output import json_text
 from cluster.core.journal.frames import Stored
 from cluster.core.key_limits import LISTED_KEYS_MAX
+from cluster.core.ordered.names import DATABASES
+from cluster.core.ordered.pieces import STREAM, STRING, TYPES, KeyPiece, Member, checked
 from cluster.core.redis.packed import (
     TYPE_NAMES,
     Collection,
@@ -39,6 +42,8 @@ from cluster.services.journal.exports import PART_BYTES, ExportPart
 from cluster.wire.formats.msgpack_format import flaw_of
 
 FIELDS: Final = ("key", "type", "value", "expires_at", "ttl")
+ORDERED_FIELDS: Final = (*FIELDS, "database", "from", "length", "last_id")
+"""Those of a key in an ordered database."""
 ESCAPED_MAX: Final = 8
 """Most characters of a line for each byte that is stored."""
 _ENCODINGS: Final = {"bytes": rec.BYTES, "serializer": rec.CUSTOM, "msgpack": rec.MSGPACK}
@@ -69,6 +74,20 @@ def line_of(key: bytes, record: bytes) -> bytes:
     return f"{json_text(fields)}\n".encode()
 
 
+def line_of_piece(database: int, piece: KeyPiece) -> bytes:
+    """Return the line of a piece; a member of one word stands without a list around it."""
+    kind = piece.type_name
+    value: Any = [each[0] for each in piece.members] if TYPES[kind][0] == 1 else piece.members
+    fields: dict[str, Any] = {"database": database, "key": piece.key}
+    fields |= (
+        {"type": "bytes", "value": value[0]} if kind == STRING else {"type": kind, "value": value}
+    )
+    fields |= {} if piece.is_whole else {"from": piece.at, "length": piece.length}
+    fields |= {"last_id": piece.last_id} if kind == STREAM else {}
+    fields |= {"expires_at": piece.expiry_ms / 1000} if piece.expiry_ms else {}
+    return f"{json_text(fields)}\n".encode()
+
+
 def _readable(body: bytes) -> dict[str, Any]:
     if body[0] == rec.STR:
         return {"value": body[1:].decode()}
@@ -84,6 +103,12 @@ def _readable(body: bytes) -> dict[str, Any]:
 
 
 # ------------------------------------------------------------------ reading
+
+
+@attrs.frozen
+class _PieceLine:
+    database: int
+    piece: KeyPiece
 
 
 def parts_in(
@@ -103,9 +128,11 @@ def parts_in(
         leave_out: called with the name of each bad line, and the reason.
     """
     records, size, total, done = dict[bytes, bytes](), 0, 0, begin
+    database, pieces = 0, list[KeyPiece]()
 
     def part() -> ExportPart:
-        return ExportPart(keys=[*records], records=[*records.values()], end=done)
+        keys, values = [*records], [*records.values()]
+        return ExportPart(keys=keys, records=values, database=database, pieces=pieces, end=done)
 
     for number, (line, end) in enumerate(_lines(data, ESCAPED_MAX * value_max + PART_BYTES), 1):
         if end <= begin:
@@ -115,11 +142,19 @@ def parts_in(
             found = _parsed(line, wall_ms)
         except _UNFIT as error:
             leave_out(f"line {number}", _reason(error))
-        is_again = found is not None and found[0] in records
-        if is_again or size >= PART_BYTES or number % LISTED_KEYS_MAX == 0:
+        if isinstance(found, _PieceLine):
+            are_whole = all(each.is_whole for each in (*pieces[:1], found.piece))
+            is_apart = found.database != database or not are_whole
+        else:
+            is_apart = found is not None and found[0] in records
+        if is_apart or size >= PART_BYTES or number % LISTED_KEYS_MAX == 0:
             yield part()
-            records, size = {}, 0
-        if found is not None:
+            records, pieces, size = {}, [], 0
+        if isinstance(found, _PieceLine):
+            database = found.database
+            pieces.append(found.piece)
+            size, total = size + found.piece.weight, total + found.piece.is_last
+        elif found is not None:
             records[found[0]] = found[1]
             size, total = size + len(found[1]), total + 1
         done = end
@@ -168,8 +203,10 @@ def _lines(data: Stored, chars_max: int) -> Iterator[tuple[str | None, int]]:
             raise CoreError(f"it is no {encoding.upper()} after byte {end}") from None
 
 
-def _parsed(line: str | None, wall_ms: Callable[[], int]) -> tuple[bytes, bytes] | None:
-    """Return the key and record of a line; None if it is empty."""
+def _parsed(
+    line: str | None, wall_ms: Callable[[], int]
+) -> tuple[bytes, bytes] | _PieceLine | None:
+    """Return the key and record of a line, or its ordered database and piece; None: it is empty."""
     if line is None:
         raise ValueError("it is longer than that of any value that the nodes store (--value-max)")
     line = line.removeprefix("\ufeff").rstrip()  # files that were joined have several marks
@@ -181,12 +218,34 @@ def _parsed(line: str | None, wall_ms: Callable[[], int]) -> tuple[bytes, bytes]
     fields = json.loads(line)
     if type(fields) is not dict or "key" not in fields or "value" not in fields:
         raise ValueError('it is no object with "key" and "value"')
+    known = ORDERED_FIELDS if "database" in fields else FIELDS
     for name in fields:
-        if name not in FIELDS:
-            raise ValueError(f"the field {name!r:.80} is none of {', '.join(FIELDS)}")
+        if name not in known:
+            raise ValueError(f"the field {name!r:.80} is none of {', '.join(known)}")
     key = _bytes(fields["key"], "the key")
+    if "database" in fields:
+        return _PieceLine(fields["database"], _piece_in(key, fields, _expiry_in(fields, wall_ms)))
     check_key(key)
     return key, record_of(_body_in(fields), _expiry_in(fields, wall_ms))
+
+
+def _piece_in(key: bytes, fields: dict[str, Any], expiry_ms: int) -> KeyPiece:
+    if type(fields["database"]) is not int or fields["database"] not in DATABASES:
+        raise ValueError(f'"database" is an ordered one: {DATABASES[0]} to {DATABASES[-1]}')
+    kind, value = fields.get("type", "bytes"), fields["value"]
+    if kind == "bytes":
+        kind, value = STRING, [value]
+    if type(kind) is not str or type(value) is not list:
+        raise ValueError('in an ordered database, a value whose "type" is not bytes is a list')
+    members: list[Member] = [
+        [_bytes(word, "a member") for word in (each if type(each) is list else [each])]
+        for each in value
+    ]
+    at, length = fields.get("from", 0), fields.get("length", len(members))
+    if type(at) is not int or type(length) is not int or not 0 <= length <= WALL_MS_MAX:
+        raise ValueError('"from" and "length" are numbers of members')
+    last_id = _bytes(fields.get("last_id", ""), '"last_id"')
+    return checked(KeyPiece(key, kind, members, length, at, expiry_ms, last_id))
 
 
 def _reason(error: Exception) -> str:

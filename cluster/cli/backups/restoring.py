@@ -9,6 +9,8 @@ from cluster.cli.backups.exporting import is_lock
 from cluster.cli.backups.formats import ExportWriter
 from cluster.cli.terminal.quoting import harmless
 from cluster.core.key_limits import LISTED_KEYS_MAX
+from cluster.core.ordered.names import DATABASES, page_prefix, register_key
+from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.record import is_tombstone, is_visible
 from cluster.diagnosis.answers import time_text
 from cluster.errors import ConfigError
@@ -26,6 +28,7 @@ class SetAsideRecords:
         prefix: with which all keys begin.
         records: the newest record of each key that is neither deleted nor a lock.
         locks: number of locks that were left out.
+        ordered: the ordered databases that were left out.
     """
 
     journals: Sequence[SetAsideJournal]
@@ -33,6 +36,7 @@ class SetAsideRecords:
     prefix: bytes
     records: dict[bytes, bytes]
     locks: int
+    ordered: Sequence[int] = ()
 
     def lines(self) -> Iterator[str]:
         """Yield a line for each journal, which says from when it is."""
@@ -84,10 +88,16 @@ async def read_set_aside(directories: Sequence[str], prefix: bytes) -> SetAsideR
         )
     locks = [key for key, record in newest.items() if is_lock(key, record)]
     unwanted = [k for k, each in newest.items() if is_tombstone(each) or not k.startswith(prefix)]
-    for key in {*locks, *unwanted}:
+    reserved = [key for key in newest if key.startswith(PREFIX)]
+    ordered = [
+        each
+        for each in DATABASES
+        if any(key.startswith((register_key(each), page_prefix(each))) for key in reserved)
+    ]
+    for key in {*locks, *unwanted, *reserved}:
         del newest[key]
     left_out = sum(key.startswith(prefix) for key in locks)
-    return SetAsideRecords(journals, "".join(clusters), prefix, newest, left_out)
+    return SetAsideRecords(journals, "".join(clusters), prefix, newest, left_out, ordered)
 
 
 def parts_with(records: Iterable[tuple[bytes, bytes]]) -> Iterator[ExportPart]:

@@ -303,7 +303,9 @@ async def _import_redis(shell: Shell, arguments: argparse.Namespace) -> int:
 
 def _importer(shell: Shell, cache: Any, arguments: argparse.Namespace) -> Importer:
     driver = cache._driver  # noqa: SLF001 - as in `_store`
-    return Importer(shell, driver, prefix=arguments.prefix, skip_existing=arguments.skip_existing)
+    return Importer(
+        shell, driver, cache.control, prefix=arguments.prefix, skip_existing=arguments.skip_existing
+    )
 
 
 async def _until_interrupted(
@@ -397,6 +399,11 @@ async def _restore(shell: Shell, arguments: argparse.Namespace) -> int:
     if not shell.output.as_json:
         for line in found.lines():
             shell.output.line(line)
+    if found.ordered:
+        shell.output.remark(
+            f"ordered database {', '.join(map(str, found.ordered))}: left out, since old tasks "
+            "would run again; it comes back only from a file of hypercache export"
+        )
     if name is None:
         counts = await _add_missing(shell, found)
     else:
@@ -421,7 +428,7 @@ async def _add_missing(shell: Shell, found: SetAsideRecords) -> dict[str, int]:
             f"{status['cluster']}: name another --target, or move them with --to-file"
         )
     async with _connected(shell) as cache:
-        importer = Importer(shell, cache._driver, skip_existing=True)  # noqa: SLF001 - as in `_store`
+        importer = Importer(shell, cache._driver, cache.control, skip_existing=True)  # noqa: SLF001 - as in `_store`
         left, retry = len(found.records), retrying(shell.output.remark)
         try:
             with _progress(shell, "restore") as show:

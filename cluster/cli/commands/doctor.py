@@ -13,7 +13,7 @@ from cluster.cli.asking import EACH_BY_ITSELF, Question, ask_all, find_members, 
 from cluster.cli.exits import DONE, NOT_FOUND, UNAVAILABLE
 from cluster.cli.parsing import Commands
 from cluster.cli.shell import Shell
-from cluster.diagnosis.answers import Answer, SurveyedMember, span_text
+from cluster.diagnosis.answers import Answer, SurveyedMember, holder_of_ordered, span_text
 from cluster.diagnosis.checks import diagnose
 from cluster.diagnosis.findings import WORDS, Survey
 
@@ -89,8 +89,8 @@ async def take_survey(shell: Shell) -> Survey:
         late = [each for each in await members_of(shell, answers) if each.id not in known]
         statuses += await ask_all(shell, late, "status")
     there = [each.member for each in statuses if each.body is not None]
-    return Survey(
-        {each.member.address: each.error for each in answers if each.body is None},
-        statuses,
-        *[await ask_all(shell, there, topic) for topic in ("members", "ring", "stats")],
-    )
+    members, rings, stats = [await ask_all(shell, there, x) for x in ("members", "ring", "stats")]
+    holder = holder_of_ordered(statuses)
+    databases = (await ask_all(shell, [holder], "databases", check=True))[0] if holder else None
+    unreachable = {each.member.address: each.error for each in answers if each.body is None}
+    return Survey(unreachable, statuses, members, rings, stats, databases)

@@ -11,7 +11,7 @@ from cluster.cli.parsing import Commands, checked
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.quoting import unquoted
 from cluster.core.ring.waiting import waiting_advice, waiting_text
-from cluster.diagnosis.answers import Answer, memory_of, ring_text
+from cluster.diagnosis.answers import Answer, database_text, holder_of_ordered, memory_of, ring_text
 from cluster.parsing.values import between, size_text, whole
 
 STATUS_COLUMNS: Final[Sequence[str]] = (
@@ -67,6 +67,9 @@ def add_commands(commands: Commands) -> None:
 
 async def _status(shell: Shell, _: argparse.Namespace) -> int:
     answers = await ask_all(shell, await find_members(shell), "status")
+    holder = holder_of_ordered(answers)
+    ordered = (await ask_all(shell, [holder], "databases", check=True))[0] if holder else None
+    databases = ordered.body["databases"] if ordered and ordered.body else []
     if shell.output.as_json:
         shell.output.json(
             {
@@ -80,6 +83,7 @@ async def _status(shell: Shell, _: argparse.Namespace) -> int:
                     for answer in answers
                 ]
             }
+            | ({"databases": databases} if databases else {})
         )
     else:
         if shell.output.for_people:
@@ -94,6 +98,10 @@ async def _status(shell: Shell, _: argparse.Namespace) -> int:
             body = answer.body or {}
             for text in filter(None, (body.get("open"), *body.get("lenient", ()))):
                 shell.output.remark(f"{answer.member.id}: {text}")
+        for row in databases:
+            shell.output.remark(f"ordered {database_text(row)}")
+    if ordered and ordered.error:
+        shell.output.remark(f"the ordered databases cannot be read: {ordered.error}")
     return DONE if any(answer.body for answer in answers) else UNAVAILABLE
 
 

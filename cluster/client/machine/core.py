@@ -124,7 +124,7 @@ class ClientCore:
             on_goodbye=self._part_with,
             on_contended=self._share,
         )
-        self._session_id: Final = session_id
+        self.session_id: Final = session_id
         self._direct: DirectQuorums | None = None
         """The direct path; None: it is not used, or not yet."""
         self._keys_before_direct = KEYS_BEFORE_DIRECT
@@ -148,7 +148,7 @@ class ClientCore:
     def last_chain(self) -> int:
         """Chain id of the last request; 0: there was none."""
         last_id = self._requests.last_id
-        return chain_of(self._session_id, last_id) if last_id else 0
+        return chain_of(self.session_id, last_id) if last_id else 0
 
     @property
     def members(self) -> Mapping[str, tuple[str, ...]]:
@@ -393,7 +393,7 @@ class ClientCore:
         from cluster.client.machine.direct.path import DirectQuorums  # noqa: PLC0415 - see above
 
         self._direct = direct = DirectQuorums(
-            self._session_id,
+            self.session_id,
             self.session,
             self._router,
             self._operations,

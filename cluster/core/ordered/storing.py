@@ -154,9 +154,8 @@ class DatabaseStore:
         Pages themselves are always taken, since the tree needs new ones before it frees any.
         """
         key = ROOM_PREFIX + self._flows.rng.randbytes(NAME_BYTES)
-        value = bytes(min(self._value_max, self._flows.limits.page_bytes))
         try:
-            yield from self._write({key: value}, _AT_ONCE_MS)
+            yield from self._write({key: b""}, _AT_ONCE_MS)
         except StoreFailedError as error:
             if error.code is not FailureCode.FULL:
                 raise

@@ -28,6 +28,7 @@ from typing import Any, Final
 
 import attrs
 
+from cluster.core.reserved_keys import PREFIX, any_reserved
 from cluster.core.storage.changes import KeyChanges
 from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES, is_ballot
 from cluster.core.storage.merkle import Digests, digest_of
@@ -123,6 +124,7 @@ class TableStatistics:
         tombstones: deleted keys.
         expiring: records that have a value and an expiry.
         gone: expiry markers: expired records whose value was dropped.
+        reserved: reserved keys that have a value.
     """
 
     records: int
@@ -130,6 +132,7 @@ class TableStatistics:
     tombstones: int
     expiring: int
     gone: int
+    reserved: int = 0
 
 
 class RecordTable:
@@ -158,6 +161,7 @@ class RecordTable:
         "overwritten",
         "purge_cutoffs",
         "removals",
+        "reserved",
         "retired_registers",
         "tombstones",
         "unsaved",
@@ -195,6 +199,8 @@ class RecordTable:
         """Number of expiry markers: expired records whose value was dropped."""
         self.gone_registers = 0
         """Number of expiry markers of level LINEARIZABLE."""
+        self.reserved = 0
+        """Number of reserved keys that have a value."""
 
     def __len__(self) -> int:
         """Number of keys held, including tombstones and expiry markers."""
@@ -264,6 +270,7 @@ class RecordTable:
             len(keys) >= DELETED_TOGETHER_MIN
             and records[0][FLAGS_AT] == TOMBSTONE
             and records.count(records[0]) == len(records)
+            and not any_reserved(keys)
         ):
             return self._delete_many(keys, records[0], marks)
         return self._merge_many(keys, records, marks)
@@ -293,6 +300,8 @@ class RecordTable:
                         continue
                     self._count_in(partition, record)
                 added_bytes += RECORD_OVERHEAD_BYTES + len(key) + len(record)
+                if key >= PREFIX:
+                    self.reserved += _is_reserved_value(key, record)
             elif record > held:
                 is_plain = record[FLAGS_AT] | held[FLAGS_AT] < EXPIRES
                 if not is_plain:
@@ -300,6 +309,9 @@ class RecordTable:
                         continue
                     self._count_out(held)
                     self._count_in(partition, record)
+                    if key >= PREFIX:
+                        self.reserved += _is_reserved_value(key, record)
+                        self.reserved -= _is_reserved_value(key, held)
                 added_bytes += len(record) - len(held)
                 if oldest < held < LOWEST_BALLOT:
                     overwritten[hashed ^ hash(held[:STAMP_BYTES])] = None  # as in `mark_of`
@@ -384,6 +396,7 @@ class RecordTable:
         """
         assert not self._partitions[partition], "nothing is merged"
         self._partitions[partition] = records
+        self.reserved += _reserved_values(records)
         held = [*records.values()]
         size = sum(map(len, records)) + sum(map(len, held))
         self._bytes += size + RECORD_OVERHEAD_BYTES * len(records)
@@ -406,6 +419,7 @@ class RecordTable:
         self.removals[hashed >> self._shift] += 1
         self._bytes -= RECORD_OVERHEAD_BYTES + len(key) + len(held)
         self._count_out(held)
+        self.reserved -= _is_reserved_value(key, held)
         self.digests.removed(hashed, held)
         if self.unsaved is not None:
             self.unsaved.note((key,))
@@ -418,6 +432,7 @@ class RecordTable:
         records = self._partitions[partition]
         self._partitions[partition] = {}
         self.dropped.add(records)
+        self.reserved -= _reserved_values(records) if self.reserved else 0
         self.removals[partition] += len(records) + 1
         self._sweep_at[partition] = _NEVER
         self.digests.drop(partition)
@@ -496,6 +511,7 @@ class RecordTable:
             tombstones=self.tombstones,
             expiring=self.expiring,
             gone=self.gone,
+            reserved=self.reserved,
         )
 
     def next_sweep_ms(self) -> int | None:
@@ -584,12 +600,23 @@ class RecordTable:
             records[key] = rest = expiry_marker(record)
             self._bytes += len(rest) - len(record)
             self.gone_registers += is_ballot(record)
+        self.reserved -= _reserved_values(dict(over)) if self.reserved else 0
         self.expiring -= len(over)
         self.gone += len(over)
         self._sweep_at[partition] = earliest
         if self.unsaved is not None:
             self.unsaved.note([key for key, _ in over])
         return len(over)
+
+
+def _is_reserved_value(key: bytes, record: bytes) -> bool:
+    return key.startswith(PREFIX) and bool(record[FLAGS_AT] & ENCODING_MASK)
+
+
+def _reserved_values(records: Mapping[bytes, bytes]) -> int:
+    if max(records, default=b"") < PREFIX:
+        return 0
+    return sum(map(_is_reserved_value, records, records.values()))
 
 
 def _was_later(held: bytes, record: bytes) -> bool:

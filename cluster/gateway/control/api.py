@@ -41,6 +41,8 @@ from cluster.gateway.control.drain_topic import DrainTopic
 from cluster.gateway.control.fault_topic import FaultsTopic, NodeFaults
 from cluster.gateway.control.forwarding import MEMBER, pass_on
 from cluster.gateway.control.live_topics import LiveTopics
+from cluster.gateway.control.ordered.reading import OrderedTopics
+from cluster.gateway.control.ordered.storing import OrderedImport
 from cluster.gateway.control.overview import Overview
 from cluster.gateway.control.record_topics import RecordTopics
 from cluster.gateway.control.ring_bodies import ring_head
@@ -97,6 +99,7 @@ class ControlApi:
         registry: metrics of the node.
         events: event log of the node.
         records: answers the topics about the records of this node.
+        ordered: reads the ordered databases.
         http_address: where HTTP is bound; empty if it is off.
         access_control: checks permissions.
         web_names: names under which browsers may use this node.
@@ -146,6 +149,7 @@ class ControlApi:
         self._faults: Final = faults
         self._log: Final = ThrottledLog()
         self.records: Final = RecordTopics(node, config.virtual_nodes)
+        self.ordered: Final = OrderedTopics(node, config.value_max_bytes)
         self._drain: Final = DrainTopic(node, self._own_status, end)
         self._ring: Final = RingTopics(node, self._own_status)
         self._live: Final = LiveTopics(node, self.answer, config.virtual_nodes)
@@ -225,6 +229,8 @@ class ControlApi:
             "stats": self._stats,
             "latency": self._latency,
             **self.records.topics,
+            **self.ordered.topics,
+            "ordered_import": OrderedImport(self._node, self._config.value_max_bytes).answer,
             "config": self._configuration,
             "sync": self._sync,
             "drain": self._drain.answer,
@@ -265,8 +271,9 @@ class ControlApi:
     async def _status(self, _: Arguments, timeout_s: float) -> Any:
         """The state of this node: identity, ring, readiness, clock, sizes.
 
-        `keys` counts the keys that readers see; `records` also counts tombstones and expiry
-        markers. `memory_bytes` is the number that `memory_max` limits; 0 there means no limit.
+        `keys` counts the keys that readers see, without those of ordered databases, which lie in
+        `ordered_records`; `records` also counts tombstones and expiry markers. `memory_bytes` is
+        the number that `memory_max` limits; 0 there means no limit.
         `disk` is None without `--data-dir`. `loss` is a `PossibleLoss`, or None.
         """
         ring = await ask(self._node, "ring_keeper", GetRing(), timeout_s)
@@ -299,7 +306,8 @@ class ControlApi:
             "warming": voting.warming,
             "partitions": 0 if ring.view is None else ring.view.virtual_nodes,
             "partitions_without_quorum": voting.without_quorum,
-            "keys": max(0, held["records"] - markers),
+            "keys": max(0, held["records"] - markers - held["records_reserved"]),
+            "ordered_records": held["records_reserved"],
             "records": held["records"],
             "bytes": held["records_bytes"],
             "memory_bytes": held["records_bytes"] + RECORD_OVERHEAD_BYTES * held["records"],

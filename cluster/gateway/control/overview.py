@@ -22,7 +22,7 @@ from cluster.core.telemetry.history import (
     added_up,
     percentile,
 )
-from cluster.diagnosis.answers import ALIVE, Answer, SurveyedMember, memory_of
+from cluster.diagnosis.answers import ALIVE, Answer, SurveyedMember, holder_of_ordered, memory_of
 from cluster.diagnosis.checks import diagnose
 from cluster.diagnosis.findings import WORDS, Survey
 from cluster.errors import ClusterError, InvalidValue
@@ -121,6 +121,7 @@ class Overview:
             if each.body is not None and each.body.get("history") is not None:
                 changed |= self._watched[each.member.id].learn(each.body["history"])
         ring = await self._answer("ring", {}, timeout_s)
+        ordered = await self._ordered(_part(reports, "status"))
         self._copies = copies_per_key(ring)
         self._combine(changed)
         last = self._events[-1]["number"] if self._events else 0
@@ -136,13 +137,25 @@ class Overview:
             "node": self._node.node_id,
             "at_ms": environment.wall_ms(),
             "interval_s": max(INTERVAL_S, INTERVAL_PER_NODE_S * len(members)),
-            "findings": findings_of(reports),
+            "findings": findings_of(reports, ordered),
+            "databases": ordered.body["databases"] if ordered and ordered.body else [],
             "summary": summary_of(rows, is_changing=bool(ring["change"])),
             "nodes": rows,
             "ring": {name: each for name, each in ring.items() if name != "nodes"},
             "history": list(self._history.values()),
             "events": list(self._events),
         }
+
+    async def _ordered(self, statuses: Sequence[Answer]) -> Answer | None:
+        """This node's answer to `databases`, if ordered ones are used."""
+        if (holder := holder_of_ordered(statuses)) is None:
+            return None
+        try:
+            return Answer(
+                holder, await self._answer("databases", {"check": True}, ANSWER_TIMEOUT_S)
+            )
+        except ClusterError as error:
+            return Answer(holder, None, str(error))
 
     async def _ask(
         self, row: Mapping[str, Any], answers: dict[str, Answer], timeout_s: float
@@ -226,19 +239,18 @@ def shown(sample: Sample, copies: int) -> dict[str, Any]:
     }
 
 
-def findings_of(reports: Sequence[Answer]) -> list[dict[str, str]]:
+def _part(reports: Sequence[Answer], topic: str) -> list[Answer]:
+    return [attrs.evolve(each, body=each.body[topic]) for each in reports if each.body is not None]
+
+
+def findings_of(reports: Sequence[Answer], ordered: Answer | None = None) -> list[dict[str, str]]:
     """The findings of all checks, the gravest first."""
-
-    def part(topic: str) -> list[Answer]:
-        return [
-            attrs.evolve(each, body=each.body[topic]) for each in reports if each.body is not None
-        ]
-
     statuses = [
         each if each.body is None else attrs.evolve(each, body=each.body["status"])
         for each in reports
     ]
-    found = diagnose(Survey({}, statuses, part("members"), part("ring"), part("stats")))
+    members, rings, stats = (_part(reports, topic) for topic in ("members", "ring", "stats"))
+    found = diagnose(Survey({}, statuses, members, rings, stats, ordered))
     return [
         {name: getattr(each, name) for name in ("word", "headline", "check", "seen", "advice")}
         for each in sorted(found, key=lambda each: WORDS.index(each.word))

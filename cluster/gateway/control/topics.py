@@ -9,6 +9,7 @@ from typing import Any, Final, TypeAlias
 import attrs
 
 from cluster.core.key_limits import LISTED_KEYS_MAX
+from cluster.core.ordered.names import DATABASES
 from cluster.gateway.arguments import Arguments
 
 Topic: TypeAlias = Callable[[Arguments, float], Awaitable[Any]]
@@ -58,6 +59,14 @@ def _key(text: str) -> tuple[Parameter, Parameter]:
 
 
 _LIMIT: Final = _whole("limit", "most rows", 1, ROWS_MAX)
+_DATABASE: Final = attrs.evolve(
+    _whole("database", "an ordered database", DATABASES[0], DATABASES[-1]), required=True
+)
+_CURSOR: Final = Parameter("cursor", "where to continue; from the page before")
+_PREFIX: Final = (
+    Parameter("prefix", "only keys that begin with this"),
+    Parameter("prefix_b64", "the prefix in base64", schema=BASE64),
+)
 _FORCE: Final = Parameter("force", "accept the consequences", "boolean")
 _NAMES: Final = {"type": "array", "items": {"type": "string", "minLength": 1}}
 _CHANGE: Final = (
@@ -76,12 +85,19 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
     "change": (*_CHANGE, Parameter("epoch", "only if the ring still has it", "integer")),
     "record": _key("the key, percent-encoded"),
     "keys": (
-        Parameter("cursor", "where to continue; from the page before"),
+        _CURSOR,
         _whole("limit", "most keys", 1, LISTED_KEYS_MAX),
-        Parameter("prefix", "only keys that begin with this"),
-        Parameter("prefix_b64", "the prefix in base64", schema=BASE64),
+        *_PREFIX,
         Parameter("match", "only keys that match this glob: * ? [a-z]"),
         Parameter("match_b64", "the glob in base64", schema=BASE64),
+    ),
+    "databases": (Parameter("check", "look for lost pages", "boolean"),),
+    "ordered_export": (_DATABASE, _CURSOR, *_PREFIX, Parameter("export", "from the page before")),
+    "ordered_import": (
+        _DATABASE,
+        Parameter("pieces", "a packed list of pieces of keys", schema=BASE64),
+        Parameter("import", "a random text, the same for all pieces of a key"),
+        Parameter("skip_existing", "keep the present values", "boolean"),
     ),
     "evictions": (_whole("after", "only evictions with a greater number", 0, NUMBER_MAX),),
     "merkle": (_whole("partition", "show the leaves of this partition", 0, NUMBER_MAX),),

@@ -143,6 +143,7 @@ ENDPOINTS: Final = (
         "hot_keys",
     ),
     _question("/dist/large_keys", "The largest records of this node.", "large_keys"),
+    _question("/dist/databases", "The ordered databases that were used.", "databases"),
     _question("/dist/clients", "The clients that are connected to this node.", "clients"),
     _question("/dist/config", "Every option of this node.", "config"),
     Endpoint(

@@ -264,13 +264,27 @@ class Reports:
                         few += keys
                     elif not is_named:
                         return None
+            ordered = await self._ordered()
             if are_few:
-                return await self._with_expiry(few, wall_ms)
+                return await self._with_expiry(few, wall_ms) | ordered
         except ClusterError:
             if is_named:
                 raise
             return None
-        return {f"db{at}": f"keys={counts[at]}" for at in range(DATABASES) if counts[at]}
+        return {f"db{at}": f"keys={counts[at]}" for at in range(DATABASES) if counts[at]} | ordered
+
+    async def _ordered(self) -> _Fields:
+        """The lines of the ordered databases; one that cannot be read has none."""
+        fields: _Fields = {}
+        for row in (await self._store.ask("databases", self._node_id))["databases"]:
+            if row.get("keys"):
+                more = (
+                    f",expires={row['expires']},avg_ttl={row['avg_ttl_ms']}"
+                    if "expires" in row
+                    else ""
+                )
+                fields[f"db{row['database']}"] = f"keys={row['keys']}{more}"
+        return fields
 
     async def _with_expiry(self, keys: Sequence[bytes], wall_ms: int) -> _Fields:
         """The lines of the databases that have these keys."""

@@ -33,10 +33,12 @@ from cluster.environment import Environment
 from cluster.errors import (
     ClusterError,
     ConnectionLost,
+    Draining,
     Forbidden,
     InvalidKey,
     InvalidValue,
     Overloaded,
+    StoreFull,
     Timeout,
     Unauthorized,
     Unavailable,
@@ -334,9 +336,11 @@ def _refused(request_id: int, error: ClusterError) -> Refused:
     code = FailureCode.INTERNAL
     if isinstance(error, (InvalidValue, InvalidKey)):
         code = FailureCode.INVALID
+    elif isinstance(error, StoreFull):
+        code = FailureCode.FULL
     elif isinstance(error, Timeout):
         code = FailureCode.TIMEOUT
-    elif isinstance(error, Unavailable):
+    elif isinstance(error, (Unavailable, Draining)):
         code = FailureCode.UNAVAILABLE
     elif isinstance(error, Unauthorized):
         code = FailureCode.UNAUTHORIZED

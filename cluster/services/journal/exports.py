@@ -7,11 +7,14 @@ Each frame contains a msgpack map with named fields; a later release can add som
 
 * the first frame: `wall_ms`, when the export began, and `prefix`, with which all its keys begin;
 * the others: `keys` and `records`; at the end of a page of keys, the `cursor` of the next one;
+* in version 2, before these: `database` and `pieces`, keys of an ordered database as
+  `core.ordered.pieces` writes them. A frame has whole keys, or a single piece of one;
 * the last one: `total`, the number of keys in the file. Without it, the file is incomplete.
 
 A record holds its value in the encoding of the client that wrote it, and the time of its expiry.
 
-Version 1 is stored data: every later release has to read it.
+Only a file with pieces has version 2, since earlier releases would pass over them without a word.
+Both versions are stored data: every later release has to read them.
 """
 
 from collections.abc import Iterator
@@ -28,14 +31,17 @@ from cluster.core.journal.frames import (
     frames_after,
 )
 from cluster.core.journal.replay import InvalidEntryError
+from cluster.core.ordered.names import DATABASES
+from cluster.core.ordered.packing import UnpackError
+from cluster.core.ordered.pieces import KeyPiece, piece_in
 from cluster.core.storage.record import check
 from cluster.core.values import VALUE_BYTES_MAX, CoreError, check_key
 from cluster.services.journal.contents import fields_of, packed_fields
 
 PREFIX: Final = b"hypercache export "
-VERSION: Final = 1
-START: Final = PREFIX + VERSION.to_bytes(4, "big") + b"\n"
-"""The first bytes of an export."""
+VERSION: Final = 2
+START, START_ORDERED = (PREFIX + each.to_bytes(4, "big") + b"\n" for each in (1, VERSION))
+"""The first bytes of an export without and with ordered databases."""
 PART_BYTES: Final = 4 << 20
 """Bytes of values that are read or written together."""
 
@@ -53,6 +59,8 @@ class ExportPart:
         prefix: with which all keys begin, in the first frame.
         keys: of the cluster.
         records: one for each key, as clients see them.
+        database: the ordered database that the pieces belong to.
+        pieces: of its keys.
         cursor: at the end of a page of keys, where the next one begins; otherwise empty.
         total: how many keys the file has, in the last frame; otherwise None.
         end: offset in the file after the frame.
@@ -62,6 +70,8 @@ class ExportPart:
     prefix: bytes = b""
     keys: list[bytes] = attrs.field(factory=list)
     records: list[bytes] = attrs.field(factory=list)
+    database: int = 0
+    pieces: list[KeyPiece] = attrs.field(factory=list)
     cursor: str = ""
     total: int | None = None
     end: int = 0
@@ -72,6 +82,8 @@ _FIELDS: Final = {
     "prefix": bytes,
     "keys": list,
     "records": list,
+    "database": int,
+    "pieces": list,
     "cursor": str,
     "total": int,
 }
@@ -79,6 +91,8 @@ _FIELDS: Final = {
 
 def frame_of(at: int, **fields: Any) -> bytes:
     """Return the frame at this offset of a file, with some of the fields of `ExportPart`."""
+    if "pieces" in fields:
+        fields["pieces"] = [each.written() for each in fields["pieces"]]
     return framed(packed_fields(fields), at)
 
 
@@ -95,7 +109,7 @@ def check_start(data: Stored) -> None:
         NewerFormatError: it has a version that this release does not know.
     """
     start = data[: len(START)]
-    if start == START:
+    if start in {START, START_ORDERED}:
         return
     version = int.from_bytes(start[len(PREFIX) : -1], "big")
     if not is_export(data) or start[-1:] != START[-1:] or version <= VERSION:
@@ -146,10 +160,21 @@ def _part_of(frame: JournalFrame) -> ExportPart:
     known = {name: fields[name] for name in _FIELDS if name in fields}
     if any(type(value) is not _FIELDS[name] for name, value in known.items()):
         raise InvalidEntryError("a field has a wrong type")
+    if "pieces" in known:
+        known["pieces"] = _pieces_of(known.get("database"), known["pieces"])
     part = ExportPart(**known, end=frame.end)
     if len(part.keys) != len(part.records):
         raise InvalidEntryError("each key has a record")
     return part
+
+
+def _pieces_of(database: int | None, written: list[Any]) -> list[KeyPiece]:
+    if database not in DATABASES or not all(type(each) is bytes for each in written):
+        raise InvalidEntryError("pieces are bytes of an ordered database")
+    try:
+        return [*map(piece_in, written)]
+    except UnpackError as error:
+        raise InvalidEntryError(str(error)) from None
 
 
 def _is_valid(key: bytes, record: bytes) -> bool:

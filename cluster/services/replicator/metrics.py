@@ -5,6 +5,7 @@ from typing import Final
 
 from cluster.core.replication.context import Counters
 from cluster.core.replication.request import GET, PendingRequest
+from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.record import is_visible
 from cluster.core.telemetry.metrics import Counter, Histogram, Registry
 from cluster.core.telemetry.slow_requests import KEPT_KEYS_MAX, SlowRequest, SlowRequests
@@ -93,7 +94,7 @@ class ReplicatorMetrics:
 
     def finished(self, done: PendingRequest, outcome: str, wall_ms: int) -> None:
         """Count one answered request."""
-        if done.op == GET:
+        if done.op == GET and not done.keys[0].startswith(PREFIX):
             records = done.records
             if done.failures:
                 records = [each for at, each in enumerate(records) if at not in done.failures]

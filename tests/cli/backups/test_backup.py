@@ -203,7 +203,7 @@ async def test_a_damaged_or_truncated_file_gives_what_is_whole(tmp_path, monkeyp
         for wrong, text in (
             (b"", "does not begin like"),
             (b"some text", "does not begin like"),
-            (b"hypercache export \0\0\0\2\n", "it has format 2"),
+            (b"hypercache export \0\0\0\3\n", "it has format 3"),
         ):
             ran = await run(cluster, "import", "-", stdin=wrong)
             assert (ran.code, ran.out) == (2, b"")

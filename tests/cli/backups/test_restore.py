@@ -9,6 +9,7 @@ from actors.testing import virtual
 from cluster.cli.backups import restoring
 from cluster.core.journal.frames import START, framed
 from cluster.core.journal.replay import Moment, SegmentHead
+from cluster.core.ordered.names import page_prefix, register_key
 from cluster.core.storage.record import make, tombstone, value_of
 from cluster.core.storage.unsaved import Portion
 from cluster.core.values import COUNTER_BITS
@@ -164,3 +165,11 @@ async def test_mistakes(tmp_path, monkeypatch, arguments, told):
     ran = await World().run("restore", *arguments.split())
     assert (ran.code, ran.out) == (2, b"")
     assert told in ran.err
+
+
+async def test_ordered_databases_are_left_out_and_named(tmp_path):
+    keys = [register_key(16), page_prefix(20) + b"1", b"a"]
+    set_aside(tmp_path / "n1", [ANEW, Portion(keys=keys, records=[value(1, "v")] * 3)])
+    ran, found = await looked_at(tmp_path, tmp_path / "n1")
+    assert found == {"a": "v"}
+    assert "ordered database 16, 20: left out" in ran.err

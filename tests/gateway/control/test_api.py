@@ -54,6 +54,7 @@ async def test_status():
             "partitions": 256,
             "partitions_without_quorum": 0,
             "keys": 1,
+            "ordered_records": 0,
             "records": 1,
             "bytes": 7,
             "memory_bytes": 7 + RECORD_OVERHEAD_BYTES,

@@ -1,7 +1,7 @@
 """Finds the keys of Redis databases, and their records: a database is a prefix of stored keys.
 
 Database 0 has no prefix, so it holds the keys of all other clients. How a database is stored is
-known only here.
+known only here, and for ordered ones in `ordered`.
 """
 
 import re
@@ -14,17 +14,20 @@ from cluster.client import Consistency
 from cluster.client.machine.operation import ReadOperation
 from cluster.client.values import encode_key, has_value
 from cluster.core.key_limits import LISTED_KEYS_MAX
+from cluster.core.ordered.names import DATABASES as ORDERED
 from cluster.errors import ClusterError
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import text_or_b64
 from cluster.gateway.control.record_topics import KEYS_AT_ONCE, matcher_of
 from cluster.gateway.http.batch_endpoints import BatchEndpoints
+from cluster.gateway.http.browsing.ordered import BrowsedOrdered
 from cluster.gateway.http.data_endpoints import DataEndpoints
-from cluster.gateway.redis.keyspace import DATABASES, database_of, prefix_of
+from cluster.gateway.redis.keyspace import database_of, prefix_of
 
 PAGE_KEYS_MAX: Final = 3 * LISTED_KEYS_MAX
 """Most keys of a page. In a large cluster the owners together list more than one of them may."""
 
+_ORDERED_CURSOR: Final = re.compile(rf"ordered-({'|'.join(map(str, ORDERED))})-(.*)")
 _PATTERN: Final = re.compile(rb"[*?\[]")
 
 
@@ -34,12 +37,20 @@ class BrowsedDatabases:
     Args:
         batches: lists the stored keys.
         data: has the client of the cluster.
+        ordered: lists the keys of ordered databases.
         timeout_s: for each read.
     """
 
-    count: Final = DATABASES
+    count: Final = ORDERED.stop
 
-    def __init__(self, batches: BatchEndpoints, data: DataEndpoints, timeout_s: float) -> None:
+    def __init__(
+        self,
+        batches: BatchEndpoints,
+        data: DataEndpoints,
+        ordered: BrowsedOrdered,
+        timeout_s: float,
+    ) -> None:
+        self._ordered: Final = ordered
         self._batches: Final = batches
         self._data: Final = data
         self._timeout_s: Final = timeout_s
@@ -54,6 +65,10 @@ class BrowsedDatabases:
         """
         is_glob = bool(_PATTERN.search(search))
         glob = search if is_glob else search + b"*"
+        if ordered := _ORDERED_CURSOR.fullmatch(given.text("cursor")):
+            return await self._ordered_page(int(ordered[1]), ordered[2], glob, given, database)
+        if database is not None and database in ORDERED:
+            return await self._ordered_page(database, "", glob, given, database)
         if database is None:
             prefix, match = b"", search and b"*" + glob
         else:
@@ -69,7 +84,25 @@ class BrowsedDatabases:
                 name = key.removeprefix(prefix_of(number))
                 if like(name):
                     found.setdefault(str(number), []).append(text_or_b64(name))
-        return {"keys": found, "cursor": page.cursor, "done": page.done, "databases": self.count}
+        cursor = page.cursor or (await self._ordered_after(0) if database is None else None)
+        return {"keys": found, "cursor": cursor, "done": page.done, "databases": self.count}
+
+    async def _ordered_page(
+        self, number: int, start: str, glob: bytes, given: Arguments, database: int | None
+    ) -> dict[str, Any]:
+        """A page of an ordered database. In a list of all, these follow the other keys."""
+        keys, after = await self._ordered.page(number, glob, start, given.asker)
+        cursor, done = after and f"ordered-{number}-{after.hex()}", 1.0
+        if after is None and database is None:
+            cursor = await self._ordered_after(number)
+        elif after is not None and database is not None:
+            done = int.from_bytes(after) / (1 << 8 * len(after))  # it is the digest of a key
+        found = {str(number): keys} if keys else {}
+        return {"keys": found, "cursor": cursor, "done": done, "databases": self.count}
+
+    async def _ordered_after(self, number: int) -> str | None:
+        following = await self._ordered.next_used(number)
+        return None if following is None else f"ordered-{following}-"
 
     def stored_key(self, database: int, name: bytes) -> bytes:
         """The key under which the cluster stores a key of a database. Raises `InvalidKey`."""

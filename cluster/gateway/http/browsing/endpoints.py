@@ -15,6 +15,8 @@ from starlette.responses import JSONResponse, Response
 from cluster.client import Stamp
 from cluster.client.control.answers import bytes_of
 from cluster.core.identity.identity import Scope
+from cluster.core.ordered.names import DATABASES as ORDERED
+from cluster.core.ordered.pieces import KeyPiece, name_of
 from cluster.core.storage import record as rec
 from cluster.errors import ClusterError, InvalidKey, InvalidValue
 from cluster.gateway.access.access_control import Principal
@@ -23,6 +25,7 @@ from cluster.gateway.bodies import error_body, stamp_text, text_or_b64
 from cluster.gateway.control.api import ControlApi
 from cluster.gateway.http.batch_endpoints import READ_BYTES_MAX, BatchEndpoints
 from cluster.gateway.http.browsing.databases import BrowsedDatabases
+from cluster.gateway.http.browsing.ordered import BrowsedOrdered, content_of_piece, summary_of_piece
 from cluster.gateway.http.browsing.readable import SHOWN_BYTES_MAX, content_of, edited, summary_of
 from cluster.gateway.http.data_endpoints import TTL_S_MIN, DataEndpoints, ttl_of
 from cluster.gateway.http.in_flight import Page
@@ -50,7 +53,8 @@ class BrowsingEndpoints:
     def __init__(self, control: ControlApi, data: DataEndpoints, batches: BatchEndpoints) -> None:
         self._wall_ms: Final = control.wall_ms
         self._data: Final = data
-        self._databases: Final = BrowsedDatabases(batches, data, control.timeout_s)
+        self._ordered: Final = BrowsedOrdered(control.ordered, control.timeout_s)
+        self._databases: Final = BrowsedDatabases(batches, data, self._ordered, control.timeout_s)
         self.pages: Final[Mapping[str, Page]] = {
             "/v1/browse/keys": self._keys,
             DESCRIBE_PATH: self._describe,
@@ -71,6 +75,9 @@ class BrowsingEndpoints:
         given.allow("database", "keys")
         given.need("keys")
         keys = [self._key(request, given, name) for name in _names(given)]
+        if (database := self._database(given)) in ORDERED:
+            pieces = await self._ordered.samples(database, _names(given), DESCRIBED_BYTES_MAX)
+            return JSONResponse({"results": [each and self._summary_of(each) for each in pieces]})
         count = max(1, READ_BYTES_MAX // self._data.value_bytes_max)
         results, room = list[Any](), DESCRIBED_BYTES_MAX
         while len(results) < len(keys) and room > 0:
@@ -88,6 +95,12 @@ class BrowsingEndpoints:
         given = Arguments("value", query_of(request))
         given.allow("database", "key", "key_b64")
         key = self._key(request, given, given.raw("key"))
+        if (database := self._database(given)) in ORDERED:
+            piece = await self._ordered.beginning(database, given.raw("key"))
+            if piece is None:
+                raise _absent()
+            fixed = {"is_ordered": True, "may_change": False}
+            return JSONResponse(self._summary_of(piece) | content_of_piece(piece) | fixed)
         record = await self._record(key)
         return JSONResponse(
             {
@@ -107,6 +120,8 @@ class BrowsingEndpoints:
         if given.has("source") + given.has("ttl") + given.flag("delete") != 1:
             raise InvalidValue("change: needs one of source, ttl and delete")
         key = self._key(request, given, given.raw("key"), Scope.WRITE)
+        if self._database(given) in ORDERED:
+            raise InvalidValue("change: only Redis clients change the keys of an ordered database")
         stamp = Stamp.parse(given.text("stamp")) if given.has("stamp") else None
         if given.has("source"):
             await self._edit(key, stamp, given.given["source"])
@@ -129,7 +144,10 @@ class BrowsingEndpoints:
         if rec.value_stamp_of(record) != stamp:
             raise _changed()
         value, cache = edited(record, source), await self._data.cache()
-        if await cache.replace(key, value, self._left_s(record), expected=stamp) is None:
+        if (
+            await cache.replace(key, value, self._left_s(rec.expiry_of(record)), expected=stamp)
+            is None
+        ):
             raise _changed()
 
     def _database(self, given: Arguments) -> int:
@@ -138,8 +156,9 @@ class BrowsingEndpoints:
     def _key(
         self, request: Request, given: Arguments, name: bytes, scope: Scope = Scope.READ
     ) -> bytes:
-        """The stored key for a name, if the identity may use it."""
-        key = self._databases.stored_key(self._database(given), name)
+        """The stored key for a name, or that for rules of identities, if the asker may use it."""
+        database = self._database(given)
+        key = (name_of if database in ORDERED else self._databases.stored_key)(database, name)
         principal: Principal = request.state.principal
         principal.check((scope,), (key,))
         return key
@@ -153,11 +172,13 @@ class BrowsingEndpoints:
         return record
 
     def _summary(self, record: bytes) -> dict[str, Any]:
-        return {**summary_of(record), "ttl": self._left_s(record)}
+        return {**summary_of(record), "ttl": self._left_s(rec.expiry_of(record))}
 
-    def _left_s(self, record: bytes) -> float | None:
-        """The seconds until a record expires; None for never."""
-        expiry_ms = rec.expiry_of(record)
+    def _summary_of(self, piece: KeyPiece) -> dict[str, Any]:
+        return {**summary_of_piece(piece), "ttl": self._left_s(piece.expiry_ms)}
+
+    def _left_s(self, expiry_ms: int) -> float | None:
+        """The seconds until an expiry; None for never."""
         return max(TTL_S_MIN, (expiry_ms - self._wall_ms()) / 1000) if expiry_ms else None
 
 

@@ -6,7 +6,7 @@ import { bytes, counted, keyBase64, keyText, span, visible } from "./format.js";
 import { typeLabel } from "./keys-tree.js";
 import { confirmed, field } from "./parts.js";
 
-const COLUMNS = { hash: ["Field", "Content"], list: ["Index", "Element"], set: ["Member"], "sorted set": ["Member", "Score"] };
+const COLUMNS = { hash: ["Field", "Content"], list: ["Index", "Element"], set: ["Member"], "sorted set": ["Member", "Score"], stream: ["Id", "Fields and values"] };
 const UNITS = { seconds: 1, minutes: 60, hours: 3600, days: 86400 };
 const DEPTH_MAX = 16; // deeper levels of JSON are not indented further
 
@@ -59,11 +59,12 @@ export class KeyView {
     const { value } = this;
     const hadFocus = this.body.contains(document.activeElement);
     this.isEditing = false;
-    this.body.replaceChildren(...(value ? [this.actions(), content(value), ...limits(value), links(value.stored_key)] : []));
+    this.body.replaceChildren(...(value ? [this.actions(), content(value), ...limits(value), ...(value.is_ordered ? [] : [links(value.stored_key)])] : []));
     if (hadFocus) this.body.querySelector("button")?.focus();
   }
 
   actions() {
+    if (this.value.is_ordered) return element("p", { class: "quiet" }, "Only Redis clients change the keys of an ordered database.");
     if (!this.value.may_change) return element("p", { class: "quiet" }, "To change this key, you need the scope write.");
     return element(
       "div",
@@ -169,7 +170,7 @@ function facts({ type, bytes: size, members, ttl, written_ms: written }, databas
   const texts = [
     members === null ? bytes(size) : `${counted(members, "member")}, ${bytes(size)}`,
     ttl === null ? "never expires" : `expires in ${span(ttl)}, at ${when(Date.now() + 1000 * ttl)}`,
-    `written ${when(written)}`,
+    ...(written ? [`written ${when(written)}`] : []),
     ...(database ? [`database ${database}`] : []),
   ];
   return element("p", { class: "key-facts" }, typeLabel(type), ...texts.map((each) => element("span", {}, each)));
@@ -199,9 +200,10 @@ function content(value) {
 }
 
 /** What this page cannot do with a value. */
-function limits({ is_cut: isCut, source, may_change: mayChange }) {
+function limits({ is_cut: isCut, source, may_change: mayChange, is_ordered: isOrdered }) {
   const note = (...parts) => element("p", { class: "quiet" }, ...parts);
-  const cut = note("This is only a part of the value. Clients and ", element("code", {}, "hypercache get"), " read all of it.");
+  const readers = isOrdered ? ["Redis clients"] : ["Clients and ", element("code", {}, "hypercache get")];
+  const cut = note("This is only a part of the value. ", ...readers, " read all of it.");
   const fixed = note("It cannot be edited here: ", isCut ? "it is too large." : "a text field cannot hold it exactly.");
   return [isCut && cut, mayChange && source === null && fixed].filter(Boolean);
 }

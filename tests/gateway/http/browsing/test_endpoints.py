@@ -6,6 +6,7 @@ import trio
 from actors.testing import virtual
 from cluster.client import Cache
 from cluster.gateway.http.browsing import databases
+from tests.cli.backups.test_ordered import EVERY_KIND, call
 from tests.gateway.http.test_batch_endpoints import asked
 from tests.gateway.kit.identities import known
 
@@ -160,16 +161,48 @@ async def test_bad_requests_change_nothing():
 
 @virtual()
 async def test_an_identity_sees_and_changes_only_its_own_keys():
-    async with asked(identities=known()) as (_, cache, ask):
+    async with asked(1, identities=known()) as (cluster, cache, ask):
+        await call(cluster, ["set", "own:a", "v"])
         await cache.set_many(dict.fromkeys(["own:a", "other", "redis-db1:own:a"], "v"))
         assert (await found(ask, token="some"))[0] == {"0": ["own:a"]}
         assert (await found(ask, "database=1", token="some"))[0] == {}
-        for key in ({"key": "other"}, {"key": "own:a", "database": 1}):
+        for key in ({"key": "other"}, *({"key": "own:a", "database": at} for at in (1, 16))):
             query = "&".join(f"{name}={each}" for name, each in key.items())
             assert (await ask(f"/v1/browse/value?{query}", token="some"))[0] == 403
             assert (await ask(CHANGE, {**key, "delete": True}, token="some"))[0] == 403
         assert (await ask(DESCRIBE, {"keys": ["own:a", "other"]}, token="some"))[0] == 403
+        assert (await ask(DESCRIBE, {"database": 16, "keys": ["own:a"]}, token="some"))[0] == 403
         for token, may in (("reader", False), ("some", True)):
             assert (await ask("/v1/browse/value?key=own:a", token=token))[1]["may_change"] is may
             status, _ = await ask(CHANGE, {"key": "own:a", "delete": True}, token=token)
             assert status == (204 if may else 403)
+
+
+@virtual()
+async def test_keys_of_ordered_databases_are_listed_and_shown_but_not_changed():
+    async with asked() as (cluster, cache, ask):
+        names = sorted(f"k{number}" for number in range(600))
+        await cache.set("key", 1)
+        await call(cluster, *EVERY_KIND)
+        await call(cluster, *(["set", each, 1] for each in names), database=20)
+        assert (await found(ask, "search=k"))[0] == {"0": ["key"], "20": names}
+        assert (await found(ask, "database=16&search=*ue"))[0] == {"16": ["due", "queue"]}
+        assert (await found(ask, "database=20"))[1] == pytest.approx([5 / 6, 1], abs=0.1)
+
+        async def value(key):
+            return (await ask(f"/v1/browse/value?database=16&key={key}"))[1]
+
+        queue = await value("queue")
+        assert (queue["members"], queue["is_cut"], queue["rows"][7]) == (999, True, ["7", "task-8"])
+        assert (await value("short"))["text"] == "1"
+        assert (await value("due"))["rows"][:2] == [["a", "-inf"], ["b", "0.1"]]
+        assert (await value("log"))["rows"][9] == ["10-1", "n 10 m "]
+        assert (await value("emptied"))["rows"] == []
+        assert (await value("workers"))["rows"] == [[""], ["a"]]
+        _, body = await ask(DESCRIBE, {"database": 16, "keys": ["job", "none"]})
+        assert [each and (each["type"], each["members"]) for each in body["results"]] == [
+            ("hash", 300),
+            None,
+        ]
+        assert (await ask(CHANGE, {"database": 16, "key": "job", "delete": True}))[0] == 400
+        assert (await ask("/v1/browse/value?database=16&key=none"))[0] == 404

@@ -1,0 +1,122 @@
+"""Sends the pieces of keys to a node, which stores them in an ordered database."""
+
+import base64
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import Final
+
+from cluster.cli.backups.ordered_keys import ask_databases
+from cluster.cli.backups.retrying import Retry
+from cluster.client.control.key_listing import Control
+from cluster.core.ordered.packing import packed
+from cluster.core.ordered.pieces import KeyPiece, name_of, weight_max
+from cluster.errors import InvalidValue
+
+MISSING: Final = "a part of it is missing in the file"
+
+
+class PieceSender:
+    """The ordered databases in one import.
+
+    Args:
+        control: asks a node.
+        token: a random text, which tells this import from others.
+        count: called with a field of `Imported`, and a number of keys.
+        refuse: called with such a field, the name of a key that is not stored, and the reason.
+        skip_existing: whether to leave keys alone that have a value.
+    """
+
+    def __init__(
+        self,
+        control: Control,
+        token: str,
+        count: Callable[[str, int], None],
+        refuse: Callable[[str, bytes, str], None],
+        *,
+        skip_existing: bool,
+    ) -> None:
+        self._control: Final = control
+        self._count: Final = count
+        self._refuse: Final = refuse
+        self._arguments: Final = {"import": token, "skip_existing": skip_existing}
+        self._open: tuple[bytes, int] | None = None
+        """The name of a key of which more pieces follow, and where the next one begins."""
+        self._is_dropped = False
+        """Whether that key is not stored."""
+
+    @property
+    def is_within_key(self) -> bool:
+        """Whether an import could not be continued from here."""
+        return self._open is not None
+
+    def end_key(self) -> None:
+        """Report a key of which further pieces were to follow."""
+        if self._open is not None and not self._is_dropped:
+            self._refuse("refused", self._open[0], MISSING)
+        self._open = None
+
+    async def send(
+        self, database: int, pieces: Sequence[KeyPiece], wall_ms: int, value_max: int, retry: Retry
+    ) -> None:
+        """Store the next pieces, if their keys have not expired, fit, and lack none."""
+        divided = [part for each in pieces for part in each.divided(weight_max(value_max))]
+        for some in _in_requests(divided, weight_max(value_max)):
+            wanted = [each for each in some if self._is_wanted(database, each, wall_ms, value_max)]
+            if not wanted:
+                continue
+            try:
+                body = await retry(partial(self._store, database, wanted))
+            except InvalidValue as error:
+                self._is_dropped = True
+                for each in wanted:
+                    self._refuse("refused", name_of(database, each.key), str(error))
+            else:
+                self._count("written", body["written"])
+                self._count("existing", body["existing"])
+
+    def _is_wanted(self, database: int, piece: KeyPiece, wall_ms: int, value_max: int) -> bool:
+        name = name_of(database, piece.key)
+        if not piece.at or self._open is None or self._open[0] != name:
+            self.end_key()
+            self._open, self._is_dropped = (name, 0), False
+        is_next = self._open == (name, piece.at)
+        self._open = None if piece.is_last else (name, piece.end)
+        if self._is_dropped:
+            return False
+        if 0 < piece.expiry_ms <= wall_ms:
+            self._count("expired", 1)
+        elif not is_next:
+            self._refuse("refused", name, MISSING)
+        elif (size := piece.value_bytes) > value_max:
+            why = f"a value has {size} bytes, the limit is {value_max} (--value-max)"
+            self._refuse("too_large", name, why)
+        else:
+            return True
+        self._is_dropped = True
+        return False
+
+    async def _store(self, database: int, pieces: Sequence[KeyPiece]) -> dict[str, int]:
+        data = base64.b64encode(packed([each.written() for each in pieces])).decode()
+        store = partial(self._control, "ordered_import", database=database, **self._arguments)
+        try:
+            body: dict[str, int] = await store(pieces=data)
+        except InvalidValue as error:
+            if "unknown topic" not in str(error):
+                raise
+            if (found := await ask_databases(self._control)) is None:
+                raise InvalidValue("the nodes run a release without ordered databases") from None
+            body = await store(pieces=data, node=found["node"])
+        return body
+
+
+def _in_requests(pieces: Sequence[KeyPiece], most: int) -> Iterator[list[KeyPiece]]:
+    """Group whole keys up to a weight; any other piece goes alone."""
+    some, weight = list[KeyPiece](), 0
+    for piece in pieces:
+        weight += piece.weight
+        if some and (weight > most or not (piece.is_whole and some[0].is_whole)):
+            yield some
+            some, weight = [], piece.weight
+        some.append(piece)
+    if some:
+        yield some

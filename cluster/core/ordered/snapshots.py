@@ -1,0 +1,209 @@
+"""Reads a database as of one commit, without its leader: pages never change.
+
+The methods are generators. They yield the ids of pages that the caller has to load into the cache,
+of which the first is needed, and return their result.
+"""
+
+import struct
+from collections.abc import Callable, Generator, Iterator, Sequence
+from functools import partial
+from itertools import islice
+from typing import Final, TypeAlias, TypeVar
+
+import attrs
+
+from cluster.core.ordered.commands import layout
+from cluster.core.ordered.commands.entries import SEQUENCES
+from cluster.core.ordered.commands.keys import key_in
+from cluster.core.ordered.head import Head
+from cluster.core.ordered.pieces import STREAM, STRING, KeyPiece, Member, weight_of
+from cluster.core.ordered.rows import Rows
+from cluster.core.ordered.tree import MissingPagesError, PageCache, PageId, Row
+from cluster.core.redis.answers import number_text
+from cluster.core.values import hash_of
+
+T = TypeVar("T")
+Loading: TypeAlias = Generator[Sequence[PageId], None, T]
+
+KEYS_MAX: Final = 500
+"""Most keys that one call looks at."""
+KEYS_AHEAD: Final = 32
+"""Keys whose first members are loaded together: they lie anywhere in the tree."""
+
+_TYPE_NAMES: Final = {b"l": "list", b"h": "hash", b"u": "set", b"z": "zset", b"x": STREAM}
+_PLACE: Final = struct.Struct(f">{layout.DIGEST_BYTES}sQ")
+
+
+@attrs.frozen
+class SnapshotPage:
+    """Some pieces, and where the next ones begin; None: there are no more."""
+
+    pieces: list[KeyPiece]
+    cursor: bytes | None
+
+
+@attrs.frozen
+class SnapshotKeys:
+    """Some keys, and where the next ones begin; None: there are no more."""
+
+    keys: list[bytes]
+    cursor: bytes | None
+
+
+class Snapshot:
+    """One commit of a database.
+
+    A cursor is the digest of a key, the number of its members that were read, and the end of the
+    row key of the next one. The first cursor is empty.
+
+    Args:
+        cache: gets the pages.
+        head: the commit.
+        wall_ms: keys that have expired by then are left out.
+    """
+
+    def __init__(self, cache: PageCache, head: Head, wall_ms: int) -> None:
+        self.head: Final = head
+        self._cache: Final = cache
+        self._rows: Final = Rows(cache, head.root, head.tail)
+        self._wall_ms: Final = wall_ms
+
+    def count(self) -> Loading[int]:
+        """The number of keys, with those that have expired and are not deleted yet."""
+        return _loading(lambda: layout.counter(self._rows, layout.KEY_COUNT))
+
+    def times_to_live(self) -> Loading[list[int]]:
+        """The milliseconds that are left to each key that expires."""
+        rows = yield from _loading(lambda: [*layout.below(self._rows, layout.EXPIRY)])
+        ends = (int.from_bytes(key[len(layout.EXPIRY) : -layout.DIGEST_BYTES]) for key, _ in rows)
+        return [max(0, each - self._wall_ms) for each in ends]
+
+    def verify(self, most: int) -> Loading[None]:
+        """Need all pages above the leaves, and so many others: the same ones in later commits."""
+        ids = yield from _loading(lambda: self._cache.reachable(self._rows.root))
+        if some := sorted(ids, key=hash_of)[:most]:
+            yield some
+        yield from _loading(lambda: [*map(self._cache.page, some)])
+
+    def keys(self, cursor: bytes, is_wanted: Callable[[bytes], bool]) -> Loading[SnapshotKeys]:
+        """The next keys."""
+        rows, after = yield from self._key_rows(cursor, is_wanted)
+        return SnapshotKeys([key_in(row) for _, row in rows], after)
+
+    def first_piece(self, key: bytes, weight_max: int) -> Loading[KeyPiece | None]:
+        """The beginning of a key; None if it is absent."""
+        cursor = layout.digest_of(key)
+        row = yield from _loading(lambda: self._rows.get(layout.KEY + cursor))
+        if row is None or self._has_expired(row):
+            return None
+        members, _ = yield from _loading(lambda: self._members(row, b"", weight_max))
+        return attrs.evolve(_piece_of(row), members=members)
+
+    def pieces(
+        self, cursor: bytes, is_wanted: Callable[[bytes], bool], weight_max: int
+    ) -> Loading[SnapshotPage]:
+        """The next pieces: of at most this weight together, unless a single member has more."""
+        rows, after = yield from self._key_rows(cursor, is_wanted)
+        first, at = _PLACE.unpack_from(cursor.ljust(_PLACE.size, b"\0"))
+        pieces, left = list[KeyPiece](), weight_max
+        for index, (digest, row) in enumerate(rows):
+            if not index % KEYS_AHEAD:
+                yield from self._load_ahead([row for _, row in rows[index : index + KEYS_AHEAD]])
+            start, at = (cursor[_PLACE.size :], at) if digest == first else (b"", 0)
+            members, rest = yield from _loading(partial(self._members, row, start, weight_max))
+            piece = attrs.evolve(_piece_of(row), members=members, at=at)
+            left -= piece.weight
+            if pieces and left < 0:
+                return SnapshotPage(pieces, digest)
+            pieces.append(piece)
+            if rest:
+                return SnapshotPage(pieces, _PLACE.pack(digest, piece.end) + rest)
+        return SnapshotPage(pieces, after)
+
+    def _key_rows(
+        self, cursor: bytes, is_wanted: Callable[[bytes], bool]
+    ) -> Loading[tuple[list[Row], bytes | None]]:
+        """The digests and rows of the next keys, and the cursor after them."""
+        start, stop = layout.KEY + cursor[: layout.DIGEST_BYTES], layout.after(layout.KEY)
+        found = yield from _loading(lambda: [*islice(self._rows.scan(start, stop), KEYS_MAX + 1)])
+        rows = [(key[len(layout.KEY) :], row) for key, row in found]
+        after = rows.pop()[0] if len(rows) > KEYS_MAX else None
+        return [x for x in rows if is_wanted(key_in(x[1])) and not self._has_expired(x[1])], after
+
+    def _has_expired(self, row: bytes) -> bool:
+        return 0 < int(layout.HEAD.unpack_from(row)[1]) <= self._wall_ms
+
+    def _load_ahead(self, rows: Sequence[bytes]) -> Loading[None]:
+        missing = dict[PageId, None]()
+        for row in rows:
+            try:
+                if row[:1] in _TYPE_NAMES:
+                    next(self._member_rows(row, b""), None)
+            except MissingPagesError as error:
+                missing[error.ids[0]] = None
+        if missing:
+            yield [*missing]
+
+    def _member_rows(self, row: bytes, start: bytes) -> Iterator[Row]:
+        """The members of a collection from one on: the ends of their row keys, and their rows."""
+        prefix = layout.MEMBER + layout.number_bytes(layout.CONTENT.unpack(_content_of(row))[0])
+        prefix += b"" if row[:1] in b"lx" else layout.BY_NAME
+        for key, value in self._rows.scan(prefix + start, layout.after(prefix)):
+            yield key[len(prefix) :], value
+
+    def _members(self, row: bytes, start: bytes, weight_max: int) -> tuple[list[Member], bytes]:
+        """Some members of a key, and where the next one is; empty if there is none."""
+        kind = _TYPE_NAMES.get(row[:1])
+        if kind is None:
+            long_key = layout.TEXT + layout.digest_of(key_in(row))
+            text = self._rows.get(long_key) if row[:1] == layout.TEXT else _content_of(row)
+            return [[text or b""]], b""
+        members, left = list[Member](), weight_max
+        for place, value in self._member_rows(row, start):
+            member = _member_of(kind, place, value)
+            left -= weight_of(member)
+            if members and left < 0:
+                return members, place
+            members.append(member)
+        return members, b""
+
+
+def _loading(read: Callable[[], T]) -> Loading[T]:
+    """Call a function until it misses no page; each attempt loads twice as many neighbours."""
+    most = 1
+    while True:
+        try:
+            return read()
+        except MissingPagesError as missing:
+            ids = missing.ids[:most]
+        yield ids
+        most *= 2
+
+
+def _content_of(row: bytes) -> bytes:
+    return row[layout.HEAD.size + len(key_in(row)) :]
+
+
+def _piece_of(row: bytes) -> KeyPiece:
+    """A piece without members for the row of a key."""
+    letter, expiry_ms, _ = layout.HEAD.unpack_from(row)
+    kind, length, last_id = _TYPE_NAMES.get(letter, STRING), 1, b""
+    if kind != STRING:
+        _, length, *numbers = layout.CONTENT.unpack(_content_of(row))
+        last_id = b"%d-%d" % tuple(numbers) if kind == STREAM else b""
+    return KeyPiece(key_in(row), kind, (), length, 0, expiry_ms, last_id)
+
+
+def _member_of(kind: str, place: bytes, value: bytes) -> Member:
+    if kind == "list":
+        return [value]
+    if kind == STREAM:
+        words, at = [b"%d-%d" % divmod(int.from_bytes(place), SEQUENCES)], 0
+        while at < len(value):
+            word, at = layout.sized_at(value, at)
+            words.append(word)
+        return words
+    name, end = layout.sized_at(value)
+    if kind == "zset":
+        return [number_text(layout.DOUBLE.unpack(value[end:])[0]), name]
+    return [name, value[end:]] if kind == "hash" else [name]

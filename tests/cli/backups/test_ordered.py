@@ -1,0 +1,305 @@
+"""Ordered databases in exports and imports, and what `status`, `doctor` and INFO say of them."""
+
+import json
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+import trio
+
+from actors.testing import virtual
+from cluster.cli.backups import retrying
+from cluster.cli.backups.ordered_import import PieceSender
+from cluster.core.identity.proofs import digest_of
+from cluster.core.ordered.names import page_prefix, register_key
+from cluster.core.ordered.transactions import Ending, Transaction
+from cluster.core.redis.answers import decoded
+from cluster.core.storage.record import make
+from cluster.errors import Timeout
+from cluster.gateway.control.ordered import reading
+from cluster.journal import described_export
+from cluster.services.journal.exports import START, START_ORDERED, frame_of, parts_of
+from cluster.services.messages.ordered import RunTransaction
+from cluster.services.messages.replicator import ScanKeys
+from tests.cli.backups.test_backup import run
+from tests.cluster.kit.memory_cluster import memory_cluster
+from tests.cluster.kit.reserved_session import ReservedSession
+
+FORMAT_2 = Path(__file__).parent / "export-2"
+SMALL = {"value_max_bytes": 20_000, "virtual_nodes": 256}
+"""Pieces then have 150 members at most."""
+TASKS = [f"task-{number}" for number in range(1000)]
+FAR_MS = 4_000_000_000_000
+EVERY_KIND = [
+    ["set", "short", "1", "pxat", FAR_MS],
+    ["set", b"\xff\n", b"\xfe" * 20_000],
+    ["set", "", ""],
+    ["rpush", "queue", *TASKS],
+    ["lrem", "queue", 1, "task-7"],
+    ["pexpireat", "queue", FAR_MS],
+    ["hset", "job", *(word for each in TASKS[:300] for word in (each, b"\xff"))],
+    ["sadd", "workers", "a", ""],
+    ["zadd", "due", "-inf", "a", "0.1", "b", "1e300", "c"],
+    *(["xadd", "log", f"{number}-1", "n", number, "m", ""] for number in range(1, 200)),
+    ["xdel", "log", "199-1"],
+    ["xadd", "emptied", "5-5", "a", "b"],
+    ["xdel", "emptied", "5-5"],
+]
+LOOKS = [
+    ["dbsize"],
+    ["mget", "short", b"\xff\n", ""],
+    ["lrange", "queue", 0, -1],
+    *(["pexpiretime", key] for key in ("short", "queue", "job", "log")),
+    ["hgetall", "job"],
+    ["smembers", "workers"],
+    ["zrange", "due", 0, -1, "withscores"],
+    ["xrange", "log", "-", "+"],
+    ["xadd", "log", "199-*", "a", "b"],
+    ["xadd", "emptied", "5-*", "a", "b"],
+]
+
+
+@pytest.fixture(autouse=True)
+def little_patience(monkeypatch):
+    monkeypatch.setattr(retrying, "PATIENCE_S", 5.0)
+
+
+async def call(cluster, *commands, database=16, node="n1"):
+    """Execute a transaction, and return its answers."""
+    words = [[x if isinstance(x, bytes) else str(x).encode() for x in each] for each in commands]
+    actor = cluster[node].node.system.ref("ordered")
+    outcome = await actor.ask(
+        RunTransaction(database, Transaction(words, protocol=2)), timeout_s=30
+    )
+    assert outcome.ending is Ending.DONE, outcome
+    return [answer if answer[:1] == b"*" else decoded(answer) for answer in outcome.answers]
+
+
+@asynccontextmanager
+async def with_queue(nodes=1, **options):
+    async with memory_cluster(nodes, **SMALL | options) as cluster:
+        await call(cluster, ["rpush", "queue", *TASKS])
+        yield cluster
+
+
+@pytest.mark.parametrize("name", ["backup.hc", "backup.jsonl"])
+@virtual()
+async def test_keys_of_every_kind_come_back(tmp_path, name):
+    file = tmp_path / name
+    async with memory_cluster(3, **SMALL) as cluster:
+        await call(cluster, *EVERY_KIND)
+        await call(cluster, ["set", "other", 1], database=31)
+        async with cluster.client() as cache:
+            await cache.set("redis-db16:short", "ordinary")
+        ran = await run(cluster, "export", file)
+        assert (ran.code, ran.out, ran.err) == (0, b"11 keys\n", "")
+        before = await call(cluster, *LOOKS)
+    async with memory_cluster(1, seed=2) as other:
+        await call(other, ["sadd", "queue", "x"], ["set", "job", 1, "ex", 100])
+        ran = await run(other, "import", file)
+        assert (ran.code, ran.out, ran.err) == (0, b"11 written\n", "")
+        assert await call(other, *LOOKS) == before
+        assert await call(other, ["get", "other"], database=31) == [b"1"]
+        async with other.client() as cache:
+            assert await cache.get("redis-db16:short") == "ordinary"
+
+
+@virtual()
+async def test_a_file_of_format_2_stays_readable():
+    async with memory_cluster(1, **SMALL) as cluster:
+        await call(cluster, *EVERY_KIND, database=17)
+        assert (await run(cluster, "import", FORMAT_2)).out == b"9 written\n"
+        assert await call(cluster, *LOOKS) == await call(cluster, *LOOKS, database=17)
+    lines = [*described_export(FORMAT_2.read_bytes(), keys=True)]
+    assert f"'redis-db16:queue' ordered list of length 999, expires {FAR_MS}" in lines
+    assert lines[-1].startswith("9 of 9 keys")
+
+
+@virtual()
+async def test_only_a_file_with_ordered_keys_has_format_2():
+    async with with_queue() as cluster:
+        assert (await run(cluster, "export", "-")).out.startswith(START_ORDERED)
+        for prefix in ("user:", "redis-db16:other"):
+            assert (await run(cluster, "export", "-", "--prefix", prefix)).out.startswith(START)
+        await call(cluster, ["flushdb"])
+        assert (await run(cluster, "export", "-")).out.startswith(START)
+
+
+@pytest.mark.parametrize("keeps", [True, False])
+@virtual(horizon_s=300)
+async def test_an_export_is_one_commit_of_a_database_that_changes(monkeypatch, keeps):
+    """Tasks move between two lists all the time. An export whose pages are freed says so."""
+    monkeypatch.setattr(reading, "KEEP_AGAIN_S", 1.0)
+    monkeypatch.setattr(reading, "KEEP_S", 2.0 if keeps else 0.0)
+    tasks = [f"{number:0200}" for number in range(1500)]
+    async with memory_cluster(1, **SMALL) as cluster:
+        await call(cluster, ["rpush", "a", *tasks[:700]], ["rpush", "b", *tasks[700:]])
+        cluster.network.faults.delay("shell", "n1", 0.2, 0.2)
+
+        async def move():
+            while True:
+                await call(
+                    cluster, *[["lmove", *each, "left", "right"] for each in ("ab", "ba") * 30]
+                )
+                await trio.sleep(0.2)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(move)
+            ran = await run(cluster, "export", "-")
+            nursery.cancel_scope.cancel()
+    if not keeps:
+        assert ran.code
+        assert "has freed them" in ran.err
+        return
+    pieces = [each for part in parts_of(ran.out) for each in part.pieces]
+    assert len(pieces) > 20
+    assert sorted(member[0].decode() for each in pieces for member in each.members) == tasks
+
+
+@virtual()
+async def test_skip_existing_keeps_keys_and_leaves_nothing_behind():
+    async with with_queue() as cluster:
+        await call(cluster, ["mset", "kept", "old", "lost", "old"])
+        backup = (await run(cluster, "export", "-")).out
+        await call(cluster, ["ltrim", "queue", 0, 0], ["set", "kept", "new"], ["del", "lost"])
+        ran = await run(cluster, "import", "-", "--skip-existing", stdin=backup)
+        assert (ran.code, ran.out) == (0, b"1 written, 2 existing\n")
+        looks = ["llen", "queue"], ["get", "kept"], ["get", "lost"], ["dbsize"]
+        assert await call(cluster, *looks) == [1, b"new", b"old", 3]
+
+
+@virtual()
+async def test_a_piece_whose_answer_is_lost_is_stored_once_and_the_key_appears_whole(monkeypatch):
+    store, lengths = PieceSender._store, []
+
+    async def losing(sender, database, pieces):
+        body = await store(sender, database, pieces)
+        lengths.extend(await call(cluster, ["llen", "queue"]))
+        if len(lengths) in {1, 4}:
+            raise Timeout("planted")
+        return body
+
+    async with with_queue() as cluster:
+        backup = (await run(cluster, "export", "-")).out
+        before = await call(cluster, ["lrange", "queue", 0, -1], ["del", "queue"])
+        monkeypatch.setattr(PieceSender, "_store", losing)
+        assert (await run(cluster, "import", "-", stdin=backup)).out == b"1 written\n"
+        assert await call(cluster, ["lrange", "queue", 0, -1], ["dbsize"]) == before
+        assert lengths == [0] * (len(lengths) - 1) + [len(TASKS)]
+
+
+@pytest.mark.parametrize("missing", [0, 3, -1])
+@virtual(horizon_s=1000)
+async def test_a_key_that_lacks_a_piece_is_not_stored(missing):
+    async with with_queue() as cluster:
+        lines = (await run(cluster, "export", "-", "--format", "jsonl")).out.splitlines()
+        await call(cluster, ["ltrim", "queue", 0, 0])
+        del lines[missing]
+        lines.append(b'{"database": 16, "key": "next", "value": "1"}')
+        ran = await run(cluster, "import", "-", stdin=b"\n".join(lines))
+        assert (ran.code, ran.out) == (1, b"1 written, 1 refused\n")
+        assert "redis-db16:queue is not restored: a part of it is missing" in ran.err
+        assert await call(cluster, ["llen", "queue"]) == [1]
+
+
+@virtual()
+async def test_a_full_cluster_ends_the_import_at_the_beginning_of_a_key():
+    big = {"database": 16, "key": "big", "type": "list", "value": ["." * 1000] * 600}
+    lines = (
+        json.dumps({"database": 16, "key": "a", "value": "1"}),
+        json.dumps(big | {"length": 601}),
+    )
+    async with memory_cluster(1, memory_max_bytes=300_000, eviction="none", **SMALL) as cluster:
+        ran = await run(cluster, "import", "-", stdin="\n".join(lines).encode())
+        assert f"--from-byte {len(lines[0]) + 1}" in ran.err
+        assert "OOM" in ran.err
+        assert await call(cluster, ["dbsize"]) == [1]
+
+
+@pytest.mark.parametrize(
+    ("fields", "why"),
+    [
+        ({"database": 15}, "is an ordered one"),
+        ({"type": "zset", "value": [["nan", "a"]]}, "begins with its score"),
+        ({"type": "hash", "value": ["a"]}, "has 2 words"),
+        ({"type": "list", "value": []}, "cannot have members"),
+        ({"type": "list", "value": ["a"], "from": -1}, "cannot have members"),
+        ({"type": "tree", "value": ["a"]}, "is none of"),
+        ({"type": "stream", "value": [["2-1", "a", "b"]], "last_id": "1-1"}, "ids of a stream"),
+        ({"value": "." * 20_001}, "--value-max"),
+    ],
+)
+@virtual()
+async def test_a_bad_line_is_named_and_changes_nothing(fields, why):
+    async with memory_cluster(1, **SMALL) as cluster:
+        await call(cluster, ["set", "a", "old"])
+        line = json.dumps({"database": 16, "key": "a", "value": "new"} | fields)
+        ran = await run(cluster, "import", "-", stdin=line.encode())
+        assert (ran.code, why in ran.err) == (1, True), ran.err
+        assert await call(cluster, ["get", "a"]) == [b"old"]
+
+
+@virtual()
+async def test_rights_are_those_of_the_names_with_the_prefix_of_the_database(tmp_path):
+    rights = {
+        "all": 'scopes = ["read", "write"]',
+        "jobs": 'scopes = ["read", "write"]\nkey_prefixes = ["redis-db16:job:"]',
+        "reader": 'scopes = ["read"]',
+        "writer": 'scopes = ["write"]',
+    }
+    tokens = (
+        f'[[token]]\nid = "{x}"\nsha256 = "{digest_of(x).hex()}"\n{rights[x]}\n' for x in rights
+    )
+    (tmp_path / "auth.toml").write_text("".join(tokens) + '[peer]\nsecret_file = "secret"\n')
+    (tmp_path / "secret").write_text("0123456789abcdef" * 4)
+    async with with_queue(auth_file=str(tmp_path / "auth.toml")) as cluster:
+        await call(cluster, ["set", "job:1", 1])
+        await call(cluster, ["set", "job:2", 2], database=17)
+        some = (await run(cluster, "export", "-", token="jobs")).out
+        assert [each.key for part in parts_of(some) for each in part.pieces] == [b"job:1"]
+        assert (await run(cluster, "export", "-", token="writer")).code == 4
+        backup = (await run(cluster, "export", "-", token="reader")).out
+        await call(cluster, ["flushdb"])
+        for token, *more in (["reader"], ["jobs"], ["writer", "--skip-existing"]):
+            assert (await run(cluster, "import", "-", *more, stdin=backup, token=token)).code == 4
+        assert await call(cluster, ["exists", "queue"]) == [0]
+        only = "--prefix", "redis-db16:job:"
+        ran = await run(cluster, "import", "-", *only, stdin=backup, token="jobs")
+        assert (ran.code, ran.out) == (0, b"1 written\n")
+
+
+@virtual()
+async def test_no_file_writes_a_page_or_a_register():
+    keys = [register_key(16), page_prefix(16) + b"1", b"ordinary"]
+    file = START + frame_of(len(START), keys=keys, records=[make(b"\1" * 16, b"\1x")] * 3, total=3)
+    async with with_queue() as cluster:
+        ran = await run(cluster, "import", "-", stdin=file)
+        assert (ran.code, ran.out) == (1, b"1 written, 2 refused\n")
+        assert await call(cluster, ["llen", "queue"]) == [len(TASKS)]
+
+
+@virtual()
+async def test_status_doctor_and_info_count_keys_and_name_lost_pages():
+    async with with_queue(3, resp="0.0.0.0:6379") as cluster:
+        await call(cluster, ["set", "a", 1, "ex", 1000])
+        await call(cluster, ["set", "a", 1], database=17)
+        await trio.sleep(15)
+        status = json.loads((await run(cluster, "status", "--json")).out)
+        assert [each["keys"] for each in status["nodes"]] == [0, 0, 0]
+        assert "ordered database 16: 2 keys, led by n1" in (await run(cluster, "status")).err
+        async with cluster.redis_link("redis", lambda: ["n2"]) as link:
+            await link.open()
+            (info,) = await link.ask([["INFO", "keyspace"]], 5)
+        assert "db16:keys=2,expires=1,avg_ttl=98" in str(info)
+        assert "db17:keys=1,expires=0,avg_ttl=0" in str(info)
+        assert b"WRONG" not in (await run(cluster, "doctor")).out
+
+        replicator = cluster["n1"].node.system.ref("replicator")
+        pages = (await replicator.ask(ScanKeys(prefix=page_prefix(16)), timeout_s=1)).keys
+        assert status["nodes"][0]["ordered_records"] > len(pages) > 2
+        await ReservedSession(cluster, "n1").write(pages[:1], b"", ttl_ms=1)
+        ran = await run(cluster, "doctor")
+        assert (ran.code, b"database 16: lost pages" in ran.out) == (1, True)
+        findings = (await cluster.ask("n2", "overview"))["findings"]
+        assert findings[0]["headline"] == "Ordered database 16 has lost data"
+        assert "has lost pages" in (await run(cluster, "export", "-")).err
