@@ -1,0 +1,232 @@
+"""Measures ordered databases beside an ordinary one, and Celery on them beside a real Redis.
+
+    python tests/measure/ordered.py [write] [crowd] [backlog] [celery] [--nodes 12] [--disk]
+
+The loads of a part take turns in short slices, so that a busy machine slows them alike. For each
+it prints the wall time and the CPU time of all nodes for one command or task, and both as multiples
+of the first load's. A queue alternates pushes and pops. `celery` needs a `redis-server`.
+"""
+
+import argparse
+import itertools
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import AsyncExitStack, contextmanager
+from functools import partial
+from hashlib import md5
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).parents[2]))
+
+import celery
+import trio
+
+from cluster.bench.accounting import cpu_seconds
+from cluster.bench.growth.redis_client import connect_redis
+from cluster.bench.nodes.statistics import read_metrics
+from cluster.client import connect
+from cluster.launch import launch_cluster
+from tests.redis.differential import real_redis
+
+CONNECTIONS = 50
+BACKLOGS = {17: 100, 18: 100_000}
+"""Elements, by the database that has them."""
+FILLED_AT_ONCE = 100
+TASKS_AT_ONCE = 100
+VALUE = bytes(100)
+TIMEOUT_S = 120
+OPTIONS = (
+    *("--resp", "127.0.0.1:0", "--request-timeout", "30s"),
+    *("--probe-interval", "5s", "--probe-timeout", "5s"),
+)
+INCR = [("INCR", "counter")]
+QUEUE = [("LPUSH", "queue", VALUE), ("RPOP", "queue")]
+BLOCKING_QUEUE = [("LPUSH", "queue", VALUE), ("BRPOP", "queue", 10)]
+
+
+def say(line):
+    print(line, flush=True)  # noqa: T201 - its output
+
+
+class Bench:
+    """A cluster whose first node leads the ordered databases, and the connections to it."""
+
+    def __init__(self, cluster, stack, given):
+        self.cluster, self.stack, self.given = cluster, stack, given
+
+    async def connection(self, node, database):
+        client = await self.stack.enter_async_context(connect_redis([node.resp]))
+        await client.ask({0: [("SELECT", database), ("EXISTS", "queue")]})
+        return client
+
+    async def load(self, nodes, database, commands):
+        """Return a load with a connection to each of these nodes, which repeats the commands."""
+        clients = [await self.connection(node, database) for node in nodes]
+        return partial(send, clients, lambda: commands)
+
+    async def compare(self, title, loads):
+        """Run each load, a function of seconds that returns a count, and print what it took."""
+        totals = {name: [0, 0.0, 0.0] for name in loads}
+        for turn in range(-1, self.given.slices):
+            for name in reversed(loads) if turn % 2 else loads:
+                began_s, cpu_s = time.perf_counter(), cpu_seconds(self.cluster.pids)
+                count = await loads[name](self.given.seconds)
+                took = count, time.perf_counter() - began_s, cpu_seconds(self.cluster.pids) - cpu_s
+                if turn >= 0:
+                    totals[name] = [*map(sum, zip(totals[name], took, strict=True))]
+        say(f"\n{title:<44}a second   wall µs          CPU µs")
+        each_us = {name: (1e6 * wall / n, 1e6 * cpu / n) for name, (n, wall, cpu) in totals.items()}
+        first_wall, first_cpu = next(iter(each_us.values()))
+        for name, (wall, cpu) in each_us.items():
+            times = f"{wall:8,.0f} {wall / first_wall:5.2f}x {cpu:8,.0f}"
+            share = "" if title.startswith("Celery") else f" {cpu / first_cpu:5.2f}x"
+            say(f"  {name:<42}{1e6 / wall:8,.0f}  {times}{share}")
+
+
+async def send(clients, next_commands, seconds):
+    """Let each client send one command after the other; returns how many were answered."""
+    count, until = 0, trio.current_time() + seconds
+
+    async def work(client):
+        nonlocal count
+        while trio.current_time() < until:
+            for command in next_commands():
+                (answer,) = await client.ask({0: [command]})
+                assert answer, f"{command[0]} found nothing"
+                count += 1
+
+    async with trio.open_nursery() as nursery:
+        for client in clients:
+            nursery.start_soon(work, client)
+    return count
+
+
+async def write(bench):
+    for where, node in zip(("the leader's", "another"), bench.cluster.nodes, strict=False):
+        loads = {
+            "INCR, ordinary": await bench.load([node], 0, [("INCR", node.id)]),
+            "SET, ordered": await bench.load([node], 16, [("SET", "key", VALUE)]),
+            "LPUSH and RPOP, ordered": await bench.load([node], 16, QUEUE),
+        }
+        await bench.compare(f"one connection at {where} node", loads)
+
+
+async def crowd(bench):
+    for where, nodes in (("the leader", bench.cluster.nodes[:1]), ("all", bench.cluster.nodes)):
+        spread = [*itertools.islice(itertools.cycle(nodes), CONNECTIONS)]
+        loads = {
+            "INCR of one counter, ordinary": await bench.load(spread, 0, INCR),
+            "LPUSH and RPOP, ordered": await bench.load(spread, 16, QUEUE),
+            "LPUSH and BRPOP, ordered": await bench.load(spread, 16, BLOCKING_QUEUE),
+        }
+        await bench.compare(f"{CONNECTIONS} connections at {where}", loads)
+
+
+def field(number):
+    """Fields lie all over the hash, as the ids of tasks do."""
+    return md5(b"%d" % number).hexdigest()
+
+
+def replace_field(numbers, size):
+    oldest = next(numbers)
+    return [("HSET", "hash", field(oldest + size), VALUE), ("HDEL", "hash", field(oldest))]
+
+
+async def backlog(bench):
+    lists, hashes = {}, {}
+    for database, size in BACKLOGS.items():
+        client = await bench.connection(bench.cluster.nodes[0], database)
+        for start in range(0, size, FILLED_AT_ONCE):
+            pairs = [word for n in range(FILLED_AT_ONCE) for word in (field(start + n), VALUE)]
+            await client.ask({0: [("LPUSH", "queue", *pairs[1::2]), ("HSET", "hash", *pairs)]})
+        lists[f"{size:,} elements"] = partial(send, [client], lambda: QUEUE)
+        commands = partial(replace_field, itertools.count(), size)
+        hashes[f"{size:,} fields"] = partial(send, [client], commands)
+    await bench.compare("LPUSH and RPOP with a backlog", lists)
+    await bench.compare("HSET and HDEL with a backlog", hashes)
+
+
+def negate(number):
+    return -number
+
+
+def celery_app(url):
+    app = celery.Celery(broker=url, backend=url, set_as_current=False)
+    app.task(name="negate", shared=False)(negate)
+    return app
+
+
+@contextmanager
+def celery_load(url):
+    """Run a worker with two processes; yields a load that sends tasks and gets their results."""
+
+    def run_tasks(seconds):
+        count, until = 0, time.perf_counter() + seconds
+        while time.perf_counter() < until:
+            results = [app.send_task("negate", [number]) for number in range(TASKS_AT_ONCE)]
+            assert all(each.get(TIMEOUT_S) == -number for number, each in enumerate(results))
+            count += TASKS_AT_ONCE
+        return count
+
+    async def load(seconds):
+        return run_tasks(seconds)  # in this thread, since each has its own backend
+
+    command = [sys.executable, __file__, "--worker", url]
+    with celery_app(url) as app, subprocess.Popen(command, stdout=subprocess.DEVNULL) as worker:
+        try:
+            yield load
+        finally:
+            worker.terminate()
+
+
+async def tasks(bench):
+    nodes = bench.cluster.nodes
+    with (
+        real_redis(bench.given.redis) as real,
+        celery_load(f"redis://{real}/0") as at_redis,
+        celery_load(f"redis://{nodes[0].resp}/16") as at_leader,
+    ):
+        await bench.compare("Celery, with results", {"Redis": at_redis, "ordered": at_leader})
+
+
+PARTS = {"write": write, "crowd": crowd, "backlog": backlog, "celery": tasks}
+
+
+async def main(given):
+    async with AsyncExitStack() as stack:
+        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="hypercache-"))
+        options = (*OPTIONS, *(("--data-dir", f"{folder}/{{node}}") if given.disk else ()))
+        cluster = await stack.enter_async_context(launch_cluster(given.nodes, options=options))
+        say(f"{given.nodes} nodes, {'with' if given.disk else 'without'} disks: {cluster.pids}")
+        bench = Bench(cluster, stack, given)
+        await bench.connection(cluster.nodes[0], 16)
+        for part in given.parts or PARTS:
+            await PARTS[part](bench)
+        async with connect(*cluster.addresses, timeout=TIMEOUT_S) as cache:
+            for node in cluster.nodes[1:]:
+                metrics = await read_metrics(cache, node.id)
+                if metrics["hypercache_dist_ordered_takeovers_total"]["series"][0]["value"]:
+                    say(f"\n{node.id} has taken over, so the first node was not always the leader")
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser.add_argument("parts", nargs="*", help=f"of {', '.join(PARTS)}; default: all")
+    parser.add_argument("--nodes", type=int, default=3)
+    parser.add_argument("--disk", action="store_true", help="give the nodes a --data-dir")
+    parser.add_argument("--slices", type=int, default=10, help="of each load, after one to warm up")
+    parser.add_argument("--seconds", type=float, default=0.5, help="of a slice")
+    parser.add_argument("--redis", default="redis-server", help="its path; default: from PATH")
+    parser.add_argument("--worker", help=argparse.SUPPRESS)
+    given = parser.parse_args()
+    if given.worker:
+        celery_app(given.worker).worker_main(["worker", "--concurrency", "2"])
+    elif not {*given.parts} <= {*PARTS}:
+        parser.error(f"the parts are {', '.join(PARTS)}")
+    elif "celery" in (given.parts or PARTS) and shutil.which(given.redis) is None:
+        parser.error(f"{given.redis} was not found: install Redis, or give its path with --redis")
+    else:
+        trio.run(main, given)
