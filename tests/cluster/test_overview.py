@@ -7,7 +7,9 @@ import pytest
 import trio
 
 from actors.testing import virtual
+from actors.tracing import TraceRecord
 from cluster.assembly.wiring import Wiring
+from cluster.client import Consistency
 from cluster.core.telemetry.history import STEP_S
 from cluster.diagnosis.answers import Answer, SurveyedMember
 from cluster.errors import InvalidValue
@@ -19,6 +21,7 @@ from cluster.gateway.control.overview import (
     shown,
     summary_of,
 )
+from cluster.gateway.control.sequence import steps_of
 from tests.cli.commands.test_survey import RING
 from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.core.telemetry.test_history import sample
@@ -149,6 +152,27 @@ async def test_a_diagram_has_the_answers_of_the_owners_and_that_to_the_client():
         assert [name for *_, name in asked] == ["ClientRequest", "ReplicaWrite", "ReplicaWrite"]
         assert sorted(name for *_, name in answered) == ["ReplicaWrite", "ReplicaWrite", "set"]
         assert sorted((a, b) for a, b, _ in asked) == sorted((b, a) for a, b, _ in answered)
+
+
+@pytest.mark.parametrize("skew_s", [-0.2, 0.0, 0.2])
+@virtual()
+async def test_a_diagram_has_the_order_of_the_coordinator_whatever_other_clocks_say(skew_s):
+    async with memory_cluster(3) as cluster, cluster.only("n1", direct=False) as cache:
+        await cache.set("key", "value", consistency=Consistency.ALL)
+        chain = f"{cache.last_chain:x}"
+        own, *others = [await cluster.ask(each, "trace", chain=chain) for each in cluster.names]
+    others = [each | {"anchor_s": each["anchor_s"] + skew_s} for each in others]
+    steps = [(node, TraceRecord(*record)) for _, node, record in steps_of([own, *others])]
+    told = [f"{node} {each.kind} {each.type} {each.outcome}".strip() for node, each in steps]
+    assert told[-1] == "n1 reply set ok"
+    for owner in ("n2", "n3"):
+        assert [each for each in told if owner in each] == [
+            f"n1 note ReplicaWrite sent to {owner}",
+            f"{owner} note ReplicaWrite",
+            f"{owner} reply ReplicaWrite ok",
+        ]
+    lost = [TraceRecord(*record) for *_, record in steps_of([own | {"answers": []}, *others])]
+    assert [each.type for each in lost if each.kind == "reply"] == ["set"]
 
 
 RELEASED = {

@@ -391,16 +391,20 @@ class ControlApi:
         """The newest trace records of one request that are in memory.
 
         `chain` is its id, in any form that is displayed. `anchor_s` added to the times of the
-        records is the wall clock.
+        records is the wall clock. `answers` are the arrivals of the answers to its rounds: they
+        belong to no chain, since a round serves several requests.
         """
         ids, trace = given.ids("chain"), self._system.trace
         chain = next(filter(trace.chain, ids), ids[0])
         found = trace.chain(chain)
+        rounds = {each.message_id for each in found if each.kind == "note"} - {0, chain}
+        answers = [each for each in trace.where(kind="note", chain=0) if each.cause_id in rounds]
         return {
             "chain": f"{chain:x}",
             "node": self._node.node_id,
             "anchor_s": trace.anchor_s,
             "records": [trace_row(each) for each in found[-TRACE_RECORDS_MAX:]],
+            "answers": [trace_row(each) for each in answers[-TRACE_RECORDS_MAX:]],
             "left_off": max(0, len(found) - TRACE_RECORDS_MAX),
         }
 

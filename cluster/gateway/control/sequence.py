@@ -5,15 +5,15 @@ This node gathers those of one request from all members, and draws them like `py
 --sequence` draws trace files. The request is one that a client has made, or a read of a key that
 this node makes for the purpose.
 
-Answers have no trace records of their own, which would cost time on every request. They are drawn
-from the records of the steps that send them, so the diagram shows when they left, not whether they
-arrived.
+The clocks of two nodes often differ by more than a message takes. So the order is that of the
+coordinator, which notes when it sends a round and when each answer arrives. The step of an owner is
+moved between these two if its clock says otherwise.
 """
 
-import itertools
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final, TypeAlias
 
+import attrs
 import trio
 
 from actors.tracing import FIELDS, Record, sequence_diagram
@@ -30,6 +30,40 @@ ANSWER_TIMEOUT_S: Final = 2.0
 STRAGGLERS_S: Final = 0.02
 """How long owners that the answer did not need have for their part, before traces are gathered."""
 _IDS: Final = ("message_id", "cause_id", "chain_id")
+_Row: TypeAlias = Mapping[str, Any]
+_NONE: Final[Iterator["_DiagramStep"]] = iter(())
+
+
+@attrs.define
+class _DiagramStep:
+    """A trace record of a node, as a row of `trace` that is changed until it can be drawn."""
+
+    order: tuple[float, int, int]
+    """Wall clock, number of the record, and -1 or 1 for just before or after that record."""
+    node: str
+    row: dict[str, Any]
+
+    @classmethod
+    def each_of(cls, body: _Row, field: str) -> Iterator["_DiagramStep"]:
+        """The rows in one field of an answer to `trace`; earlier releases have no `answers`."""
+        for row in body.get(field, ()):
+            yield cls((body["anchor_s"] + row["at"], row["seq"], 0), body["node"], dict(row))
+
+    @property
+    def own_id(self) -> str:
+        """A message id for this step that no message has."""
+        return f"{-1 - self.row['seq']:x}"
+
+    def as_answer_to(self, send: "_DiagramStep", owner: str) -> "_DiagramStep":
+        """This arrival of an answer, as an arrow from the owner to the sender of the round."""
+        row = send.row | {
+            "kind": "reply",
+            "actor": self.row["actor"].replace(f"/{self.node}/", f"/{owner}/", 1),
+            "message_id": self.own_id,
+            "cause_id": self.row["cause_id"],
+            "outcome": self.row.get("said", "received"),
+        }
+        return _DiagramStep(self.order, owner, row)
 
 
 class SequenceTopic:
@@ -75,15 +109,8 @@ class SequenceTopic:
             for each in members:
                 if each["state"] == ALIVE:
                     nursery.start_soon(gather, each["id"], each["address"])
-        traces = [each for each in traces if "anchor_s" in each]  # earlier releases lack it
-        rounds = {row["message_id"] for body in traces for row in body["records"] if _asks(row)}
-        ids = (f"{each:x}" for each in itertools.count(-1, -1))  # no message has these
-        entries = sorted(
-            (body["anchor_s"] + row["at"], body["node"], record_of(step))
-            for body in traces
-            for row in body["records"]
-            for step in _with_answer(row, rounds, next(ids))
-        )
+        # Nodes of earlier releases have no anchor.
+        entries = steps_of([each for each in traces if "anchor_s" in each])
         # Nodes forget old trace records: a message without one may have arrived all the same. So no
         # node counts as complete.
         lines = list(sequence_diagram(entries, int(chain, 16), set()))
@@ -109,32 +136,53 @@ class SequenceTopic:
             return cache.last_chain
 
 
-def _asks(row: Mapping[str, Any]) -> bool:
-    """Whether a coordinator has noted here that it sends a round to the owner in `outcome`."""
-    return row["kind"] == "note" and row["message_id"] not in {"0", row["chain_id"]}
-
-
-def _with_answer(
-    row: Mapping[str, Any], rounds: Collection[str], answer_id: str
-) -> Iterator[Mapping[str, Any]]:
-    """A row of `trace` as it is drawn, and the answer that its step has sent.
+def steps_of(traces: Sequence[_Row]) -> list[tuple[float, str, Record]]:
+    """The steps of one request with their answers, in order: wall clock, node and record.
 
     Args:
-        row: the row.
-        rounds: ids of the rounds whose coordinator is known.
-        answer_id: an unused message id.
+        traces: the answers of the nodes to `trace`.
     """
-    answer = {**row, "kind": "reply", "message_id": answer_id}
-    is_step = row["kind"] == "note" and row["message_id"] == "0"
-    if _asks(row):
-        yield {**row, "outcome": f"sent to {row['outcome']}"}
-    elif is_step and row["cause_id"] == row["chain_id"]:  # the request is complete
-        yield answer | {"cause_id": "0"}
-    elif is_step and row["cause_id"] in rounds and row["outcome"] != "expired":
-        yield {**row, "outcome": ""}
-        yield answer
-    else:
-        yield row
+    arrivals: dict[tuple[str, str], list[_DiagramStep]] = {}  # by round and owner
+    sends: dict[tuple[str, str], _DiagramStep] = {}
+    steps: list[_DiagramStep] = []
+    for body in traces:
+        for step in _DiagramStep.each_of(body, "answers"):
+            arrivals.setdefault((step.row["cause_id"], step.row["outcome"]), []).append(step)
+        for step in _DiagramStep.each_of(body, "records"):
+            steps.append(step)
+            row = step.row
+            if row["kind"] != "note" or row["message_id"] == row["chain_id"]:
+                continue
+            if row["message_id"] != "0":
+                sends.setdefault((row["message_id"], row["outcome"]), step)
+                row["outcome"] = f"sent to {row['outcome']}"
+            elif row["cause_id"] == row["chain_id"]:  # it is complete: the client is answered
+                row |= {"kind": "reply", "message_id": step.own_id, "cause_id": "0"}
+    _place_owners(steps, sends, arrivals)
+    for key, found in arrivals.items():
+        steps += [each.as_answer_to(sends[key], key[1]) for each in found if key in sends]
+    steps.sort(key=lambda each: each.order)
+    return [(each.order[0], each.node, record_of(each.row)) for each in steps]
+
+
+def _place_owners(
+    steps: Sequence[_DiagramStep],
+    sends: Mapping[tuple[str, str], _DiagramStep],
+    arrivals: Mapping[tuple[str, str], Sequence[_DiagramStep]],
+) -> None:
+    """Move each step of an owner between the sending of its round and the arrival of its answer.
+
+    Its outcome goes to that answer. Both mappings are by round and owner.
+    """
+    unmatched = {key: iter(found) for key, found in arrivals.items()}
+    for step in steps:
+        key = step.row["cause_id"], step.node
+        if key not in sends:
+            continue
+        step.order = max(step.order, (*sends[key].order[:2], 1))
+        if step.row["outcome"] != "expired" and (arrival := next(unmatched.get(key, _NONE), None)):
+            step.order = min(step.order, (*arrival.order[:2], -1))
+            arrival.row["said"], step.row["outcome"] = step.row["outcome"], ""
 
 
 def record_of(row: Mapping[str, Any]) -> Record:

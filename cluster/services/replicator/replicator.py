@@ -345,6 +345,7 @@ class Replicator(Behaviour[Any]):
             self._on_other_ring(ctx, batch, same_ring=same_ring)
         for message in messages:
             if isinstance(message, _REPLIES):
+                ctx.note(type(message).__name__, cause=message.round_id, outcome=batch.sender)
                 coordinator.on_reply(batch.sender, message)
                 continue
             if isinstance(message, RepairMessage):

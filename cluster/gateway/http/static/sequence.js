@@ -5,17 +5,17 @@ import { element, explained, fill, shape } from "./dom.js";
 import { keyFrom, keyText } from "./format.js";
 import { Loader } from "./parts.js";
 
-const TIMES = 90;
-const COLUMN = 230;
-const HEAD_WIDTH = 130;
+const TIMES = 84;
+const HEAD_WIDTH = 110;
+const SCALE_MIN = 0.58; // a diagram that is still too wide is scrolled
 const ROW = 34;
 const HEAD = 52;
 const TERMS = [
   ["Columns", "The client, and the actors that worked on its request: parts of a node, each with a queue."],
   ["Solid arrows", "Requests, at the time when they arrived. A cross at the end: the message got lost."],
-  ["Dashed arrows", "Answers, at the time when they were sent; red ones are failures. Nodes do not record when an answer arrives."],
+  ["Dashed arrows", "Answers, at the time when they reached the coordinator or left it for the client. Red ones are failures."],
   ["Dots", "Steps within an actor."],
-  ["Times", "Since the request arrived, by the clock of each node."],
+  ["Times", "Since the request arrived. Those of solid arrows between nodes are only as exact as their clocks agree."],
 ];
 
 export class SequencePage {
@@ -84,8 +84,9 @@ function nameOf(participants, id) {
 }
 
 function draw(participants, steps) {
-  const x = new Map(participants.map((each, at) => [each.id, TIMES + HEAD_WIDTH / 2 + COLUMN * at]));
-  const [width, height] = [TIMES + COLUMN * participants.length, HEAD + ROW * (steps.length + 0.6)];
+  const column = window.innerWidth < 740 ? 170 : 240;
+  const x = new Map(participants.map((each, at) => [each.id, TIMES + HEAD_WIDTH / 4 + column * at]));
+  const [width, height] = [Math.max(...x.values()) + HEAD_WIDTH, HEAD + ROW * (steps.length + 0.6)];
   const parts = participants.map((each) =>
     shape(
       "g",
@@ -97,7 +98,9 @@ function draw(participants, steps) {
     ),
   );
   steps.forEach((step, at) => parts.push(drawStep(step, x, HEAD + ROW * (at + 0.8))));
-  return shape("svg", { width, height, "aria-hidden": "true" }, ...parts);
+  const svg = shape("svg", { width, viewBox: `0 0 ${width} ${height}`, "aria-hidden": "true" }, ...parts);
+  svg.style.minWidth = `${SCALE_MIN * width}px`;
+  return svg;
 }
 
 function drawStep(step, x, y) {
@@ -115,7 +118,7 @@ function drawStep(step, x, y) {
   const label = text.replace(/ reply took (\S+ ms) (.*)/, ": $2 after $1").replace(" reply ", ": ");
   return shape(
     "g",
-    { class: isLost || (isAnswer && !text.endsWith(" ok")) ? "failed" : isAnswer ? "answer" : "" },
+    { class: isLost || (isAnswer && !/ (ok|received)$/.test(text)) ? "failed" : isAnswer ? "answer" : "" },
     when,
     shape("path", { class: isAnswer ? "arrow dashed" : "arrow", d: `M${from} ${y}H${to}` }),
     shape("path", { class: "arrow", d: head }),
