@@ -60,6 +60,18 @@ OVERHEAD_BYTES_MAX: Final = 1 << 16
 """By how much the calls may exceed the largest value: options, and several small commands."""
 DISCARDED: Final = "EXECABORT Transaction discarded because of: "
 """With these words begins the only answer to a transaction that has met a limit."""
+SCRIPT_LIMITS: Final = (
+    "a script has at most",
+    "a script uses one key",
+    "the arguments of one call have too many bytes",
+    "the list is too much work",
+    "the pattern is too much work",
+    "the script needs more than",
+    "the script takes too long",
+    "the text of string.rep is too long",
+    "the texts of one call have more than",
+)
+"""Words in the errors of scripts that have met a limit, and hardly in their own errors."""
 
 _LIMITS: Final = (TOO_MUCH, TOO_LARGE, TOO_LONG, TOO_MANY)
 _TRANSACTION: Final = b"\1"

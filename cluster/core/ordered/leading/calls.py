@@ -10,6 +10,7 @@ from cluster.core.ordered.flows import Flows
 from cluster.core.ordered.rows import Rows, TooManyRowsError
 from cluster.core.ordered.transactions import Transaction, Words, command_of
 from cluster.core.redis.answers import Answer, Problem, encoded
+from cluster.core.redis.calls import SCRIPT_LIMITS, limit_in
 from cluster.core.redis.cell import CommandError, keys_of_script
 from cluster.core.redis.table import RedisCommand
 
@@ -20,10 +21,18 @@ FULL: Final = Problem(
 SCRIPTS: Final = frozenset(("eval", "eval_ro"))
 
 _SEED_BITS: Final = 48
+_LIMITS: Final = (*SCRIPT_LIMITS, "a key has at most")
+
+
+class LimitMetError(TooManyRowsError):
+    """Raised with the error of a command or script that has met a limit which Redis lacks.
+
+    No program expects to be stopped there, so its transaction is undone.
+    """
 
 
 class TransactionCalls:
-    """Executes commands. Raises what `Rows` raises.
+    """Executes commands. Raises `LimitMetError`, and what `Rows` raises.
 
     Args:
         flows: for the limits, the clock and random numbers.
@@ -75,6 +84,12 @@ class TransactionCalls:
 
     def call(self, words: Words, *, is_full: bool) -> Answer:
         """Execute a command of the client."""
+        answer = self._answer_to(words, is_full=is_full)
+        if isinstance(answer, Problem) and limit_in([answer], _LIMITS):
+            raise LimitMetError(answer)
+        return answer
+
+    def _answer_to(self, words: Words, *, is_full: bool) -> Answer:
         command = command_of(words)
         if command is None or not (runs(command) or command.name in SCRIPTS):
             return Problem("ERR the node that leads this database does not know the command")

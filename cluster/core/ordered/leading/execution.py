@@ -14,7 +14,7 @@ from cluster.core.ordered.commands.blocking import wait_of
 from cluster.core.ordered.commands.database import Database
 from cluster.core.ordered.flows import Flows
 from cluster.core.ordered.leading import redelivery
-from cluster.core.ordered.leading.calls import FULL, TransactionCalls
+from cluster.core.ordered.leading.calls import FULL, LimitMetError, TransactionCalls
 from cluster.core.ordered.leading.waiters import STREAM, Waiters
 from cluster.core.ordered.rows import Rows, TooManyRowsError
 from cluster.core.ordered.transactions import (
@@ -75,14 +75,13 @@ class Executor:
         rows.allow(limits.rows_max, limits.bytes_max)
         try:
             return self._whole(calls.database, partial(run, transaction, calls, is_full=is_full))
-        except TooManyRowsError:
+        except TooManyRowsError as limit:
             self.waiters.remove((node, transaction.ticket))
-            error = encoded(
-                Problem(
-                    f"ERR nothing was done: a command or transaction handles at most "
-                    f"{limits.rows_max} keys and members here, and {limits.bytes_max} bytes"
-                )
+            too_many = (
+                f"ERR nothing was done: a command or transaction handles at most "
+                f"{limits.rows_max} keys and members here, and {limits.bytes_max} bytes"
             )
+            error = encoded(Problem(limit if isinstance(limit, LimitMetError) else too_many))
             is_pipeline = transaction.kind is TransactionKind.PIPELINE  # only its first one fails
             return TransactionOutcome(Ending.DONE if is_pipeline else Ending.REFUSED, [error])
         finally:

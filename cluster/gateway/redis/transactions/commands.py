@@ -11,7 +11,7 @@ import trio
 from cluster.core.identity.identity import Identity
 from cluster.core.ordered.names import DATABASES
 from cluster.core.redis.answers import NO_LIST, OK, Answer, Problem
-from cluster.core.redis.calls import discarded, limit_in
+from cluster.core.redis.calls import SCRIPT_LIMITS, discarded, limit_in
 from cluster.core.redis.cell import CommandError
 from cluster.core.redis.syntax import measured_key
 from cluster.core.redis.table import RedisCommand
@@ -25,7 +25,6 @@ from cluster.gateway.redis.parsing import WORDS_MAX, bytes_max
 from cluster.gateway.redis.records.store import problem_of
 from cluster.gateway.redis.transactions.execution import (
     IN_PART,
-    SCRIPT_LIMITS,
     Execution,
     StoppedError,
     Transactions,

@@ -24,6 +24,7 @@ from cluster.core.redis.calls import (
     CALLS_MAX,
     DISCARDED,
     OVERHEAD_BYTES_MAX,
+    SCRIPT_LIMITS,
     TOO_MUCH,
     Call,
     calls_that_store,
@@ -66,18 +67,6 @@ from cluster.net.throttled_log import ThrottledLog
 
 TRANSACTIONS_TOTAL: Final = "hypercache_dist_resp_transactions_total"
 IN_PART: Final = "ERR the transaction was executed in part, so that some keys are written: "
-SCRIPT_LIMITS: Final = (
-    "a script has at most",
-    "a script uses one key",
-    "the arguments of one call have too many bytes",
-    "the list is too much work",
-    "the pattern is too much work",
-    "the script needs more than",
-    "the script takes too long",
-    "the text of string.rep is too long",
-    "the texts of one call have more than",
-)
-"""Words in the errors of scripts that have met a limit, and hardly in their own errors."""
 
 _DELETES: Final = frozenset((b"del", b"unlink"))
 _WARNINGS: Final = {

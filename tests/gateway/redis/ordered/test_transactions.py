@@ -126,6 +126,29 @@ async def test_a_transaction_that_is_too_large_does_nothing():
         assert await say(link, *["STRLEN large"] * 40, "INCR n") == 1
 
 
+@pytest.mark.parametrize(
+    ("rest", "limit"),
+    [
+        ("while true do end", "takes too long"),
+        ("for _ = 1, 1000 do redis.call('llen', 'q') end", "at most 1000 commands"),
+        ("redis.call('setrange', 'text', 2^21, 'x')", "exceeds maximum"),
+        ("redis.call('rpush', string.rep('k', 5000), 'x')", "a key has at most"),
+    ],
+)
+@virtual()
+async def test_a_script_that_meets_a_limit_does_nothing(rest, limit):
+    async with ordered(1) as (_, connect):
+        link, script = await connect("n1"), ["EVAL", f"redis.call('lpop', 'q') {rest}", "0"]
+        before, error, after = await link.ask([["RPUSH", "q", "a"], script, ["LLEN", "q"]], 60)
+        assert (before, after) == (1, 1)
+        assert limit in error.text
+        *_, error = await link.ask([["MULTI"], ["RPUSH", "q", "b"], script, ["EXEC"]], 60)
+        assert error.text.startswith("EXECABORT")
+        assert await say(link, "LRANGE q 0 -1") == ["a"]
+        await ask(link, "EVAL", "redis.call('lpop', 'q') error('its own')", 0)
+        assert await say(link, "LLEN q") == 0  # as in Redis
+
+
 @pytest.mark.parametrize("lines", [["FLUSHALL"], ["MULTI", "FLUSHALL", "EXEC"]])
 @pytest.mark.parametrize("selected", [0, 16])
 @virtual()
