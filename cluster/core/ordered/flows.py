@@ -107,6 +107,7 @@ class Flows:
 
     Attributes:
         now: the time; the caller sets it.
+        clock: returns the time for deadlines, which is later than `now` after a long command.
         wall_ms: the wall clock; the caller sets it.
         reachable: the nodes that this one has a link to.
         requests: for the store; the caller takes them.
@@ -129,6 +130,7 @@ class Flows:
         self.run_script: Final = run_script
         self.counts: Final = counts
         self.now = 0.0
+        self.clock: Callable[[], float] = lambda: self.now
         self.wall_ms = 0
         self.reachable: Final = reachable
         self.requests: list[ClientRequest | ListKeys] = []
@@ -142,7 +144,7 @@ class Flows:
 
     def new_request(self) -> tuple[int, float]:
         """An id and a deadline."""
-        return next(self._ids), self.now + self.limits.timeout_s
+        return next(self._ids), self.clock() + self.limits.timeout_s
 
     @property
     def first_open(self) -> int:

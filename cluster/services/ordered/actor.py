@@ -137,6 +137,7 @@ class OrderedActor(Behaviour[Any]):
         rng = random.Random(environment.entropy(2 * _ID_BYTES))  # noqa: S311 - for unique names
         flows = Flows(self._node.node_id, limits, rng, self._run_script, self._links, self._counts)
         flows.now, flows.wall_ms = environment.now(), environment.wall_ms()
+        flows.clock = environment.now
         return OrderedDatabases(flows)
 
     @property

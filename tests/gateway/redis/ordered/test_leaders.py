@@ -3,6 +3,7 @@
 import trio
 
 from actors.testing import virtual
+from cluster.core.ordered.leading.execution import Executor
 from cluster.core.ordered.names import page_prefix
 from cluster.core.ordered.tree import EMPTY
 from cluster.services.asking import ask as ask_actor
@@ -43,6 +44,18 @@ async def test_clients_of_other_nodes_do_not_notice_that_the_leader_dies():
             cluster.kill("n1")
         assert sorted(numbers) == [*range(1, len(numbers) + 1)]
         assert len(numbers) > 2 * before
+
+
+@virtual()
+async def test_a_command_that_takes_longer_than_a_request_may_is_committed(monkeypatch):
+    def slowly(*arguments, run=Executor.run, **options):
+        trio.lowlevel.current_clock()._now += 2.5
+        return run(*arguments, **options)
+
+    async with ordered(1, request_timeout_s=2.0) as (_, connect):
+        link = await connect("n1")
+        monkeypatch.setattr(Executor, "run", slowly)
+        assert await say(link, "INCR n") == 1
 
 
 @virtual()
