@@ -23,6 +23,8 @@ from cluster.core.values import NODE_ID_CHARS_MAX, NodeId
 
 NODES_MAX: Final = 256
 """Most nodes whose last batch is remembered."""
+VALUE_BYTES_MIN: Final = 1024
+"""The least `--value-max`, which has to hold a head."""
 
 _FORMAT: Final = b"\1"
 

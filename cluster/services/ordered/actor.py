@@ -24,6 +24,7 @@ from cluster.core.ordered.flows import (
     OrderedLimits,
     ScriptRunner,
 )
+from cluster.core.ordered.head import VALUE_BYTES_MIN
 from cluster.core.ordered.packing import UnpackError
 from cluster.core.ordered.sender import PendingTransaction
 from cluster.core.ordered.storing import DatabaseStore, StoreFailedError, used_databases
@@ -33,7 +34,7 @@ from cluster.core.ordered.transactions import (
     TransactionKind,
     TransactionOutcome,
 )
-from cluster.errors import ClusterError, Draining, Timeout, Unavailable
+from cluster.errors import ClusterError, Draining, InvalidValue, Timeout, Unavailable
 from cluster.services.messages.front_door import CloseSlowClient, Drain, Replies
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.ordered import (
@@ -182,6 +183,11 @@ class OrderedActor(Behaviour[Any]):
 
         if self._is_draining:
             reply.fail(Draining(f"{self._node.node_id} shuts down: nothing was done"))
+            return
+        if self._limits.value_max < VALUE_BYTES_MIN:
+            reply.fail(
+                InvalidValue(f"ordered databases need --value-max {VALUE_BYTES_MIN} or more")
+            )
             return
         self._open += 1
         pending = PendingTransaction(run.transaction, end, is_there, self._flows.now + run.blocks_s)

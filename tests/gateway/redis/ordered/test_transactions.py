@@ -116,6 +116,14 @@ async def test_values_and_answers_may_be_larger_than_a_frame_and_the_register():
 
 
 @virtual()
+async def test_values_that_cannot_hold_a_head_are_a_clear_error_and_harm_no_other_database():
+    async with ordered(1, value_max_bytes=100) as (_, connect):
+        link = await connect("n1")
+        assert "need --value-max 1024" in (await say(link, "SET k 1")).text
+        assert await say(link, "SELECT 0", "FLUSHALL") == "OK"
+
+
+@virtual()
 async def test_a_transaction_that_is_too_large_does_nothing():
     async with ordered(1) as (_, connect):
         link = await connect("n1")
