@@ -33,11 +33,13 @@ class MissingPagesError(CoreError):
 
     Attributes:
         ids: that page, and then its missing neighbours, the nearest first.
+        others: further pages that will be needed, as far as the caller has found out.
     """
 
     def __init__(self, ids: Sequence[PageId]) -> None:
         super().__init__("a page is not loaded")
         self.ids: Final = ids
+        self.others: Sequence[PageId] = ()
 
 
 @attrs.define

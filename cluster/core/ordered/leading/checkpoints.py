@@ -52,20 +52,23 @@ class Checkpoints:
         """Call a function until it misses no page, and return at once after that call.
 
         Each attempt loads twice as many neighbours of the missing page, so long reads need few.
+        It does not if the missing pages are scattered, or a few keys would load all pages.
 
         Raises:
             StoreFailedError: a page cannot be read.
         """
         most = None if needs_all else 1
+        near: Sequence[PageId] = ()
         self._loaders += 1
         try:
             while True:
                 try:
                     return read()
                 except MissingPagesError as missing:
-                    ids = missing.ids[:most]
-                yield from self._load(ids)
-                most = most and 2 * most
+                    if most and near and (missing.ids[0] in near or not missing.others):
+                        most *= 2
+                    near, ids = missing.ids, [*missing.ids[:most], *missing.others]
+                yield from self._load([*dict.fromkeys(ids)])
         finally:
             self._loaders -= 1
 

@@ -15,6 +15,7 @@ from cluster.core.ordered.commands.database import Database
 from cluster.core.ordered.flows import Flows
 from cluster.core.ordered.leading import redelivery
 from cluster.core.ordered.leading.calls import FULL, LimitMetError, TransactionCalls
+from cluster.core.ordered.leading.foresight import missing_pages
 from cluster.core.ordered.leading.waiters import STREAM, Waiters
 from cluster.core.ordered.rows import Rows, TooManyRowsError
 from cluster.core.ordered.transactions import (
@@ -39,6 +40,8 @@ SHARE_BYTES: Final = 1 << 20
 """Once a pipeline or a batch has used so many rows, or has answers of so many bytes, its rest waits
 for the next commit."""
 UPKEEP_ROWS: Final = 1_000
+FORESEEN_ROWS: Final = 20_000
+"""Most rows that are tried to learn which further pages a transaction needs."""
 
 _FIRST_US_MAX: Final = 500
 
@@ -75,6 +78,13 @@ class Executor:
         rows.allow(limits.rows_max, limits.bytes_max)
         try:
             return self._whole(calls.database, partial(run, transaction, calls, is_full=is_full))
+        except MissingPagesError as missing:
+            rows_left = rows.rows_left
+            rows.allow(FORESEEN_ROWS, limits.bytes_max)
+            found = missing_pages(rows, self._own_view(), transaction.commands)
+            missing.others = [each for each in found if each != missing.ids[0]]
+            rows.rows_left = rows_left
+            raise
         except TooManyRowsError as limit:
             self.waiters.remove((node, transaction.ticket))
             too_many = (

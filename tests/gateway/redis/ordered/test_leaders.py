@@ -1,5 +1,6 @@
 """Changes of the leader of an ordered database, and the pages that it leaves behind."""
 
+import pytest
 import trio
 
 from actors.testing import virtual
@@ -56,6 +57,18 @@ async def test_a_command_that_takes_longer_than_a_request_may_is_committed(monke
         link = await connect("n1")
         monkeypatch.setattr(Executor, "run", slowly)
         assert await say(link, "INCR n") == 1
+
+
+@pytest.mark.parametrize("is_pipeline", [False, True])
+@virtual()
+async def test_a_new_leader_loads_few_pages_for_scattered_keys(is_pipeline):
+    async with ordered() as (cluster, connect):
+        one, two, value = await connect("n1"), await connect("n2"), "x" * 1000
+        await ask(one, "MSET", *[word for key in range(3000) for word in (key, value)])
+        cluster.kill("n1")
+        commands = [["GET", key] for key in range(20)] if is_pipeline else [["MGET", *range(20)]]
+        assert await two.ask(commands, 60) == ([value] * 20 if is_pipeline else [[value] * 20])
+        assert counted(cluster, "pages_total", "loaded", nodes=["n2"]) < 100  # of more than 400
 
 
 @virtual()
