@@ -29,6 +29,8 @@ KEYS_MAX: Final = 500
 """Most keys that one call looks at."""
 KEYS_AHEAD: Final = 32
 """Keys whose first members are loaded together: they lie anywhere in the tree."""
+NEIGHBOURS_FIRST: Final = 4
+"""Pages that are loaded together at first."""
 
 _TYPE_NAMES: Final = {b"l": "list", b"h": "hash", b"u": "set", b"z": "zset", b"x": STREAM}
 _PLACE: Final = struct.Struct(f">{layout.DIGEST_BYTES}sQ")
@@ -170,7 +172,7 @@ class Snapshot:
 
 def _loading(read: Callable[[], T]) -> Loading[T]:
     """Call a function until it misses no page; each attempt loads twice as many neighbours."""
-    most = 1
+    most = NEIGHBOURS_FIRST
     while True:
         try:
             return read()

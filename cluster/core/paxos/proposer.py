@@ -334,7 +334,7 @@ class Proposer:
             if not waiting:
                 del self.queues[key]
                 return
-        route = self._context.routes.of_key(key)
+        route = self._context.route_for(key, self._context.routes.of_key(key))
         votes = route.local and route.votes
         joint = route.joints[Level.LINEARIZABLE]
         queue.proposal = proposal = Proposal(key, route.owners, route.quorum, waiting, joint)

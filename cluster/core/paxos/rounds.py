@@ -272,12 +272,15 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         is_closed = context.routes.closed and context.routes.is_closed(keys)
         if is_closed or context.is_above_ceiling(records):
             return
-        if round_.accepts and context.routes.confirmed and not context.routes.warming_of(node):
+        may_abstain = context.routes.warming_of(node) or (
+            context.is_disk_stuck and not all(map(context.votes_on, keys))
+        )
+        if round_.accepts and context.routes.confirmed and not may_abstain:
             self._accept_own(round_, keys, records)
             return
         for proposal in round_.share(node, round_.proposals):
             key, record = proposal.key, proposal.record
-            if not context.routes.of_key(key).votes:
+            if not context.votes_on(key):
                 if record:
                     context.table.apply(key, record)
             elif not record:

@@ -16,9 +16,10 @@ from cluster.core.messages.operations import (
     ReplicaRequest,
 )
 from cluster.core.messages.paxos import RegisterReply, RegisterRequest
-from cluster.core.owners.routes import Routes
+from cluster.core.owners.routes import Route, Routes
 from cluster.core.owners.skipped_owners import LeftOutOwners
 from cluster.core.replication.request import PendingRequest
+from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.clock import HybridClock, hlc_of
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.promises import Promises
@@ -206,6 +207,9 @@ class CoordinatorContext:
         self.ceiling: int | None = None
         """The ceiling on this node's disk: a clock reading that the tokens of locks must stay
         below. None if the disk needs none, or there is no disk."""
+        self.is_disk_stuck = False
+        """Whether the disk fails or hangs. Then no local copy of a reserved key votes in the rounds
+        of this node, whose replies thus need not wait for that disk."""
         self.pending = 0
         """Client requests that are not answered yet."""
         self.asked_at = -inf
@@ -233,6 +237,16 @@ class CoordinatorContext:
     def is_idle(self) -> bool:
         """Whether this node has not worked for any client for `IDLE_AFTER_S`."""
         return self.now > self.asked_at + IDLE_AFTER_S
+
+    def route_for(self, key: bytes, route: Route) -> Route:
+        """The route of a key, without the vote of the local copy if that abstains."""
+        if self.is_disk_stuck and key.startswith(PREFIX):
+            return attrs.evolve(route, votes=False, mixes=False)
+        return route
+
+    def votes_on(self, key: bytes) -> bool:
+        """Whether the local copy of a key votes, if this node is an owner."""
+        return self.route_for(key, self.routes.of_key(key)).votes
 
     def is_above_ceiling(self, records: Iterable[bytes]) -> bool:
         """Whether one of these records is a lock whose token could be forgotten in a power cut."""

@@ -70,6 +70,8 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             route = context.routes.route(group)
             if route.current_only is not None and request.level == Level.ONE:
                 route = route.current_only
+            if context.is_disk_stuck:
+                route = context.route_for(request.keys[0], route)
             if route.serves[request.level]:
                 found.append((route, indices))
             else:
@@ -80,7 +82,12 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         reserved = reserved_prefix(request.keys[0])
         for route, indices, is_mixed in lots:
             need, joint = route.needed[request.level], route.joints[request.level]
-            slot = ((mixes and route.mixes) or (route.owners, route.warming), need, joint, reserved)
+            slot = (
+                (mixes and route.mixes) or (route.owners, route.warming, route.votes),
+                need,
+                joint,
+                reserved,
+            )
             for some, size in pieces(indices, request.keys, None, context.settings.round_bytes_max):
                 round_ = self._rounds.gathering(ReadRound, slot, size)
                 if round_ is None:

@@ -134,6 +134,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         context, found = self._context, list[tuple[Route, Sequence[int]]]()
         for group, wanted in groups.items():
             route, indices = context.routes.route(group), wanted
+            if context.is_disk_stuck:
+                route = context.route_for(request.keys[0], route)
             if not route.serves[request.level] and not begun:
                 request.asked, request.answered = len(route.owners), 0
                 text = why_unavailable(request, route.needed[request.level], route)
@@ -683,12 +685,10 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._go_on_done(round_, was_done=True)
             return
         super().repeat(round_)
-        own, routes = self._context.settings.node_id, self._context.routes
+        own = self._context.settings.node_id
         if own in round_.owners and round_.awaits(own):
             # This node may have finished recovering its copies by now.
-            round_.own_votes = all(
-                routes.of_key(key).votes for key in round_.share(own, round_.keys)
-            )
+            round_.own_votes = all(map(self._context.votes_on, round_.share(own, round_.keys)))
             self._apply_own(round_)
 
     def early(self, round_: WriteRound) -> None:

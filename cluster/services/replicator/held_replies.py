@@ -13,20 +13,23 @@ the disk hangs, replies are dropped after `HELD_MAX_S`: their requests have time
 """
 
 from collections import deque
+from collections.abc import Iterable
 from typing import Any, Final
 
 import attrs
 
 from actors import Ref
 from cluster.core.journal.ledger import JournalLedger
-from cluster.core.messages.operations import ReplicaWrite
-from cluster.core.replication.context import Effects, NodeReply, NodeRequest
+from cluster.core.messages.operations import ClientRequest, ReplicaWrite, Settled
+from cluster.core.replication.context import CoordinatorContext, Effects, NodeReply, NodeRequest
 from cluster.core.reserved_keys import PREFIX, reserved_prefix
 from cluster.core.storage.promises import AWAITED
 from cluster.services.messages.journal import SaveNow
 
 HELD_MAX_S: Final = 60.0
 """How long replies are held: as long as a request may take."""
+STUCK_S: Final = 1.0
+"""A disk for which a reply has waited so long counts as stuck."""
 
 
 @attrs.frozen
@@ -63,6 +66,10 @@ class HeldReplies:
     def __len__(self) -> int:
         """Number of batches that wait."""
         return len(self._held)
+
+    def is_stuck(self, now: float) -> bool:
+        """Whether the disk fails, or replies have waited for it too long."""
+        return bool(self._ledger.failure or (self._held and now - self._held[0].at >= STUCK_S))
 
     def hold_all(
         self, answers: dict[str, list[Any]], replies: dict[int, list[Any]], now: float
@@ -106,18 +113,35 @@ class HeldReplies:
 class ReservedReplies:
     """Picks the replies about reserved keys, on a node whose other replies do not wait.
 
-    The keys of a round are all reserved or all ordinary, so its first key tells which.
+    The keys of a round are all reserved or all ordinary, so its first key tells which. While the
+    disk is stuck, this node coordinates without its own copies, and has nothing to wait for.
 
     Attributes:
         sessions: of the node's own actor for ordered databases.
     """
 
-    def __init__(self, ledger: JournalLedger, held: HeldReplies) -> None:
+    def __init__(
+        self, ledger: JournalLedger, held: HeldReplies, context: CoordinatorContext
+    ) -> None:
         self._ledger: Final = ledger
         self._held: Final = held
+        self._context: Final = context
+        self._abstained: Final[set[tuple[int, int]]] = set()
+        """Session and id of the open requests during all of which the disk has been stuck."""
         self.sessions: Final[set[int]] = set()
         self._turn = 0
         """The turn that the replies to these sessions wait for."""
+
+    def asked(self, session_id: int, requests: Iterable[ClientRequest | Settled]) -> None:
+        """Note the requests of such a session, before they begin."""
+        self.sessions.add(session_id)
+        context = self._context
+        context.is_disk_stuck = self._held.is_stuck(context.now)
+        if not context.is_disk_stuck:
+            self._abstained.clear()
+            return
+        ids = (each.request_id for each in requests if not isinstance(each, Settled))
+        self._abstained.update((session_id, each) for each in ids)
 
     def hold_answer(self, node: str, message: NodeRequest, answer: NodeReply, now: float) -> bool:
         """Hold the answer to a peer if it has to wait. Returns whether it is held."""
@@ -138,10 +162,16 @@ class ReservedReplies:
             for done in output.finished:
                 if reserved_prefix(done.keys[0]) == PREFIX:
                     self._turn = max(self._turn, ledger.turn_of(done.keys))
-        if self._turn > ledger.saved_turn:
-            own = {each: replies.pop(each) for each in list(replies) if each in self.sessions}
-            if own:
-                self._held.hold(self._turn, {}, own, now)
+        for session_id in [each for each in replies if each in self.sessions]:
+            free, others = list[Any](), list[Any]()
+            for reply in replies.pop(session_id):
+                request = session_id, reply.request_id
+                (free if request in self._abstained else others).append(reply)
+                self._abstained.discard(request)
+            if others and not self._held.hold(self._turn, {}, {session_id: others}, now):
+                free += others
+            if free:
+                replies[session_id] = free
 
 
 def _counts(message: NodeRequest) -> bool:

@@ -167,7 +167,7 @@ class Replicator(Behaviour[Any]):
         if self._journal is not None:
             self._held = HeldReplies(self._journal, node.actor("journal"))
             if not self._journal.is_strict:
-                self._reserved = ReservedReplies(self._journal, self._held)
+                self._reserved = ReservedReplies(self._journal, self._held, self._context)
         self._spans: Final = None if node.spans is None else RequestSpans(node.spans)
         self._followers: Final = Followers(self._table, node.registry)
         questions = RecordQueries(
@@ -320,7 +320,7 @@ class Replicator(Behaviour[Any]):
 
     def _submit(self, batch: ClientBatch, requests: list[ClientRequest | Settled]) -> int:
         if batch.is_ordered and self._reserved is not None:
-            self._reserved.sessions.add(batch.session_id)
+            self._reserved.asked(batch.session_id, requests)
         return self._coordinator.submit(
             batch.session_id, requests, wants_early=batch.wants_early, is_ordered=batch.is_ordered
         )

@@ -10,13 +10,14 @@ import trio
 
 from actors.testing import virtual
 from cluster.core.eviction.evictor import Evictor
-from cluster.core.messages.operations import FailureCode
+from cluster.core.messages.operations import FailureCode, Read
 from cluster.core.reserved_keys import PREFIX, ROOM_PREFIX
+from cluster.core.values import Level
 from cluster.errors import InvalidValue, StoreFull
 from cluster.services.messages.replicator import FindLargeKeys, ScanKeys
 from tests.chaos.planted import disk_bugs
 from tests.cluster.kit.memory_cluster import ALL, empty_cluster, generator, memory_cluster
-from tests.cluster.kit.reserved_session import COUNTER, ReservedSession, page
+from tests.cluster.kit.reserved_session import COUNTER, ReservedSession, failure_of, page
 
 NAMES = ("n1", "n2", "n3")
 LIMIT = 200_000
@@ -209,7 +210,7 @@ async def test_they_wait_for_the_disks_and_other_keys_of_the_same_moment_do_not(
         session, took_s = ReservedSession(cluster, "n1"), {}
         await trio.sleep(1)
         for name in NAMES:
-            cluster.break_disk(name, 0.1, 0)
+            cluster.break_disk(name, 0.04, 0)
 
         async def timed(call, *arguments):
             began = trio.current_time()
@@ -221,11 +222,12 @@ async def test_they_wait_for_the_disks_and_other_keys_of_the_same_moment_do_not(
             nursery.start_soon(timed, session.count)
             nursery.start_soon(timed, cache.set, "a", 1)
             nursery.start_soon(timed, cache.incr, "b")
+        await trio.sleep(0.5)
         await cache.set("a", 2)
         await timed(session.read, PAGES)
-        assert max(took_s["set"], took_s["incr"], took_s["read"]) < 0.1
-        assert 0.2 <= took_s["write"] < 0.4, "one append and one sync, at all owners at once"
-        assert 0.2 <= took_s["count"] < 0.7
+        assert max(took_s["set"], took_s["incr"], took_s["read"]) < 0.04
+        assert 0.08 <= took_s["write"] < 0.16, "one append and one sync, at all owners at once"
+        assert 0.08 <= took_s["count"] < 0.3
 
 
 @virtual(horizon_s=100)
@@ -238,6 +240,26 @@ async def test_a_failing_disk_acknowledges_nothing_until_it_works_again():
         assert await session.write(PAGES[1:2]) is FailureCode.TIMEOUT
         mend()
         assert await session.write(PAGES[2:]) is None
+
+
+@pytest.mark.parametrize("fault", [(0, errno.ENOSPC), (1000, 0)], ids=["fails", "hangs"])
+@virtual(horizon_s=100)
+async def test_a_node_whose_disk_is_stuck_coordinates_without_its_own_vote(fault):
+    async with memory_cluster(**DISKS) as cluster:
+        session = ReservedSession(cluster, "n1")
+        assert await session.count() == 1
+        mend = cluster.break_disk("n1", *fault)
+        assert await session.write(PAGES[:1]) is FailureCode.TIMEOUT
+        assert await session.write(PAGES) is None
+        assert await session.read(PAGES) == [b"page"] * len(PAGES)
+        assert [await session.count() for _ in range(2)] == [2, 3]
+        cluster.network.faults.delay("n3", "n1", 20, 20)
+        assert await session.write([page(-1)]) is not None
+        assert await session.count() is None
+        assert failure_of(await session.ask(Read, Level.QUORUM, PAGES))
+        mend()
+        await trio.sleep(3)
+        assert await session.write([page(-2)]) is None
 
 
 async def lost_in_power_cuts(seed):
