@@ -9,6 +9,7 @@ from cluster.core.redis.answers import NO_LIST, OK, Answer
 from cluster.core.redis.cell import SYNTAX, CommandError, count_in, integer
 from cluster.core.redis.interface import Value
 from cluster.core.redis.packed import List
+from cluster.core.storage.integers import INTEGER_MAX
 
 NO_KEY: Final = "ERR no such key"
 
@@ -158,6 +159,9 @@ def lpos(cell: Value, arguments: Sequence[bytes]) -> Answer:
         given[word] = integer(value)
         if given.get(b"RANK") == 0:
             raise CommandError(_NO_RANK)
+        if given[word] < -INTEGER_MAX:
+            bounds = f"{-INTEGER_MAX} and {INTEGER_MAX}"
+            raise CommandError(f"ERR value is out of range, value must between {bounds}")
     if len(options) % 2:
         raise CommandError(SYNTAX)
     rank, count, longest = given.get(b"RANK", 1), given.get(b"COUNT"), given.get(b"MAXLEN")

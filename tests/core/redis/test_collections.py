@@ -177,6 +177,7 @@ def test_arguments_and_types_are_judged_in_the_order_of_redis():
     assert key("ZSCAN 0 x") == [b"0", []]
     key("SET a")
     assert key("ZSCAN 0 x").startswith("-WRONGTYPE")
+    assert key(f"LPOS a RANK {-(2**63)}").startswith("-ERR value is out of range")
     assert key("ZREVRANK a x") == "-ERR syntax error"
     lines = "LRANGE 0 x", "LTRIM x 0", "HINCRBYFLOAT a x", "LPOS a COUNT -1", "LPOS a MAXLEN x"
     assert [key(line) for line in lines] == [
