@@ -5,12 +5,14 @@ from itertools import islice
 from typing import Final
 
 from cluster.core.ordered.commands import all_keys, blocking, combinations, layout, moves, streams
+from cluster.core.ordered.commands.elements import RowList
+from cluster.core.ordered.commands.entries import RowStream
 from cluster.core.ordered.commands.keys import KeyRows, KeysFunction
+from cluster.core.ordered.commands.members import RowSortedSet
 from cluster.core.ordered.rows import Rows
 from cluster.core.redis.answers import OK, Answer, Problem
 from cluster.core.redis.cell import CommandError
 from cluster.core.redis.hashes import pairs_of
-from cluster.core.redis.packed import List, SortedSet
 from cluster.core.redis.table import Join, RedisCommand
 
 
@@ -36,8 +38,9 @@ _FUNCTIONS: Final[Mapping[str, KeysFunction]] = {
 }
 """The commands that are more than the function of the table on each key."""
 _POPPED: Final[Mapping[tuple[str, str], type]] = {
-    ("list", "list"): List,
-    ("sorted-set", "zset"): SortedSet,
+    ("list", "list"): RowList,
+    ("sorted-set", "zset"): RowSortedSet,
+    ("stream", "stream"): RowStream,
 }
 """What blocking pops take from, by their group and its type."""
 
@@ -114,7 +117,7 @@ class Database:
         """How many members the blocking pops of a group could take from a key."""
         cell = self._keys.cell(key)
         kind = _POPPED.get((group, cell.type_name()))
-        return 0 if kind is None else len(cell.members(kind))
+        return 0 if kind is None else len(cell.collection(kind))
 
     def upkeep(self, rows_max: int) -> bool:
         """Delete this many expired keys and rows of garbage; returns whether more may be due."""

@@ -194,7 +194,7 @@ class Executor:
             return TransactionOutcome(Ending.DONE, [calls.written(calls.call([], is_full=is_full))])
         awaited = [(key, command.group) for key in wait_of(command, words)[0]]
         may_wait = transaction.kind is not TransactionKind.POP_LAST
-        if not may_wait or self._has_turn(ticket, transaction, awaited, calls.database):
+        if self._has_turn(ticket, transaction, awaited, calls.database):
             answer = calls.call(words, is_full=is_full)
         if may_wait and (answer is None or answer is NO_LIST):
             self.waiters.add(ticket, awaited, self._flows.now)
@@ -216,12 +216,12 @@ class Executor:
         database: Database,
     ) -> bool:
         """Whether a pop is executed now. A new one also is for empty keys, to learn of errors."""
-        is_new = transaction.kind is TransactionKind.POP
+        is_last = transaction.kind is TransactionKind.POP_LAST
+        is_new = transaction.kind is not TransactionKind.POP_AGAIN and ticket not in self.waiters
         for each in awaited:
-            if each[1] == STREAM:
-                return True
             if length := database.length(*each):
-                return self.waiters.may_take(ticket, each, length, is_new=is_new)
+                is_free = is_last or each[1] == STREAM
+                return is_free or self.waiters.may_take(ticket, each, length, is_new=is_new)
         return is_new
 
     # ------------------------------------------------------------------ without a client

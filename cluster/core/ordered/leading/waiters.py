@@ -48,6 +48,9 @@ class Waiters:
         """Queues of which a pop may have to be woken."""
         self._dropped: Final[list[Ticket]] = []
 
+    def __contains__(self, ticket: Ticket) -> bool:
+        return ticket in self._all
+
     @property
     def nodes(self) -> list[NodeId]:
         """The nodes that have pops here."""

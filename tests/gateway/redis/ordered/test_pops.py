@@ -67,6 +67,15 @@ async def test_a_pop_ends_with_its_timeout_and_the_commands_behind_it_follow():
         assert (await say(link, "BLPOP q -1")).text == "ERR timeout is negative"
 
 
+@pytest.mark.parametrize("pop", ["BLPOP k 2", "BZPOPMIN k 2", "XREAD BLOCK 2000 STREAMS k $"])
+@virtual()
+async def test_a_pop_goes_on_waiting_when_its_key_gets_another_type(pop):
+    async with ordered() as (_, connect):
+        waiter = await blocked(await connect("n2"), *pop.split())
+        await say(await connect("n1"), "SET k text")
+        assert await waiter.receive() is None
+
+
 @pytest.mark.parametrize("node", ["n1", "n2"])
 @virtual()
 async def test_a_client_that_has_left_gets_no_element(node):
