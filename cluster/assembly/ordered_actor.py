@@ -13,6 +13,7 @@ from cluster.environment import Environment
 from cluster.errors import ClusterError
 from cluster.gateway.own_client import OwnDriver
 from cluster.gateway.redis.keyspace import Keyspace
+from cluster.gateway.redis.lua.runner import ON_ALL_KEYS
 from cluster.gateway.redis.records.store import RecordStore
 from cluster.gateway.redis.scripts import run_lua
 from cluster.services.asking import ask
@@ -33,7 +34,7 @@ def ordered_spec(
     def run_script(
         source: bytes, keys: Sequence[bytes], others: Sequence[bytes], call: ScriptCall, seed: int
     ) -> Answer:
-        return run_lua(source, keys, others, call, limits.value_max, seed=seed)
+        return run_lua(source, keys, others, call, limits.value_max, seed=seed, limits=ON_ALL_KEYS)
 
     async def list_keys(prefix: bytes) -> list[bytes]:
         """List keys by a client that is connected only meanwhile, since sweeps are rare."""

@@ -12,6 +12,8 @@ from importlib import resources
 from math import floor
 from typing import Any, Final, TypeAlias
 
+import attrs
+
 from cluster.core.redis.answers import RESP2, RESP3, Answer, Problem, number_text
 from cluster.gateway.redis.lua import bit, cjson, cmsgpack, patterns, structs
 from cluster.gateway.redis.lua.bridge import (
@@ -24,15 +26,27 @@ from cluster.gateway.redis.lua.bridge import (
 )
 from cluster.gateway.redis.lua.replies import fields_of, from_lua, to_lua
 
-STEPS_MAX: Final = 300_000
-"""Most instructions of a run: about 5 ms."""
+
+@attrs.frozen
+class ScriptLimits:
+    """What one run may use.
+
+    Attributes:
+        steps: instructions; 60,000 take about 1 ms.
+        time_s: processor time, checked every `STEPS_AT_ONCE` instructions; and the same again to
+            convert the result. `steps` is not enough, since one instruction may copy a long text.
+        calls: commands.
+    """
+
+    steps: int
+    time_s: float
+    calls: int
+
+
+ON_ONE_KEY: Final = ScriptLimits(300_000, 0.05, 1_000)
+ON_ALL_KEYS: Final = ScriptLimits(3_000_000, 1.0, 20_000)
+"""In ordered databases, one script clears a cache or requeues all tasks of a dead worker."""
 STEPS_AT_ONCE: Final = 1_000
-TIME_S_MAX: Final = 0.05
-"""Most processor time of a run, checked every `STEPS_AT_ONCE` instructions; and the same again to
-convert its result. `STEPS_MAX` does not limit the time well enough, since a single instruction may
-copy a long text."""
-CALLS_MAX: Final = 1_000
-"""Most commands of a run."""
 MEMORY_BYTES_MIN: Final = 16 << 20
 MEMORY_VALUES: Final = 8
 """Memory of a run: this much, or this many of the largest values."""
@@ -65,6 +79,7 @@ def run_script(
     *,
     seed: int = 0,
     only_compiles: bool = False,
+    limits: ScriptLimits = ON_ONE_KEY,
 ) -> Answer:
     """Run a script; returns its result as an answer.
 
@@ -76,6 +91,7 @@ def run_script(
         value_max: most bytes of a value.
         seed: of `math.random`.
         only_compiles: whether it is checked, and not run.
+        limits: of this run.
 
     Raises:
         ScriptError: it cannot be compiled, fails, or reaches a limit.
@@ -92,20 +108,20 @@ def run_script(
         max_memory=0,  # the sandbox sets it
     )
     bridge = Bridge(lua, lua51.lua_type, memory_max)
-    host, name = _Host(bridge, call, seed), sha_of(source)
+    host, name = _Host(bridge, call, seed, limits.calls), sha_of(source)
     too_large = f"OOM the script needs more than {memory_max} bytes"
     if len(source) + sum(map(len, arguments)) > memory_max:
         raise ScriptError(too_large)
 
     try:
-        limits = (STEPS_MAX, STEPS_AT_ONCE, TIME_S_MAX, patterns.WORK_MAX, memory_max // 4)
-        run, bridge.null = lua.execute(_sandbox(), host.call, bridge.limit_memory, *limits)
+        most = (limits.steps, STEPS_AT_ONCE, limits.time_s, patterns.WORK_MAX, memory_max // 4)
+        run, bridge.null = lua.execute(_sandbox(), host.call, bridge.limit_memory, *most)
         lists = bridge.sequence(keys), bridge.sequence(arguments)
-        bridge.allow(TIME_S_MAX)
+        bridge.allow(limits.time_s)
         outcome, result, line = run(source, *lists, only_compiles)
         if outcome == b"compile":
             raise ScriptError(f"ERR Error compiling script (new function): {_words(result)}")
-        bridge.allow(TIME_S_MAX)
+        bridge.allow(limits.time_s)
         bridge.begin()
         if outcome == b"done":
             return from_lua(bridge, result, host.protocol)
@@ -145,10 +161,11 @@ class _Host:
         fault: an exception that no function should have raised; a script cannot hide it.
     """
 
-    def __init__(self, bridge: Bridge, call: Call, seed: int) -> None:
+    def __init__(self, bridge: Bridge, call: Call, seed: int, calls_max: int) -> None:
         self._bridge: Final = bridge
         self._execute: Final = call
         self._calls = 0
+        self._calls_max: Final = calls_max
         self._random = seed
         self.protocol = RESP2
         self.fault: Exception | None = None
@@ -181,8 +198,8 @@ class _Host:
     def command(self, words: Sequence[Any]) -> list[Any]:
         """Execute a command of the script: `redis.call` and `redis.pcall`."""
         self._calls += 1
-        if self._calls > CALLS_MAX:
-            problem = f"a script has at most {CALLS_MAX} commands here"
+        if self._calls > self._calls_max:
+            problem = f"a script has at most {self._calls_max} commands here"
         elif not words:
             problem = "Please specify at least one argument for this redis lib call"
         elif any(type(word) not in (bytes, int, float) for word in words):

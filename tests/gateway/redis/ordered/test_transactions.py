@@ -106,6 +106,16 @@ async def test_a_script_uses_any_keys_and_publishes_once_after_its_commit():
 
 
 @virtual()
+async def test_a_script_may_have_more_commands_than_one_on_a_single_key():
+    async with ordered() as (_, connect):
+        link = await connect("n1")
+        source = "for n = 1, 1001 do redis.call('incr', KEYS[1]) end return 1"
+        assert await ask(link, "EVAL", source, 1, "n") == 1
+        assert await say(link, "GET n") == "1001"
+        assert "too long" in (await ask(link, "EVAL", "while true do end", 0)).text
+
+
+@virtual()
 async def test_values_and_answers_may_be_larger_than_a_frame_and_the_register():
     async with ordered(value_max_bytes=30_000, frame_max_bytes=65_536) as (cluster, connect):
         await say(await connect("n1"), "GET k")
