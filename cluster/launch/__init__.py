@@ -55,7 +55,7 @@ class NodeProcess:
         id: node id.
         ws: websocket address `host:port`, once it listens; the same after a restart.
         http: HTTP address; empty if HTTP is off.
-        resp: address for clients of Redis; empty if there is none.
+        resp: address for clients of Redis, the same after a restart; empty if there is none.
         out_path: file with its standard output, from all its boots.
         log_path: file with its log, from all its boots.
         seeds: websocket addresses that the next start uses as seeds.
@@ -101,6 +101,8 @@ class NodeProcess:
         self.seeds = tuple(seeds)
         seed_options = [part for seed in seeds for part in ("--seed", seed)]
         named = [part.replace("{node}", self.id) for part in self._command]
+        if self.resp and "--resp" in named:  # the port that it got before
+            named[named.index("--resp") + 1] = self.resp
         command = [*named, "--node-id", self.id, "--bind", bind, "--http", http]
         with ExitStack() as files:
             out = files.enter_context(self.out_path.open("ab"))
@@ -143,7 +145,7 @@ class NodeProcess:
         code = await self._started.wait()
         self._tell_guard(f"-{self._started.pid}")
         self.free_ports()
-        for address in filter(None, (self.ws, self.http)):
+        for address in filter(None, (self.ws, self.http, self.resp)):
             self._kept_ports.enter_context(kept_port(address))
         return code
 
