@@ -1,12 +1,13 @@
 """Runs Redis' own unit tests against a cluster of three node processes.
 
     apt-get source redis        # or any other copy of its source, of release 7.0
-    python tests/redis/unit.py redis-7.0.15
+    python tests/redis/unit.py redis-7.0.15 [--ordered]
 
 They need `tclsh`. After the directory you can name files, such as `type/hash`; otherwise all of
 `FILES` are run. `unit.tcl` says which tests are skipped.
 """
 
+import argparse
 import sys
 from collections import Counter
 from pathlib import Path
@@ -20,21 +21,21 @@ FILES = (
     *("type/string", "type/incr", "type/hash", "type/set", "type/zset", "type/list"),
     *("expire", "scan", "multi", "keyspace"),
 )
+ONLY_ORDERED = ("scripting", "type/stream")
 OPTIONS = (
     *("--resp", "127.0.0.1:0", "--value-max", "8MiB", "--frame-max", "16MiB"),
     *("--request-timeout", "60s", "--probe-interval", "5s", "--probe-timeout", "5s"),
 )
 
 
-async def main(source, *files):
-    """Run the tests of these files, or all; return how many have failed."""
+async def main(source, files, database):
+    """Run the tests of these files; return how many have failed."""
     counts = Counter()
     async with launch_cluster(3, options=OPTIONS) as cluster:
         port = cluster.nodes[0].resp.rpartition(":")[2]
-        for file in files or FILES:
-            done = await trio.run_process(
-                ["tclsh", DRIVER, port, file], cwd=source, capture_stdout=True, check=False
-            )
+        for file in files:
+            command = ["tclsh", DRIVER, port, str(database), file]
+            done = await trio.run_process(command, cwd=source, capture_stdout=True, check=False)
             for line in done.stdout.decode(errors="replace").splitlines():
                 status = line.partition(" ")[0]
                 counts[status] += 1
@@ -46,4 +47,10 @@ async def main(source, *files):
 
 
 if __name__ == "__main__":
-    sys.exit(trio.run(main, *sys.argv[1:]) > 0)
+    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser.add_argument("source", help="the directory of Redis")
+    parser.add_argument("files", nargs="*")
+    parser.add_argument("--ordered", action="store_true", help="use database 16, and more files")
+    given = parser.parse_intermixed_args()
+    files = given.files or (FILES + ONLY_ORDERED if given.ordered else FILES)
+    sys.exit(trio.run(main, given.source, files, 16 if given.ordered else 9) > 0)

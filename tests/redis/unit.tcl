@@ -1,12 +1,13 @@
 # Runs unit tests of Redis against a server that runs already, and prints a line for each test.
 #
-#     tclsh unit.tcl PORT FILE ...       in the source directory of Redis
+#     tclsh unit.tcl PORT DATABASE FILE ...       in the source directory of Redis
 #
 # The helpers of these tests are loaded from there. A test that needs a command or an option which the
 # server does not have is skipped.
 
 set server_port [lindex $argv 0]
-set server_files [lrange $argv 1 end]
+set is_ordered [expr {[lindex $argv 1] >= 16}]
+set server_files [lrange $argv 2 end]
 set argv {}
 
 set channel [open tests/test_helper.tcl]
@@ -23,8 +24,10 @@ set ::allowtags {}
 set ::denytags {needs:debug needs:config-maxmemory needs:repl slow cluster:only}
 # The first three send ten thousands of commands one by one, the others need DUMP and ZRANGESTORE.
 set ::skiptests {/fuzz {/(?i)stress} {/issue #4906} {/sanitize dump} {ZRANGESTORE RESP3}}
+# These need SCRIPT KILL; a node ends a long script itself.
+lappend ::skiptests {/^Timedout } {/timedout script}
 set ::test_server_fd none
-set ::missing {unknown command|unknown subcommand|needs an ordered database|options of a node are set}
+set ::missing {[Uu]nknown (Redis )?command|unknown subcommand|needs an ordered database|options of a node are set}
 
 # Options that choose how values are kept in memory have no counterpart, and change no answer.
 rename r command_of_test
@@ -33,10 +36,18 @@ proc r {args} {
     command_of_test {*}$args
 }
 
+set ::opened {}
+rename redis_deferring_client deferring_client_of_test
+proc redis_deferring_client {args} {
+    lindex [lappend ::opened [deferring_client_of_test {*}$args]] end
+}
+
 # Prints what the tests tell their own server. A test that failed may have left its connection in the
-# middle of something, so the next one gets another.
+# middle of something, and others blocked in a pop. These are closed, and the next test gets a new one.
 proc send_data_packet {channel status data args} {
+    if {$status eq "testing"} {set ::opened {}}
     if {$status eq "err"} {
+        foreach client $::opened {catch {$client close}}
         set server [lindex $::servers end]
         catch {[dict get $server client] close}
         dict set server client [new_client]
@@ -58,9 +69,20 @@ proc new_client {} {
 # Only whether it is above 0 is looked at.
 proc memory_usage {key} {return 1}
 
-# No command blocks, and each of these would wait for seconds.
-proc wait_for_blocked_client {args} {error "unknown command"}
-proc wait_for_blocked_clients_count {args} {error "unknown command"}
+if {$is_ordered} {
+    # The tests use database 9 and its neighbours, which become 16 and the other ordered ones.
+    rename ::redis::__dispatch__ ::redis::dispatch_of_test
+    proc ::redis::__dispatch__ {id method args} {
+        if {[string equal -nocase $method select] && [regexp {^(\d|1[0-5])$} $args]} {
+            set args [expr {16 + ($args + 7) % 16}]
+        }
+        ::redis::dispatch_of_test $id $method {*}$args
+    }
+} else {
+    # No command blocks, and each of these would wait for seconds.
+    proc wait_for_blocked_client {args} {error "unknown command"}
+    proc wait_for_blocked_clients_count {args} {error "unknown command"}
+}
 
 # Runs the tests of a file that want a server with these options; which there are does not matter.
 proc run_external_server_test {code overrides} {
@@ -76,7 +98,11 @@ proc run_external_server_test {code overrides} {
 
 foreach file $server_files {
     set ::curfile $file
-    if {[catch {source tests/unit/$file.tcl} error]} {
+    set channel [open tests/unit/$file.tcl]
+    # The tests of scripts would be run a second time, with FUNCTION in place of EVAL.
+    set tests [string map {"foreach is_eval {0 1}" "foreach is_eval {1}"} [read $channel]]
+    close $channel
+    if {[catch $tests error]} {
         send_data_packet none err "$file (outside of a test): $error"
     }
 }
