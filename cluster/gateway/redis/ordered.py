@@ -169,25 +169,25 @@ class OrderedCommands:
         self._access.scripts.load(words[1])
         return words
 
-    async def _publish(self, outcome: TransactionOutcome) -> Problem | None:
-        """Publish the messages of scripts; returns the error if that fails."""
-        messages = outcome.messages
-        try:
-            for channel, message in zip(messages[::2], messages[1::2], strict=True):
-                await self._access.publisher.publish(channel, message)
-        except ClusterError as error:
-            return Problem(f"ERR the script was executed, but its messages may be lost: {error}")
-        return None
-
     async def _answers_of(
         self, commands: Sequence[Words], outcome: TransactionOutcome
     ) -> list[bytes]:
         """The answers of executed commands, once their messages are published."""
-        problem = await self._publish(outcome) if outcome.messages else None
-        return [
-            encoded(problem) if problem and words[0].lower() == b"eval" else answer
-            for words, answer in zip(commands, outcome.answers, strict=False)
-        ]
+        answers, messages = [*outcome.answers], outcome.messages
+        if not messages:
+            return answers
+        pairs, problem = zip(messages[::2], messages[1::2], strict=True), b""
+        try:
+            counts = [await self._access.publisher.publish(*pair) for pair in pairs]
+        except ClusterError as error:
+            problem = encoded(Problem(f"ERR it was executed, but messages may be lost: {error}"))
+        for at, (words, answer) in enumerate(zip(commands, outcome.answers, strict=False)):
+            name = words[0].lower()
+            if problem and name in (b"eval", b"publish"):
+                answers[at] = problem
+            elif name == b"publish" and isinstance(place := decoded(answer), int):
+                answers[at] = encoded(counts[place])
+        return answers
 
     # ------------------------------------------------------------------ pipelines
 
@@ -292,7 +292,8 @@ class OrderedCommands:
     async def execute(self, queue: Sequence[tuple[RedisCommand, Words]], handle: Handle) -> Answer:
         """EXEC. Commands that concern no key are executed after the commit."""
         watched, self._watched = self._watched, {}
-        commands, early = await self._divided(queue, handle)
+        has_scripts = any(command.name.startswith("eval") for command, _ in queue)
+        commands, early = await self._divided(queue, handle, has_scripts=has_scripts)
         try:
             request = self._transaction(commands, TransactionKind.WHOLE, watched=watched)
             outcome = await self._access.run(request)
@@ -306,7 +307,7 @@ class OrderedCommands:
         for at, (command, words) in enumerate(queue):
             if at in early:
                 answer = encoded(early[at], self._client.protocol)
-            elif self.takes(command):
+            elif self.takes(command) or (command.name == "publish" and has_scripts):
                 answer = next(executed)
             elif command.name == "flushall":
                 answer = next(executed)
@@ -318,7 +319,7 @@ class OrderedCommands:
         return answers
 
     async def _divided(
-        self, queue: Sequence[tuple[RedisCommand, Words]], handle: Handle
+        self, queue: Sequence[tuple[RedisCommand, Words]], handle: Handle, *, has_scripts: bool
     ) -> tuple[list[Words], dict[int, Answer]]:
         """The commands for the leader, and by position the answers that are known before."""
         commands, early = list[Words](), dict[int, Answer]()
@@ -330,6 +331,8 @@ class OrderedCommands:
                     early[at] = Problem(error)
             elif command.name == "flushall":
                 commands.append([b"flushdb", *words[1:]])
+            elif command.name == "publish" and has_scripts:  # it keeps its place among theirs
+                commands.append(words)
             elif command.name == "script":  # those behind it may need the script
                 early[at] = await handle(command.name, words[1:])
             elif command.name == "unwatch":

@@ -91,10 +91,12 @@ class TransactionCalls:
 
     def _answer_to(self, words: Words, *, is_full: bool) -> Answer:
         command = command_of(words)
-        if command is None or not (runs(command) or command.name in SCRIPTS):
+        if command is None or not (runs(command) or command.name in (*SCRIPTS, "publish")):
             return Problem("ERR the node that leads this database does not know the command")
         if not command.takes(len(words)):
             return Problem(f"ERR wrong number of arguments for '{command.name}' command")
+        if command.name == "publish":  # among scripts; its answer is the place of its message
+            return self._publish(*words[1:]) or len(self.messages) // 2 - 1
         if command.name not in SCRIPTS:
             return self._call_on_keys(command, words, is_full=is_full)
         mark = self._rows.mark() if is_full else -1

@@ -106,6 +106,17 @@ async def test_a_script_uses_any_keys_and_publishes_once_after_its_commit():
 
 
 @virtual()
+async def test_the_messages_of_a_transaction_and_of_its_scripts_keep_their_order():
+    async with ordered() as (_, connect):
+        link, listener = await connect("n1"), await connect("n2")
+        await say(listener, "SUBSCRIBE news")
+        script = "EVAL redis.call('publish','news','b') 0"
+        lines = "PUBLISH news a", script, "PUBLISH other x", "PUBLISH news c"
+        assert await say(link, "MULTI", *lines, "EXEC") == [1, None, 0, 1]
+        assert [(await listener.receive())[2] for _ in range(3)] == ["a", "b", "c"]
+
+
+@virtual()
 async def test_a_script_may_have_more_commands_than_one_on_a_single_key():
     async with ordered() as (_, connect):
         link = await connect("n1")
