@@ -1,6 +1,6 @@
 """Sends the same random commands to a real Redis and to three nodes, and compares the answers.
 
-    python tests/redis/differential.py [path of redis-server] [--seed 0] [--rounds 100]
+    python tests/redis/differential.py [path of redis-server] [--seed 0] [--rounds 100] [--ordered]
 
 It needs Redis 7.2, which it starts itself. Each round begins with empty databases. Three clients,
 one at each node, take turns with commands, pipelines, transactions and scripts. At the end the keys
@@ -8,7 +8,8 @@ and the messages of a subscriber are compared, too. A round depends on its seed 
 difference is repeated by `--seed SEED --rounds 1`.
 
 Commands are made from the syntax that `HELP` shows. They stay within the limits of docs/redis.md,
-and scripts use one key. `comparable` leaves out what differs between two runs of Redis itself.
+and scripts use one key. `--ordered` plays in databases 16 and 17, with their further commands and
+scripts on any keys. `comparable` leaves out what differs between two runs of Redis itself.
 """
 
 import argparse
@@ -63,17 +64,12 @@ CLOCKS = {"ttl": 1, "expiretime": 1, "pttl": 1000, "pexpiretime": 1000}
 """Commands that answer with a time, and its units in a second."""
 ON_KEYS = [name for name, each in COMMANDS.items() if each.function is not None]
 NEED_ORDER = [name for name, each in COMMANDS.items() if each.needs_order]
-IN_SCRIPTS = [
-    name
-    for name in ON_KEYS
-    if COMMANDS[name].join is Join.ONE
-    and name not in (*BY_CHANCE, *UNORDERED, *SCANS, *CLOCKS, "hgetall")
-]
+NOT_IN_SCRIPTS = (*BY_CHANCE, *UNORDERED, *SCANS, *CLOCKS, "hgetall", "xread")
 FILLING = ("set", "rpush", "hset", "sadd", "zadd")
 WITHOUT_KEY = (
     *("PING", "ECHO a", "DBSIZE", "KEYS *", "KEYS [sl]?", "PUBLISH news a", "PUBLISH news b"),
-    *("PUBLISH other a", "PUBSUB NUMSUB news", "SELECT 0", "SELECT 0", "SELECT 1", "UNWATCH"),
-    *("FLUSHDB", "GET", "NOTHING a"),
+    *("PUBLISH other a", "PUBSUB NUMSUB news", "SELECT {0}", "SELECT {0}", "SELECT {1}"),
+    *("UNWATCH", "FLUSHDB", "GET", "NOTHING a"),
 )
 WITHOUT_STATISTICS = "if type(r[1]) == 'table' then r[1].ignore_error_stats_update = nil end"
 """Redis adds this field to errors; docs/redis.md says that nodes do not."""
@@ -94,15 +90,18 @@ class Dice(random.Random):
     Redis defines ranges of names only for equal scores, so a round has these or various scores.
     """
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, *, is_ordered: bool = False) -> None:
         super().__init__(seed)
+        self.is_ordered = is_ordered
+        self.databases = ("16", "17") if is_ordered else ("0", "1")
+        self._commands = ON_KEYS + NEED_ORDER * is_ordered
         has_scores = self.random() < 0.75
         self._scores = NUMBERS if has_scores else ("0",)
         self._names = ("-", "+", "x") if has_scores else NAME_BOUNDS
 
-    def command(self, names: Sequence[str] = ON_KEYS, key: str = "") -> list[str]:
+    def command(self, names: Sequence[str] = (), key: str = "") -> list[str]:
         """One of these commands, on this key or on any."""
-        name = self.choice(FILLING if self.random() < 0.2 else names)
+        name = self.choice(FILLING if self.random() < 0.2 else names or self._commands)
         tokens = iter(re.findall(r"[][()|]|[^][()|\s]+", " ".join(SYNTAX[name])))
         kinds = self._expanded(tokens)
         words = [self._word(name, each, key) for each in kinds]
@@ -137,6 +136,8 @@ class Dice(random.Random):
         if kind in ("key", "newkey", "source", "destination"):
             letter = KEYS.get(COMMANDS[name].group) if self.random() < 0.9 else None
             return key or (letter + self.choice("12") if letter else self.choice(ALL_KEYS))
+        if kind == "timeout" or (name == "xread" and kind in ("ms", "milliseconds")):
+            return self.choice(("-1", "x", *["1" if name == "xread" else "0.01"] * 8))
         if kind in ("seconds", "ms", "milliseconds", "time", "time-ms"):
             seconds = self.randrange(1, 10**6) * 100 + FUTURE_S * kind.startswith("time")
             later = str(seconds if kind in ("seconds", "time") else seconds * 1000)
@@ -166,16 +167,26 @@ class Dice(random.Random):
     def script(self, key: str = "") -> tuple[str, list[str]]:
         """The source of a script, and the words that follow it."""
         key = key or self.choice(ALL_KEYS)
-        fitting = [name for name in IN_SCRIPTS if KEYS.get(COMMANDS[name].group, key[0]) == key[0]]
+        fitting = [
+            name
+            for name in self._commands
+            if name not in NOT_IN_SCRIPTS
+            and (self.is_ordered or COMMANDS[name].join is Join.ONE)
+            and (self.is_ordered or KEYS.get(COMMANDS[name].group, key[0]) == key[0])
+        ]
         lines, arguments = [f"redis.setresp({self.choice('223')}) local r = {{}}"], list[str]()
         for _ in range(self.randint(1, 4)):
-            name, _, *rest = self.command(fitting, key)
+            name, *rest = self.command(fitting, "" if self.is_ordered else key)
+            first, rest = ("", rest) if self.is_ordered else (", KEYS[1]", rest[1:])
             named = "".join(f", ARGV[{len(arguments) + at + 1}]" for at in range(len(rest)))
             call = self.choice(("call", "pcall"))
-            lines.append(f"r[#r + 1] = redis.{call}('{name}', KEYS[1]{named})")
+            lines.append(f"r[#r + 1] = redis.{call}('{name}'{first}{named})")
             arguments += rest
         lines.append(WITHOUT_STATISTICS)
-        return "\n".join([*lines, f"return {self.choice(RESULTS)}"]), ["1", key, *arguments]
+        result = self.choice(RESULTS)
+        if self.is_ordered:  # messages are published after the commit, so their count is unknown
+            result = result.replace("{redis.call(", "{0 * redis.call(")
+        return "\n".join([*lines, f"return {result}"]), ["1", key, *arguments]
 
     def anything(self, key: str = "") -> Words:
         """A command on keys, a script, or a command without a key."""
@@ -184,7 +195,7 @@ class Dice(random.Random):
             source, rest = self.script(key)
             return [self.choice(("eval", "eval", "eval", "eval_ro")), source, *rest]
         if chance < 0.2:
-            name, *rest = self.choice(WITHOUT_KEY).split()
+            name, *rest = self.choice(WITHOUT_KEY).format(*self.databases).split()
             return [name.lower(), *rest]
         return self.command(key=key)
 
@@ -203,6 +214,7 @@ class Dice(random.Random):
             yield client, [["watch", *watched]]
             yield other, [self.command(key=self.choice(watched))]
         if kind in ("transaction", "watch"):
+            some = [each for each in some if each[0] != "select" or not self.is_ordered]
             some = [["multi"], *some, ["exec" if self.random() < 0.95 else "discard"]]
         yield client, some[:1] if kind == "command" else some
 
@@ -282,25 +294,26 @@ def answers(connection: Connection, commands: Sequence[Words]) -> list[tuple[Wor
     return [(words, comparable(words, reply)) for words, reply in found]
 
 
-def play(seed: int, clients: Sequence[Connection], subscriber: Connection) -> list[Any]:
+def play(dice: Dice, clients: Sequence[Connection], subscriber: Connection) -> list[Any]:
     """Play a round at one side; returns each command with its answer, and the messages."""
-    dice = Dice(seed)
     for client in clients:
-        client.ask(["reset"], ["hello", dice.choice("23")])
+        client.ask(["reset"], ["hello", dice.choice("23")], ["select", dice.databases[0]])
     found: list[Any] = answers(clients[0], [["flushall"]])
     for _ in range(TURNS):
         for number, commands in dice.turn():
             found += answers(clients[number], commands)
     reads = ("get", "lrange 0 -1", "hgetall", "smembers", "zrange 0 -1 WITHSCORES", "pexpiretime")
     every = [[name, key, *rest] for key in ALL_KEYS for name, *rest in map(str.split, reads)]
-    found += answers(clients[0], [["select", "0"], *every, ["select", "1"], *every])
+    every += [["xrange", key, "-", "+"] for key in ALL_KEYS if dice.is_ordered]
+    for database in dice.databases:
+        found += answers(clients[0], [["select", database], *every])
     clients[0].ask(["publish", "news", "end"])
     while (message := subscriber.read())[1][-1] != ("$", "end"):
         found.append((["subscribe", "news"], message))
     return [*found, "end"]
 
 
-def compare(real: str, nodes: Sequence[str], seeds: range) -> int:
+def compare(real: str, nodes: Sequence[str], seeds: range, is_ordered: bool) -> int:
     """Play rounds at both sides, and print the first difference of each; returns how many."""
     differences = count = 0
     with ExitStack() as stack:
@@ -310,7 +323,7 @@ def compare(real: str, nodes: Sequence[str], seeds: range) -> int:
             last.ask(["subscribe", "news"])
             sides.append((clients, last))
         for seed in seeds:
-            wanted, found = (play(seed, *side) for side in sides)
+            wanted, found = (play(Dice(seed, is_ordered=is_ordered), *side) for side in sides)
             count += len(wanted)
             pairs = zip(wanted, found, strict=False)  # both end with a mark
             if first := next((pair for pair in pairs if pair[0] != pair[1]), None):
@@ -327,7 +340,8 @@ def real_redis(program: str) -> Iterator[str]:
         port = free.getsockname()[1]
     with tempfile.TemporaryDirectory() as folder:
         command = [program, "--bind", "127.0.0.1", "--port", str(port), "--dir", folder]
-        with subprocess.Popen([*command, "--save", ""], stdout=subprocess.DEVNULL) as process:
+        command += ["--save", "", "--databases", "32"]
+        with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
             try:
                 until = time.monotonic() + TIMEOUT_S
                 while process.poll() is None and time.monotonic() < until:
@@ -342,11 +356,11 @@ def real_redis(program: str) -> Iterator[str]:
                 process.kill()
 
 
-async def main(real: str, seeds: range) -> int:
+async def main(real: str, seeds: range, is_ordered: bool) -> int:
     """Start the nodes and compare; returns how many rounds differ."""
     async with launch_cluster(3, options=OPTIONS) as cluster:
         nodes = [node.resp for node in cluster.nodes]
-        return await trio.to_thread.run_sync(compare, real, nodes, seeds)
+        return await trio.to_thread.run_sync(compare, real, nodes, seeds, is_ordered)
 
 
 if __name__ == "__main__":
@@ -354,8 +368,10 @@ if __name__ == "__main__":
     parser.add_argument("server", nargs="?", default="redis-server", help="default: from PATH")
     parser.add_argument("--seed", type=int, default=0, help="of the first round")
     parser.add_argument("--rounds", type=int, default=100)
+    parser.add_argument("--ordered", action="store_true", help="play in databases 16 and 17")
     given = parser.parse_args()
     if shutil.which(given.server) is None:
         parser.error(f"{given.server} was not found: install Redis 7.2, or give its path")
     with real_redis(given.server) as address:
-        sys.exit(trio.run(main, address, range(given.seed, given.seed + given.rounds)) > 0)
+        seeds = range(given.seed, given.seed + given.rounds)
+        sys.exit(trio.run(main, address, seeds, given.ordered) > 0)
