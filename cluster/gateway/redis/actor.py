@@ -193,6 +193,7 @@ class RedisActor(Behaviour[Any]):
         self._accepting.cancel("the node stops")
         if self._local.is_closed:
             self._port.refuse()
+            self._services.ordered.port_closed.set()
         self._stop.set()
         await self._stopped.wait()
 

@@ -9,6 +9,7 @@ from math import inf
 from typing import Any, Final, TypeAlias
 
 import attrs
+import trio
 
 from cluster.core.identity.identity import Identity
 from cluster.core.ordered.commands.blocking import wait_of
@@ -37,7 +38,7 @@ from cluster.core.redis.calls import discarded
 from cluster.core.redis.cell import CommandError
 from cluster.core.redis.table import RedisCommand
 from cluster.core.values import KEY_BYTES_MAX
-from cluster.errors import ClusterError, Timeout
+from cluster.errors import ClusterError, Draining, Timeout
 from cluster.gateway.redis.client import RespClient
 from cluster.gateway.redis.keyspace import prefix_of
 from cluster.gateway.redis.publisher import Publisher
@@ -73,12 +74,14 @@ class OrderedAccess:
         scripts: knows the scripts by their names.
         publisher: passes messages on.
         redeliver: the pops whose elements may be put back: `kombu`, `all` or `none`.
+        port_closed: set when this node stops, and refuses connections.
     """
 
     node: NodeContext
     scripts: Scripts
     publisher: Publisher
     redeliver: str
+    port_closed: trio.Event = attrs.field(factory=trio.Event, init=False)
 
     async def run(self, request: RunTransaction) -> TransactionOutcome:
         """Execute a transaction; raises `ClusterError`."""
@@ -159,6 +162,17 @@ class OrderedCommands:
         transaction = Transaction(commands, kind, client.protocol, key_prefixes=prefixes, **more)
         return RunTransaction(client.database, transaction)
 
+    async def _run(self, request: RunTransaction) -> TransactionOutcome:
+        """Execute a transaction. At a node that stops, end the connection without an answer.
+
+        Clients then go to another node, whereas an error would end a worker of Celery.
+        """
+        try:
+            return await self._access.run(request)
+        except Draining as error:
+            await self._access.port_closed.wait()
+            raise trio.ClosedResourceError from error
+
     async def prepared(self, command: RedisCommand, words: Words) -> Words:
         """A command as the leader gets it: a script with its source. Raises `CommandError`."""
         if not command.name.startswith("eval"):
@@ -202,7 +216,7 @@ class OrderedCommands:
         """Execute the first commands that wait, at least one; returns their answers."""
         commands = self.waiting
         try:
-            outcome = await self._access.run(self._transaction(commands, TransactionKind.PIPELINE))
+            outcome = await self._run(self._transaction(commands, TransactionKind.PIPELINE))
             answers = await self._answers_of(commands, outcome)
             if outcome.ending is not Ending.DONE:
                 answers *= len(commands)
@@ -228,7 +242,7 @@ class OrderedCommands:
             request = self._transaction([words], kind, ticket=ticket, redelivers=redelivers)
             request.blocks_s = seconds or inf
             request.is_there = lambda: is_allowed() and self._is_there()
-            outcome = await access.run(request)
+            outcome = await self._run(request)
         except CommandError as error:
             return encoded(Problem(error))
         except ClusterError as error:
@@ -248,7 +262,7 @@ class OrderedCommands:
             TransactionKind.WHOLE,
         )
         request.transaction.protocol = RESP3
-        outcome = await self._access.run(request)
+        outcome = await self._run(request)
         found: list[Any] = [*map(decoded, outcome.answers)]
         if problems := [each for each in found if isinstance(each, Problem)]:
             raise CommandError(problems[0])
@@ -280,7 +294,7 @@ class OrderedCommands:
             )
         try:
             request = self._transaction([[b"watch", *keys]], TransactionKind.WATCH)
-            outcome = await self._access.run(request)
+            outcome = await self._run(request)
         except ClusterError as error:
             return problem_of(error)
         if outcome.ending is not Ending.DONE:
@@ -296,7 +310,7 @@ class OrderedCommands:
         commands, early = await self._divided(queue, handle, has_scripts=has_scripts)
         try:
             request = self._transaction(commands, TransactionKind.WHOLE, watched=watched)
-            outcome = await self._access.run(request)
+            outcome = await self._run(request)
         except ClusterError as error:
             return problem_of(error)
         if outcome.ending is Ending.CHANGED:

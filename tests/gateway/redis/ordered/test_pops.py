@@ -4,6 +4,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
+from chaos.clients.redis.link import ErrorReply
 from cluster.errors import ConnectionLost
 from tests.gateway.redis.ordered.kit import ask, counted, ordered
 from tests.gateway.redis.ports import say
@@ -128,6 +129,20 @@ async def test_a_node_that_stops_ends_the_connections_of_its_pops_at_once():
             await cluster.stop("n2")
         with pytest.raises(ConnectionLost):
             await waiter.receive()
+
+
+@pytest.mark.parametrize("lines", [["BRPOP q 0.001"], ["LPUSH q a"], ["MULTI", "DEL q", "EXEC"]])
+@virtual()
+async def test_a_node_that_stops_ends_busy_connections_without_an_error(lines):
+    async def work(link):
+        while True:
+            assert type(await say(link, *lines)) is not ErrorReply
+
+    async with ordered() as (cluster, connect), trio.open_nursery() as nursery:
+        link = await connect("n2")
+        nursery.start_soon(cluster.stop, "n2")
+        with pytest.raises(ConnectionLost):
+            await work(link)
 
 
 @pytest.mark.parametrize(
