@@ -1,11 +1,14 @@
 """Transactions, pipelines and scripts in an ordered database, through different nodes."""
 
+import attrs
 import pytest
 import trio
 
 from actors.testing import virtual
 from chaos.clients.redis.link import ErrorReply
+from cluster.assembly import ordered_actor
 from cluster.core.identity.proofs import digest_of
+from cluster.gateway.redis.lua.runner import ON_ALL_KEYS
 from tests.gateway.kit.identities import rules
 from tests.gateway.redis.ordered.kit import ask, counted, ordered
 from tests.gateway.redis.ports import say
@@ -165,7 +168,9 @@ async def test_a_transaction_that_is_too_large_does_nothing():
     ],
 )
 @virtual()
-async def test_a_script_that_meets_a_limit_does_nothing(rest, limit):
+async def test_a_script_that_meets_a_limit_does_nothing(rest, limit, monkeypatch):
+    # At the real limit of commands, a slow machine would meet that of time first.
+    monkeypatch.setattr(ordered_actor, "ON_ALL_KEYS", attrs.evolve(ON_ALL_KEYS, calls=1000))
     async with ordered(1) as (_, connect):
         link, script = await connect("n1"), ["EVAL", f"redis.call('lpop', 'q') {rest}", "0"]
         before, error, after = await link.ask([["RPUSH", "q", "a"], script, ["LLEN", "q"]], 60)
