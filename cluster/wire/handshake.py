@@ -57,6 +57,8 @@ class Hello:
         journal_boots: the boots in which a node has used the journal that it has loaded, ascending;
             empty if it began without records. See `known_boots`.
         journal_end_ms: until when that journal was written, in milliseconds since the epoch.
+        has_ordered: whether a node knows ordered databases. Nodes that do not must not be sent
+            `OrderedPart`.
     """
 
     version_min: int
@@ -74,6 +76,7 @@ class Hello:
     keeps_hints: bool = False
     journal_boots: list[int] = attrs.field(factory=list)
     journal_end_ms: int = 0
+    has_ordered: bool = False
 
 
 @attrs.frozen
@@ -235,6 +238,7 @@ class LocalNode:
             keeps_hints=True,
             journal_boots=list(self.journal_boots),
             journal_end_ms=self.journal_end_ms,
+            has_ordered=True,
         )
 
 

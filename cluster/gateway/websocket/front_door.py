@@ -503,6 +503,7 @@ class FrontDoor(Behaviour[Any]):
             up=True,
             changes_ring=hello.changes_ring,
             keeps_hints=hello.keeps_hints,
+            has_ordered=hello.has_ordered,
         )
         self._peer_sessions[number] = up
         self._node.actor("peers").tell_control(up)

@@ -27,6 +27,8 @@ class PeerConnection:
     """Whether the peer's release supports rings that change."""
     keeps_hints: bool = True
     """Whether it keeps hints for coordinators that own no copy."""
+    has_ordered: bool = True
+    """Whether it knows ordered databases."""
 
 
 @attrs.frozen

@@ -119,7 +119,7 @@ class OrderedActor(Behaviour[Any]):
             KeysListed: lambda _, reply: self._flows.on_reply(reply),
             Refused: lambda _, reply: self._flows.on_reply(reply),
             CloseSlowClient: lambda _ctx, _: None,  # replies were dropped: their requests time out
-            PeerUp: lambda _, up: self._links.update({up.node_id: up.link}),
+            PeerUp: self._on_up,
             PeerDown: lambda _, down: self._on_down(down.node_id),
             PeersReset: lambda _ctx, _: [*map(self._on_down, [*self._links])],
             Drain: self._on_drain,
@@ -230,6 +230,12 @@ class OrderedActor(Behaviour[Any]):
             self._core.on_part(heard.sender, heard.part)
         except UnpackError as error:
             self._node.log("warning", f"{heard.sender} has sent {error}", peer=heard.sender)
+
+    def _on_up(self, _: Context[Any], up: PeerUp) -> None:
+        if up.has_ordered:
+            self._links[up.node_id] = up.link
+        else:  # it may have led a database before it went back to an earlier release
+            self._on_down(up.node_id)
 
     def _on_down(self, node: str) -> None:
         self._links.pop(node, None)

@@ -1,5 +1,6 @@
 """Changes of the leader of an ordered database, and the pages that it leaves behind."""
 
+import attrs
 import pytest
 import trio
 
@@ -10,6 +11,8 @@ from cluster.core.ordered.tree import EMPTY
 from cluster.services.asking import ask as ask_actor
 from cluster.services.messages.ordered import ReadHead, ReadPages
 from cluster.services.messages.replicator import ScanKeys
+from cluster.services.ordered.actor import OrderedActor
+from cluster.wire.handshake import LocalNode
 from tests.gateway.redis.ordered.kit import ask, counted, ordered
 from tests.gateway.redis.ports import say
 
@@ -69,6 +72,20 @@ async def test_a_new_leader_loads_few_pages_for_scattered_keys(is_pipeline):
         commands = [["GET", key] for key in range(20)] if is_pipeline else [["MGET", *range(20)]]
         assert await two.ask(commands, 60) == ([value] * 20 if is_pipeline else [[value] * 20])
         assert counted(cluster, "pages_total", "loaded", nodes=["n2"]) < 100  # of more than 400
+
+
+@virtual()
+async def test_a_leader_that_went_back_to_an_earlier_release_is_sent_nothing(monkeypatch):
+    """Such a node would close the connection, which also carries ordinary keys."""
+    hello, heard = LocalNode.hello, []
+    monkeypatch.setattr(
+        LocalNode, "hello", lambda it: attrs.evolve(hello(it), has_ordered=it.node_id != "n1")
+    )
+    monkeypatch.setattr(OrderedActor, "_on_heard", lambda _, _ctx, part: heard.append(part))
+    async with ordered() as (_, connect):
+        assert await say(await connect("n1"), "INCR n") == 1
+        assert await say(await connect("n2"), "INCR n") == 2
+    assert heard == []
 
 
 @virtual()
