@@ -30,6 +30,13 @@ def any_reserved(keys: Sequence[bytes]) -> bool:
     return bool(keys) and max(keys) >= PREFIX and any(key.startswith(PREFIX) for key in keys)
 
 
+def without_reserved(keys: list[bytes], prefix: bytes) -> list[bytes]:
+    """The keys that a listing of this prefix shows: reserved ones only if it asks for them."""
+    if prefix.startswith(PREFIX) or not any_reserved(keys):
+        return keys
+    return [key for key in keys if not key.startswith(PREFIX)]
+
+
 def reserved_prefix(key: bytes) -> bytes:
     """`ROOM_PREFIX` or `PREFIX`; empty for an ordinary key. The keys of a round have the same."""
     if not key.startswith(PREFIX):

@@ -19,6 +19,7 @@ from cluster.cli.shell import Shell
 from cluster.cli.terminal.quoting import quoted_key
 from cluster.client.control.answers import bytes_of, copies_per_key
 from cluster.core.key_limits import LISTED_KEYS_MAX
+from cluster.core.reserved_keys import without_reserved
 from cluster.core.values import Level, quorum
 from cluster.errors import ClusterError, Forbidden, Unauthorized
 
@@ -94,7 +95,7 @@ class _Found:
         epoch, majority = self._ring["epoch"], quorum(copies_per_key(self._ring))
         is_moving = self._ring.get("change") or page.get("epoch", epoch) != epoch
         counts = is_of_owner and not (is_moving or page.get("recovering"))
-        for key in map(bytes_of, page["keys"]):
+        for key in without_reserved([*map(bytes_of, page["keys"])], b""):  # 0.1.0 lists them
             if key not in self.keys:
                 self._doubtful[key] += counts
                 if self._doubtful[key] >= majority:

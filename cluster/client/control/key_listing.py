@@ -8,6 +8,7 @@ for the keys after one cursor, and the page ends where the first of them has sto
 * Owners drop their copies when the ring changes. So if one of them knows a newer ring, the page is
   listed again by the owners of that ring.
 * An owner may have missed a delete. So a key that few owners list may not exist any more.
+* Owners of release 0.1.0 list reserved keys, too. These are left out here.
 
 Then every key that exists during the whole listing is on a page. This module does without trio.
 """
@@ -25,6 +26,7 @@ import attrs
 
 from cluster.client.control.answers import bytes_of, copies_per_key, partitions_of
 from cluster.core.key_limits import LISTED_KEYS_MAX
+from cluster.core.reserved_keys import without_reserved
 from cluster.core.values import partition_of, partition_shift, quorum
 from cluster.errors import ClusterError, Forbidden, InvalidValue, Unauthorized, Unavailable
 
@@ -101,6 +103,7 @@ class KeyListing:
     ) -> None:
         self._control: Final = control
         self._poll: Final = poll
+        self._prefix: Final = prefix
         wanted = {"prefix_b64": prefix, "match_b64": match}
         self._wanted: Final = {name: b64encode(v).decode() for name, v in wanted.items() if v}
         self._ring: Any = None
@@ -139,8 +142,9 @@ class KeyListing:
             raise next(refusals, Unavailable(gap))
         # An owner that is behind by a ring may list copies that miss a delete, too.
         is_behind = any(a.get("epoch", math.inf) < self._ring["epoch"] for a in answers.values())
+        lists = [_counting_keys(self._ring, each) for each in answers.values()]
         return ListedPage(
-            lists=[_counting_keys(self._ring, each) for each in answers.values()],
+            lists=[without_reserved(keys, self._prefix) for keys in lists],
             ends=[place_of(each["cursor"]) for each in answers.values()],
             after=min((each["cursor"] for each in answers.values()), key=place_of),
             partitions=partitions_of(self._ring),

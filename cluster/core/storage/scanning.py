@@ -7,7 +7,7 @@ from typing import Final
 
 import attrs
 
-from cluster.core.reserved_keys import PREFIX
+from cluster.core.reserved_keys import PREFIX, without_reserved
 from cluster.core.storage.record import EXPIRES, FLAGS_AT, TOMBSTONE, is_visible
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import CoreError
@@ -82,8 +82,7 @@ def scan(
             else records
         )
         after = b""
-        if keys and keys[-1] >= PREFIX and not prefix.startswith(PREFIX):
-            keys = [key for key in keys if not key.startswith(PREFIX)]
+        keys = without_reserved(keys, prefix)
         if wall_ms is None:
             found += [(key, records[key]) for key in keys[: limit - len(found)]]
         else:

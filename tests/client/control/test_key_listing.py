@@ -8,6 +8,7 @@ from actors.testing import run_virtual, virtual
 from cluster.client.control.key_listing import KeyListing, place_of
 from cluster.client.control.owner_poll import OwnerPoll
 from cluster.client.methods.listing import InTurn
+from cluster.core.reserved_keys import PREFIX
 from cluster.core.values import partition_of, partition_shift
 from cluster.errors import Forbidden, InvalidValue, Unavailable
 
@@ -130,3 +131,11 @@ async def test_the_ring_is_asked_for_once_while_it_stays(poll):
 def test_a_text_that_no_node_would_take_is_no_cursor(cursor):
     with pytest.raises(InvalidValue):
         place_of(cursor)
+
+
+@POLLS
+@virtual()
+async def test_reserved_keys_that_an_earlier_release_lists_are_left_out(poll):
+    held = KEYS | {PREFIX + key for key in KEYS}
+    nodes = Nodes(dict.fromkeys("abc", held), has_epochs=False)
+    assert (await nodes.listed(poll())).keys() == KEYS
