@@ -36,11 +36,16 @@ async def _doctor(shell: Shell, _: argparse.Namespace) -> int:
     findings = sorted(diagnose(survey), key=lambda each: WORDS.index(each.word))
     if shell.output.as_json:
         shell.output.json({"findings": [attrs.asdict(each) for each in findings]})
-    else:
-        columns = ["", "finding", "seen", "what to do", "check"]
-        rows = [(it.word, it.headline, it.seen, it.advice or None, it.check) for it in findings]
-        end = -1 if shell.output.for_people else None  # the name of the check is for programs
-        shell.output.table(columns[:end], [row[:end] for row in rows])
+    elif shell.output.for_people:
+        shell.output.table(
+            ["", "finding", "seen", "what to do"],
+            [(it.word, it.headline, it.seen, it.advice or None) for it in findings],
+        )
+    else:  # scripts count columns, so new ones come last
+        shell.output.table(
+            ["", "check", "seen", "what to do", "finding"],
+            [(it.word, it.check, it.seen, it.advice or None, it.headline) for it in findings],
+        )
     if not any(answer.body for answer in survey.statuses):
         return UNAVAILABLE
     return DONE if all(each.ok for each in findings) else NOT_FOUND

@@ -204,7 +204,9 @@ async def test_a_node_that_is_open_to_everybody_is_told_of_and_is_no_fault():
     assert ran.code == 0
     [line] = [each for each in ran.out.decode().splitlines() if each.startswith("LOOK")]
     assert "n2: whoever reaches 0.0.0.0:7946" in line
-    assert line.endswith("--insecure that this is meant to be\tnobody else gets in")
+    _, check, _, advice, _ = line.split("\t")
+    assert check == "nobody else gets in"
+    assert advice.endswith("--insecure that this is meant to be")
     world.nodes["n3:1"]["status"] |= {"lenient": ["without TLS", "without a secret"]}
     ran = await world.run("doctor")
     [line] = [each for each in ran.out.decode().splitlines() if each.startswith("LOOK")]
@@ -224,7 +226,10 @@ async def test_the_command():
     wrong = [each for each in json.loads(ran.out)["findings"] if not each["ok"]]
     assert [each["check"] for each in wrong] == ["members answer"]
     assert wrong[0]["headline"] == "Node n2 does not answer"
-    assert b"\nWRONG\tNode n2 does not answer\tn2 at " in (await world.run("doctor")).out
+    head, first = (await world.run("doctor")).out.decode().splitlines()[:2]
+    assert head.startswith("\tcheck\tseen\twhat to do"), "scripts for 0.1.0 count these columns"
+    assert first.startswith("WRONG\tmembers answer\tn2 at ")
+    assert first.endswith("\tNode n2 does not answer")
 
 
 async def test_doctor_exits_3_when_no_node_answers():
