@@ -1,23 +1,31 @@
-"""A cluster of the first release is upgraded node by node while clients use it."""
+"""Clusters of earlier releases are upgraded node by node while clients use them."""
 
+import json
+import re
 import subprocess
 import sys
+from contextlib import ExitStack
 from pathlib import Path
 
 import attrs
 import pytest
+import redis
 import trio
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
-from cluster.client import connect
+from cluster.client import Consistency, blocking, connect
 from cluster.errors import Timeout
 from cluster.launch import launch_cluster
 from tests.process.cluster.test_rolling_restart import Load, drain
+from tests.process.kit import steady_user
 from tests.process.kit.raw import PATIENCE_S, UNHURRIED
 
 pytestmark = pytest.mark.process
 
 ROOT = Path(__file__).parents[3]
 FIRST_RELEASE = "a095549"
+RELEASE_WITH_DISKS = "35fed48b"
 CALLERS = 6
 
 
@@ -48,23 +56,31 @@ class QuorumLoad(Load):
         assert await self.cache.get(key) == value
 
 
-def lay_out(folder):
-    """Create a directory for each node that contains the source of the first release."""
-    source = folder / "first"
+def lay_out(folder, commit):
+    """Create a directory for each node that contains the source of an earlier release."""
+    source = folder / "earlier"
     source.mkdir()
-    command = ["git", "archive", FIRST_RELEASE, "actors", "cluster"]
+    command = ["git", "archive", commit, "actors", "cluster"]
     packed = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
     if packed.returncode:
-        pytest.skip(f"commit {FIRST_RELEASE} is not there: this is no full clone")
+        pytest.skip(f"commit {commit} is not there: this is no full clone")
     subprocess.run(["tar", "-x", "-C", source], input=packed.stdout, check=True)
     for node in ("n1", "n2", "n3"):
         (folder / node).symlink_to(source)
 
 
+def python_with(source):
+    return ("env", f"PYTHONPATH={source}", sys.executable, "-P")
+
+
+def install_this_release(folder, node):
+    (folder / node.id).unlink()
+    (folder / node.id).symlink_to(ROOT)
+
+
 async def test_nodes_are_upgraded_one_after_the_other_under_load(tmp_path):
-    lay_out(tmp_path)
-    python = ("env", f"PYTHONPATH={tmp_path}/{{node}}", sys.executable, "-P")
-    command = (*python, "-m", "cluster.node")
+    lay_out(tmp_path, FIRST_RELEASE)
+    command = (*python_with(tmp_path / "{node}"), "-m", "cluster.node")
     async with (
         launch_cluster(3, options=UNHURRIED, command=command, log_dir=tmp_path / "logs") as cluster,
         connect(*cluster.addresses, timeout=PATIENCE_S) as cache,
@@ -75,8 +91,7 @@ async def test_nodes_are_upgraded_one_after_the_other_under_load(tmp_path):
                 nursery.start_soon(load.call, number)
             for node in cluster.nodes:
                 assert await node.terminate() == 0
-                (tmp_path / node.id).unlink()
-                (tmp_path / node.id).symlink_to(ROOT)
+                install_this_release(tmp_path, node)
                 await node.restart()
             await load.wait_for_open_writes()
             unknown = len(load.unknown)
@@ -90,3 +105,112 @@ async def test_nodes_are_upgraded_one_after_the_other_under_load(tmp_path):
         assert unknown < CALLERS * len(cluster.nodes)
         assert len(load.written) > 100
         assert await cache.get_many(load.written) == load.written
+
+
+def redis_at(node, database=0):
+    return redis.Redis.from_url(f"redis://{node.resp}/{database}", socket_timeout=PATIENCE_S)
+
+
+class Users(ExitStack):
+    """Steady users with the earlier Python client, with today's, and with redis-py.
+
+    Attributes:
+        redis_node: where redis-py connects when its connection is closed.
+    """
+
+    def __init__(self, cluster, earlier_python):
+        super().__init__()
+        self._addresses, self._python = cluster.addresses, earlier_python
+        self.redis_node = cluster.nodes[0]
+
+    def start(self):
+        users = self
+
+        class MovingConnection(redis.Connection):
+            def _connect(self):
+                self.host, self.port = users.redis_node.resp.split(":")
+                return super()._connect()
+
+        command = [*self._python, steady_user.__file__, "old", str(PATIENCE_S), *self._addresses]
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
+        self._program = self.enter_context(subprocess.Popen(command, **pipes))
+        pool = redis.ConnectionPool(
+            MovingConnection, retry=Retry(NoBackoff(), 1), socket_timeout=PATIENCE_S
+        )
+        clients = {
+            "new": self.enter_context(blocking.connect(*self._addresses, timeout=PATIENCE_S)),
+            "redis": self.enter_context(redis.Redis.from_pool(pool)),
+        }
+        self._own = [self.enter_context(steady_user.SteadyUser(*each)) for each in clients.items()]
+
+    def wait_for_turns(self):
+        self._program.stdin.write(b"\n")
+        for user in self._own:
+            user.wait_for_turns()
+        assert self._program.stdout.readline() == b"\n", "the earlier client has failed"
+
+    def end(self):
+        """Return what the keys of all of them must hold."""
+        expected = json.loads(self._program.communicate()[0])
+        self.close()
+        for user in self._own:
+            expected |= user.expected
+        return expected
+
+
+async def assert_all_replicas_answer_with(cluster, expected):
+    async with connect(*cluster.addresses, timeout=PATIENCE_S) as cache:
+        found = await cache.get_many(list(expected), consistency=Consistency.ALL)
+    numbers = {key: int(value) for key, value in found.items()}
+    assert numbers == {key: value for key, value in expected.items() if value is not None}
+
+
+async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_path):
+    lay_out(tmp_path, RELEASE_WITH_DISKS)
+    earlier, backup = python_with(tmp_path / "earlier"), tmp_path / "backup"
+    command = (*python_with(tmp_path / "{node}"), "-m", "cluster.node")
+    disk = ("--data-dir", str(tmp_path / "{node}-data"), "--fsync-interval", "0")
+    options = (*UNHURRIED, *disk, "--resp", "127.0.0.1:0")
+    async with launch_cluster(
+        3, options=options, command=command, log_dir=tmp_path / "logs"
+    ) as cluster:
+        first, second, _ = cluster.nodes
+        with redis_at(first) as client:
+            client.hset("saved", "field", "value")
+            client.expire("saved", 86_400)
+        await trio.run_process([*earlier, "-m", "cluster", "export", backup, "--target", first.ws])
+
+        with Users(cluster, earlier) as users:
+            await trio.to_thread.run_sync(users.start)
+            await trio.to_thread.run_sync(users.wait_for_turns)
+            for node in cluster.nodes:
+                users.redis_node = second if node is first else first
+                ran = await drain(cluster, node)
+                assert ran.returncode == 0, ran.stderr
+                assert await node.wait() == 0
+                await trio.to_thread.run_sync(users.wait_for_turns)
+                install_this_release(tmp_path, node)
+                await node.restart()
+                assert re.search(r" [1-9][\d,]* records loaded", node.log_path.read_text())
+                await trio.to_thread.run_sync(users.wait_for_turns)
+            expected = await trio.to_thread.run_sync(users.end)
+        await assert_all_replicas_answer_with(cluster, expected)
+
+        for step in ("kill", "restart"):
+            async with trio.open_nursery() as nursery:
+                for node in cluster.nodes:
+                    nursery.start_soon(getattr(node, step))
+        await assert_all_replicas_answer_with(cluster, expected)
+        assert not list(tmp_path.glob("*-data/*.old")), "a node has set its records aside"
+
+        with redis_at(first) as client:
+            assert client.delete("saved") == 1
+            importing = ["-m", "cluster", "import", backup, "--target", first.ws]
+            await trio.run_process([*python_with(ROOT), *importing])
+            assert client.hgetall("saved") == {b"field": b"value"}
+            assert client.ttl("saved") > 0
+        with redis_at(first, 16) as producer, redis_at(second, 16) as worker:
+            producer.pipeline().set("state", "new").rpush("jobs", "job").execute()
+            assert (worker.lpop("jobs"), worker.get("state")) == (b"job", b"new")
+    for node in cluster.nodes:
+        assert "Traceback" not in node.log_path.read_text()
