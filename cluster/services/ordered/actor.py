@@ -100,6 +100,8 @@ class OrderedActor(Behaviour[Any]):
         self._run_script: Final = run_script
         self._list_keys: Final = list_keys
         self._links: Final[dict[str, Ref[Any]]] = {}
+        self._earlier: Final[dict[str, None]] = {}
+        """Reachable nodes that would take the data of the databases for ordinary keys."""
         self._counts: Final = OrderedCounts()
         self._session_id = 0
         """0 until the databases are used for the first time."""
@@ -121,7 +123,7 @@ class OrderedActor(Behaviour[Any]):
             CloseSlowClient: lambda _ctx, _: None,  # replies were dropped: their requests time out
             PeerUp: self._on_up,
             PeerDown: lambda _, down: self._on_down(down.node_id),
-            PeersReset: lambda _ctx, _: [*map(self._on_down, [*self._links])],
+            PeersReset: lambda _ctx, _: [*map(self._on_down, [*self._links, *self._earlier])],
             Drain: self._on_drain,
             _Due: self._on_due,
         }
@@ -166,7 +168,11 @@ class OrderedActor(Behaviour[Any]):
 
     def _on_run(self, ctx: Context[Any], run: RunTransaction) -> None:
         reply = ctx.take_reply()
-        self._submit(run, reply, reply.send)
+        if self._earlier:
+            why = f"{min(self._earlier)} runs an earlier release, upgrade all nodes first"
+            reply.fail(Unavailable(f"ordered database {run.database}: {why}: nothing was done"))
+        else:
+            self._submit(run, reply, reply.send)
 
     def _submit(
         self, run: RunTransaction, reply: Reply[Any], then: Callable[[TransactionOutcome], Any]
@@ -233,12 +239,15 @@ class OrderedActor(Behaviour[Any]):
 
     def _on_up(self, _: Context[Any], up: PeerUp) -> None:
         if up.has_ordered:
+            self._earlier.pop(up.node_id, None)
             self._links[up.node_id] = up.link
-        else:  # it may have led a database before it went back to an earlier release
-            self._on_down(up.node_id)
+        else:
+            self._on_down(up.node_id)  # it may have led a database before it was downgraded
+            self._earlier[up.node_id] = None
 
     def _on_down(self, node: str) -> None:
         self._links.pop(node, None)
+        self._earlier.pop(node, None)
         if self._session_id:
             self._core.on_down(node)
 

@@ -192,6 +192,10 @@ async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_
                 install_this_release(tmp_path, node)
                 await node.restart()
                 assert re.search(r" [1-9][\d,]* records loaded", node.log_path.read_text())
+                if node is first:
+                    with redis_at(node, 16) as client, pytest.raises(redis.ResponseError) as early:
+                        client.rpush("jobs", "too early")
+                    early.match("upgrade all nodes first")
                 await trio.to_thread.run_sync(users.wait_for_turns)
             expected = await trio.to_thread.run_sync(users.end)
         await assert_all_replicas_answer_with(cluster, expected)

@@ -75,16 +75,23 @@ async def test_a_new_leader_loads_few_pages_for_scattered_keys(is_pipeline):
 
 
 @virtual()
-async def test_a_leader_that_went_back_to_an_earlier_release_is_sent_nothing(monkeypatch):
-    """Such a node would close the connection, which also carries ordinary keys."""
+async def test_a_node_of_an_earlier_release_holds_up_commands_and_is_sent_nothing(monkeypatch):
+    """It would close the connection. Here it leads, as one that was downgraded has done."""
     hello, heard = LocalNode.hello, []
     monkeypatch.setattr(
         LocalNode, "hello", lambda it: attrs.evolve(hello(it), has_ordered=it.node_id != "n1")
     )
     monkeypatch.setattr(OrderedActor, "_on_heard", lambda _, _ctx, part: heard.append(part))
-    async with ordered() as (_, connect):
+    async with ordered() as (cluster, connect):
+        link = await connect("n2")
+        assert await say(await connect("n2", 0), "FLUSHALL") == "OK"
         assert await say(await connect("n1"), "INCR n") == 1
-        assert await say(await connect("n2"), "INCR n") == 2
+        refusal = (await say(link, "INCR n")).text
+        assert refusal.startswith("CLUSTERDOWN ordered database 16: n1 runs an earlier release")
+        await at(cluster, "n2", "ordered", ReadHead(16, keep_s=1.0))  # as a backup does
+        cluster.kill("n1")
+        await trio.sleep(10)
+        assert await say(link, "INCR n") == 2
     assert heard == []
 
 
