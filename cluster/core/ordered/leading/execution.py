@@ -40,6 +40,7 @@ SHARE_BYTES: Final = 1 << 20
 """Once a pipeline or a batch has used so many rows, or has answers of so many bytes, its rest waits
 for the next commit."""
 UPKEEP_ROWS: Final = 1_000
+UPKEEP_BYTES: Final = 16 << 20
 FORESEEN_ROWS: Final = 20_000
 """Most rows that are tried to learn which further pages a transaction needs."""
 
@@ -249,12 +250,25 @@ class Executor:
 
         def change() -> tuple[int, int]:
             put_back, late_ms = redelivery.put_back(self._rows, database, wall_ms)
-            expiry_ms = wall_ms if database.upkeep(UPKEEP_ROWS) else database.next_expiry_ms()
+            expiry_ms = wall_ms if self._clean(database) else database.next_expiry_ms()
             return put_back, min(filter(None, (late_ms, expiry_ms)), default=0)
 
         put_back, due_ms = self._whole(database, change)
         self._flows.counts.redelivered += put_back
         return due_ms
+
+    def _clean(self, database: Database) -> bool:
+        """Take a step of upkeep, a smaller one if rows are large. Returns whether more is due."""
+        rows, mark, rows_max = self._rows, self._rows.mark(), UPKEEP_ROWS
+        while True:
+            rows.allow(inf, UPKEEP_BYTES if rows_max > 1 else inf)
+            try:
+                return database.upkeep(rows_max)
+            except TooManyRowsError:
+                rows.undo(mark)
+                rows_max //= 10
+            finally:
+                rows.allow(inf, inf)
 
 
 def _exists(database: Database, key: bytes) -> bool:
