@@ -23,6 +23,8 @@ from cluster.core.values import NODE_ID_CHARS_MAX, NodeId
 
 NODES_MAX: Final = 256
 """Most nodes whose last batch is remembered."""
+NODE_BYTES: Final = 12
+"""What each of them takes beside its id."""
 VALUE_BYTES_MIN: Final = 1024
 """The least `--value-max`, which has to hold a head."""
 
@@ -53,15 +55,20 @@ class Head:
         """A batch of a node is new if its number is higher than this."""
         return self.numbers.get(node, self.forgotten)
 
-    def note(self, node: NodeId, number: int) -> NodeId | None:
-        """Note the last batch of a node; returns a node that is forgotten to make room."""
-        self.numbers.pop(node, None)
-        self.numbers[node] = number
-        if len(self.numbers) <= NODES_MAX:
-            return None
-        oldest = next(iter(self.numbers))
-        self.forgotten = max(self.forgotten, self.numbers.pop(oldest))
-        return oldest
+    def note(self, node: NodeId, number: int, bytes_max: int) -> list[NodeId]:
+        """Note the last batch of a node; returns the nodes that are forgotten to make room.
+
+        All nodes and their numbers may take `bytes_max`.
+        """
+        numbers, gone = self.numbers, list[NodeId]()
+        is_new = numbers.pop(node, None) is None
+        numbers[node] = number
+        while is_new and (
+            len(numbers) > NODES_MAX or sum(len(each) + NODE_BYTES for each in numbers) > bytes_max
+        ):
+            gone.append(next(iter(numbers)))
+            self.forgotten = max(self.forgotten, numbers.pop(gone[-1]))
+        return gone
 
     def written(self) -> bytes:
         """The value of the register."""

@@ -14,7 +14,7 @@ from math import inf
 from typing import Final
 
 from cluster.core.ordered.flows import Flow, Flows
-from cluster.core.ordered.head import Head
+from cluster.core.ordered.head import NODE_BYTES, Head
 from cluster.core.ordered.leading import redelivery
 from cluster.core.ordered.leading.checkpoints import Checkpoints
 from cluster.core.ordered.leading.execution import SHARE_BYTES, SHARE_ROWS, Executor
@@ -47,7 +47,7 @@ KEEP_MS_MAX: Final = 600_000
 _ANSWERS: Final = b"\0a"
 """The prefix of the rows that hold the outcomes of each node's last batch."""
 _HEAD_BYTES: Final = 160
-_NODE_BYTES: Final = NODE_ID_CHARS_MAX + 12
+_NODE_BYTES: Final = NODE_ID_CHARS_MAX + NODE_BYTES
 """Most bytes of the head without tail and nodes, and for each node."""
 _ANSWERS_GONE: Final = TransactionOutcome(Ending.UNKNOWN, [b"its answers were lost"])
 
@@ -187,7 +187,8 @@ class _Term:
             return (yield from self._repeat(node, batch))
         if batch.number <= self.last_of(node):
             return [_ANSWERS_GONE] * len(batch.transactions)
-        if forgotten := self._head.note(node, batch.number):
+        room_bytes = self._flows.limits.value_max - _HEAD_BYTES
+        for forgotten in self._head.note(node, batch.number, room_bytes):
             self._rows.delete(_ANSWERS + forgotten.encode())
         for ticket in batch.confirmed:
             redelivery.confirm(self._rows, (node, ticket))
