@@ -98,6 +98,8 @@ class DatabaseSender:
         self._number = 0
         self._answer: BatchCommitted | None = None
         self._unanswered = 0
+        self._resend_at = 0.0
+        """Each part of an answer puts this off, since a repeat would send all of it again."""
         self._queue: Final = deque[PendingTransaction]()
         self._pops: Final[dict[int, PendingTransaction]] = {}
         """By ticket, the oldest first."""
@@ -214,6 +216,7 @@ class DatabaseSender:
         """Note that a node is working for this one."""
         if node == self._target:
             self._unanswered = 0
+            self._resend_at = max(self._resend_at, self._flows.now + RESEND_S)
 
     def on_down(self, node: NodeId) -> None:
         """Note that a node cannot be reached."""
@@ -321,9 +324,11 @@ class DatabaseSender:
             else:
                 flows.send(target, self._database, batch)
                 self._unanswered += 1
-                resend_at = min(flows.now + resend_s, until)
-                while not self._is_answered() and self._target == target and flows.now < resend_at:
-                    yield resend_at
+                self._resend_at = flows.now + resend_s
+                while not self._is_answered() and self._target == target:
+                    if (wake_at := min(self._resend_at, until)) <= flows.now:
+                        break
+                    yield wake_at
         return self._answer
 
     def _is_answered(self) -> bool:

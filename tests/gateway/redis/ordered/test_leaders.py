@@ -170,3 +170,15 @@ async def test_lost_pages_are_an_error_until_the_database_is_flushed():
         assert await say(link, "FLUSHDB") == "OK"
         assert await say(link, "RPUSH list a", "LRANGE list 0 -1") == ["a"]
         assert counted(cluster, "damaged") == 0
+
+
+@virtual()
+async def test_a_large_answer_is_not_asked_for_again_while_it_arrives():
+    async with ordered(value_max_bytes=30_000, frame_max_bytes=65_536) as (cluster, connect):
+        one, two, values = await connect("n1"), await connect("n2"), ["x" * 30_000] * 20
+        await ask(one, "RPUSH", "list", *values)
+        await trio.sleep(1)  # its pages have reached all owners
+        cluster.network.faults.slow_link("n1", "n2", 600_000)
+        assert await say(two, "LRANGE list 0 -1") == values
+        assert await say(two, "LLEN list") == len(values)
+        assert (counted(cluster, "repeats_total"), counted(cluster, "takeovers_total")) == (0, 1)
