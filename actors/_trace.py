@@ -34,7 +34,8 @@ class Kind(enum.StrEnum):
     SEND = "send"
     """Queued. `queue_len` counts the user messages that wait, this one included."""
     DROP = "drop"
-    """Refused or dropped by the overflow policy, or an ask found expired when taken out."""
+    """Refused or dropped by a full mailbox (outcome reject, drop_new or drop_old), or an ask whose
+    sender had given up when it was taken out (expired)."""
     DELIVER = "deliver"
     """Taken out to be handled; `waited` is the time in the queue."""
     HANDLE = "handle"
@@ -48,7 +49,7 @@ class Kind(enum.StrEnum):
     LATE = "late"
     """An answer that came after the ask had ended."""
     DEAD = "dead"
-    """A dead letter; the outcome is the reason."""
+    """A dead letter, which will never be handled: outcome crashed, cancelled, queued or ended."""
     WATCH = "watch"
     """A watched actor has ended and its watcher is notified."""
     TIMER = "timer"
@@ -70,7 +71,25 @@ Record: TypeAlias = (
 
 @attrs.frozen
 class TraceRecord:
-    """One record, as a reader sees it. Times in seconds on the trio clock of its node."""
+    """One record, as a reader sees it. Times in seconds on the trio clock of its node.
+
+    Attributes:
+        seq: Orders all records of the node.
+        at: The time on its monotonic clock, which is virtual in a simulation.
+        kind: See `Kind`.
+        actor: The path of the actor that the record is about; for a `send`, the receiver.
+        incarnation: Of that actor.
+        message_id: Unique over all nodes.
+        cause_id: The message that was being handled when this one was sent.
+        chain_id: The client's request that this belongs to; 0 for none.
+        type: The class name of the message.
+        queue_len: Messages in the actor's mailbox.
+        waited: Time in the mailbox; for an ask, since it was sent; for a restart, the backoff.
+        took: Time of handling or starting.
+        outcome: How it ended; see `Kind`.
+        bytes: The weight of the message, if the mailbox weighs messages; in a note, what the
+            application counts.
+    """
 
     seq: int
     at: float

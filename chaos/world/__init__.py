@@ -48,6 +48,7 @@ class World(Faults, Changes, Settling):
 
     Attributes:
         seed: seeds everything random.
+        simulated: False with `--processes`.
         nodes: all nodes so far, also those that have ended.
         clients: all clients so far.
         states: of each node: `up`, `paused`, `crashed`, `stopped`, `failed`, `starting`.

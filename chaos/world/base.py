@@ -232,7 +232,7 @@ class WorldBase(abc.ABC):
         """Connect a client with its own session, whose operations are recorded.
 
         Args:
-            level: default level of its operations: ONE, QUORUM or ALL.
+            level: default level of its operations: ONE, QUORUM, ALL or LINEARIZABLE.
             timeout_s: default timeout of its operations, in seconds.
             patience_s: how long to try to connect, in seconds.
             name: a name from `new_client`; empty: a new one.

@@ -5,34 +5,54 @@ function NAME of `GENERATORS` returns. So is a quotation directly below it, whic
 the Markdown where else to look.
 """
 
+import ast
 import importlib
 import inspect
+import pkgutil
 import re
 import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+import attrs
 import trio
 import trustme
 from sphinx.application import Sphinx
 from sphinx.ext import napoleon
 from sphinx.pycode import ModuleAnalyzer
 
+from chaos.runner.scenario import SCENARIOS
 from cluster.cli.main import MODULES, declared_commands
 from cluster.cli.shell import ClientOptions
 from cluster.client import connect
 from cluster.config import Config
+from cluster.core.messages.operations import FailureCode
 from cluster.core.redis.syntax import SYNTAX
 from cluster.core.redis.table import COMMANDS
 from cluster.core.telemetry.metrics import OLD_NAMES
+from cluster.gateway.http.endpoints import ENDPOINTS
 from cluster.launch import launch_cluster
 from cluster.parsing.option_table import Option, options_of
+from cluster.wire.client_messages import CLIENT_MESSAGES
+from cluster.wire.messages import NODE_MESSAGES
 
 MARK = re.compile(r"^<!-- generated: (.+) -->(?:\n>.*)*$", re.MULTILINE)
 PATIENCE_S = 300
 REDIS_GROUPS = {"generic": "Keys", "pubsub": "Channels", "sorted-set": "Sorted set"}
 """Titles of groups, where they differ from the name."""
+COUNTED = (
+    "cluster.core.replication.context:Counters",
+    "cluster.core.requests.coordinator:Coordinator.gauges",
+    "cluster.core.requests.replica:ReplicaCounters",
+    "cluster.core.anti_entropy.digest_responder:ResponderCounters",
+    "cluster.core.anti_entropy.tombstone_gc:TombstoneGcCounters",
+    "cluster.core.transfer.recovery:RecoveryCounters",
+    "cluster.services.replicator.digest_answers:DigestAnswers.statistics",
+    "cluster.services.replicator.record_queries:RecordQueries._on_statistics",
+)
+"""Their docstrings describe the counters of the replicator."""
+FIELD = re.compile(r"^    (\w+): (.*(?:\n {8}.*)*)", re.MULTILINE)
 
 
 def _markdown(text: str) -> str:
@@ -124,6 +144,55 @@ def metrics() -> Iterator[str]:
             yield f"`{name}` ({kind})\n: {_markdown(family['help'])}{old}"
 
 
+def _fields(thing: Any) -> list[tuple[str, str]]:
+    """Return the names and texts of a docstring's section, such as `Attributes:`."""
+    return FIELD.findall(inspect.getdoc(thing) or "")
+
+
+def fields(name: str) -> Iterator[str]:
+    """Describe the names that the docstring of `module:Name` lists."""
+    for field, text in _fields(pkgutil.resolve_name(name)):
+        yield f"`{field}`\n: {_sentence(text.removesuffix('.'))}"
+
+
+def counters() -> Iterator[str]:
+    """Describe the counters of the replicator."""
+    yield from sorted(each for name in COUNTED for each in fields(name))
+
+
+def messages(senders: str) -> Iterator[str]:
+    """Describe the messages that `clients` know, or only `nodes`."""
+    for tag, kind in sorted({"clients": CLIENT_MESSAGES, "nodes": NODE_MESSAGES}[senders].items()):
+        text = (inspect.getdoc(kind) or "").partition("Attributes:")[0]
+        notes = [f"\n: `{name}`: {_markdown(note)}" for name, note in _fields(kind)]
+        order = ", ".join(each.name for each in attrs.fields(kind))
+        yield f"{tag} `{kind.__name__}({order})`\n: {_markdown(text)}{''.join(notes)}"
+
+
+def error_codes() -> Iterator[str]:
+    """Describe the codes with which nodes refuse requests."""
+    notes = ModuleAnalyzer.for_module(FailureCode.__module__).find_attr_docs()
+    for each in FailureCode:
+        note = " ".join(notes["FailureCode", each.name])
+        yield f"{each.value} `{each.name}`\n: {_markdown(note)}"
+
+
+def routes(part: str) -> Iterator[str]:
+    """Describe the HTTP endpoints for `data` or for `control`, with their arguments."""
+    for each in ENDPOINTS:
+        if each.is_data == {"data": True, "control": False}[part]:
+            topic = f" (topic `{each.topic}`)" if each.topic else ""
+            arguments = (*each.parameters, *(each.body or ()))
+            notes = "".join(f"\n: `{one.name}`: {_markdown(one.help)}" for one in arguments)
+            yield f"`{each.method} {each.path}`{topic}\n: {_markdown(each.summary)}{notes}"
+
+
+def scenarios() -> Iterator[str]:
+    """Describe the scenarios that come with the project."""
+    for path in sorted(SCENARIOS.glob("[!_]*.py")):
+        yield f"`{path.stem}`\n: {_markdown(ast.get_docstring(ast.parse(path.read_text())) or '')}"
+
+
 def example(name: str) -> Iterator[str]:
     """Show a program of docs/examples."""
     yield f"```python\n{(Path(__file__).parents[1] / 'examples' / name).read_text()}```"
@@ -159,7 +228,21 @@ def _is_ours(kind: type) -> bool:
 
 GENERATORS: dict[str, Callable[..., Iterator[str]]] = {
     each.__name__: each
-    for each in (client_options, commands, example, metrics, node_options, python, redis_commands)
+    for each in (
+        client_options,
+        commands,
+        counters,
+        error_codes,
+        example,
+        fields,
+        messages,
+        metrics,
+        node_options,
+        python,
+        redis_commands,
+        routes,
+        scenarios,
+    )
 }
 
 
@@ -179,8 +262,19 @@ def _read_sections(_app: Sphinx, kind: str, *rest: Any) -> None:
         lines[:] = napoleon.GoogleDocstring(lines, napoleon.Config(napoleon_use_ivar=True)).lines()
 
 
+def _show_defaults(_app: Sphinx, _kind: str, _name: str, thing: Any, *rest: Any) -> Any:
+    """Show the defaults of attrs classes, not the source that attrs has generated for them."""
+    _, signature, returns = rest
+    if signature and inspect.isclass(thing) and attrs.has(thing):
+        known = attrs.fields_dict(thing)
+        source = r"attr_dict\['(\w+)'\]\.default"
+        return re.sub(source, lambda each: repr(known[each[1]].default), signature), returns
+    return None
+
+
 def setup(app: Sphinx) -> dict[str, bool]:
     """Register this extension."""
     app.connect("source-read", _fill)
+    app.connect("autodoc-process-signature", _show_defaults)
     app.connect("autodoc-process-docstring", _read_sections)
     return {"parallel_read_safe": True}

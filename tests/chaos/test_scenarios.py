@@ -97,11 +97,6 @@ def names_in(cells):
     return {name for cell in cells for name in re.findall(r"`(?:await )?(\w+)", cell)}
 
 
-def test_the_docs_name_every_scenario():
-    rows = rows_of("| scenario | what happens |")
-    assert [name.strip("`") for name, _ in rows] == NAMES
-
-
 def test_the_docs_name_every_property_and_every_kind_of_the_swarm():
     properties = [name for name, _, _ in rows_of("| property | what it means |")]
     assert sorted(properties) == sorted(violation.PROPERTIES)
@@ -121,10 +116,10 @@ def test_all_that_the_docs_name_of_a_world_and_of_a_client_is_there():
 
     run = run_simulated(Scenario("look", look), seed=SEED, flows=False)
     assert run.verdict is Verdict.HELD, run.error
-    named = names_in(row[0] for row in rows_of("| of a world | is |"))
-    assert {"settle", "check_all", "history"} < named <= offered["world"] | {"stop"}
+    named = set(re.findall(r"\bworld\.(\w+)", PAGE))
+    assert {"settle", "check_all", "history"} < named <= offered["world"]
     broken = names_in(row[0] for row in rows_of("| fault | what happens |"))
     broken |= names_in(row[0] for row in rows_of("| fault | simulated |"))
     assert {"drop", "isolate", "crash", "fill_mailbox"} < broken <= offered["world"]
-    of_client = names_in(row[0] for row in rows_of("| of a client | does |"))
-    assert {"get", "delete_many", "new_value"} < of_client <= offered["client"]
+    of_client = set(re.findall(r"\bclient\.(?!md)(\w+)", PAGE))
+    assert {"get", "set", "new_value"} < of_client <= offered["client"]

@@ -5,16 +5,11 @@ from pathlib import Path
 
 from actors.testing import virtual
 from cluster.core.telemetry.metrics import COUNT_BOUNDS, SECONDS_BOUNDS, SERIES_MAX
+from docs.site.reference import counters
 from tests.cluster.kit.memory_cluster import memory_cluster
 
 PAGE = (Path(__file__).parents[2] / "docs" / "metrics.md").read_text()
 CODE = re.compile(r"`(\w+)`")
-
-
-def replicator_names():
-    _, _, section = PAGE.partition("## The replicator's counters")
-    rows = [line for line in section.splitlines() if line.startswith("| `")]
-    return {name for row in rows for name in CODE.findall(row.split("|")[1])}
 
 
 @virtual()
@@ -42,7 +37,7 @@ async def test_the_page_lists_every_counter_of_the_replicator():
     async with memory_cluster(1) as cluster:
         stats = await cluster.ask(cluster.names[0], "stats")
     table = {name for name in stats["replicator"] if name.startswith("records_")}
-    assert replicator_names() - {"records_bytes", "records_"} == set(stats["replicator"]) - table
+    assert {CODE.match(each)[1] for each in counters()} == set(stats["replicator"]) - table
     assert "records_bytes" in table
 
 

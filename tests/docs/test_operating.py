@@ -7,12 +7,12 @@ from cluster.config import load
 from cluster.gateway.access.identity_file import identities_of
 from cluster.net.tls.certificates import Certificates
 from cluster.net.tls.files import TlsFiles
+from docs.site import reference
 from tests.kit.certificates import Office
 from tests.prometheus.metrics import metrics_of_nodes
 
 DOCS = Path(__file__).parents[2] / "docs"
 SECTION = re.compile(r"^## Signals\n(.*)", re.MULTILINE | re.DOTALL)
-COUNTER = re.compile(r"^\| (`\w+`.*?) \|", re.MULTILINE)
 UNITS = ("_total", "_seconds", "_bytes", "_warming")
 NAME = re.compile(r"`([a-z_]+)(?:\{[^`]*\})?`")
 
@@ -42,9 +42,8 @@ def test_a_node_accepts_the_complete_configuration_with_its_certificates_and_ide
 
 
 def test_every_signal_is_a_metric_that_the_nodes_have():
-    page = (DOCS / "metrics.md").read_text()
     metrics = {name.removeprefix("hypercache_dist_") for name in metrics_of_nodes()}
-    counters = {name for row in COUNTER.findall(page) for name in NAME.findall(row)}
+    counters = {NAME.match(each)[1] for each in reference.counters()}
     (section,) = SECTION.findall((DOCS / "operating" / "monitoring.md").read_text())
     rows = [line.split("|") for line in section.splitlines() if line.startswith("| `")]
     signals = {name for row in rows for name in NAME.findall(row[1])}

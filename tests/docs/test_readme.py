@@ -10,8 +10,6 @@ import pytest
 from chaos.__main__ import main as chaos
 from cluster.cli.main import parse_line
 from cluster.config import load
-from cluster.gateway.http.endpoints import ENDPOINTS
-from cluster.wire.messages import MESSAGE_TYPES
 
 ROOT = Path(__file__).parents[2]
 PAGES = sorted([*ROOT.glob("[CR]*.md"), *(ROOT / "docs").rglob("*.md")])
@@ -151,20 +149,3 @@ def test_every_file_that_the_architecture_names_exists():
     files = "".join(f"{path}\n" for top in tops for path in top.rglob("*.py"))
     for name in re.findall(r"`((?:[a-z_]+/)*[a-z_]+\.py)`", text):
         assert f"/{name}\n" in files, f"{name} does not exist"
-
-
-def test_the_table_of_messages_is_that_of_the_code():
-    text = (ROOT / "docs" / "protocol" / "messages.md").read_text()
-    rows = re.findall(r"^\| (\d+) \| `(\w+)` \|", text, re.MULTILINE)
-    named = {int(tag): name for tag, name in rows}
-    assert named == {tag: kind.__name__ for tag, kind in MESSAGE_TYPES.items()}
-
-
-def test_the_table_of_pages_is_that_of_the_code():
-    text = (ROOT / "docs" / "http.md").read_text()
-    rows = re.findall(r"^\| `(/[^?`]+)[^|]*\| (?:`(\w+)`|[A-Z, ]*) *\|", text, re.MULTILINE)
-    named = dict(rows)
-    assert set(named) | {"/openapi.json"} == {each.path for each in ENDPOINTS}
-    for each in ENDPOINTS:
-        if each.topic:
-            assert named[each.path] == each.topic

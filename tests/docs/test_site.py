@@ -7,10 +7,15 @@ from pathlib import Path
 
 import pytest
 
+from actors.tracing import FIELDS
+from chaos.runner.scenario import SCENARIOS
 from cluster.cli.main import MODULES, PROGRAMS
 from cluster.config import Config
+from cluster.core.messages.operations import FailureCode
 from cluster.core.redis.table import COMMANDS
+from cluster.gateway.http.endpoints import ENDPOINTS
 from cluster.parsing.option_table import options_of
+from cluster.wire.messages import MESSAGE_TYPES
 from tests.test_public_api import LISTED
 
 ROOT = Path(__file__).parents[2]
@@ -48,6 +53,10 @@ def test_the_site_has_the_whole_reference_and_loads_nothing_from_elsewhere(tmp_p
     code, warnings = build(ROOT, tmp_path)
     assert code == 0, warnings
 
+    def text(page):
+        html = (tmp_path / f"docs/{page}.html").read_text()
+        return re.sub(r"<[^>]*>", "", html.replace("</dt>", "\n"))
+
     def words(*pages):
         html = "".join((tmp_path / f"docs/{page}.html").read_text() for page in pages)
         return set(re.findall(r"[\w.-]*\w", html))
@@ -59,9 +68,20 @@ def test_the_site_has_the_whole_reference_and_loads_nothing_from_elsewhere(tmp_p
     assert {each.flag for each in options_of(Config)} <= words("reference/options")
     assert {*PROGRAMS, *sum(MODULES.values(), ())} <= words("reference/commands")
     assert {name.upper() for name in COMMANDS} <= words("reference/redis-commands")
+    assert "requests_repeated" in words("metrics")
+    assert set(FIELDS) <= words("trace/records")
+    assert {each.stem for each in SCENARIOS.glob("[!_]*.py")} <= words("chaos/scenarios")
+    assert {each.name for each in FailureCode} <= words("protocol/messages")
+    tags = re.findall(r"^(\d+) (\w+)\(", text("protocol/messages"), re.MULTILINE)
+    assert {int(tag): name for tag, name in tags} == {
+        tag: kind.__name__ for tag, kind in MESSAGE_TYPES.items()
+    }
+    routes = re.findall(r"^([A-Z]+) (/[\w/{}.]+)(?: \(topic (\w+)\))?", text("http"), re.MULTILINE)
+    assert set(routes) == {(each.method, each.path, each.topic) for each in ENDPOINTS}
     api = words("reference/client", "reference/testing", "reference/actors")
     assert {f"module-{name}" for name in LISTED if name != "cluster"} <= api
     assert "cluster.client.Cache.get_many" in api
+    assert "attr_dict" not in api
 
     loads = re.compile(r"""(?:<link [^>]*href=|\bsrc=|url\(|@import )["']?(?:https?:)?//""")
     files = [path for path in tmp_path.rglob("*") if path.suffix in (".html", ".css")]

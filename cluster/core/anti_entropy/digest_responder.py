@@ -53,7 +53,15 @@ _PER_PARTITION: Final = (1, 1, FAN_OUT, LEAVES)
 
 @attrs.define
 class ResponderCounters:
-    """Counts of events since the start; the names are those of the statistics."""
+    """Counts of events since the start; the names are those of the statistics.
+
+    Attributes:
+        digests_answered: requests for digests and records that were answered, for other owners and
+            for this node's own comparisons.
+        digests_refused: requests for digests and records that were refused.
+        digest_records_answered: records sent in answer.
+        digest_records_scanned: records scanned to find them.
+    """
 
     digests_answered: int = 0
     digests_refused: int = 0

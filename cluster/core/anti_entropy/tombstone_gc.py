@@ -76,7 +76,14 @@ _COUNTERS: Final = (1 << COUNTER_BITS) - 1
 
 @attrs.define
 class TombstoneGcCounters:
-    """Counts of events since the start; the names are those of the statistics."""
+    """Counts of events since the start; the names are those of the statistics.
+
+    Attributes:
+        tombstones_purged: tombstones purged.
+        gone_purged: expired records purged or retired.
+        purge_records_scanned: records scanned for purging.
+        purge_proofs_void: comparisons that allowed no purging because a late message had arrived.
+    """
 
     tombstones_purged: int = 0
     gone_purged: int = 0

@@ -7,9 +7,10 @@ member, and whether the member has answered.
 **Which updates are believed.** A member's own updates hold, whatever others have said about it.
 Updates from others must be plausible: about a member that was introduced, in a boot that has begun
 by this node's wall clock, with a refutation count near the known one (each refutation raises it by
-one). All others are refused and counted. If this node itself is accused, it refutes: it says that
-it is alive, with a refutation count above that of the accusation. No other node ever raises that
-count.
+one). All others are refused and counted. So are a later boot of a member that has just answered in
+its known boot, and a suspicion raised by an unknown member or by the suspect itself. If this node
+itself is accused, it refutes: it says that it is alive, with a refutation count above that of the
+accusation. No other node ever raises that count.
 
 **Nothing is forgotten.** A dead member stays known, together with the update that declared it dead,
 so that older updates about it never count again. Only the member itself can end that state, by a

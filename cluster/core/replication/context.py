@@ -89,7 +89,66 @@ class Settings:
 
 @attrs.define
 class Counters:
-    """Events since the start; the names are those of the statistics."""
+    """Events since the start; the names are those of the statistics.
+
+    Attributes:
+        requests: requests received.
+        requests_repeated: retries of a write that the node already knew.
+        requests_expired: requests that did not begin, since their deadline had passed.
+        requests_overloaded: requests that did not begin, since too many were pending at the node or
+            in flight for the client.
+        requests_unavailable: requests that ended as `Unavailable`.
+        requests_timed_out: requests that ended as `Timeout`.
+        requests_refused: requests that did not begin, since their arguments were invalid.
+        rounds: rounds started.
+        restamps: keys written again with a higher stamp.
+        resends: messages sent again.
+        write_backs: keys that a read wrote to a majority before it answered.
+        read_repairs: keys that a read sent to other owners after it had answered.
+        read_repairs_coalesced: read repairs that were merged with a waiting one.
+        read_repairs_dropped: read repairs dropped because the peer was away or too many were
+            waiting.
+        read_hedges: additional owners asked because others were slow.
+        read_hedges_won: hedges that answered first.
+        read_hedges_refused: hedges that were not sent, since there had been too many.
+        reads_timing: slow owners asked in addition, to see whether they are still slow.
+        reads_apart: keys of mixed rounds that were read again, since their copies differed or an
+            owner failed.
+        acks_warming: acknowledgements without a vote, from copies that are being recovered.
+        answers_late: answers of owners that came after the end, or twice.
+        answers_void: answers that came from an earlier boot.
+        answers_refused: answers that were refusals.
+        answers_invalid: answers that made no sense.
+        stamps_skewed: stamps of owners that were too far ahead.
+        boots_refused: boots of other nodes, as named by a peer, that were too far ahead or one too
+            many. The answers with them did not count.
+        rounds_let_go: completed writes that were dropped while an owner was still behind, because
+            it was unreachable or too many such writes were waiting.
+        direct_writes: writes on the direct path.
+        direct_reads: reads on the direct path.
+        direct_refused: requests on the direct path that were refused.
+        direct_taken_over: writes that a client had begun on the direct path, and this node
+            continued.
+        outcomes_forgotten: outcomes dropped from the reply cache before their client confirmed
+            them.
+        register_prepares: proposals that took two rounds of messages.
+        register_prepares_refused: promises that this node refused because it has too many.
+        register_promises_settled: attempts to clear promises that had been open for 65 s.
+        register_successors: proposals that took one round.
+        register_contended: proposals that took two rounds because another node had written the key
+            in the last 10 s.
+        register_accepts_late: keys that an owner received after the write, since the thrifty round
+            had left it out.
+        register_duels: proposals blocked by another node.
+        register_unknown: proposals with an unknown outcome.
+        register_upgrades: reads and writes of other levels that continued at `LINEARIZABLE`,
+            because an owner holds a register's record or has promised one.
+        register_adoptions: writes at `ONE` that met a register after their answer, and were then
+            proposed to it.
+        register_upkeep_dropped: background proposals that were dropped because there were too many.
+        locks_above_ceiling: how often a lock was not accepted, because its token was above the
+            ceiling on the disk.
+    """
 
     requests: int = 0
     requests_repeated: int = 0

@@ -439,7 +439,20 @@ class Coordinator:
         return self._backlog.delayed
 
     def gauges(self) -> dict[str, int]:
-        """Current quantities, by name."""
+        """Current quantities, by name.
+
+        Returns:
+            writes_waiting: client writes that wait now until eviction has freed memory.
+            requests_pending: requests that are pending now.
+            rounds_write: rounds of writes in progress now.
+            rounds_read: rounds of reads in progress now.
+            rounds_register: rounds at `LINEARIZABLE` in progress now.
+            registers_busy: keys with a proposal now.
+            register_promises: open promises of this node.
+            read_repairs_waiting: read repairs that wait for their batch now.
+            peers_slow: peers that are asked last now.
+            sessions: client sessions that the node knows now.
+        """
         return {
             "writes_waiting": len(self._backlog),
             "requests_pending": self._context.pending,

@@ -205,7 +205,14 @@ class DigestAnswers:
         ctx.set_timer("calm", BURST_CHECK_S, _CALM)
 
     def statistics(self) -> dict[str, int]:
-        """Return counters and gauges by name."""
+        """Return counters and gauges by name.
+
+        Returns:
+            registers_given_up: retired registers: deleted or expired keys that are not yet purged.
+            digest_keys_folded: changed keys that were added to the digests immediately.
+            digest_records_rebuilt: records scanned to rebuild digests after a burst of writes.
+            digest_partitions_stale: partitions without current digests.
+        """
         digests = self._table.digests
         return {
             **attrs.asdict(self._responder.counters),

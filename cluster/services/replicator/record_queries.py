@@ -89,6 +89,13 @@ class RecordQueries:
             ctx.fail(error)  # a mistake of the peer, not of this actor
 
     def _on_statistics(self, ctx: Context[Any], _: GetReplicatorStatistics) -> None:
+        """Answer with the counters of all parts, and two of its own.
+
+        Returns:
+            records: records in the table; further fields that begin with `records_`, such as
+                `records_bytes`, describe its contents.
+            clock_refused: clock readings in frames and writes that were too far ahead.
+        """
         table = {
             f"records_{k}": n for k, n in attrs.asdict(self._context.table.statistics()).items()
         }
