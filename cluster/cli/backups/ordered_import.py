@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Final
 
-from cluster.cli.backups.ordered_keys import ask_databases
+from cluster.cli.backups.ordered_keys import TIMEOUT_S, ask_databases
 from cluster.cli.backups.retrying import Retry
 from cluster.client.control.key_listing import Control
 from cluster.core.ordered.packing import packed
@@ -97,7 +97,9 @@ class PieceSender:
 
     async def _store(self, database: int, pieces: Sequence[KeyPiece]) -> dict[str, int]:
         data = base64.b64encode(packed([each.written() for each in pieces])).decode()
-        store = partial(self._control, "ordered_import", database=database, **self._arguments)
+        store = partial(
+            self._control, "ordered_import", database=database, timeout=TIMEOUT_S, **self._arguments
+        )
         try:
             body: dict[str, int] = await store(pieces=data)
         except InvalidValue as error:

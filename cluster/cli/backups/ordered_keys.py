@@ -3,7 +3,7 @@
 from collections.abc import AsyncGenerator
 from functools import partial
 from itertools import groupby
-from typing import Any
+from typing import Any, Final
 
 from cluster.cli.asking import bytes_argument
 from cluster.cli.backups.retrying import Retry
@@ -12,6 +12,9 @@ from cluster.core.ordered.pieces import name_of, piece_in
 from cluster.diagnosis.answers import ALIVE
 from cluster.errors import InvalidValue, Unavailable
 from cluster.services.journal.exports import ExportPart
+
+TIMEOUT_S: Final = 30.0
+"""For a request with pieces, which takes several commits or reads at its node."""
 
 
 async def ordered_parts(
@@ -23,6 +26,7 @@ async def ordered_parts(
         ClusterError: a database cannot be read, or the node that knows its commit has stopped.
     """
     found = await retry(partial(ask_databases, control))
+    ask = partial(control, "ordered_export", timeout=TIMEOUT_S)
     for database in [] if found is None else [each["database"] for each in found["databases"]]:
         own = name_of(database, b"")
         if not (own.startswith(prefix) or prefix.startswith(own)):
@@ -31,7 +35,7 @@ async def ordered_parts(
         page = {"export": "", "cursor": ""}
         while page["cursor"] is not None:
             place = {"export": page["export"], "cursor": page["cursor"]}
-            page = await retry(partial(control, "ordered_export", **wanted, **place))
+            page = await retry(partial(ask, **wanted, **place))
             for is_whole, same in groupby(map(piece_in, page["pieces"]), lambda x: x.is_whole):
                 for pieces in [[*same]] if is_whole else [[each] for each in same]:
                     yield ExportPart(database=database, pieces=pieces)

@@ -164,3 +164,22 @@ async def test_a_reader_is_offered_no_changes(tmp_path):
         async with connect(*nodes.addresses, token=tokens["write"], timeout=60) as cache:
             await cache.set("k", "v")
         assert await in_browser(nodes.nodes[0].http, only_read, tokens["read"]) == []
+
+
+def look_at_ordered(browser):
+    page = keys_page(browser)
+    page.get_by_role("button", name="Database 16").wait_for()
+    page.get_by_title("log").get_by_text("stream").wait_for()
+    assert value_of(page, "log").split("\n")[1:] == [f"1-1\tn {EVIL}"]
+    page.get_by_text("Only Redis clients change the keys of an ordered database.").wait_for()
+    assert page.get_by_role("button", name="Delete").count() == 0
+    assert "Invalid Date" not in page.locator(".key-facts").inner_text()
+
+
+async def test_keys_of_an_ordered_database_are_only_shown():
+    stream = {"type": "stream", "value": [["1-1", "n", EVIL]], "last_id": "1-1"}
+    line = json.dumps({"database": 16, "key": "log", **stream}).encode()
+    async with launch_cluster(1) as nodes:
+        load = [sys.executable, "-m", "cluster", "import", "-", "--target", *nodes.addresses]
+        await trio.run_process(load, stdin=line)
+        assert await in_browser(nodes.nodes[0].http, look_at_ordered) == []
