@@ -147,6 +147,11 @@ class Flows:
         return next(self._ids), self.clock() + self.limits.timeout_s
 
     @property
+    def busy_s(self) -> float:
+        """How long the flows have held up this node by now."""
+        return self.clock() - self.now
+
+    @property
     def first_open(self) -> int:
         """No request with a lower id waits for its reply."""
         return min(self._asking, default=0)

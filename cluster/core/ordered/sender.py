@@ -39,6 +39,10 @@ RESEND_BYTES_S: Final = 4 << 20
 """A batch is sent again after that time, and a second more for so many of its bytes."""
 UNANSWERED_MAX: Final = 6
 """After so many messages without a word from the leader, this node takes over."""
+PATIENT_UNANSWERED_MAX: Final = 20
+PATIENT_S: Final = 10.0
+"""For this time after a leader was displaced, it waits for so many. A long command may have held up
+that leader, and will hold up the next one."""
 PAUSE_FIRST_S: Final = 0.02
 PAUSE_MAX_S: Final = 0.5
 """Random pauses before it looks for a leader again, so that nodes do not displace each other."""
@@ -98,6 +102,7 @@ class DatabaseSender:
         self._number = 0
         self._answer: BatchCommitted | None = None
         self._unanswered = 0
+        self._patient_until = -inf
         self._resend_at = 0.0
         """Each part of an answer puts this off, since a repeat would send all of it again."""
         self._queue: Final = deque[PendingTransaction]()
@@ -126,8 +131,10 @@ class DatabaseSender:
 
     def confirm(self, ticket: int) -> None:
         """Note that the client of a pop has its element; the next batch tells the leader."""
-        if self._delivered.pop(ticket, None) is not None:
-            self._confirmed.append(ticket)
+        self._delivered.pop(ticket, None)
+        self._confirmed.append(ticket)
+        self._confirm_at = min(self._confirm_at, self._flows.now + CONFIRM_S)
+        self._flows.nudge()
 
     def drain(self) -> None:
         """Note that this node stops: its clients may be unable to record what they have popped."""
@@ -201,8 +208,10 @@ class DatabaseSender:
             else:
                 self.leader.take(node, message)
         elif isinstance(message, NotLeading):
-            if node != self._flows.node or (self.leader is not None and self.leader.has_ended):
-                self._lose(node, f"{node} could not commit")
+            if node != self._flows.node:
+                self._replace(node, f"{node} could not commit")
+            elif self.leader is not None and self.leader.has_ended:
+                self._replace(node, f"{node} could not commit ({self.leader.failure})")
         elif isinstance(message, WakePops):
             for pending in filter(None, map(self._pops.get, message.tickets)):
                 self._wake(pending)
@@ -223,6 +232,15 @@ class DatabaseSender:
         self._lose(node, f"{node}, which led the database, cannot be reached")
         if self.leader is not None:
             self.leader.forget(node)
+
+    def _replace(self, node: NodeId, why: str) -> None:
+        if node == self._target:
+            self._patient_until = self._flows.now + PATIENT_S
+        self._lose(node, why)
+
+    def _is_silent(self) -> bool:
+        is_patient = self._flows.now < self._patient_until
+        return self._unanswered >= (PATIENT_UNANSWERED_MAX if is_patient else UNANSWERED_MAX)
 
     def _lose(self, node: NodeId, why: str) -> None:
         if node == self._target:
@@ -319,8 +337,8 @@ class DatabaseSender:
         while not self._is_answered() and flows.now < until:
             if (target := self._target) is None:
                 yield from self._find_leader(may_renumber=False)
-            elif self._unanswered >= UNANSWERED_MAX and target != flows.node:
-                self._lose(target, f"{target}, which led the database, does not answer")
+            elif self._is_silent() and target != flows.node:
+                self._replace(target, f"{target}, which led the database, does not answer")
             else:
                 flows.send(target, self._database, batch)
                 self._unanswered += 1

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from functools import partial
+from math import inf
 from typing import Final
 
 from cluster.core.identity.identity import ALL_SCOPES, Identity, shown
@@ -19,6 +20,9 @@ FULL: Final = Problem(
     "ordered databases are never evicted"
 )
 SCRIPTS: Final = frozenset(("eval", "eval_ro"))
+
+SCRIPTS_S: Final = 2.0
+"""No script of a transaction begins later than this after the first one."""
 
 _SEED_BITS: Final = 48
 _LIMITS: Final = (*SCRIPT_LIMITS, "a key has at most")
@@ -70,6 +74,7 @@ class TransactionCalls:
         self.database: Final = Database(rows, flows.wall_ms, flows.limits.value_max, seed, seen)
         self.messages: Final[list[bytes]] = []
         self.answer_bytes = 0
+        self._scripts_until = inf
 
     def written(self, answer: Answer) -> bytes:
         """An answer as the client gets it."""
@@ -99,6 +104,11 @@ class TransactionCalls:
             return self._publish(*words[1:]) or len(self.messages) // 2 - 1
         if command.name not in SCRIPTS:
             return self._call_on_keys(command, words, is_full=is_full)
+        if self._flows.clock() > self._scripts_until:
+            raise LimitMetError(
+                f"ERR the scripts of a transaction take at most {SCRIPTS_S:g} s here"
+            )
+        self._scripts_until = min(self._scripts_until, self._flows.clock() + SCRIPTS_S)
         mark = self._rows.mark() if is_full else -1
         call = partial(self._call_of_script, writes=command.is_write, full_at=mark)
         try:

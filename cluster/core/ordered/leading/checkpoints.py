@@ -1,6 +1,7 @@
 """The tree of one leader: loads the pages that are needed, and writes the tail into new ones."""
 
 from collections.abc import Callable, Collection, Sequence
+from functools import partial
 from itertools import count
 from math import inf
 from typing import Final, TypeVar
@@ -18,6 +19,8 @@ QUIET_S: Final = 10.0
 """A short tail is written after this time, too: its deletes may free large values."""
 RETRY_S: Final = 1.0
 """The same if the owners are full, and the pause after a checkpoint has failed."""
+LOADED_KEYS: Final = 64
+"""Keys whose pages a checkpoint loads at a time."""
 CACHES_MAX: Final = 8
 """One transaction or checkpoint loads at most so many times the size of the cache."""
 
@@ -117,6 +120,7 @@ class Checkpoints:
                 yield inf
             else:
                 yield from self._checkpoint()
+                self.trim()
 
     def run(self, tail_bytes: int) -> Flow[None]:
         """Make a checkpoint whenever the tail has so many bytes, or is old."""
@@ -138,19 +142,18 @@ class Checkpoints:
 
     def _checkpoint(self) -> Flow[None]:
         rows, store = self.rows, self._store
-        root, changes, clears = rows.root, rows.changes(), rows.clears
+        root, all_changes, clears = rows.root, rows.changes(), rows.clears
         name, numbers = self._flows.rng.randbytes(NAME_BYTES), count()
         changed_at, self._changed_at, self._is_running = self._changed_at, inf, True
-
-        def rewrite() -> TreeRewrite:
-            page_bytes = self._flows.limits.page_bytes
-            return TreeRewrite(self._cache, root, changes, page_bytes, new_id)
 
         def new_id(size_bytes: int) -> PageId:
             return store.page_id(name, next(numbers), size_bytes)
 
         try:
-            new = yield from self.loading(rewrite, needs_all=True)
+            changes = yield from self._loaded_among(root, all_changes)
+            if len(changes) < len(all_changes):
+                self._changed_at = -inf
+            new = TreeRewrite(self._cache, root, changes, self._flows.limits.page_bytes, new_id)
             self._writing = [*new.written]
             self._space.is_full = not (yield from store.has_room())
             yield from store.save(new.written)
@@ -171,6 +174,24 @@ class Checkpoints:
             unpublished, self._writing = self._writing, ()
             self._forget(unpublished)
             self._space.add_pages(unpublished)
+
+    def _loaded_among(
+        self, root: PageId, changes: dict[bytes, bytes | None]
+    ) -> Flow[dict[bytes, bytes | None]]:
+        """Load the pages that the first changes replace, as far as the cache has room for them."""
+        keys, cache = sorted(changes), self._cache
+        bytes_max = 2 * self._flows.limits.cache_bytes
+        self._loaders += 1
+        try:
+            for at in range(0, len(keys), LOADED_KEYS):
+                if at and cache.memory_bytes > bytes_max:
+                    return {key: changes[key] for key in keys[:at]}
+                require = partial(cache.require, root, keys[at : at + LOADED_KEYS])
+                yield from self.loading(require, needs_all=True)
+            yield from self.loading(partial(cache.require, root, ()), needs_all=True)
+        finally:
+            self._loaders -= 1
+        return changes
 
     def _forget(self, pages: Collection[PageId]) -> None:
         for page_id in pages:

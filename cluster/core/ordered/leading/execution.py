@@ -37,8 +37,9 @@ WATCHED_MAX: Final = 200_000
 """Most watched keys of a database. Beyond that, those that were watched first count as changed."""
 SHARE_ROWS: Final = 5_000
 SHARE_BYTES: Final = 1 << 20
-"""Once a pipeline or a batch has used so many rows, or has answers of so many bytes, its rest waits
-for the next commit."""
+SHARE_S: Final = 0.1
+"""Once a pipeline or a batch has used so many rows or so much time, or has answers of so many
+bytes, its rest waits for the next commit."""
 UPKEEP_ROWS: Final = 1_000
 UPKEEP_BYTES: Final = 16 << 20
 FORESEEN_ROWS: Final = 20_000
@@ -166,7 +167,8 @@ class Executor:
                 rows.undo(mark)
                 del calls.messages[published:]
                 break
-            if rows.rows_left < share_left or calls.answer_bytes > SHARE_BYTES:
+            is_over = rows.rows_left < share_left or calls.answer_bytes > SHARE_BYTES
+            if is_over or self._flows.busy_s > SHARE_S:
                 break
         return TransactionOutcome(Ending.DONE, answers, calls.messages)
 

@@ -17,7 +17,7 @@ from cluster.core.ordered.flows import Flow, Flows
 from cluster.core.ordered.head import NODE_BYTES, Head
 from cluster.core.ordered.leading import redelivery
 from cluster.core.ordered.leading.checkpoints import Checkpoints
-from cluster.core.ordered.leading.execution import SHARE_BYTES, SHARE_ROWS, Executor
+from cluster.core.ordered.leading.execution import SHARE_BYTES, SHARE_ROWS, SHARE_S, Executor
 from cluster.core.ordered.leading.space import DatabaseSpace
 from cluster.core.ordered.packing import packed, unpacked
 from cluster.core.ordered.parts import outcome_in, written_outcome
@@ -57,6 +57,7 @@ class DatabaseLeader:
 
     Attributes:
         has_ended: whether it leads no longer.
+        failure: why not.
         damage: why a part of the database cannot be read; empty: no such part is known.
     """
 
@@ -71,6 +72,7 @@ class DatabaseLeader:
         self._under_way: dict[NodeId, TransactionBatch] = {}
         self._term: _Term | None = None
         self.has_ended = False
+        self.failure = ""
         flows.start(self._lead())
 
     @property
@@ -107,7 +109,7 @@ class DatabaseLeader:
         flows.lines.append(
             ("info", f"this node does not lead ordered database {self._database}: {why}")
         )
-        self.has_ended = True
+        self.has_ended, self.failure = True, why
         waiting = [] if self._term is None else self._term.end()
         for node in dict.fromkeys([flows.node, *self._under_way, *self._waiting, *waiting]):
             flows.send(node, self._database, NotLeading())
@@ -234,7 +236,8 @@ class _Term:
         outcomes, answer_bytes, failure = list[TransactionOutcome](), 0, None
         rows_max = self.executor.rows_used + SHARE_ROWS
         for transaction in transactions:
-            if failure or answer_bytes > SHARE_BYTES or self.executor.rows_used > rows_max:
+            is_over = answer_bytes > SHARE_BYTES or self.executor.rows_used > rows_max
+            if failure or is_over or (outcomes and self._flows.busy_s > SHARE_S):
                 outcomes.append(TransactionOutcome(Ending.LATER))
                 continue
             try:

@@ -1,13 +1,19 @@
 """Changes of the leader of an ordered database, and the pages that it leaves behind."""
 
+from functools import partial
+
 import attrs
 import pytest
 import trio
 
 from actors.testing import virtual
+from cluster.assembly import ordered_actor
+from cluster.core.ordered.flows import OrderedLimits
+from cluster.core.ordered.leading import checkpoints
 from cluster.core.ordered.leading.execution import Executor
+from cluster.core.ordered.leading.leader import _Term
 from cluster.core.ordered.names import page_prefix
-from cluster.core.ordered.tree import EMPTY
+from cluster.core.ordered.tree import EMPTY, PageCache
 from cluster.services.asking import ask as ask_actor
 from cluster.services.messages.ordered import ReadHead, ReadPages
 from cluster.services.messages.replicator import ScanKeys
@@ -182,3 +188,51 @@ async def test_a_large_answer_is_not_asked_for_again_while_it_arrives():
         assert await say(two, "LRANGE list 0 -1") == values
         assert await say(two, "LLEN list") == len(values)
         assert (counted(cluster, "repeats_total"), counted(cluster, "takeovers_total")) == (0, 1)
+
+
+@virtual()
+async def test_a_command_that_holds_up_each_leader_for_seconds_gets_through(monkeypatch):
+    async with ordered() as (cluster, connect):
+        run = _Term._run
+
+        def slowly(self, node, transaction):
+            if transaction.commands[0][0] == b"APPEND":
+                name = self._flows.node
+                cluster[name].node.system.suspend("ordered")
+                held.start_soon(resume, name)
+            return run(self, node, transaction)
+
+        async def resume(name):
+            await trio.sleep(3)
+            cluster[name].node.system.resume("ordered")
+
+        cluster.network.faults.delay(cluster.names, cluster.names, 0.01, 0.02)
+        link, numbers = await connect("n1"), []
+        await say(link, "GET n")
+        monkeypatch.setattr(_Term, "_run", slowly)
+        async with trio.open_nursery() as held:
+            for node in ("n2", "n3"):
+                held.start_soon(count_on, await connect(node), trio.current_time() + 7, numbers)
+            assert await say(link, "APPEND slow x") == 1
+        assert sorted(numbers) == [*range(1, len(numbers) + 1)]
+
+
+@virtual()
+async def test_a_checkpoint_loads_no_more_than_the_cache_allows(monkeypatch):
+    monkeypatch.setattr(checkpoints, "LOADED_KEYS", 4)
+    monkeypatch.setattr(ordered_actor, "OrderedLimits", partial(OrderedLimits, cache_bytes=100_000))
+    sizes, add = [], PageCache.add
+
+    def noting(self, *arguments):
+        add(self, *arguments)
+        sizes.append(self.memory_bytes)
+
+    async with ordered(1) as (cluster, connect):
+        link, keys = await connect("n1"), [f"k{number}" for number in range(200)]
+        for key in keys:
+            await ask(link, "SET", key, "x" * 20_000)
+        monkeypatch.setattr(PageCache, "add", noting)
+        assert await ask(link, "DEL", *keys) == len(keys)
+        await trio.sleep(20)
+        assert max(sizes) < 600_000
+        assert len(await pages_at(cluster, "n1")) == 1
