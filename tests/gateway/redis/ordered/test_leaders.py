@@ -200,7 +200,8 @@ async def test_a_command_that_holds_up_each_leader_for_seconds_gets_through(monk
                 name = self._flows.node
                 cluster[name].node.system.suspend("ordered")
                 held.start_soon(resume, name)
-            return run(self, node, transaction)
+                yield from self._flows.sleep(0.01)
+            return (yield from run(self, node, transaction))
 
         async def resume(name):
             await trio.sleep(3)
