@@ -1,6 +1,8 @@
 """Describes operations in words, so that all violations use the same wording."""
 
 from chaos.history.operations import LIFE, WRITERS, Action, Operation, OperationOutcome
+from chaos.history.transactions import RecordedTransaction
+from chaos.history.violation import Violation
 
 
 def moment(at_s: float) -> str:
@@ -49,3 +51,10 @@ def done(operation: Operation) -> str:
         found = "found a value" if operation.action is Action.ADD else "did not find that"
         return f"{asked(operation)} {found} at {at}"
     return f"{asked(operation)} was acknowledged at {at}"
+
+
+def contradiction(property_: str, text: str, *transactions: RecordedTransaction) -> Violation:
+    """Return a violation that these transactions show."""
+    shown = sorted(dict.fromkeys(transactions), key=lambda one: one.number)
+    lines = tuple(map(str, shown))
+    return Violation(property_, f"{text}.", at_s=shown[-1].invoke_s, transactions=lines)

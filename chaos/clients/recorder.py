@@ -15,6 +15,7 @@ from chaos.checkers.channels import Publication, Subscription
 from chaos.errors import ScenarioError
 from chaos.history.counter_values import COUNT_SPAN
 from chaos.history.operations import Action, History, OperationOutcome
+from chaos.history.transactions import RecordedTransaction
 from chaos.history.violation import Violation
 from cluster.core.values import Level
 from cluster.errors import BatchError, ClusterError
@@ -33,6 +34,7 @@ class Recorder:
     Attributes:
         history: receives the operations.
         now_s: returns the seconds since the start of the run.
+        transactions: of the clients of ordered databases, in order of invocation.
         sessions: the upper half of the chain ids of each client that has sent something.
         published: the messages of Redis clients, by their text.
         proofs: by the text of a message, what records the writes that came before it.
@@ -42,6 +44,7 @@ class Recorder:
 
     history: History
     now_s: Callable[[], float]
+    transactions: list[RecordedTransaction] = attrs.field(factory=list)
     sessions: dict[str, int] = attrs.field(factory=dict)
     published: dict[str, Publication] = attrs.field(factory=dict)
     proofs: dict[str, Callable[[], None]] = attrs.field(factory=dict)

@@ -248,7 +248,7 @@ class History:
         del self._open[number]
         operation = Operation(
             **begun,
-            complete_s=self._after(at_s),
+            complete_s=self.moment(at_s),
             outcome=outcome,
             stamp=stamp,
             found=found,
@@ -337,13 +337,13 @@ class History:
     def _invoked(self, at_s: float, batch: int) -> float:
         if batch and batch == self._batch:
             return self._batch_invoke_s
-        moment_s = self._after(at_s)
+        moment_s = self.moment(at_s)
         if batch:
             self._batch, self._batch_invoke_s = batch, moment_s
         return moment_s
 
-    def _after(self, at_s: float) -> float:
-        """`at_s`, moved behind the last moment that was recorded."""
+    def moment(self, at_s: float) -> float:
+        """Return `at_s`, moved behind the last moment that was recorded."""
         if at_s <= self._last_s:
             at_s = math.nextafter(self._last_s, math.inf)
         self._last_s = at_s

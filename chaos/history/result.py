@@ -10,6 +10,7 @@ from typing import Any, Final
 import attrs
 
 from chaos.history.operations import History
+from chaos.history.transactions import RecordedTransaction
 from chaos.history.violation import LIVENESS, NO_CRASH, Violation
 
 
@@ -97,6 +98,7 @@ class Run:
         violations: the broken properties.
         error: why it ended early; empty if it did not.
         history: all operations of all clients.
+        transactions: those of the clients of ordered databases.
         events: faults, crashes, ring changes and phases, by their start.
         flows: the frames around the violations, and the last ones.
         members: (when, node, state) for every change of a node's state.
@@ -116,6 +118,7 @@ class Run:
     violations: tuple[Violation, ...] = ()
     error: str = ""
     history: History = attrs.field(factory=History)
+    transactions: tuple[RecordedTransaction, ...] = ()
     events: tuple[RunEvent, ...] = ()
     flows: tuple[Flow, ...] = ()
     members: tuple[tuple[float, str, str], ...] = ()
@@ -128,8 +131,9 @@ class Run:
 
     @property
     def outcomes(self) -> dict[str, int]:
-        """The number of operations for each outcome."""
-        return dict(Counter(each.outcome.value for each in self.history.operations))
+        """The number of operations and transactions for each outcome."""
+        outcomes = Counter(each.outcome.value for each in self.history.operations)
+        return dict(outcomes + Counter(each.outcome.value for each in self.transactions))
 
     @property
     def faults(self) -> list[RunEvent]:
@@ -151,6 +155,7 @@ class Run:
             "events": [attrs.asdict(each) for each in self.events],
             "members": [list(each) for each in self.members],
             "history": [row | {"chain": f"{row['chain']:x}"} for row in self.history.as_json()],
+            "transactions": [str(each) for each in self.transactions],
             "flows": [
                 attrs.asdict(each) | {"chains": [f"{chain:x}" for chain in each.chains]}
                 for each in self.flows

@@ -28,6 +28,12 @@ FENCING: Final = "fencing"
 """Each write of a key at level LINEARIZABLE has a higher stamp than all earlier ones."""
 WATCH: Final = "watch"
 """A transaction of a Redis client fails if its watched key was written."""
+SERIALIZABLE: Final = "strictly serializable"
+"""The transactions of an ordered database fit into one order that respects real time."""
+QUEUES: Final = "queues"
+"""Each element of a queue is popped once and in order, and wakes a pop that blocks."""
+PAGES_REMOVED: Final = "pages removed"
+"""No page of an ordered database stays that nothing refers to."""
 CHANNELS: Final = "channels"
 """A subscriber gets every message in order, or loses its connection."""
 REDIS_ANSWERS: Final = "Redis answers"
@@ -61,11 +67,14 @@ PROPERTIES: Final = (
     LINEARIZABLE,
     FENCING,
     WATCH,
+    SERIALIZABLE,
+    QUEUES,
     CHANNELS,
     REDIS_ANSWERS,
     CONVERGENCE,
     CONVERGENCE_AFTER_READS,
     OWNERS_ONLY,
+    PAGES_REMOVED,
     PLANNED_SHARES,
     PLANNED_MOVES,
     UNDISTURBED,
@@ -96,6 +105,7 @@ class Violation:
         key: the key concerned, if any.
         at_s: the moment to look at, in seconds since the start of the run.
         operations: the few that contradict each other, in order of invocation.
+        transactions: the same for an ordered database, each as a line of text.
         nodes: the nodes concerned, if any.
         undecided: whether the check only ran out of its budget. That is no pass.
     """
@@ -107,6 +117,7 @@ class Violation:
     operations: tuple[Operation, ...] = ()
     nodes: tuple[str, ...] = ()
     undecided: bool = False
+    transactions: tuple[str, ...] = ()
 
     @classmethod
     def by(
@@ -131,10 +142,10 @@ class Violation:
         Returns:
             A line with the two ends of the axis, then a line for each operation: client and action,
             a bar that ends in `|` (ok), `x` (failed) or `>` (unknown), and the chain id in
-            hexadecimal. Empty if there are no operations.
+            hexadecimal. Without operations, a line for each transaction.
         """
         if not self.operations:
-            return ""
+            return "\n".join(self.transactions)
         begin_s = min(operation.invoke_s for operation in self.operations)
         end_s = max(operation.complete_s for operation in self.operations)
         names = [_name(operation) for operation in self.operations]

@@ -112,7 +112,7 @@ def _bad_paths(arguments: argparse.Namespace) -> str:
 
 def _tested(run: Run) -> Run:
     """Turn a run without any client operation into a usage error: it has tested nothing."""
-    if run.verdict is not Verdict.HELD or run.history.operations:
+    if run.verdict is not Verdict.HELD or run.outcomes:
         return run
     error = (
         "nothing was tested: no client did anything; use `async with world.workload(): ...` or "
@@ -190,9 +190,10 @@ def show(run: Run, report: Path | None = None) -> None:
 
 def _show_what_happened(run: Run) -> None:
     counts = Counter(each.action.value for each in run.history.operations)
+    counts += Counter(transaction=len(run.transactions))
     done = ", ".join(f"{count} {name}" for name, count in sorted(run.outcomes.items()))
     kinds = ", ".join(f"{count} {name}" for name, count in sorted(counts.items()))
-    _say(f"  {len(run.history.operations)} operations: {done or 'none'} ({kinds or 'none'})")
+    _say(f"  {counts.total()} operations: {done or 'none'} ({kinds or 'none'})")
     _show_faults(run)
     _show_violations(run)
 

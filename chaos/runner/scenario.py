@@ -238,6 +238,7 @@ class ScenarioStage:
             verdict=self._verdict or verdict_of(violations),
             violations=violations,
             history=world.history,
+            transactions=tuple(world.recorded),
             events=tuple(world.events),
             members=tuple(world.members),
             duration_s=ended_s,

@@ -9,7 +9,7 @@ The nodes have timers of their own, so a scenario that waits for ever is no dead
 """
 
 from collections.abc import Mapping
-from typing import Final
+from typing import Final, TypeVar
 
 import trio
 
@@ -21,6 +21,8 @@ from chaos.world.gauges import gauges_of
 from cluster.services.messages.peers import GetMembers
 from cluster.services.messages.replicator import GetReplicatorStatistics
 from cluster.services.replicator.replicator import Replicator
+
+T = TypeVar("T")
 
 PERIOD_S: Final = 1.0
 ANSWER_S: Final = 0.25
@@ -106,7 +108,7 @@ async def replicator_counters(life: Life) -> dict[str, float] | None:
 def _gauges(life: Life) -> dict[str, float]:
     """Return the gauges of the actors, and those of the replicator if it runs at the moment."""
     tree = list(introspection.actors(life.node.system.introspect()))
-    replicator = _replicator(life)
+    replicator = behaviour_of(life, "replicator", Replicator)
     if replicator is None:
         return gauges_of(tree, getattr, None)
     coordinator = replicator._coordinator  # noqa: SLF001 - an answer would come too late, see above
@@ -117,13 +119,14 @@ def _gauges(life: Life) -> dict[str, float]:
     }
 
 
-def _replicator(life: Life) -> Replicator | None:
+def behaviour_of(life: Life, actor: str, kind: type[T]) -> T | None:
+    """Return the code and state of an actor; None if it does not run."""
     try:
-        cell = life.node.system.cell("replicator")
+        cell = life.node.system.cell(actor)
     except NoSuchActor:
         return None
     behaviour = getattr(cell.current, "_behaviour", None)  # missing until it has started
-    return behaviour if isinstance(behaviour, Replicator) else None
+    return behaviour if isinstance(behaviour, kind) else None
 
 
 def counters_of(cluster: SimulatedCluster) -> dict[str, float]:

@@ -18,6 +18,7 @@ from actors import AskError, CrashReport, NoSuchActor
 from chaos.checkers.power_cuts import Doubt
 from chaos.clients.redis.link import RedisLink
 from chaos.errors import NotPossible, ScenarioError
+from chaos.simulated import pages
 from chaos.simulated.cluster import ASK_TIMEOUT_S, POLL_S, Life, SimulatedCluster
 from chaos.simulated.watch import (
     PERIOD_S,
@@ -28,7 +29,7 @@ from chaos.simulated.watch import (
     unreachable,
 )
 from chaos.world import World
-from chaos.world.base import CRASHED, STOPPED, UNREACHABLE, UP, DiskFault, Stop
+from chaos.world.base import CRASHED, STOPPED, UNREACHABLE, UP, DiskFault, HeldPages, Stop
 from chaos.world.faults import MS, NetworkFault
 from chaos.world.forgetting import Forgetting
 from chaos.world.gauges import FRAMES, REPAIR_COUNTERS, REPAIRED
@@ -180,7 +181,8 @@ class SimulatedWorld(World):
             await self._look_at_members()
             for node in {*self.living()}.difference(await self.recovering()):
                 self._forgetting.recovered(node, self.now_s())
-            self._stuck.look(self.now_s(), len(self.history.operations), len(self.events))
+            signs = len(self.history.operations), len(self.recorded), len(self.events)
+            self._stuck.look(self.now_s(), *signs)
 
     async def _look_at_members(self) -> None:
         """Record for people which nodes are unreachable.
@@ -242,6 +244,17 @@ class SimulatedWorld(World):
         kind = " deleted" if records.is_tombstone(held) else ""
         expiry_ms = records.expiry_of(held)
         return f"{Stamp(held[:STAMP_BYTES])}{kind}{f' expires {expiry_ms}' if expiry_ms else ''}"
+
+    async def held_pages(self, database: int) -> HeldPages:
+        """Compare the last commit of an ordered database with what the ready nodes hold."""
+        recovering = await self.recovering()
+        ready = [self.cluster[node] for node in self.up() if node not in recovering]
+        return await pages.held_pages(ready, database)
+
+    def hasten_sweeps(self) -> None:
+        """Let leaders of ordered databases look for unused pages now, and not in an hour."""
+        for life in self.cluster.lives.values():
+            pages.hasten_sweeps(life)
 
     async def traffic(self) -> dict[str, float]:
         """Return the number of frames, and the counters of repairs."""

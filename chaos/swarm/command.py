@@ -25,6 +25,7 @@ from chaos.swarm.batch import Batch, BatchOrder, Race
 from chaos.swarm.draw import draw
 from chaos.swarm.judge import RunResult
 from chaos.swarm.kinds import DEFAULT_KINDS, KINDS, OFF, chosen_kinds
+from chaos.swarm.ordered import ONLY_ORDERED, WITH_ORDERED
 from chaos.swarm.plan import PlanSelection
 from chaos.swarm.work import Shrunk, Task
 
@@ -148,13 +149,14 @@ def _playable(kinds: tuple[str, ...]) -> tuple[str, ...]:
     Raises:
         ValueError: no other kind is left.
     """
-    if "redis" not in kinds or all(map(find_spec, ("hiredis", "lupa"))):
+    others = tuple(kind for kind in kinds if kind not in {"redis", *WITH_ORDERED})
+    if others == kinds or all(map(find_spec, ("hiredis", "lupa"))):
         return kinds
-    why = "the kind redis needs pip install hiredis lupa"
-    if kinds == ("redis",):
+    why = "the kind redis needs pip install hiredis lupa, and so do ordered databases"
+    if not others or ONLY_ORDERED in kinds:
         raise ValueError(why)
     sys.stderr.write(f"no Redis clients take part: {why}\n")
-    return tuple(kind for kind in kinds if kind != "redis")
+    return others
 
 
 def _folder(seed: int) -> str:

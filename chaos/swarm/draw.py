@@ -22,6 +22,16 @@ from chaos.swarm.large import (
     large_loads,
     large_size,
 )
+from chaos.swarm.ordered import (
+    ALONE,
+    ALONE_SYNC_S_MIN,
+    FULL_MEMORY,
+    ONLY_LIKELY,
+    ONLY_ORDERED,
+    ORDERED,
+    WITH_ORDERED,
+    ordered_loads,
+)
 from chaos.swarm.plan import ENDS_A_NODE, SAFETY_S, SMALL_NODES_MAX, Load, Outcast, Plan, PlanStep
 from cluster.core.values import Level
 from cluster.environment import random_stream
@@ -57,6 +67,7 @@ SITES: Final = (
     "session_one_message_per_frame",
     "client_asks_owners",
     "replicator_registers_together",
+    "ordered_small_pages",
 )
 """All buggify sites of the product: every name that `Environment.buggify` is called with."""
 
@@ -68,6 +79,9 @@ LIKELY: Final = {
     "client_asks_owners": 0.5,
     "bad_disks": 0.15,
     "lost_writes": 0.0,
+    ORDERED: 0.25,
+    FULL_MEMORY: 0.08,
+    "ordered_small_pages": 0.8,
 }
 """Probabilities of kinds and sites that differ from the others; see also `LARGE_LIKELY`.
 
@@ -100,6 +114,11 @@ READ_AT_ONE_SHARE: Final = 0.2
 
 BESIDE_REDIS_SHARE: Final = 0.5
 """Part of their usual rate at which the other clients work beside Redis clients."""
+
+ORDERED_BESIDE_SHARE: Final = 0.5
+"""Part of their usual rate at which clients of ordered databases work beside others."""
+
+RESP: Final = "0.0.0.0:6379"
 
 MIXED_LEVELS: Final = (
     ("QUORUM", "LINEARIZABLE"),
@@ -148,13 +167,14 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Pla
     """
     rng = random_stream(seed, "plan")
     small = rng.choice(NODES)
-    nodes = nodes or large_size(seed) or small
+    is_only_ordered = ONLY_ORDERED in kinds
+    nodes = nodes or (0 if is_only_ordered else large_size(seed)) or small
     names = tuple(f"n{number}" for number in range(1, nodes + 1))
     options = _options(random_stream(seed, "plan/options"), nodes)
     options |= _timers(random_stream(seed, "plan/timers"))
-    likely = LIKELY
+    likely = LIKELY | (ONLY_LIKELY if is_only_ordered else {})
     if is_large := nodes > SMALL_NODES_MAX:
-        likely = LIKELY | LARGE_LIKELY
+        likely |= LARGE_LIKELY
         options["sync_interval_s"] = max(options["sync_interval_s"], LARGE_SYNC_S_MIN)
     spare = (min(options["replication_factor"], nodes) - 1) // 2
     on = tuple(
@@ -166,7 +186,7 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Pla
     if "ring" in on:
         options["rebalance_rate"] = _pace(random_stream(seed, "plan/pace"))
     victim = ""
-    if has_disks := not NEEDS_DISKS.isdisjoint(on):
+    if not NEEDS_DISKS.isdisjoint(on):
         disks = random_stream(seed, "plan/disk")
         options["data_dir"], victim = "disk", disks.choice(names)
         if disks.random() < STRICT_SHARE:
@@ -181,21 +201,16 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Pla
         node = rng.choice([name for name in names if name not in lost])
         outcast = Outcast(node=node, how=rng.choice(("isolate", "pause")))
     sites = random_stream(seed, "plan/sites")
-    loads = _loads(random_stream(seed, "plan/loads"))
-    loads += _atomic(random_stream(seed, "plan/atomic")) or _mixed(
-        random_stream(seed, "plan/mixed")
-    )
-    loads += _near(random_stream(seed, "plan/leases"))
-    if "redis" in on:
-        options["resp"] = "0.0.0.0:6379"
-        loads = _slower(loads, BESIDE_REDIS_SHARE) + _redis(random_stream(seed, "plan/redis"))
-    if is_large:
-        large = random_stream(seed, "plan/large")
-        loads = _slower([large.choice(loads)], LARGE_LOAD_SHARE)
-        loads += large_loads(large, has_redis="redis" in on)
-    loads = _with_own_reads(random_stream(seed, "plan/readonly"), loads, options)
-    if has_disks:
-        loads = _slower(loads, DISK_LOAD_SHARE) + _cold(random_stream(seed, "plan/cold"))
+    loads = _ordinary_loads(seed, on, options, is_large=is_large) if ALONE.isdisjoint(on) else []
+    if not WITH_ORDERED.isdisjoint(on):
+        options["resp"] = RESP
+        ordered = ordered_loads(
+            random_stream(seed, "plan/ordered"), options, is_full=FULL_MEMORY in on
+        )
+        loads += _slower(ordered, ORDERED_BESIDE_SHARE) if loads else ordered
+        likely["repair_does_little"] = 0.0  # it would need minutes for thousands of pages
+    if not ALONE.isdisjoint(on):
+        options["sync_interval_s"] = max(options["sync_interval_s"], ALONE_SYNC_S_MIN)
     return Plan(
         seed=seed,
         nodes=nodes,
@@ -206,6 +221,28 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Pla
         sites=tuple(site for site in SITES if sites.random() < likely.get(site, SITE_RATE)),
         outcast=outcast,
     )
+
+
+def _ordinary_loads(
+    seed: int, on: Sequence[str], options: dict[str, Any], *, is_large: bool
+) -> list[dict[str, Any]]:
+    """Draw all clients but those of ordered databases, and add the options that they need."""
+    loads = _loads(random_stream(seed, "plan/loads"))
+    loads += _atomic(random_stream(seed, "plan/atomic")) or _mixed(
+        random_stream(seed, "plan/mixed")
+    )
+    loads += _near(random_stream(seed, "plan/leases"))
+    if "redis" in on:
+        options["resp"] = RESP
+        loads = _slower(loads, BESIDE_REDIS_SHARE) + _redis(random_stream(seed, "plan/redis"))
+    if is_large:
+        large = random_stream(seed, "plan/large")
+        loads = _slower([large.choice(loads)], LARGE_LOAD_SHARE)
+        loads += large_loads(large, has_redis="redis" in on)
+    loads = _with_own_reads(random_stream(seed, "plan/readonly"), loads, options)
+    if "data_dir" in options:
+        loads = _slower(loads, DISK_LOAD_SHARE) + _cold(random_stream(seed, "plan/cold"))
+    return loads
 
 
 def _pace(rng: random.Random) -> int | None:
@@ -449,9 +486,10 @@ def _steps(
     steps: list[PlanStep] = []
     ending: list[object] = []
     skewed: list[object] = []
+    has_redis = "redis" in on or not WITH_ORDERED.isdisjoint(on)
     for kind in on:
         rng = random_stream(seed, f"plan/kind/{kind}")
-        scene = Scene(rng=rng, names=names, victim=victim, has_redis="redis" in on)
+        scene = Scene(rng=rng, names=names, victim=victim, has_redis=has_redis)
         for _ in range(rng.randint(1, OUTAGES_MAX if kind == "outage" else OCCURRENCES_MAX)):
             at_s = rng.choice(moments) + rng.gauss(0.0, SPREAD_S)
             for draft in KINDS[kind](scene):

@@ -12,8 +12,9 @@ from typing import Final
 
 import attrs
 
-from chaos.history.operations import OperationOutcome
+from chaos.history.operations import Operation, OperationOutcome
 from chaos.history.result import Run, Verdict, verdict_of
+from chaos.history.transactions import RecordedTransaction
 from chaos.history.violation import DURABILITY, PROPERTIES, Violation
 from chaos.runner.scenario import run_simulated
 from chaos.swarm.plan import SAFETY_S, Plan
@@ -159,10 +160,10 @@ def _mark(violation: Violation) -> str:
 
 
 def _done_under_faults(run: Run) -> int:
-    operations = run.history.operations
+    operations: list[Operation | RecordedTransaction] = [*run.history.operations, *run.transactions]
     if not operations:
         return 0
     end_s = next((each.at_s for each in run.events if each.text == CORE_WORKS), math.inf)
     if not run.majority_crashes:  # else the first phase goes on until the nodes are back
-        end_s = operations[0].invoke_s + SAFETY_S
+        end_s = min(each.invoke_s for each in operations) + SAFETY_S
     return sum(each.outcome is OperationOutcome.OK and each.invoke_s < end_s for each in operations)

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import attrs
 
+from chaos.swarm.ordered import FULL_MEMORY, ONLY_ORDERED, ORDERED
 from chaos.swarm.outage import EMPTY, LATE, NEVER, OLD
 from chaos.swarm.plan import ENDS_A_NODE, PlanStep
 
@@ -29,6 +30,8 @@ CLIENTS: Final = "c*"
 MESSAGES: Final = ("ReplicaWrite", "ReplicaWriteReply", "ReplicaRead", "ReplicaReadReply")
 VOTES: Final = ("RegisterPrepare", "RegisterPromise", "RegisterAccept", "RegisterAccepted")
 CLIENT_MESSAGES: Final = ("Write", "WriteReply", "Read", "ReadReply", "Settled")
+ORDERED_MESSAGES: Final = ("OrderedPart", "OrderedPart", "RegisterAccepted", "ReplicaWrite")
+ORDERED_WAYS: Final = ("drop", "drop", "delay", "duplicate", "reorder")
 DEAD_S: Final = 4.0
 """After so long without an answer a node mostly counts as dead."""
 ACTORS: Final = ("replicator", "peers", "ring_keeper", "front_door")
@@ -241,6 +244,27 @@ def _redis(scene: Scene) -> list[PlanStep]:
     return [PlanStep(method=method, subjects=subjects, for_s=scene.span(0.2, 3.0))]
 
 
+def _ordered(scene: Scene) -> list[PlanStep]:
+    """Make a leader lose its term unawares, or its answers. `draw` adds the clients.
+
+    Any node may lead, so one after the other is struck.
+    """
+    rng, way = scene.rng, scene.rng.choice(("pause", "isolate", "actor", *ORDERED_WAYS))
+    if way in ORDERED_WAYS:
+        late = {"low_ms": 10, "high_ms": scene.whole(200, 4000)}
+        options = late if way == "delay" else {"rate": scene.rate(0.2, 0.9)}
+        options |= {"window_ms": scene.whole(50, 2000)} if way == "reorder" else {}
+        message = {"message": rng.choice(ORDERED_MESSAGES)}
+        ends = rng.choice(((NODES, NODES), (scene.node(), NODES)))
+        return [PlanStep(method=way, subjects=ends, options=options | message, for_s=scene.span())]
+    method = rng.choice(("freeze_actor", "fill_mailbox")) if way == "actor" else way
+    span_s, actor = scene.span(0.5, 8.0), ("ordered",) if way == "actor" else ()
+    return [
+        PlanStep(method=method, subjects=(node, *actor), at_s=at * span_s * 0.8, for_s=span_s)
+        for at, node in enumerate(rng.sample(scene.names, rng.randint(1, 3)))
+    ]
+
+
 def _skew(scene: Scene) -> list[PlanStep]:
     options = {"ms": scene.rng.randint(-SKEW_MS_MAX, SKEW_MS_MAX)}
     span_s = scene.span(2.0, 10.0)
@@ -404,14 +428,18 @@ KINDS: Final[Mapping[str, Callable[[Scene], list[PlanStep]]]] = {
     "bad_disks": _bad_disks,
     "redis": _redis,
     "lost_writes": _lost_writes,
+    ORDERED: _ordered,
+    FULL_MEMORY: lambda _: [],
+    ONLY_ORDERED: lambda _: [],
 }
 """Functions that draw a fault, by kind, in the order in which they are called."""
 
-OFF: Final = frozenset({"duplicate_requests"})
+OFF: Final = frozenset({"duplicate_requests", ONLY_ORDERED})
 """Kinds that are drawn only on demand.
 
 The product is known to fail with `duplicate_requests`: the second copy of a request may be refused
-as if it were the only one.
+as if it were the only one. With `only_ordered`, no plan has other clients than those of ordered
+databases.
 """
 
 DEFAULT_KINDS: Final = tuple(name for name in KINDS if name not in OFF)

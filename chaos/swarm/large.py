@@ -16,7 +16,9 @@ LARGE_REMAINDER: Final = 7
 
 LARGE_NODES: Final = (8, 10, 12, 12, 12)
 
-LARGE_LIKELY: Final = {"lost_writes": 0.8, "redis": 0.5, "client_asks_owners": 1.0}
+LARGE_LIKELY: Final = {
+    "lost_writes": 0.8, "redis": 0.5, "full_memory": 0.0, "client_asks_owners": 1.0,
+}  # fmt: skip
 """Probabilities of kinds and sites. With `client_asks_owners`, about half of the clients use the
 direct path, and the others a coordinator."""
 

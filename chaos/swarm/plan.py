@@ -84,7 +84,10 @@ class PlanStep:
 
 @attrs.frozen(kw_only=True)
 class Load:
-    """Clients that work throughout the first phase; `options` are those of `World.workload`."""
+    """Clients that work throughout the first phase.
+
+    `options` are those of `World.workload`, or with a `database` those of `World.transactions`.
+    """
 
     number: int
     options: Mapping[str, Any]

@@ -27,6 +27,7 @@ from chaos.clients.hypercache import Client
 from chaos.errors import NotPossible, UnknownName
 from chaos.history.violation import LIVENESS, Violation
 from chaos.runner.scenario import Scenario
+from chaos.swarm.ordered import ALONE
 from chaos.swarm.outage import BACK_S, NEVER, Outage, play_outage, play_partial_cut, take_locks
 from chaos.swarm.plan import (
     DEMAND_S,
@@ -88,7 +89,7 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
             world.resume(node)
         if any(step.method == CHANGE for step in plan.steps):
             await _end_changes(world)
-        await world.settle(timeout=SETTLE_S, idle_s=IDLE_S)
+        await world.settle(timeout=SETTLE_S, idle_s=IDLE_S if ALONE.isdisjoint(plan.kinds) else 0.0)
         world.check_all()
 
     return Scenario("swarm", play)
@@ -97,10 +98,11 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
 async def _safety(world: World, plan: Plan) -> None:
     async with AsyncExitStack() as stack:
         for load in plan.loads:
-            await stack.enter_async_context(world.workload(**load.options))
+            start = world.transactions if "database" in load.options else world.workload
+            await stack.enter_async_context(start(**load.options))
         steps = _Steps(world, plan)
         async with trio.open_nursery() as nursery:
-            if world.has_disks:
+            if world.has_disks and ALONE.isdisjoint(plan.kinds):
                 nursery.start_soon(take_locks, world)
             await steps.run()
             await steps.end()
@@ -295,6 +297,12 @@ async def _liveness(world: World, plan: Plan) -> None:
     _break(world, plan.outcast)
     world.event("phase", CORE_WORKS)
     await world.sleep(GRACE_S)
+    if ALONE.isdisjoint(plan.kinds):
+        await _demand_keys(world, plan)
+    await world.demand_transactions([plan.outcast.node] if plan.outcast else [], DEMAND_S)
+
+
+async def _demand_keys(world: World, plan: Plan) -> None:
     until_s = world.now_s() + DEMAND_S
     connecting = world.client(level="QUORUM", timeout_s=DEMAND_TIMEOUT_S, patience_s=DEMAND_S)
     try:

@@ -9,9 +9,9 @@ Left out are paths that no plan can reach:
 * Stamps that are refused for being too far ahead (`stamps_skewed`, `replica_refused_skewed`). Nodes
   use the clock that most members agree on, so none of them creates such a stamp. Only foreign
   senders do, and `tests/core/requests` plays them.
-* Evictions, late or not. Evictions that a node makes just before it ends, or while it is
-  unreachable, stay unknown, and no checker could tell them from a loss. So plans have no memory
-  limit; the scenarios `memory_full` and `restarts_when_full` do.
+* Evictions of keys that are checked, late or not. Evictions that a node makes just before it ends,
+  or while it is unreachable, stay unknown, and no checker could tell them from a loss. So plans
+  with such keys have no memory limit; the scenarios `memory_full` and `restarts_when_full` do.
 """
 
 from collections.abc import Iterable, Mapping
@@ -49,6 +49,10 @@ RARE_PATHS: Final[Mapping[str, str]] = {
     "hypercache_dist_resp_transactions_total": "a Redis client executes a transaction",
     "hypercache_dist_resp_own_reads_total": "a Redis client wants to read the copy of its node",
     "hypercache_dist_resp_slow_requests_total": "a slow key holds up several Redis clients",
+    "hypercache_dist_ordered_takeovers_total": "a node becomes the leader of an ordered database",
+    "hypercache_dist_ordered_repeats_total": "a leader answers a batch that was executed before",
+    "hypercache_dist_ordered_checkpoints_total": "a leader writes its commits into pages",
+    "hypercache_dist_ordered_refused_full_total": "an ordered database has no room",
 }
 """Counters, with what has happened if they are above 0."""
 

@@ -245,6 +245,7 @@ class World(Faults, Changes, Settling):
                 doubts=self.doubts(),
             )
         )
+        self._check_transactions()
         self.found(self._recorder.wrong)
         self.found(channels.check(self._recorder.published, self._recorder.subscriptions))
         if self.at_rest is not None:
@@ -267,6 +268,8 @@ class World(Faults, Changes, Settling):
     def check_undisturbed(self) -> None:
         """Check that every operation so far succeeded, as it must if no fault was injected."""
         self.found(undisturbed.check(self.history.operations))
+        self.found(undisturbed.check_transactions(self.recorded))
+        self._check_transactions(is_undisturbed=True)
 
     def _check_bounds(self) -> None:
         seen = {gauge for sample in self.samples for gauge in sample.gauges}

@@ -67,6 +67,21 @@ class DiskFault:
     is_lost: bool = False
 
 
+@attrs.frozen
+class HeldPages:
+    """How the pages of an ordered database differ from its last commit.
+
+    Attributes:
+        missing: those that it refers to, but that cannot be read.
+        unused: the copies of those that it does not refer to.
+        has_tail: whether it has changes that are still to be written into pages.
+    """
+
+    missing: list[str]
+    unused: list[str]
+    has_tail: bool
+
+
 class WorldBase(abc.ABC):
     """Names, states, events and hooks; see the module."""
 
@@ -109,6 +124,8 @@ class WorldBase(abc.ABC):
         self.sync_interval_s = SYNC_INTERVAL_S
         """The longest time between two comparisons of copies."""
         self._recorder: Final = Recorder(self.history, self.now_s)
+        self.recorded: Final = self._recorder.transactions
+        """The transactions of the clients of ordered databases."""
         self._nursery: Final = nursery
         self._known: Final[set[tuple[str, str]]] = set()
         for name in nodes:
@@ -329,6 +346,14 @@ class WorldBase(abc.ABC):
     def doubts(self) -> list[Doubt]:
         """Return the spans in which writes may be lost, since a majority crashed with its disks."""
         return []
+
+    async def held_pages(self, database: int) -> HeldPages:
+        """Compare the last commit of an ordered database with what the ready nodes hold."""
+        raise NotPossible(f"only simulated nodes show the pages of database {database}")
+
+    def hasten_sweeps(self) -> None:
+        """Let leaders of ordered databases look for unused pages now, and not in an hour."""
+        raise NotPossible("only the sweeps of simulated nodes can be brought forward")
 
     async def copy_of(self, node: str, key: str) -> str | None:
         """Return the version of a node's own copy of a key as text; None if it has none."""

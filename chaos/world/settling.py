@@ -10,8 +10,9 @@
 4. A new client can read every key at QUORUM (the history's final reads).
 5. Keys whose owners all live are read at ALL. After that their copies are equal: "convergence after
    reads".
-6. Each Redis port does transactions, scripts, pipelines and channels, and names itself as master.
-7. Without requests, no frames are sent and nothing is repaired: "idle silence".
+6. Ordered databases work, and keep no pages that nothing refers to; see `ordered`.
+7. Each Redis port does transactions, scripts, pipelines and channels, and names itself as master.
+8. Without requests, no frames are sent and nothing is repaired: "idle silence".
 
 A failed check becomes a violation, never an exception. If too many owners are lost for good,
 nothing is promised. Checks that are skipped for that reason are recorded as events; if none is
@@ -40,8 +41,9 @@ from chaos.history.violation import (
     LIVENESS,
     Violation,
 )
-from chaos.world.base import CRASHED, FAILED, PAUSED, RING, STOPPED, WorldBase
+from chaos.world.base import CRASHED, FAILED, PAUSED, RING, STOPPED
 from chaos.world.gauges import FRAMES, frames_of_comparisons
+from chaos.world.ordered import Transacting
 from cluster.core.ring.ring_spec import FIRST_EPOCH
 from cluster.errors import ClusterError
 
@@ -58,6 +60,9 @@ REPAIR_S: Final = 5.0
 """Seconds in which read repair completes."""
 PROBES_MAX: Final = 2_000
 """Keys to try in search of one for each set of owners; most sets have one among the first 100."""
+MARKERS_FACTOR: Final = 20
+"""How many more frames comparisons may take beside an ordered database. Its removed pages leave
+markers, which an owner that was away lacks, so comparisons go down to keys until the purge."""
 NAMED_MAX: Final = 5
 SETTLE: Final = "settle"
 """The text of the event that spans `settle`."""
@@ -71,7 +76,7 @@ Copies = dict[str, dict[str, str | None]]
 """Key -> owner -> version as text; None: it has no copy."""
 
 
-class Settling(WorldBase):
+class Settling(Transacting):
     """Provides `settle`; see the module."""
 
     async def settle(
@@ -94,6 +99,7 @@ class Settling(WorldBase):
             await self.hints_drained(timeout)
             await self._agrees(timeout)
             await self._looks_at_shares()
+            await self._ordered_settle(timeout, until_idle=bool(idle_s))
             await self._redis_works()
             if idle_s:
                 await self._falls_silent(idle_s)
@@ -413,6 +419,9 @@ class Settling(WorldBase):
         """Check that the Redis port of each node that is ready does all that clients were doing."""
         if not self.has_redis:
             return
+        if self.may_evict and self._used:
+            self._not_looked_at("ordinary Redis commands: their keys may be evicted for pages")
+            return
         ready = [node for node in self.up() if (await self.ask(node, "status"))["ready"]]
         async with (
             self.redis_link(self.new_client()) as link,
@@ -444,6 +453,7 @@ class Settling(WorldBase):
         await trio.sleep(idle_s)
         after: Mapping[str, float] = await self.traffic()
         most = frames_of_comparisons(len(self.living()), idle_s, self.sync_interval_s)
+        most *= MARKERS_FACTOR if self._used else 1
         allowed = {name: most for name in after if name.endswith(FRAMES)}
         return silence.check(before, after, allowed=allowed, at_s=self.now_s())
 

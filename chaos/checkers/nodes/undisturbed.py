@@ -6,7 +6,9 @@ operations is refused because of it.
 
 from collections.abc import Iterable
 
+from chaos.checkers.phrases import contradiction
 from chaos.history.operations import Operation, OperationOutcome
+from chaos.history.transactions import RecordedTransaction
 from chaos.history.violation import UNDISTURBED, Violation
 
 
@@ -29,3 +31,9 @@ def check(operations: Iterable[Operation]) -> list[Violation]:
         )
         for key, each in first.items()
     ]
+
+
+def check_transactions(transactions: Iterable[RecordedTransaction]) -> list[Violation]:
+    """Return a violation for the first transaction that has ended with an error."""
+    text = "a transaction did not succeed, though nothing was broken"
+    return [contradiction(UNDISTURBED, text, one) for one in transactions if one.error][:1]

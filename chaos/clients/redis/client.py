@@ -414,11 +414,7 @@ class RedisClient(RecordingClient):
         """Return an error that says whether the command may have been executed."""
         if answer.text.startswith("NOSCRIPT"):
             self._loaded.clear()
-        if answer.text.startswith(NOTHING_DONE) or answer.text.endswith("nothing was written"):
-            return Unavailable(answer.text)
-        if answer.text.startswith("ERR ") and any(words in answer.text for words in UNSURE):
-            return Timeout(answer.text)
-        return self._wrong(f"a command has failed with {answer.text!r}")
+        return error_of(answer) or self._wrong(f"a command has failed with {answer.text!r}")
 
     def _expect(self, answer: Any, *possible: Any) -> Any:
         if answer not in possible:
@@ -430,6 +426,15 @@ class RedisClient(RecordingClient):
         text = f"{self.name}: {what}."
         self._recorder.wrong.append(Violation(REDIS_ANSWERS, text, at_s=self._recorder.now_s()))
         return Timeout(what)
+
+
+def error_of(answer: ErrorReply) -> ClusterError | None:
+    """Return an error that says whether the command may have run; None if no fault causes it."""
+    if answer.text.startswith(NOTHING_DONE) or answer.text.endswith("nothing was written"):
+        return Unavailable(answer.text)
+    if answer.text.startswith("ERR ") and any(words in answer.text for words in UNSURE):
+        return Timeout(answer.text)
+    return None
 
 
 def _prove(calls: Sequence[RecordedCall], answer: Mapping[str, Any]) -> Callable[[], None]:

@@ -62,7 +62,6 @@ BUGGIFIED: Final[dict[str, Any]] = {
     "checkpoint_bytes": 300,
     "tail_bytes_max": 1500,
     "cache_bytes": 200_000,
-    "sweep_s": 15.0,
 }
 """The limits when buggify chooses so."""
 

@@ -27,12 +27,13 @@ from chaos.history.violation import (
 from chaos.swarm.draw import NEEDS_DISKS, draw
 from chaos.swarm.judge import judge, play_plan
 from chaos.swarm.kinds import DEFAULT_KINDS
+from chaos.swarm.ordered import WITH_ORDERED
 from tests.chaos.planted import bugs
 
 pytestmark = pytest.mark.swarm
 
-FAULTS = tuple(kind for kind in DEFAULT_KINDS if kind not in {"ring", *NEEDS_DISKS})
-"""All faults except those of rings and disks: see `test_changing_ring` and `test_disks`."""
+FAULTS = tuple(kind for kind in DEFAULT_KINDS if kind not in {"ring", *NEEDS_DISKS, *WITH_ORDERED})
+"""All faults except those of rings, disks and ordered databases, which have tests of their own."""
 SEEDS_MAX = 100
 FIRST_SEED = {
     bugs.stamps_the_wrong_way_in_reads: 3,

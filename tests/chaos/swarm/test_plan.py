@@ -7,14 +7,16 @@ from chaos.clients.workload import KINDS as KINDS_OF_OPERATIONS
 from chaos.swarm.draw import SITES, draw
 from chaos.swarm.kinds import DEFAULT_KINDS, KINDS, chosen_kinds, text_of
 from chaos.swarm.large import large_size
+from chaos.swarm.ordered import WITH_ORDERED
 from chaos.swarm.plan import ENDS_A_NODE, SAFETY_S, PlanSelection
 from chaos.world import World
 from chaos.world.faults import Faults
 
-ALL_KINDS = tuple(KINDS)
+ALL_KINDS = tuple(kind for kind in KINDS if kind != "only_ordered")
 SEEDS = range(300)
 SMALL_SEEDS = [seed for seed in SEEDS if not large_size(seed)]
 """Seeds whose plans have all the usual loads; see `test_large` for the others."""
+ORDINARY = tuple(kind for kind in DEFAULT_KINDS if kind not in WITH_ORDERED)
 
 
 def test_a_seed_always_draws_the_same_plan():
@@ -114,14 +116,19 @@ def is_cold(load):
 
 
 def test_in_most_plans_clients_duel_for_registers_and_counters():
-    duels = [load.options for seed in SMALL_SEEDS for load in draw(seed).loads if is_atomic(load)]
+    duels = [
+        load.options
+        for seed in SMALL_SEEDS
+        for load in draw(seed, ORDINARY).loads
+        if is_atomic(load)
+    ]
     assert 0.5 < len(duels) / len(SMALL_SEEDS) < 0.7
     assert all(load["mix"].keys() >= {"get", "replace", "incr"} for load in duels)
     assert all(load["clients"] > 2 and load["keys"] <= 5 for load in duels)
 
 
 def test_in_the_other_plans_all_levels_meet_on_the_same_keys():
-    plans = [draw(seed).loads for seed in SMALL_SEEDS]
+    plans = [draw(seed, ORDINARY).loads for seed in SMALL_SEEDS]
     assert all(sum(is_atomic(load) or is_mixed(load) for load in loads) == 1 for loads in plans)
     mixed = [load.options for loads in plans for load in loads if is_mixed(load)]
     levels = {level for load in mixed for several in load["levels"] for level in several.split("+")}
@@ -131,7 +138,7 @@ def test_in_the_other_plans_all_levels_meet_on_the_same_keys():
 
 
 def test_a_third_of_the_plans_has_redis_clients_and_most_of_these_have_subscribers():
-    plans = [[one.options for one in draw(seed).loads] for seed in SMALL_SEEDS]
+    plans = [[one.options for one in draw(seed, ORDINARY).loads] for seed in SMALL_SEEDS]
     redis = [load for loads in plans for load in loads if "subscribers" in load]
     assert 0.25 < len(redis) / len(SMALL_SEEDS) < 0.45
     assert sum(load["subscribers"] > 0 for load in redis) > len(redis) / 2
@@ -143,7 +150,7 @@ def test_in_a_third_of_the_plans_nothing_ends_and_in_some_touches_outlive_values
     for seed in SMALL_SEEDS:
         loads = [
             load.options
-            for load in draw(seed).loads
+            for load in draw(seed, ORDINARY).loads
             if not (is_atomic(load) or is_mixed(load) or is_cold(load) or is_for_redis(load))
         ]
         kinds = {kind for load in loads for kind in load["mix"]}
@@ -153,6 +160,21 @@ def test_in_a_third_of_the_plans_nothing_ends_and_in_some_touches_outlive_values
         outliving += bool(sets and touches) and max(touches) >= 2 * min(sets)
     assert 0.25 < lasting / len(SMALL_SEEDS) < 0.45
     assert outliving > 0.15 * len(SMALL_SEEDS)
+
+
+def test_three_plans_in_ten_use_ordered_databases_and_the_others_stay_as_they_are():
+    plans = [draw(seed) for seed in SEEDS]
+    others = [plan for plan in plans if all("database" not in one.options for one in plan.loads)]
+    assert 0.6 < len(others) / len(plans) < 0.8
+    assert all(plan == draw(plan.seed, ORDINARY) for plan in others)
+
+
+def test_plans_with_only_ordered_databases_have_no_other_clients_but_all_faults():
+    plans = [draw(seed, chosen_kinds("+only_ordered")) for seed in SEEDS]
+    assert all(plan.loads and plan.nodes <= 6 for plan in plans)
+    assert all("database" in load.options for plan in plans for load in plan.loads)
+    assert {kind for plan in plans for kind in plan.kinds} >= {*DEFAULT_KINDS} - {"lost_writes"}
+    assert 0.15 < sum("memory_max_bytes" in plan.options for plan in plans) / len(plans) < 0.35
 
 
 def test_timers_are_drawn_and_in_most_plans_some_are_much_shorter_than_usual():

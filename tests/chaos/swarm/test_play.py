@@ -17,7 +17,7 @@ pytestmark = pytest.mark.swarm
 
 def quiet(seed, **options):
     options = {"virtual_nodes": 256, "replication_factor": 3, **options}
-    plan = draw(seed, chosen_kinds("-redis"))
+    plan = draw(seed, chosen_kinds("-redis,-ordered,-full_memory"))
     return attrs.evolve(plan, steps=(), sites=(), outcast=None, nodes=3, options=options)
 
 

@@ -37,7 +37,10 @@ async def play_in_little_room(world):
 LITTLE_ROOM = {"replicator_evicts_late"}
 """Sites that only have an effect if nodes have a memory limit."""
 
-ORDINARY = [site for site in SITES if site not in LITTLE_ROOM]
+ORDERED = {"ordered_small_pages"}
+"""The site of ordered databases; see `tests.chaos.ordered`."""
+
+ORDINARY = [site for site in SITES if site not in LITTLE_ROOM | ORDERED]
 GROUPS = [ORDINARY[at : at + TOGETHER] for at in range(0, len(ORDINARY), TOGETHER)]
 
 

@@ -1,0 +1,144 @@
+"""Queues: each element is popped once, in order, and a pop that blocks wakes for it.
+
+* A pop returns only an element that was pushed, and no other pop returns it.
+* An element is gone before one that was pushed after it, and before a later pop finds nothing.
+* If no pop has returned it by then, a pop with an unknown outcome has taken it. Each such pop
+  explains one element.
+
+While the cluster is healthy, these hold as well:
+
+* No pop blocks for `WAKE_S` beside an element.
+* A client that has closed its connection takes no element that is pushed `LEAVE_S` later.
+"""
+
+import math
+from bisect import bisect_left, bisect_right, insort
+from collections.abc import Iterator, Sequence
+from itertools import accumulate
+from typing import Final
+
+from chaos.checkers.phrases import contradiction
+from chaos.history.operations import OperationOutcome
+from chaos.history.transactions import RecordedTransaction, Verb
+from chaos.history.violation import QUEUES, Violation
+
+WAKE_S: Final = 0.5
+LEAVE_S: Final = 0.1
+
+Span = tuple[float, float]
+NEVER: Final = (math.inf, math.inf)
+
+
+def check(transactions: Sequence[RecordedTransaction], healthy: Span = NEVER) -> list[Violation]:
+    """Return the first violation of each queue; nothing was broken in the span `healthy`."""
+    by_key: dict[str, list[RecordedTransaction]] = {}
+    for one in transactions:
+        if one.steps and one.steps[0].verb in (Verb.PUSH, Verb.POP):
+            by_key.setdefault(one.steps[0].key, []).append(one)
+    first = (next(_Queue(some, healthy).contradictions(), None) for some in by_key.values())
+    return [each for each in first if each]
+
+
+def _element(one: RecordedTransaction) -> str:
+    """Return what it pushes or has popped; empty: nothing."""
+    return "".join(one.steps[0].elements or ())
+
+
+class _Queue:
+    """The pushes and pops of one key, in order of invocation."""
+
+    def __init__(self, transactions: Sequence[RecordedTransaction], healthy: Span) -> None:
+        self._healthy: Final = healthy
+        self._pushes: Final = {_element(t): t for t in transactions if t.steps[0].verb is Verb.PUSH}
+        self._pops: Final = [one for one in transactions if one.steps[0].verb is Verb.POP]
+        self._takers: Final[dict[str, RecordedTransaction]] = {}
+
+    def contradictions(self) -> Iterator[Violation]:
+        """Yield violations. Each check assumes that those before it have found none."""
+        yield from self._wrong_elements()
+        missing = []
+        for push, proof in self._deadlines():
+            element = _element(push)
+            taker = self._takers.get(element)
+            if taker is None:
+                missing.append((push, proof))
+            elif taker.invoke_s > proof.complete_s:
+                text = f"{proof.name} passed over {element}, which {taker.name} popped later"
+                yield contradiction(QUEUES, text, push, *self._with_push(proof), taker)
+        yield from self._lost(missing)
+        yield from self._sleepers()
+
+    def _with_push(self, pop: RecordedTransaction) -> list[RecordedTransaction]:
+        return [self._pushes[_element(pop)], pop] if _element(pop) else [pop]
+
+    def _wrong_elements(self) -> Iterator[Violation]:
+        for pop in self._pops:
+            if not (pop.is_ok and (element := _element(pop))):
+                continue
+            push, other = self._pushes.get(element), self._takers.setdefault(element, pop)
+            popped = f"{pop.name} popped {element}"
+            if push is None or push.invoke_s > pop.complete_s:
+                yield contradiction(QUEUES, f"{popped}, which nobody had pushed", pop)
+            elif push.outcome is OperationOutcome.FAILED:
+                text = f"{popped}, though {push.name} was answered as not executed"
+                yield contradiction(QUEUES, text, push, pop)
+            elif other is not pop:
+                yield contradiction(QUEUES, f"{popped}, as {other.name} did", push, other, pop)
+
+    def _deadlines(self) -> Iterator[tuple[RecordedTransaction, RecordedTransaction]]:
+        """Yield acknowledged pushes, each with the first pop that shows its element to be gone."""
+        proofs = [(self._with_push(pop)[0].invoke_s, pop) for pop in self._pops if pop.is_ok]
+        proofs.sort(key=lambda each: each[0])
+        since = [at_s for at_s, _ in proofs]
+        first = list(accumulate((pop for _, pop in reversed(proofs)), _earlier))[::-1]
+        for push in self._pushes.values():
+            at = bisect_right(since, push.complete_s)
+            if push.is_ok and at < len(first):
+                yield push, first[at]
+
+    def _lost(
+        self, missing: list[tuple[RecordedTransaction, RecordedTransaction]]
+    ) -> Iterator[Violation]:
+        """Give each element, the most urgent first, the possible unknown pop that ends first."""
+        unknown = [pop for pop in reversed(self._pops) if pop.outcome is OperationOutcome.UNKNOWN]
+        ends: list[float] = []
+        for push, proof in sorted(missing, key=lambda each: each[1].complete_s):
+            while unknown and unknown[-1].invoke_s < proof.complete_s:
+                pop = unknown.pop()
+                has_left = self._is_healthy(pop.invoke_s, pop.complete_s + LEAVE_S)
+                insort(ends, pop.complete_s + LEAVE_S if has_left else math.inf)
+            at = bisect_left(ends, push.invoke_s)
+            if at < len(ends):
+                del ends[at]
+                continue
+            who = "only a client that had left" if ends else "no pop with an unknown outcome"
+            text = f"{_element(push)} is lost: {proof.name} did not find it, and {who} can have it"
+            yield contradiction(QUEUES, text, push, *self._with_push(proof))
+
+    def _is_healthy(self, from_s: float, until_s: float) -> bool:
+        return self._healthy[0] <= from_s and until_s <= self._healthy[1]
+
+    def _sleepers(self) -> Iterator[Violation]:
+        """Yield pops that waited while an element did, which a pop has returned in the end."""
+        blocking = [pop for pop in self._pops if pop.blocks]
+        began = [pop.invoke_s for pop in blocking]
+        last = list(accumulate(blocking, _later))
+        for element, taker in self._takers.items():
+            push = self._pushes[element]
+            until_s = min(taker.complete_s, self._healthy[1]) - WAKE_S
+            from_s = max(push.complete_s, self._healthy[0])
+            if not push.is_ok or from_s > until_s:
+                continue
+            first, stop = bisect_right(began, from_s), bisect_right(began, until_s)
+            for pop in [*last[:first][-1:], *blocking[first:stop]]:
+                if pop.complete_s > max(from_s, pop.invoke_s) + WAKE_S:
+                    text = f"{pop.name} slept beside {element} for more than {WAKE_S:g} s"
+                    yield contradiction(QUEUES, text, push, pop, taker)
+
+
+def _earlier(one: RecordedTransaction, other: RecordedTransaction) -> RecordedTransaction:
+    return one if one.complete_s <= other.complete_s else other
+
+
+def _later(one: RecordedTransaction, other: RecordedTransaction) -> RecordedTransaction:
+    return other if one.complete_s <= other.complete_s else one

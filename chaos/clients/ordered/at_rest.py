@@ -1,0 +1,94 @@
+"""What has to work in an ordered database once nothing is broken.
+
+Under faults any transaction may fail, so a database that fails always would pass otherwise. All
+answers go into the history, where the checkers judge them.
+"""
+
+from collections.abc import Sequence
+
+import trio
+
+from chaos.checkers.ordered.queues import LEAVE_S, WAKE_S
+from chaos.clients.ordered.client import OrderedClient, Sending
+from chaos.clients.ordered.keys import LIST, TEXT, Piece
+from chaos.clients.redis.client import PLAIN
+from chaos.history.transactions import RecordedTransaction
+from cluster.errors import Unavailable
+
+
+def _demand(done: RecordedTransaction) -> RecordedTransaction:
+    if not done.is_ok:
+        raise Unavailable(str(done))
+    return done
+
+
+async def move_to(client: OrderedClient, node: str) -> None:
+    """Connect to this node."""
+    await client.link.close()
+    await client.connect(node)
+
+
+async def run_alone(client: OrderedClient, *command: str) -> None:
+    """Run a command that means nothing to the checkers.
+
+    Raises:
+        ClusterError: it has failed; so do the other functions here.
+    """
+    _demand(await client.send(Sending([Piece([command])], PLAIN)))
+
+
+async def write_watched(client: OrderedClient) -> None:
+    """Append to two keys that nobody else writes meanwhile."""
+    keys = [client.keys.at(TEXT, 0), client.keys.at(LIST, 0)]
+    reads = await client.watch(keys)
+    if reads is None:
+        raise Unavailable(f"{' and '.join(keys)} cannot be read")
+    appends = [client.keys.append(key, client.new_element()) for key in keys]
+    _demand(await client.send(Sending([reads, *appends])))
+
+
+async def read_everything(client: OrderedClient) -> None:
+    """Read all keys in one transaction, and empty all queues."""
+    keys = client.keys
+    _demand(
+        await client.send(
+            Sending([*map(keys.read, keys.growing), *map(keys.read_group, keys.groups)])
+        )
+    )
+    for queue in list(keys.queues):
+        while _demand(await client.pop(queue)).steps[0].elements:
+            pass
+
+
+async def push(client: OrderedClient, queue: str) -> str:
+    """Push a new element, and return it."""
+    element = client.new_element()
+    _demand(await client.send(Sending([client.keys.push(queue, element)], PLAIN)))
+    return element
+
+
+async def serve_in_order(clients: Sequence[OrderedClient], queue: str) -> str:
+    """Let all clients but one block, the first of them leave, and the last one push for the rest.
+
+    Returns:
+        What is wrong with the elements that they got; empty: nothing.
+    """
+    leaver, *waiters, pusher = clients
+    got: dict[str, tuple[str, ...] | None] = {each.name: None for each in waiters}
+
+    async def wait(client: OrderedClient) -> None:
+        got[client.name] = (await client.pop(queue, 10 * WAKE_S)).steps[0].elements
+
+    async with trio.open_nursery() as waiting:
+        async with trio.open_nursery() as leaving:
+            leaving.start_soon(leaver.pop, queue, 0)
+            for each in waiters:
+                await trio.sleep(LEAVE_S)
+                waiting.start_soon(wait, each)
+            leaving.cancel_scope.cancel()
+        await trio.sleep(2 * LEAVE_S)
+        elements = [pusher.new_element() for _ in waiters]
+        await pusher.send(*(Sending([pusher.keys.push(queue, each)], PLAIN) for each in elements))
+    if list(got.values()) == [(each,) for each in elements]:
+        return ""
+    return f"{', '.join(got)} blocked in this order, but got {list(got.values())} of {elements}"

@@ -1,0 +1,209 @@
+"""A client of an ordered database, which sends transactions and records their outcomes.
+
+It concludes from an error what `chaos.clients.redis.client` does, and never sends a command again.
+"""
+
+import random
+from collections.abc import Sequence
+from itertools import islice
+from typing import Any, Final
+
+import attrs
+import trio
+
+from chaos.clients.ordered.keys import OrderedKeys, Piece, watched_for
+from chaos.clients.recorder import Recorder
+from chaos.clients.redis.client import PLAIN, SCRIPT, TRANSACTION, error_of
+from chaos.clients.redis.link import Command, ErrorReply, RedisLink
+from chaos.history.operations import OperationOutcome
+from chaos.history.transactions import RecordedTransaction
+from chaos.history.violation import REDIS_ANSWERS, Violation
+from cluster.errors import ClusterError, Timeout, Unavailable
+
+PING_S: Final = 2.0
+"""How often a client that waits for ever sends something, so that a broken connection ends."""
+
+LOST: Final = "ERR a part of this database is lost"
+"""How the error begins after which nothing was done, since a page is missing."""
+
+_RUN: Final = (
+    "local r, i = {}, 1 while ARGV[i] do local n = ARGV[i] + 0 "
+    "r[#r + 1] = redis.call(unpack(ARGV, i + 1, i + n)) i = i + n + 1 end return r"
+)
+"""A script that runs commands, each given by its number of words and these. It declares no key."""
+_NOTHING_TO_RENAME: Final = ErrorReply("ERR no such key")
+
+
+@attrs.frozen
+class Sending:
+    """A transaction, and the way in which it is sent: `PLAIN`, `TRANSACTION` or `SCRIPT`."""
+
+    pieces: Sequence[Piece]
+    way: str = TRANSACTION
+
+    @property
+    def commands(self) -> list[Command]:
+        """The commands that are sent for it."""
+        own = [command for piece in self.pieces for command in piece.commands]
+        if self.way == SCRIPT:
+            return [["EVAL", _RUN, 0, *(word for each in own for word in (len(each), *each))]]
+        assert self.way != PLAIN or len(own) == 1, "only one command is atomic by itself"
+        return own if self.way == PLAIN else [["MULTI"], *own, ["EXEC"]]
+
+
+class OrderedClient:
+    """One connection after the other to a database.
+
+    Attributes:
+        name: its name in the history.
+        link: its connection.
+        keys: of its database.
+        rng: for all its choices.
+        timeout_s: for each round of commands.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        link: RedisLink,
+        keys: OrderedKeys,
+        recorder: Recorder,
+        rng: random.Random,
+        timeout_s: float,
+    ) -> None:
+        self.name: Final = name
+        self.link: Final = link
+        self.keys: Final = keys
+        self.rng: Final = rng
+        self.timeout_s: Final = timeout_s
+        self._recorder: Final = recorder
+        self._selected = 0
+        self._elements = 0
+
+    def new_element(self) -> str:
+        """Return an element that no other step writes."""
+        self._elements += 1
+        return f"{self.name}-{self._elements}"
+
+    async def connect(self, node: str = "") -> None:
+        """Connect to this node or a random one, unless it is connected.
+
+        Raises:
+            ClusterError: that has failed.
+        """
+        await self.link.open(node)
+        if self._selected != self.link.count:
+            await self._prepare(["SELECT", self.keys.database])
+            self._selected = self.link.count
+
+    async def _prepare(self, command: Command) -> None:
+        (answer,) = await self.link.ask([command], self.timeout_s)
+        if answer != "OK":
+            await self.link.close()
+            raise self._error_of(answer, command)
+
+    async def send(self, *pipeline: Sending, wait_s: float = 0.0) -> RecordedTransaction:
+        """Send transactions at once, wait this much longer than usual, and return the last one."""
+        records = self._begin(pipeline)
+        commands = [each.commands for each in pipeline]
+        try:
+            answers = iter(
+                await self.link.ask([c for some in commands for c in some], self.timeout_s + wait_s)
+            )
+        except ClusterError as error:
+            for record in records:
+                self._fail(record, error)
+        else:
+            for sending, record, own in zip(pipeline, records, commands, strict=True):
+                self._end(sending, record, list(islice(answers, len(own))))
+        return records[-1]
+
+    async def watch(self, keys: Sequence[str]) -> Piece | None:
+        """Watch keys and read them. Returns the reads, which the next `EXEC` repeats, or None."""
+        await self._prepare(["WATCH", *map(watched_for, keys)])
+        read = await self.send(Sending([self.keys.read(key) for key in keys], SCRIPT))
+        if read.is_ok:
+            return Piece([], read.steps)
+        await self.link.close()  # so that later transactions watch nothing
+        return None
+
+    async def pop(self, key: str, wait_s: float | None = None) -> RecordedTransaction:
+        """Pop from a queue; see `OrderedKeys.pop`."""
+        sending = Sending([self.keys.pop(key, wait_s)], PLAIN)
+        if wait_s == 0:
+            return await self._wait_for_ever(sending)
+        record = await self.send(sending, wait_s=wait_s or 0.0)
+        record.blocks = wait_s is not None
+        return record
+
+    async def _wait_for_ever(self, sending: Sending) -> RecordedTransaction:
+        """Wait for the answer to a pop, and close the connection, also if cancelled."""
+        (record,) = self._begin([sending])
+        record.blocks = True
+        answers: list[Any] = []
+        try:
+            await self.link.send(*sending.commands)
+            while not answers:
+                with trio.move_on_after(PING_S):
+                    answers.append(await self.link.receive())
+                if not answers:
+                    await self.link.send(["PING"])
+            self._end(sending, record, answers)
+        except ClusterError as error:
+            self._fail(record, error)
+        finally:
+            record.complete_s = self._now_s()
+            with trio.CancelScope(shield=True):
+                await self.link.close()
+        return record
+
+    def _now_s(self) -> float:
+        return self._recorder.history.moment(self._recorder.now_s())
+
+    def _begin(self, pipeline: Sequence[Sending]) -> list[RecordedTransaction]:
+        history, records = self._recorder.transactions, list[RecordedTransaction]()
+        for sending in pipeline:
+            record = RecordedTransaction(
+                number=len(history) + 1,
+                client=self.name,
+                steps=[step for piece in sending.pieces for step in piece.steps],
+                invoke_s=self._now_s(),
+                after=records[-1].number if records else 0,
+            )
+            records.append(record)
+            history.append(record)
+        return records
+
+    def _end(self, sending: Sending, record: RecordedTransaction, answers: list[Any]) -> None:
+        *queued, last = answers
+        commands = sending.commands
+        record.complete_s = self._now_s()
+        own = [last] if sending.way == PLAIN else last
+        if isinstance(last, ErrorReply) and last != _NOTHING_TO_RENAME:
+            self._fail(record, self._error_of(last, commands))
+        elif queued and queued != ["OK", *["QUEUED"] * (len(queued) - 1)]:
+            self._fail(record, self._error_of(answers, commands))
+        elif own is None and not sending.pieces[0].commands:  # it has watched
+            record.outcome = OperationOutcome.FAILED
+        elif own is None or (queued and any(isinstance(each, ErrorReply) for each in own)):
+            self._fail(record, self._error_of(own, commands))
+        else:
+            record.outcome, left = OperationOutcome.OK, iter(own)
+            for piece in sending.pieces:
+                piece.learn(list(islice(left, len(piece.commands))))
+
+    def _fail(self, record: RecordedTransaction, error: ClusterError) -> None:
+        record.complete_s = self._now_s()
+        record.error = str(error)
+        if error.executed is False:
+            record.outcome = OperationOutcome.FAILED
+
+    def _error_of(self, answer: Any, sent: object) -> ClusterError:
+        """Return an error that says whether it may have been executed; record a wrong answer."""
+        if isinstance(answer, ErrorReply) and (error := error_of(answer)):
+            return error
+        if isinstance(answer, ErrorReply) and answer.text.startswith(LOST):
+            return Unavailable(answer.text)
+        text = f"{self.name} got {answer!r:.300} for {sent!r:.200}."
+        self._recorder.wrong.append(Violation(REDIS_ANSWERS, text, at_s=self._recorder.now_s()))
+        return Timeout(text)

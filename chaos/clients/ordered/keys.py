@@ -1,0 +1,204 @@
+"""The keys of a database. To the checker each is a list that only grows; to Redis they differ.
+
+* A **text** grows by `APPEND`, or by `MSET` after `WATCH`.
+* A **guarded** text has a second key, which each append creates and deletes again. Only that one is
+  watched, so `WATCH` has to notice a change that leaves nothing behind.
+* A **list** grows by `RPUSH`. Its elements move to a second list, by `LMOVE`, `BLMOVE`, `RENAMENX`
+  or a script with `DEL`, and a read joins both. So a move changes nothing for the checker, unless
+  it loses an element, or leaves one behind.
+* The keys of a **group** have one writer, which overwrites them by `MSET` and deletes them in the
+  end. It never writes them again after an error. So the order of the writes is known, and each
+  value stands for all writes up to it.
+"""
+
+import random
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+import attrs
+
+from chaos.clients.redis.link import Command
+from chaos.history.transactions import RecordedStep, Verb
+
+TEXT, GUARDED, LIST = "text", "guarded", "list"
+APPENDS_MAX: Final = 16
+"""Appends after which a new key takes the place of an old one, so that reads stay short."""
+GROUPS_READ: Final = 4
+"""How many of the newest groups are read while clients work."""
+PADDING: Final = "."
+GONE: Final = "gone"
+"""The element that stands for the deletion of a group."""
+
+_MOVE_ALL: Final = (
+    "for _, e in ipairs(redis.call('lrange', KEYS[1], 0, -1)) do "
+    "redis.call('rpush', KEYS[1] .. ':old', e) end return redis.call('del', KEYS[1])"
+)
+
+
+@attrs.frozen
+class Piece:
+    """Some commands of a transaction, and what they mean.
+
+    Attributes:
+        commands: in their order.
+        steps: for the history.
+        learn: gets the answers to the commands, and fills in the steps.
+    """
+
+    commands: Sequence[Command]
+    steps: Sequence[RecordedStep] = ()
+    learn: Callable[[Sequence[Any]], None] = lambda _: None
+
+
+@attrs.define
+class KeyGroup:
+    """Keys that are written together, and the values that were sent so far; see the module."""
+
+    keys: list[str]
+    written: list[str] = attrs.field(factory=list)
+
+    def elements_of(self, key: str, value: str | None) -> tuple[str, ...]:
+        """Return the writes that a value stands for. Nobody reads before the first has ended."""
+        last = GONE if value is None else value.rstrip(PADDING)
+        if last not in self.written:
+            return () if value is None else (last,)
+        return tuple(f"{each}/{key}" for each in self.written[: self.written.index(last) + 1])
+
+
+class OrderedKeys:
+    """The keys that all clients of one database share.
+
+    Attributes:
+        database: its number.
+        growing: all texts and lists so far, and how many appends each has had.
+        groups: those whose first write was acknowledged.
+        queues: the names of all queues so far.
+    """
+
+    def __init__(self, database: int, *, may_lose: bool = False) -> None:
+        """If commits may be lost, an absent group does not prove that it was deleted."""
+        self._may_lose: Final = may_lose
+        self.database: Final = database
+        self.growing: Final[dict[str, int]] = {}
+        self.groups: Final[list[KeyGroup]] = []
+        self.queues: Final[dict[str, None]] = {}
+        self._places: Final[dict[tuple[str, int], str]] = {}
+        self._groups_made = 0
+
+    def step(self, verb: Verb, key: str, *elements: str) -> RecordedStep:
+        """Return a step on a key of this database; without elements its answer is unknown."""
+        return RecordedStep(verb, f"db{self.database}:{key}", elements or None)
+
+    def at(self, kind: str, place: int) -> str:
+        """Return the key of this kind that is in use at a place."""
+        key = self._places.get((kind, place))
+        if key is None or self.growing[key] >= APPENDS_MAX:
+            key = self._places[kind, place] = f"{kind}-{len(self.growing) + 1}"
+            self.growing[key] = 0
+        return key
+
+    # ------------------------------------------------------------------ texts and lists
+
+    def append(self, key: str, element: str, padding: int = 0) -> Piece:
+        """Append to a text or list; only elements of lists are padded."""
+        self.growing[key] += 1
+        commands: list[Command] = [["APPEND", key, f"{element} "]]
+        if key.startswith(LIST):
+            commands = [["RPUSH", key, element + PADDING * padding]]
+        elif key.startswith(GUARDED):
+            commands = [["SET", watched_for(key), 1], *commands, ["DEL", watched_for(key)]]
+        return Piece(commands, [self.step(Verb.APPEND, key, element)])
+
+    def rewrite(self, found: dict[str, tuple[str, ...]], elements: Sequence[str]) -> Piece:
+        """Append to watched texts by `MSET`, given what they hold."""
+        words, steps = list[str](), list[RecordedStep]()
+        for (key, held), element in zip(found.items(), elements, strict=True):
+            words += [key, "".join(f"{each} " for each in (*held, element))]
+            steps += self.append(key, element).steps
+        return Piece([["MSET", *words]], steps)
+
+    def read(self, key: str) -> Piece:
+        """Read a text or list."""
+        if not key.startswith(LIST):
+            return self.read_texts([key])
+        step = self.step(Verb.READ, key)
+
+        def learn(answers: Sequence[Any]) -> None:
+            step.elements = tuple(each.rstrip(PADDING) for part in answers for each in part)
+
+        return Piece([["LRANGE", f"{key}:old", 0, -1], ["LRANGE", key, 0, -1]], [step], learn)
+
+    def read_texts(self, keys: Sequence[str]) -> Piece:
+        """Read texts by one command."""
+        return self._read_values(keys, lambda _, value: tuple((value or "").split()))
+
+    def _read_values(
+        self, keys: Sequence[str], elements_of: Callable[[str, str | None], tuple[str, ...]]
+    ) -> Piece:
+        steps = [self.step(Verb.READ, key) for key in keys]
+
+        def learn(answers: Sequence[Any]) -> None:
+            values = answers[0] if len(keys) > 1 else answers
+            for key, step, value in zip(keys, steps, values, strict=True):
+                step.elements = elements_of(key, value)
+
+        return Piece([["MGET" if len(keys) > 1 else "GET", *keys]], steps, learn)
+
+    def move(self, key: str, rng: random.Random, *, is_alone: bool) -> Piece:
+        """Move elements of a list to its second list. Some commands do that only on their own."""
+        ends = key, f"{key}:old", "LEFT", "RIGHT"
+        ways: list[Command] = [["LMOVE", *ends]]
+        if is_alone:
+            ways += [["BLMOVE", *ends, "0.2"], ["RENAMENX", *ends[:2]], ["EVAL", _MOVE_ALL, 1, key]]
+        return Piece([rng.choice(ways)])
+
+    # ------------------------------------------------------------------ groups
+
+    def new_group(self, size: int) -> KeyGroup:
+        """Return keys that were never used."""
+        self._groups_made += 1
+        return KeyGroup([f"{letter}-group-{self._groups_made}" for letter in "amz"[:size]])
+
+    def overwrite(self, group: KeyGroup, value: str, padding: int = 0) -> Piece:
+        """Write all keys of a group; `GONE` deletes them."""
+        group.written.append(value)
+        words = [word for key in group.keys for word in (key, value + PADDING * padding)]
+        command = ["DEL", *group.keys] if value == GONE else ["MSET", *words]
+        return Piece([command], [self.step(Verb.APPEND, k, f"{value}/{k}") for k in group.keys])
+
+    def read_group(self, group: KeyGroup) -> Piece:
+        """Read all keys of a group."""
+
+        def elements_of(key: str, value: str | None) -> tuple[str, ...]:
+            return () if value is None and self._may_lose else group.elements_of(key, value)
+
+        return self._read_values(group.keys, elements_of)
+
+    # ------------------------------------------------------------------ queues
+
+    def push(self, key: str, element: str, padding: int = 0) -> Piece:
+        """Push to a queue."""
+        self.queues[key] = None
+        command = ["LPUSH" if _is_mirrored(key) else "RPUSH", key, element + PADDING * padding]
+        return Piece([command], [self.step(Verb.PUSH, key, element)])
+
+    def pop(self, key: str, wait_s: float | None = None) -> Piece:
+        """Pop from a queue. It waits so long, with 0 for ever, and also for a key that is empty."""
+        self.queues[key] = None
+        name, step = "RPOP" if _is_mirrored(key) else "LPOP", self.step(Verb.POP, key)
+
+        def learn(answers: Sequence[Any]) -> None:
+            element = answers[0][1] if answers[0] and wait_s is not None else answers[0]
+            step.elements = () if element is None else (element.rstrip(PADDING),)
+
+        command = [name, key] if wait_s is None else [f"B{name}", "empty", key, f"{wait_s:g}"]
+        return Piece([command], [step], learn)
+
+
+def watched_for(key: str) -> str:
+    """Return the key that changes with each append to this one."""
+    return f"{key}:guard" if key.startswith(GUARDED) else key
+
+
+def _is_mirrored(queue: str) -> bool:
+    return queue.endswith(tuple("02468"))

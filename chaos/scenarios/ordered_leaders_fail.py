@@ -1,0 +1,32 @@
+"""Clients use two ordered databases while each node in turn is paused, cut off and restarted.
+
+So each of these faults strikes a leader, which goes on later as if nothing had happened.
+"""
+
+from chaos.world import World
+
+NODES = 3
+OPTIONS = {"resp": "0.0.0.0:6379"}
+
+
+async def scenario(world: World) -> None:
+    """Break one node at a time."""
+    async with (
+        world.transactions(database=16, rate=35, padding=3000, sleepers=2),
+        world.transactions(database=17, rate=10, clients=2),
+    ):
+        for node in world.nodes:
+            await world.sleep(1)
+            world.pause(node)
+            await world.sleep(3)
+            world.resume(node)
+            await world.sleep(1)
+            apart = world.partition(node, [other for other in world.nodes if other != node])
+            await world.sleep(2)
+            apart.stop()
+            await world.sleep(1)
+            await world.crash(node)
+            await world.restart(node)
+            await world.sleep(2)
+    await world.settle(timeout=30, idle_s=0)
+    world.check_all()

@@ -1,0 +1,25 @@
+"""Most owners of an ordered database lose their memory at once, and have no disks.
+
+Commits may be lost then, and commands that need lost pages fail until `FLUSHDB`. But no client may
+see a part of a transaction.
+"""
+
+from chaos.world import World
+
+NODES = 4
+OPTIONS = {"resp": "0.0.0.0:6379"}
+
+
+async def scenario(world: World) -> None:
+    """Let one node miss commits, and restart two others."""
+    world.may_lose_commits = True
+    async with world.transactions(rate=100, clients=8, padding=3000, timeout_s=0.5):
+        await world.sleep(5)
+        away = world.isolate("n1")
+        await world.sleep(3)
+        for node in await world.power_cut("n2", "n3"):
+            await world.restart(node)
+        away.stop()
+        await world.sleep(4)
+    await world.settle(timeout=30, idle_s=0)
+    world.check_all()

@@ -1,0 +1,22 @@
+"""All nodes lose their power, three times, while clients commit to an ordered database.
+
+The disks are synced rarely. Every acknowledged commit has to survive all the same.
+"""
+
+from chaos.world import World
+
+NODES = 3
+OPTIONS = {"resp": "0.0.0.0:6379", "data_dir": "disk", "fsync_interval_s": 5.0}
+
+
+async def scenario(world: World) -> None:
+    """Cut the power whenever the nodes have served for a while."""
+    async with world.transactions(rate=60, clients=6, padding=3000):
+        for _ in range(3):
+            await world.sleep(3)
+            await world.outage()
+            while await world.recovering():
+                await world.sleep(0.2)
+        await world.sleep(3)
+    await world.settle(timeout=30, idle_s=0)
+    world.check_all()

@@ -1,0 +1,67 @@
+"""Looks at the pages of ordered databases inside simulated nodes, and hastens their sweeps."""
+
+from math import inf
+from typing import Any
+
+from actors import AskError, NoSuchActor
+from chaos.simulated.cluster import ASK_TIMEOUT_S, Life
+from chaos.simulated.watch import behaviour_of
+from chaos.world.base import HeldPages
+from cluster.core.ordered.names import page_prefix
+from cluster.core.ordered.tree import EMPTY, PageCache
+from cluster.core.storage import record as records
+from cluster.errors import InternalError
+from cluster.services.messages.ordered import ReadHead, ReadPages
+from cluster.services.ordered.actor import OrderedActor
+from cluster.services.replicator.replicator import Replicator
+
+
+def hasten_sweeps(life: Life) -> None:
+    """Make the sweeps that a node has planned due at its next message, as if an hour had passed."""
+    actor = behaviour_of(life, "ordered", OrderedActor)
+    for sender in actor._core.used.values() if actor and actor._session_id else ():  # noqa: SLF001
+        space = sender._space  # noqa: SLF001 - a run is far shorter than the time between two sweeps
+        if space is not None and space._sweep_at < inf:  # noqa: SLF001
+            space.sweep_soon(0.0)
+
+
+async def held_pages(lives: list[Life], database: int) -> HeldPages:
+    """Compare the last commit with the tables of these nodes. Each gets a message."""
+    head, *_ = [await _ask(life, ReadHead(database)) for life in lives]
+    cache, level = PageCache(), [] if head.root == EMPTY else [head.root]
+    used, missing = set[bytes](), list[str]()
+    while level:
+        pages = await _ask(lives[0], ReadPages(database, level))
+        used.update(level)
+        missing += [each.hex() for each in level if each not in pages]
+        for page_id, data in pages.items():
+            cache.load(page_id, data)
+        loaded = map(cache.page, pages)
+        level = [child for page in loaded if page.height for child in page.values]
+    prefix, size = page_prefix(database), len(head.root)
+    unused = [
+        f"{key.removeprefix(prefix).hex()} at {life.host}"
+        for life in lives
+        for key in _visible_keys(life, prefix)
+        if key.removeprefix(prefix)[:size] not in used
+    ]
+    return HeldPages(missing, unused, has_tail=bool(head.tail))
+
+
+async def _ask(life: Life, request: ReadHead | ReadPages) -> Any:
+    try:
+        return await life.node.system.ref("ordered").ask(request, timeout_s=ASK_TIMEOUT_S)
+    except (AskError, NoSuchActor) as error:
+        raise InternalError(f"{life.host} does not answer {request}: {error}") from error
+
+
+def _visible_keys(life: Life, prefix: bytes) -> list[bytes]:
+    replicator = behaviour_of(life, "replicator", Replicator)
+    assert replicator is not None, "it has just answered"
+    table, wall_ms = replicator._table, life.node.wall_ms()  # noqa: SLF001 - its own copies
+    return [
+        key
+        for partition in range(table.partitions)
+        for key, record in table.partition(partition).items()
+        if key.startswith(prefix) and records.is_visible(record, wall_ms)
+    ]

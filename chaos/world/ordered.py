@@ -1,0 +1,235 @@
+"""Ordered databases in a world: their loads, and what is demanded of them after the faults.
+
+`settle` takes these steps for each database that was used:
+
+1. A transaction with `WATCH` succeeds through each node that is ready.
+2. Each client that has blocked through all faults wakes when its queue gets elements.
+3. Clients that block at several nodes are served in order, except one that has left.
+4. All keys are read, and all queues emptied.
+5. After a sweep, nodes hold exactly the pages of the last commit.
+"""
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+from itertools import cycle
+from typing import Any, Final
+
+import attrs
+import trio
+
+from chaos.checkers.ordered import queues, serializable
+from chaos.checkers.phrases import contradiction
+from chaos.clients.ordered import at_rest
+from chaos.clients.ordered.client import LOST, OrderedClient
+from chaos.clients.ordered.keys import OrderedKeys
+from chaos.clients.ordered.load import BALLAST, OrderedPlan, OrderedWorker, fill, sleep_on
+from chaos.errors import ScenarioError
+from chaos.history.violation import DURABILITY, LIVENESS, PAGES_REMOVED, QUEUES, Violation
+from chaos.world.base import WorldBase
+from cluster.environment import random_stream
+from cluster.errors import ClusterError
+
+AT_REST_S: Final = 5.0
+"""Seconds that a transaction may take in a healthy cluster."""
+AGAIN_S: Final = 0.2
+IN_ORDER: Final = 4
+"""The clients of step 3: one leaves, two wait, one pushes."""
+SWEPT_S: Final = 40.0
+"""Seconds within which pages that nothing refers to have to be removed."""
+SWEEP_S: Final = 3.0
+"""Seconds that a sweep takes in a healthy cluster."""
+
+
+@attrs.define
+class _Used:
+    """A database, and the queues of its sleepers, each with the event of its waking."""
+
+    keys: OrderedKeys
+    sleepers: dict[str, trio.Event] = attrs.field(factory=dict)
+
+
+class Transacting(WorldBase):
+    """Provides `transactions`; see the module.
+
+    Attributes:
+        may_lose_commits: set it first if a majority of some owners is to lose both memory and
+            disk. Nothing else excuses a lost commit.
+    """
+
+    def __init__(self, seed: int, nodes: tuple[str, ...], nursery: trio.Nursery) -> None:
+        """Take over running nodes; see `WorldBase`."""
+        super().__init__(seed, nodes, nursery)
+        self.may_lose_commits = False
+        self._used: Final[dict[int, _Used]] = {}
+        self._healthy = queues.NEVER
+
+    @asynccontextmanager
+    async def transactions(self, **options: Any) -> AsyncIterator[None]:
+        """Run clients of an ordered database while a block runs.
+
+        Args:
+            options: fields of `clients.ordered.load.OrderedPlan`.
+
+        Raises:
+            ScenarioError: one of them is unknown or makes no sense.
+        """
+        try:
+            plan = OrderedPlan(**options)
+        except TypeError as error:
+            raise ScenarioError(f"transactions: {error}") from None
+        if not self.has_redis:
+            raise ScenarioError("transactions: they need simulated nodes with the option resp")
+        keys = OrderedKeys(plan.database, may_lose=self.may_lose_commits)
+        used = self._used.setdefault(plan.database, _Used(keys))
+        stopping = trio.Event()
+        start = partial(self._start_client, used.keys, plan.timeout_s)
+        ended = [
+            start(lambda c: OrderedWorker(plan, c).work(stopping)) for _ in range(plan.clients)
+        ]
+        if plan.ballast:
+            ended.append(start(lambda client: fill(client, plan.ballast, stopping)))
+        for _ in range(plan.sleepers):
+            queue = f"asleep-{len(self.clients)}"
+            used.sleepers[queue] = start(partial(sleep_on, queue=queue))
+        if plan.sweep_s:
+            self.spawn(self._sweep, plan.sweep_s, stopping)
+        try:
+            yield
+        finally:
+            stopping.set()
+        for each in ended:
+            await each.wait()
+
+    async def _sweep(self, every_s: float, stopping: trio.Event) -> None:
+        while not stopping.is_set():
+            self.hasten_sweeps()
+            await trio.sleep(every_s)
+
+    def _start_client(
+        self, keys: OrderedKeys, timeout_s: float, work: Callable[[OrderedClient], Awaitable[None]]
+    ) -> trio.Event:
+        """Let a new client work beside the scenario, and return the event of its end."""
+        name, ended = self.new_client(), trio.Event()
+
+        async def run() -> None:
+            async with self._ordered_client(keys, timeout_s, name) as client:
+                await work(client)
+            ended.set()
+
+        self.spawn(run)
+        return ended
+
+    @asynccontextmanager
+    async def _ordered_client(
+        self, keys: OrderedKeys, timeout_s: float = AT_REST_S, name: str = ""
+    ) -> AsyncIterator[OrderedClient]:
+        name = name or self.new_client()
+        async with self.redis_link(name) as link:
+            rng = random_stream(self.seed, f"ordered/{name}")
+            yield OrderedClient(name, link, keys, self._recorder, rng, timeout_s)
+
+    async def demand_transactions(self, without: Sequence[str] = (), within_s: float = 0.0) -> bool:
+        """Check that a transaction succeeds through each ready node but these, in each database.
+
+        Args:
+            without: nodes that need not serve.
+            within_s: how long it is tried again.
+
+        Returns:
+            Whether all have succeeded.
+        """
+        deadline_s = self.now_s() + within_s
+        nodes = [node for node in await self._ready() if node not in without]
+        for used in self._used.values():
+            async with self._ordered_client(used.keys) as client:
+                for node in nodes:
+                    if why := await self._refusal(client, node, deadline_s):
+                        self._does_not_work(used, f"through {node}: {why}")
+                        return False
+        return True
+
+    async def _ready(self) -> list[str]:
+        recovering = await self.recovering()
+        return [node for node in self.up() if node not in recovering]
+
+    async def _refusal(self, client: OrderedClient, node: str, deadline_s: float) -> str:
+        while True:
+            try:
+                await at_rest.move_to(client, node)
+                drop = ["FLUSHDB"] if self.may_lose_commits else ["DEL", BALLAST]
+                await at_rest.run_alone(client, *drop)
+                await at_rest.write_watched(client)
+            except ClusterError as error:
+                if self.now_s() >= deadline_s:
+                    return str(error)
+            else:
+                return ""
+            await trio.sleep(AGAIN_S)
+
+    def _does_not_work(self, used: _Used, why: str) -> None:
+        text = f"database {used.keys.database} does not work {why}"
+        self.found([Violation(LIVENESS, text, at_s=self.now_s())])
+
+    async def _ordered_settle(self, timeout_s: float, *, until_idle: bool) -> None:
+        """Take the steps of the module; `until_idle` also waits for the last checkpoint."""
+        if not self._used or not await self.demand_transactions(within_s=timeout_s):
+            return
+        began_s = self.now_s()
+        for used in self._used.values():
+            try:
+                await self._try_at_rest(used)
+            except ClusterError as error:
+                self._does_not_work(used, f"at rest: {error}")
+        self._healthy = began_s, self.now_s()
+        for database, used in self._used.items():
+            try:
+                await self._look_at_pages(database, until_idle=until_idle)
+            except ClusterError as error:
+                self._does_not_work(used, f"for a reader of its pages: {error}")
+
+    async def _try_at_rest(self, used: _Used) -> None:
+        async with AsyncExitStack() as stack:
+            clients = []
+            for _, node in zip(range(IN_ORDER), cycle(await self._ready())):
+                clients.append(await stack.enter_async_context(self._ordered_client(used.keys)))
+                await clients[-1].connect(node)
+            while used.sleepers:
+                await self._wake(clients[-1], *used.sleepers.popitem())
+            if wrong := await at_rest.serve_in_order(clients, f"in-order-{len(self.clients)}"):
+                self.found([Violation(QUEUES, f"{wrong}.", at_s=self.now_s())])
+            await at_rest.read_everything(clients[-1])
+
+    async def _wake(self, client: OrderedClient, queue: str, woken: trio.Event) -> None:
+        await at_rest.push(client, queue)
+        with trio.move_on_after(AT_REST_S):
+            await woken.wait()
+        if not woken.is_set():
+            text = f"the client that blocks on {queue} did not get the element that was pushed."
+            self.found([Violation(QUEUES, text, at_s=self.now_s())])
+
+    async def _look_at_pages(self, database: int, *, until_idle: bool) -> None:
+        deadline_s = self.now_s() + SWEPT_S
+        while True:
+            self.hasten_sweeps()
+            held = await self.held_pages(database)
+            is_busy = held.unused or (until_idle and held.has_tail)
+            if held.missing or not is_busy or self.now_s() > deadline_s:
+                break
+            await trio.sleep(SWEEP_S)
+        text = f"the last commit of database {database}"
+        if held.missing:
+            text = f"{text} refers to {len(held.missing)} lost pages, such as {held.missing[0]}."
+            self.found([Violation(DURABILITY, text, at_s=self.now_s())])
+        elif held.unused:
+            text = f"{text} needs none of {len(held.unused)} pages, such as {held.unused[0]}."
+            self.found([Violation(PAGES_REMOVED, text, at_s=self.now_s())])
+
+    def _check_transactions(self, *, is_undisturbed: bool = False) -> None:
+        transactions = self.recorded
+        self.found(serializable.check(transactions, may_lose=self.may_lose_commits))
+        if not self.may_lose_commits:
+            healthy = (0.0, self.now_s()) if is_undisturbed else self._healthy
+            self.found(queues.check(transactions, healthy))
+            refused = [one for one in transactions if one.error.startswith(LOST)][:1]
+            self.found([contradiction(DURABILITY, "a page is lost", one) for one in refused])

@@ -1,0 +1,77 @@
+import random
+from collections import Counter
+from itertools import count
+
+import pytest
+
+from chaos.checkers.ordered.queues import check
+from chaos.history.transactions import RecordedStep, Verb
+from tests.chaos.checkers.ordered.written import has_an_order, history, random_history
+
+HEALTHY = (0.0, 100.0)
+
+
+@pytest.mark.parametrize(
+    ("lines", "told"),
+    [
+        (["0 1 ok q<a", "2 3 ok q>a", "2 3 ok q>a"], "T3 popped a, as T2 did"),
+        (["0 1 ok q>a", "2 3 ok q<a"], "which nobody had pushed"),
+        (["0 1 failed q<a", "2 3 ok q>a"], "T1 was answered as not executed"),
+        (["0 1 ok q<a", "2 3 ok q<b", "4 5 ok q>b", "6 7 ok q>a"], "T3 passed over a"),
+        (["0 1 ok q<a", "2 3 ok q>", "4 5 ok q>a"], "T2 passed over a"),
+        (["0 1 ok q<a", "2 3 failed q>?", "4 5 ok q>"], "a is lost"),
+        (["0 1 ok q<a", "2 3 ok q>", "4 5 unknown q>?"], "a is lost"),
+        (["0 1 ok q<a", "2 3 ok q<b", "4 5 unknown q>?", "6 7 ok q>"], "b is lost"),
+    ],
+)
+def test_each_anomaly_is_found(lines, told):
+    (found,) = check(history(*lines))
+    assert told in found.text
+    assert not has_an_order(history(*lines))
+
+
+@pytest.mark.parametrize(
+    ("lines", "told"),
+    [
+        (["0 1 unknown q>? blocks", "2 3 ok q<a", "4 5 ok q>"], "only a client that had left"),
+        (["0 5 ok q>a blocks", "1 2 ok q<a"], "T1 slept beside a"),
+        (["0 1 ok q<a", "2 4 unknown q>? blocks", "5 6 ok q>a"], "T2 slept beside a"),
+    ],
+)
+def test_pops_that_block_are_judged_while_the_cluster_is_healthy(lines, told):
+    (found,) = check(history(*lines), HEALTHY)
+    assert told in found.text
+    assert check(history(*lines)) == []
+    assert check(history(*lines), (50.0, 100.0)) == []
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        ["0 2.1 ok q>a blocks", "0 9 ok q> blocks", "1 2 ok q<a"],
+        ["0 2 unknown q>? blocks", "2.05 3 ok q<a", "4 5 ok q>"],
+        ["0 1 unknown q<a", "2 3 ok q>", "4 5 ok q<b", "6 7 ok q>b", "8 9 ok q>a"],
+    ],
+)
+def test_what_a_healthy_queue_may_do(lines):
+    assert check(history(*lines), HEALTHY) == []
+
+
+def test_it_blames_no_history_that_has_an_order_and_nearly_all_others():
+    """It misses an empty answer that only several elements together refute, none of them alone."""
+    rng, elements, verdicts = random.Random(1), map(str, count()), Counter()
+
+    def draw_steps():
+        is_push = rng.random() < 0.5
+        return [
+            RecordedStep(Verb.PUSH, "q", (next(elements),))
+            if is_push
+            else RecordedStep(Verb.POP, "q")
+        ]
+
+    for _ in range(3000):
+        transactions = random_history(rng, draw_steps, rng.randint(3, 7))
+        verdicts[has_an_order(transactions), not check(transactions)] += 1
+    assert not verdicts[True, False]
+    assert verdicts[False, False] > 200
+    assert verdicts[False, True] < verdicts[False, False] / 20
