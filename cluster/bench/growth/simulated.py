@@ -38,8 +38,7 @@ from cluster.net.simulation.network import MemoryNetwork
 from cluster.wire.dissect import message_names
 
 TITLE: Final = "Simulated growth"
-SIZES: Final = (3, 24, 100)
-"""Not 256, for which the process needs more than 17 GB."""
+SIZES: Final = (3, 24, 100, 256)
 KEYS: Final = 10_000
 VALUE_BYTES: Final = 100
 SEED: Final = 1

@@ -11,7 +11,7 @@ def plan(arguments):
 
 def test_sizes_have_defaults_unless_they_are_chosen():
     assert plan("--growth").sizes == (3, 6, 12, 24)
-    assert plan("--growth simulated").sizes == (3, 24, 100)
+    assert plan("--growth simulated").sizes == (3, 24, 100, 256)
     assert plan("--growth --nodes 12,3,12 --seconds 2") == GrowthPlan(sizes=(3, 12), seconds=2.0)
     assert plan("--growth simulated --nodes 100") == SimulatedPlan(sizes=(100,))
 
