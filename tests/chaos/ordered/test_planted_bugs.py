@@ -43,7 +43,7 @@ def reads_need_no_commit():
 
 
 def batches_run_twice():
-    return patch.object(Head, "note", lambda *_: None)
+    return patch.object(Head, "note", lambda *_: [])
 
 
 def transactions_are_not_undone():
