@@ -26,7 +26,9 @@ from chaos.swarm.ordered import (
     ALONE,
     ALONE_SYNC_S_MIN,
     FULL_MEMORY,
+    ONLY_KIND_RATE,
     ONLY_LIKELY,
+    ONLY_NODES,
     ONLY_ORDERED,
     ORDERED,
     WITH_ORDERED,
@@ -166,13 +168,15 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Pla
     It has this number of nodes; with 0 the seed decides.
     """
     rng = random_stream(seed, "plan")
-    small = rng.choice(NODES)
     is_only_ordered = ONLY_ORDERED in kinds
+    small = rng.choice(ONLY_NODES if is_only_ordered else NODES)
     nodes = nodes or (0 if is_only_ordered else large_size(seed)) or small
     names = tuple(f"n{number}" for number in range(1, nodes + 1))
     options = _options(random_stream(seed, "plan/options"), nodes)
     options |= _timers(random_stream(seed, "plan/timers"))
-    likely = LIKELY | (ONLY_LIKELY if is_only_ordered else {})
+    likely = dict(LIKELY)
+    if is_only_ordered:
+        likely = dict.fromkeys(kinds, ONLY_KIND_RATE) | LIKELY | ONLY_LIKELY
     if is_large := nodes > SMALL_NODES_MAX:
         likely |= LARGE_LIKELY
         options["sync_interval_s"] = max(options["sync_interval_s"], LARGE_SYNC_S_MIN)

@@ -14,8 +14,14 @@ ALONE: Final = frozenset((FULL_MEMORY, ONLY_ORDERED))
 """Kinds whose plans have no other clients. With a memory limit, no checker of ordinary keys could
 tell a loss from an eviction that a node has made just before it ended."""
 
-ONLY_LIKELY: Final = {ONLY_ORDERED: 1.0, ORDERED: 0.7, FULL_MEMORY: 0.25}
-"""Probabilities of kinds if plans may have `ONLY_ORDERED`."""
+ONLY_LIKELY: Final = {
+    ONLY_ORDERED: 1.0, ORDERED: 0.5, FULL_MEMORY: 0.15, "outage": 0.35, "ring": 0.35,
+    "memory_loss": 0.35,
+}  # fmt: skip
+ONLY_KIND_RATE: Final = 0.18
+"""Probabilities of these kinds and of the others, if plans may have `ONLY_ORDERED`. Every commit
+needs the same few nodes, so with as many faults as usual, too few would succeed."""
+ONLY_NODES: Final = (3, 3, 3, 4, 4, 5)
 
 ALONE_SYNC_S_MIN: Final = 3.0
 """Shortest interval of comparisons in such plans; they would take a third of the time of a run."""
@@ -24,6 +30,8 @@ SECOND_DATABASE_SHARE: Final = 0.3
 MOSTLY_READ_SHARE: Final = 0.2
 LEFT_OUT_SHARE: Final = 0.2
 """Probability that a load lacks a kind of call."""
+MOVES_FACTOR: Final = 300
+"""How much faster copies move: pages have that many times the bytes of the keys of other plans."""
 VALUE_MAX_MIN: Final = 1024
 """Nodes with a lower `--value-max` refuse ordered databases."""
 SMALL_VALUE_BYTES: Final = 200
@@ -36,6 +44,8 @@ def ordered_loads(rng: random.Random, options: dict[str, Any], *, is_full: bool)
         options["memory_max_bytes"] = rng.choice((150_000, 300_000, 600_000))
         options["value_max_bytes"] = 4096
     options["value_max_bytes"] = max(options["value_max_bytes"], VALUE_MAX_MIN)
+    if rate := options.get("rebalance_rate"):
+        options["rebalance_rate"] = rate * MOVES_FACTOR
     is_small = options["value_max_bytes"] == VALUE_MAX_MIN
     mix = {kind: share for kind, share in MIX.items() if rng.random() >= LEFT_OUT_SHARE}
     load = {

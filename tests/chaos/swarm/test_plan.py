@@ -77,7 +77,7 @@ def test_a_new_kind_leaves_the_draws_of_the_others_as_they_were():
 
 
 def test_where_the_ring_changes_copies_move_at_every_pace():
-    plans = [plan for plan in map(draw, SEEDS) if "ring" in plan.kinds]
+    plans = [plan for seed in SEEDS if "ring" in (plan := draw(seed, ORDINARY)).kinds]
     paces = [plan.options["rebalance_rate"] for plan in plans]
     assert set(paces) == {0, 300, 2_000, 1_200, 8_000, None}, "four times as fast with disks"
     assert 0.1 < paces.count(None) / len(paces) < 0.3
@@ -174,7 +174,7 @@ def test_plans_with_only_ordered_databases_have_no_other_clients_but_all_faults(
     assert all(plan.loads and plan.nodes <= 6 for plan in plans)
     assert all("database" in load.options for plan in plans for load in plan.loads)
     assert {kind for plan in plans for kind in plan.kinds} >= {*DEFAULT_KINDS} - {"lost_writes"}
-    assert 0.15 < sum("memory_max_bytes" in plan.options for plan in plans) / len(plans) < 0.35
+    assert 0.1 < sum("memory_max_bytes" in plan.options for plan in plans) / len(plans) < 0.2
 
 
 def test_timers_are_drawn_and_in_most_plans_some_are_much_shorter_than_usual():
