@@ -1,6 +1,6 @@
 """Runs Redis' own unit tests against a cluster of three node processes.
 
-    apt-get source redis        # or any other copy of its source, of release 7.0
+    apt-get source redis        # or any other copy of its source, of release 7.0 or 7.2
     python tests/redis/unit.py redis-7.0.15 [--ordered]
 
 They need `tclsh`. After the directory you can name files, such as `type/hash`; otherwise all of

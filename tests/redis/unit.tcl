@@ -24,8 +24,6 @@ set ::allowtags {}
 set ::denytags {needs:debug needs:config-maxmemory needs:repl slow cluster:only}
 # The first three send ten thousands of commands one by one, the others need DUMP and ZRANGESTORE.
 set ::skiptests {/fuzz {/(?i)stress} {/issue #4906} {/sanitize dump} {ZRANGESTORE RESP3}}
-# These need SCRIPT KILL; a node ends a long script itself.
-lappend ::skiptests {/^Timedout } {/timedout script}
 set ::test_server_fd none
 set ::missing {[Uu]nknown (Redis )?command|unknown subcommand|needs an ordered database|options of a node are set}
 
@@ -70,6 +68,21 @@ proc new_client {} {
 proc memory_usage {key} {return 1}
 
 if {$is_ordered} {
+    # Scripts: a node ends a long one itself, and has limits of size and depth.
+    lappend ::skiptests {/^Timedout } {/timedout script} {/cmsgpack pack/unpack smoke} \
+        {/return recursive object} {/unpack with massive}
+    # They have no _G, loadstring, settings of cjson, first line with flags, or SELECT. They may change
+    # the libraries, since each run has its own.
+    lappend ::skiptests {/Return _G} {/^Try trick} {/Binary code loading} {/JSON smoke} \
+        {/(?i)shebang} {/SELECT inside Lua}
+    # INFO has no statistics of scripts, errors, commands and changes.
+    lappend ::skiptests {/FLUSH ASYNC} {/redis.error_reply API} {/commandstats} {/increase dirty}
+    # Streams are trimmed exactly, also with ~.
+    lappend ::skiptests {/^XADD with (LIMIT|MAXLEN option and the '~')} \
+        {/^XTRIM with (LIMIT|~|MAXLEN option basic)}
+    # COPY to another database, a key of 50,000 bytes, and a timeout in hexadecimal.
+    lappend ::skiptests {/^COPY .*for string} {/very long nested loops} {/timeout value out of range}
+
     # The tests use database 9 and its neighbours, which become 16 and the other ordered ones.
     rename ::redis::__dispatch__ ::redis::dispatch_of_test
     proc ::redis::__dispatch__ {id method args} {
