@@ -62,7 +62,7 @@ def test_the_example_scenario_holds_and_its_traces_can_be_read(tmp_path):
             f"{shlex.quote(sys.executable)} {line}",
             shell=True, cwd=tmp_path, env=environment(), text=True, timeout=PATIENCE_S,
         )
-        for line in re.findall(r"^\.venv/bin/python (.*)", page, re.MULTILINE)
+        for line in re.findall(r"^\.venv/bin/python (?!.*runserver)(.*)", page, re.MULTILINE)
     ]  # fmt: skip
     assert scenario.startswith("split_brain: HELD\n")
     assert re.match(r"\w+ took \d+ ms: \w+\n +\+0\.0 ms  n\d  ClientRequest", way)
