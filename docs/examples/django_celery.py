@@ -20,7 +20,6 @@ settings.configure(  # in a project, these stand in settings.py
     CELERY_BROKER_TRANSPORT_OPTIONS={
         **SENTINELS,
         "socket_timeout": 10,  # leave a node that has become silent
-        "unacked_restore_throttle": 1,  # notice that before taking a task, which would be dropped
         "visibility_timeout": 600,  # run a task again that a worker took and never finished
     },
     CELERY_BROKER_CHANNEL_ERROR_RETRY=True,  # else a worker exits if the cluster is unavailable

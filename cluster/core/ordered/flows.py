@@ -109,6 +109,7 @@ class Flows:
         now: the time; the caller sets it.
         clock: returns the time for deadlines, which is later than `now` after a long command.
         wall_ms: the wall clock; the caller sets it.
+        peer_lost_at: when a link to another node last went down; the same.
         reachable: the nodes that this one has a link to.
         requests: for the store; the caller takes them.
         messages: for nodes, also for this one, each with receiver and database; the same.
@@ -132,6 +133,7 @@ class Flows:
         self.now = 0.0
         self.clock: Callable[[], float] = lambda: self.now
         self.wall_ms = 0
+        self.peer_lost_at = -inf
         self.reachable: Final = reachable
         self.requests: list[ClientRequest | ListKeys] = []
         self.messages: list[tuple[NodeId, int, OrderedMessage]] = []

@@ -1,7 +1,8 @@
 """Messages about ordered databases as bytes, in parts that fit into any frame.
 
-A message is a packed list whose first item is numbers: its tag, and then its own. Its other items
-are transactions or outcomes, each a packed list that begins with numbers, too.
+A message is a packed list whose first item is numbers: its tag, and then its own. A batch goes on
+with three lists of tickets. All other items are transactions or outcomes, each a packed list that
+begins with numbers, too.
 """
 
 from collections.abc import Sequence
@@ -49,8 +50,8 @@ def parts_of(database: int, message: OrderedMessage) -> list[OrderedPart]:
 
 def _items_of(message: OrderedMessage) -> list[bytes]:
     if isinstance(message, TransactionBatch):
-        numbers = (_BATCH, message.number, len(message.left), *message.left, *message.confirmed)
-        return [packed_numbers(numbers), *map(_written_transaction, message.transactions)]
+        numbers = ((_BATCH, message.number), message.left, message.confirmed, message.renewed)
+        return [*map(packed_numbers, numbers), *map(_written_transaction, message.transactions)]
     if isinstance(message, BatchCommitted):
         outcomes = map(written_outcome, message.outcomes)
         return [packed_numbers((_COMMITTED, message.number, message.last)), *outcomes]
@@ -65,9 +66,9 @@ def _message_in(data: bytes) -> OrderedMessage:
     first, *items = unpacked(data)
     tag, *numbers = unpacked_numbers(first)
     if tag == _BATCH:
-        number, count, *tickets = numbers
-        transactions = [*map(_transaction_in, items)]
-        return TransactionBatch(number, transactions, tickets[:count], tickets[count:])
+        left, confirmed, renewed = map(unpacked_numbers, items[:3])
+        transactions = [*map(_transaction_in, items[3:])]
+        return TransactionBatch(numbers[0], transactions, left, confirmed, renewed)
     if tag == _COMMITTED:
         return BatchCommitted(numbers[0], [*map(outcome_in, items)], numbers[1])
     if tag == _UNDER_WAY:

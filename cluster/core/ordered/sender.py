@@ -50,9 +50,12 @@ ASK_AGAIN_S: Final = 1.0
 """How often pops ask again without being woken, since a message or the leader may be lost."""
 TIMEOUTS_S: Final = 0.02
 """Timeouts of pops are checked at most this often."""
-CONFIRM_S: Final = 2.0
+CONFIRM_S: Final = 4.0
 """A client has its element if it sends another command. It also has if this node serves all its
 clients for so long after the pop, since the client has recorded the element by then."""
+WARY_S: Final = 120.0
+"""That does not hold for this time after another node was lost. A client may still try to record
+the element at that node, and then drop it and close its connections."""
 
 _COUNTER_BITS: Final = 20
 _FAILED: Final = frozenset((Ending.REFUSED, Ending.UNKNOWN, Ending.UNAVAILABLE))
@@ -135,6 +138,14 @@ class DatabaseSender:
         self._confirmed.append(ticket)
         self._confirm_at = min(self._confirm_at, self._flows.now + CONFIRM_S)
         self._flows.nudge()
+
+    def abandon(self, ticket: int) -> None:
+        """Note that the client of a pop has closed its connection without another command."""
+        if self._is_wary():
+            self._delivered.pop(ticket, None)
+
+    def _is_wary(self) -> bool:
+        return self._flows.now < self._flows.peer_lost_at + WARY_S
 
     def drain(self) -> None:
         """Note that this node stops: its clients may be unable to record what they have popped."""
@@ -293,8 +304,8 @@ class DatabaseSender:
         by_clock = flows.wall_ms << _COUNTER_BITS | flows.rng.getrandbits(_COUNTER_BITS - 1)
         self._number, self._answer = max(self._number + 1, by_clock), None
         transactions = [each.transaction for each in sent]
-        confirmed, aged = self._confirmed, self._take_aged()
-        batch = TransactionBatch(self._number, transactions, self._left, confirmed + aged)
+        confirmed, (aged, renewed) = self._confirmed, self._take_aged()
+        batch = TransactionBatch(self._number, transactions, self._left, confirmed + aged, renewed)
         self._left, self._confirmed = [], []
         answer = yield from self._exchange(batch, RESEND_S + size_bytes / RESEND_BYTES_S)
         if answer is None or len(answer.outcomes) != len(sent):
@@ -307,13 +318,15 @@ class DatabaseSender:
         self._number_above(answer.last)
         self._take_outcomes(sent, answer)
 
-    def _take_aged(self) -> list[int]:
-        """Return the tickets that count as confirmed by now."""
+    def _take_aged(self) -> tuple[list[int], list[int]]:
+        """Return the tickets that count as confirmed by now, and those that need more time."""
         aged = [*takewhile(lambda each: self._delivered[each] <= self._flows.now, self._delivered)]
         for ticket in aged:
             del self._delivered[ticket]
+        renewed = aged if self._is_wary() else []
+        self._delivered.update(dict.fromkeys(renewed, self._flows.now + CONFIRM_S))
         self._confirm_at = next(iter(self._delivered.values()), inf)
-        return aged
+        return [] if renewed else aged, renewed
 
     def _take_from_queue(self) -> tuple[list[PendingTransaction], int]:
         sent, size_bytes = list[PendingTransaction](), 0

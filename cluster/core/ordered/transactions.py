@@ -124,12 +124,14 @@ class TransactionBatch:
         transactions: in the order in which they came.
         left: the tickets of pops that wait no longer.
         confirmed: the tickets of pops whose clients have their elements.
+        renewed: those of pops of which that is not known yet.
     """
 
     number: int
     transactions: Sequence[Transaction]
     left: Sequence[int] = ()
     confirmed: Sequence[int] = ()
+    renewed: Sequence[int] = ()
 
 
 @attrs.define

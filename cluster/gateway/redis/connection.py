@@ -440,6 +440,7 @@ class RespConnection:
     def close(self) -> None:
         """End the client's subscriptions, its transaction and its watch."""
         self._transaction.reset()
+        self._ordered.close()
         self._services.publisher.channels.forget(self._listener)
 
     # ------------------------------------------------------------------ channels

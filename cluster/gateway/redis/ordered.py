@@ -45,7 +45,7 @@ from cluster.gateway.redis.publisher import Publisher
 from cluster.gateway.redis.records.store import problem_of
 from cluster.gateway.redis.scripts import Scripts
 from cluster.services.asking import ask
-from cluster.services.messages.ordered import ConfirmPop, ListDatabases, RunTransaction
+from cluster.services.messages.ordered import AbandonPop, ConfirmPop, ListDatabases, RunTransaction
 from cluster.services.node_context import NodeContext
 
 PIPELINE_COMMANDS_MAX: Final = 500
@@ -152,6 +152,12 @@ class OrderedCommands:
         """Note that the client has sent more commands, so that it has read earlier answers."""
         if self._popped is not None:
             self._access.node.actor("ordered").tell(self._popped)
+            self._popped = None
+
+    def close(self) -> None:
+        """Note that the connection has ended."""
+        if (popped := self._popped) is not None:
+            self._access.node.actor("ordered").tell(AbandonPop(popped.database, popped.ticket))
             self._popped = None
 
     def _transaction(

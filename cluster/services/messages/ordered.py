@@ -40,6 +40,14 @@ class ConfirmPop:
 
 
 @attrs.frozen
+class AbandonPop:
+    """That client has closed its connection instead."""
+
+    database: int
+    ticket: int
+
+
+@attrs.frozen
 class ReadHead(Request[Head]):
     """Asks for the last commit of a database, whose pages then stay for at least `keep_s`."""
 

@@ -38,6 +38,7 @@ from cluster.errors import ClusterError, Draining, InvalidValue, Timeout, Unavai
 from cluster.services.messages.front_door import CloseSlowClient, Drain, Replies
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.ordered import (
+    AbandonPop,
     ConfirmPop,
     ListDatabases,
     OrderedHeard,
@@ -105,6 +106,7 @@ class OrderedActor(Behaviour[Any]):
         self._session_id = 0
         """0 until the databases are used for the first time."""
         self._armed_for = inf
+        self._peer_lost_at = -inf
         self._open = 0
         """Transactions without an outcome."""
         self._is_draining = False
@@ -114,6 +116,7 @@ class OrderedActor(Behaviour[Any]):
             Replies: self._on_replies,
             OrderedHeard: self._on_heard,
             ConfirmPop: lambda _, pop: self._core.sender(pop.database).confirm(pop.ticket),
+            AbandonPop: lambda _, pop: self._core.sender(pop.database).abandon(pop.ticket),
             ReadHead: self._on_read_head,
             ReadPages: self._on_read_pages,
             ListDatabases: lambda ctx, _: self._read(ctx.take_reply(), used_databases(self._flows)),
@@ -140,6 +143,7 @@ class OrderedActor(Behaviour[Any]):
         flows = Flows(self._node.node_id, limits, rng, self._run_script, self._links, self._counts)
         flows.now, flows.wall_ms = environment.now(), environment.wall_ms()
         flows.clock = environment.now
+        flows.peer_lost_at = self._peer_lost_at
         return OrderedDatabases(flows)
 
     @property
@@ -247,7 +251,9 @@ class OrderedActor(Behaviour[Any]):
     def _on_down(self, node: str) -> None:
         self._links.pop(node, None)
         self._earlier.pop(node, None)
+        self._peer_lost_at = self._node.environment.now()
         if self._session_id:
+            self._flows.peer_lost_at = self._peer_lost_at
             self._core.on_down(node)
 
     def _on_due(self, _ctx: Context[Any], _: _Due) -> None:

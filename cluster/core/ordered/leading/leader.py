@@ -194,6 +194,8 @@ class _Term:
             self._rows.delete(_ANSWERS + forgotten.encode())
         for ticket in batch.confirmed:
             redelivery.confirm(self._rows, (node, ticket))
+        for ticket in batch.renewed:
+            redelivery.renew(self._rows, (node, ticket), self._flows.wall_ms)
         for ticket in batch.left:
             self.executor.waiters.remove((node, ticket))
         self._keep()

@@ -26,8 +26,13 @@ _ELEMENTS: Final = b"\0e"
 
 def hold(rows: Rows, ticket: tuple[NodeId, int], push: list[bytes], wall_ms: int) -> None:
     """Note the command that undoes a pop."""
-    rows.put(_TIMES + _name_of(ticket), (wall_ms + PUT_BACK_MS).to_bytes(8))
+    renew(rows, ticket, wall_ms)
     rows.put(_ELEMENTS + _name_of(ticket), packed(push))
+
+
+def renew(rows: Rows, ticket: tuple[NodeId, int], wall_ms: int) -> None:
+    """Give the confirmation of a pop the whole time again."""
+    rows.put(_TIMES + _name_of(ticket), (wall_ms + PUT_BACK_MS).to_bytes(8))
 
 
 def confirm(rows: Rows, ticket: tuple[NodeId, int]) -> None:
@@ -41,8 +46,9 @@ def put_back(rows: Rows, database: Database, wall_ms: int) -> tuple[int, int]:
     late = sorted((each for each in times if each[0] <= wall_ms), reverse=True)[:PUT_BACK_MAX]
     for _, key in late:
         name = key.removeprefix(_TIMES)
-        words = unpacked(rows.get(_ELEMENTS + name) or b"")
-        database.call(COMMANDS[words[0].decode()], words)  # fails if the key is no list any more
+        if push := rows.get(_ELEMENTS + name):  # else it was renewed too late, or flushed
+            words = unpacked(push)
+            database.call(COMMANDS[words[0].decode()], words)  # fails if the key is no list now
         _forget(rows, name)
     return len(late), min((each[0] for each in times if each not in late), default=0)
 

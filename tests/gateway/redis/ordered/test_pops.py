@@ -165,7 +165,7 @@ async def test_an_element_comes_back_if_its_node_dies_before_its_client_goes_on(
         await say(worker, "RPUSH q a b")
         assert await ask(worker, "BRPOP", *keys, 1) == ["q", "b"]
         if then == "waits":
-            await trio.sleep(3)
+            await trio.sleep(5)
         elif then:
             await say(worker, then)
         cluster.kill("n1")
@@ -184,3 +184,28 @@ async def test_a_client_that_goes_on_keeps_its_element_though_another_transactio
         await say(worker, "PING")
         await trio.sleep(15)
         assert await say(other, "LLEN q") == 0
+
+
+@pytest.mark.parametrize(
+    ("is_node_lost", "then", "left"),
+    [(True, "closes", 1), (True, "goes on", 0), (True, "stays", 0), (False, "closes", 0)],
+)
+@virtual()
+async def test_an_element_comes_back_if_its_client_leaves_soon_after_another_node_was_lost(
+    is_node_lost, then, left
+):
+    """kombu may try to record its task at that node, by an older connection, and then drop it."""
+    async with ordered() as (cluster, connect):
+        if is_node_lost:
+            cluster.kill("n3")
+        worker, other = await connect("n1"), await connect("n2")
+        await say(other, "RPUSH q a")
+        assert await ask(worker, "BRPOP", *QUEUE_OF_KOMBU, 1) == ["q", "a"]
+        await trio.sleep(30)
+        assert await say(other, "LLEN q") == 0
+        if then == "goes on":
+            await say(worker, "PING")
+        await trio.sleep(120 if then == "stays" else 0)
+        await worker.close()
+        await trio.sleep(15)
+        assert await say(other, "LLEN q") == left
