@@ -42,7 +42,7 @@ async def held_pages(lives: list[Life], database: int) -> HeldPages:
     unused = [
         f"{key.removeprefix(prefix).hex()} at {life.host}"
         for life in lives
-        for key in _visible_keys(life, prefix)
+        for key in _page_keys(life, prefix)
         if key.removeprefix(prefix)[:size] not in used
     ]
     return HeldPages(missing, unused, has_tail=bool(head.tail))
@@ -55,13 +55,15 @@ async def _ask(life: Life, request: ReadHead | ReadPages) -> Any:
         raise InternalError(f"{life.host} does not answer {request}: {error}") from error
 
 
-def _visible_keys(life: Life, prefix: bytes) -> list[bytes]:
+def _page_keys(life: Life, prefix: bytes) -> list[bytes]:
+    """Return those that are not removed. A removal expires, late if clocks were set back."""
     replicator = behaviour_of(life, "replicator", Replicator)
     assert replicator is not None, "it has just answered"
-    table, wall_ms = replicator._table, life.node.wall_ms()  # noqa: SLF001 - its own copies
+    table = replicator._table  # noqa: SLF001 - its own copies
     return [
         key
         for partition in range(table.partitions)
         for key, record in table.partition(partition).items()
-        if key.startswith(prefix) and records.is_visible(record, wall_ms)
+        if key.startswith(prefix)
+        and not (records.expiry_of(record) or records.is_tombstone(record))
     ]

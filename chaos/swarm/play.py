@@ -27,7 +27,7 @@ from chaos.clients.hypercache import Client
 from chaos.errors import NotPossible, UnknownName
 from chaos.history.violation import LIVENESS, Violation
 from chaos.runner.scenario import Scenario
-from chaos.swarm.ordered import ALONE
+from chaos.swarm.ordered import ALONE, FULL_MEMORY
 from chaos.swarm.outage import BACK_S, NEVER, Outage, play_outage, play_partial_cut, take_locks
 from chaos.swarm.plan import (
     DEMAND_S,
@@ -52,6 +52,10 @@ DEMAND_TIMEOUT_S: Final = 1.0
 DEMAND_PAUSE_S: Final = 0.1
 RECOVERY_S: Final = 8.0
 """Seconds after the last fault within which a node that came back empty must be ready."""
+
+FREED_S: Final = 5.0
+"""Seconds from a `DEL` in a full ordered database until it has room: the leader removes the rows,
+writes a checkpoint, removes its old pages and asks for room, each after up to a second."""
 
 DEMAND_KEYS: Final = 20
 """Number of keys that the second phase uses one by one, enough for the owners of a small cluster.
@@ -299,7 +303,8 @@ async def _liveness(world: World, plan: Plan) -> None:
     await world.sleep(GRACE_S)
     if ALONE.isdisjoint(plan.kinds):
         await _demand_keys(world, plan)
-    await world.demand_transactions([plan.outcast.node] if plan.outcast else [], DEMAND_S)
+    within_s = DEMAND_S + (FREED_S if FULL_MEMORY in plan.kinds else 0.0)
+    await world.demand_transactions([plan.outcast.node] if plan.outcast else [], within_s)
 
 
 async def _demand_keys(world: World, plan: Plan) -> None:
