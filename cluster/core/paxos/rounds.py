@@ -56,6 +56,9 @@ SPARED_BYTES_MAX: Final = 4_096
 SPARED_KEYS_MAX: Final = 8
 """Larger records, and more keys at a time, are sent to all owners at once: they fill frames by
 themselves."""
+SPARED_HEAD_BYTES_MAX: Final = 32 * 1024
+"""The same for the head of an ordered database. It is written all the time, and owners that were
+spared get only the newest one."""
 
 
 @attrs.define(eq=False)
@@ -196,14 +199,15 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             and record
             and not record[FLAGS_AT] & ENCODING_MASK
         )
+        reserved = reserved_prefix(proposal.key)
+        bytes_max = SPARED_HEAD_BYTES_MAX if reserved else SPARED_BYTES_MAX
         if record:
-            is_thrifty = not (proposal.told or ends or len(record) > SPARED_BYTES_MAX)
+            is_thrifty = not (proposal.told or ends or len(record) > bytes_max)
         else:
             is_thrifty = not proposal.ballot
         joint = proposal.joint
         route = self._context.routes.of_key(proposal.key)
         mixes = mixes and route.mixes and joint is None and route.owners == owners
-        reserved = reserved_prefix(proposal.key)
         slot = mixes or owners, joint, bool(record), bool(ends), is_thrifty, reserved
         size = len(proposal.key) + len(record)
         round_ = self._rounds.gathering(PaxosRound, slot, size)

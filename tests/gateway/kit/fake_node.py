@@ -20,6 +20,7 @@ from cluster.gateway.access.identity_file import Identities
 from cluster.gateway.control.api import ControlApi
 from cluster.services.messages.front_door import ConnectedClient, GetClients, GetHotKeys
 from cluster.services.messages.hint_queue import GetHints, HintStatus, WaitDrained
+from cluster.services.messages.ordered import ListDatabases
 from cluster.services.messages.peers import GetUnreachable, MemberStatus
 from cluster.services.messages.replicator import (
     Eviction,
@@ -95,6 +96,14 @@ class Peers(Behaviour):
 
     def receive(self, ctx, message):
         ctx.reply(self.world.silent if isinstance(message, GetUnreachable) else self.world.members)
+
+
+class Ordered(Behaviour):
+    """No ordered database has been used."""
+
+    def receive(self, ctx, message):
+        assert isinstance(message, ListDatabases)
+        ctx.reply([])
 
 
 class Replicator(Behaviour):
@@ -219,6 +228,7 @@ async def fake_node(children=lambda _: (), identities=None, **options):
         ChildSpec("replicator", lambda: Replicator(world)),
         ChildSpec("hint_queue", lambda: HintQueue(world)),
         ChildSpec("front_door", FrontDoor),
+        ChildSpec("ordered", Ordered),
     ]
     made = []
     root = SupervisorSpec("", (*specs, *children(made)))
