@@ -23,6 +23,7 @@ from cluster.core.ordered.transactions import (
     TransactionKind,
     TransactionOutcome,
     Words,
+    command_of,
 )
 from cluster.core.redis.answers import (
     NO_LIST,
@@ -51,6 +52,9 @@ from cluster.services.node_context import NodeContext
 PIPELINE_COMMANDS_MAX: Final = 500
 PIPELINE_BYTES_MAX: Final = 128 * 1024
 """Commands that have arrived together go to the leader once they are so many, or so large."""
+SHARED_MAX: Final = 64
+SHARED_BYTES_MAX: Final = 4 * 1024
+"""Most single commands of different clients in one pipeline, and most bytes of each."""
 WATCHED_MAX: Final = 10_000
 """Most keys that a client watches."""
 KOMBU_MARK: Final = b"\x06\x16"
@@ -59,10 +63,23 @@ KOMBU_MARK: Final = b"\x06\x16"
 OTHER_DATABASE: Final = "ERR a transaction of an ordered database has all its keys in that one"
 FLUSH_OTHERS: Final = "flush others"
 """The name of the handler for the rest of FLUSHALL, once the client's own database is flushed."""
+_INTERRUPTED: Final = (
+    "another client's command was interrupted: it may or may not have taken effect"
+)
 _TICKET_BYTES: Final = 8
 
 Handle: TypeAlias = Callable[[str, Sequence[bytes]], Awaitable[Answer]]
 """Executes a command that concerns no key, given its name and arguments."""
+
+
+@attrs.define(eq=False)
+class _SharedPipeline:
+    """Single commands of several clients that leave as one pipeline, which costs far less."""
+
+    request: RunTransaction
+    commands: list[Words]
+    is_done: trio.Event = attrs.field(factory=trio.Event)
+    outcome: TransactionOutcome | ClusterError | None = None
 
 
 @attrs.frozen
@@ -82,10 +99,45 @@ class OrderedAccess:
     publisher: Publisher
     redeliver: str
     port_closed: trio.Event = attrs.field(factory=trio.Event, init=False)
+    _shared: dict[tuple[int, int, bool], _SharedPipeline] = attrs.field(factory=dict, init=False)
+    """The latest one for each database, protocol, and whether it writes."""
 
     async def run(self, request: RunTransaction) -> TransactionOutcome:
         """Execute a transaction; raises `ClusterError`."""
         return await ask(self.node, "ordered", request, inf)
+
+    async def run_shared(
+        self, database: int, protocol: int, words: Words, *, is_write: bool
+    ) -> TransactionOutcome:
+        """Execute a command as a pipeline, with those that other clients send at the same moment.
+
+        The outcome has no answer if it has to be sent again. Raises `ClusterError`.
+        """
+        slot = database, protocol, is_write
+        shared = self._shared.get(slot)
+        if shared is None or shared.request.is_taken or len(shared.commands) >= SHARED_MAX:
+            commands, at = [words], 0
+            pipeline = Transaction(commands, TransactionKind.PIPELINE, protocol)
+            shared = self._shared[slot] = _SharedPipeline(
+                RunTransaction(database, pipeline), commands
+            )
+            try:
+                shared.outcome = await self.run(shared.request)
+            except ClusterError as error:
+                shared.outcome = error
+            finally:
+                shared.request.is_taken = True
+                shared.is_done.set()
+        else:
+            at = len(shared.commands)
+            shared.commands.append(words)
+            await shared.is_done.wait()
+        outcome = shared.outcome or Timeout(_INTERRUPTED)
+        if isinstance(outcome, ClusterError):
+            raise outcome
+        if outcome.ending is Ending.DONE:
+            return TransactionOutcome(Ending.DONE, outcome.answers[at : at + 1])
+        return outcome
 
     async def used(self) -> list[int]:
         """The databases that have ever been used; raises `ClusterError`."""
@@ -173,10 +225,16 @@ class OrderedCommands:
 
         Clients then go to another node, whereas an error would end a worker of Celery.
         """
+        transaction, access = request.transaction, self._access
         try:
-            return await self._access.run(request)
+            if command := _shareable(transaction):
+                (words,), protocol = transaction.commands, transaction.protocol
+                return await access.run_shared(
+                    request.database, protocol, words, is_write=command.is_write
+                )
+            return await access.run(request)
         except Draining as error:
-            await self._access.port_closed.wait()
+            await access.port_closed.wait()
             raise trio.ClosedResourceError from error
 
     async def prepared(self, command: RedisCommand, words: Words) -> Words:
@@ -219,7 +277,7 @@ class OrderedCommands:
         return is_large or len(self.waiting) >= PIPELINE_COMMANDS_MAX
 
     async def run_waiting(self) -> list[bytes]:
-        """Execute the first commands that wait, at least one; returns their answers."""
+        """Execute the first commands that wait; returns their answers, which may be none yet."""
         commands = self.waiting
         try:
             outcome = await self._run(self._transaction(commands, TransactionKind.PIPELINE))
@@ -358,3 +416,12 @@ class OrderedCommands:
             elif command.name == "unwatch":
                 early[at] = OK
         return commands, early
+
+
+def _shareable(transaction: Transaction) -> RedisCommand | None:
+    """The only command of a pipeline, if it is small, and has keys that need no check."""
+    if transaction.kind is not TransactionKind.PIPELINE or len(transaction.commands) > 1:
+        return None
+    command = command_of(transaction.commands[0])
+    is_plain = not transaction.key_prefixes and transaction.size_bytes <= SHARED_BYTES_MAX
+    return command if is_plain and command is not None and command.first else None

@@ -23,12 +23,14 @@ class RunTransaction(Request[TransactionOutcome]):
         transaction: the commands.
         blocks_s: how long a pop waits.
         is_there: returns whether its client still does. If not, it ends as `Ending.BLOCKED`.
+        is_taken: whether the actor has it; until then, commands may be added.
     """
 
     database: int
     transaction: Transaction
     blocks_s: float = inf
     is_there: Callable[[], bool] = lambda: True
+    is_taken: bool = False
 
 
 @attrs.frozen

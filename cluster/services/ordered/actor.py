@@ -170,7 +170,7 @@ class OrderedActor(Behaviour[Any]):
     # ------------------------------------------------------------------ clients
 
     def _on_run(self, ctx: Context[Any], run: RunTransaction) -> None:
-        reply = ctx.take_reply()
+        reply, run.is_taken = ctx.take_reply(), True
         if self._earlier:
             why = f"{min(self._earlier)} runs an earlier release, upgrade all nodes first"
             reply.fail(Unavailable(f"ordered database {run.database}: {why}: nothing was done"))
