@@ -29,6 +29,7 @@ from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.redis.cell import cell_of
 from cluster.core.redis.expiry import type_
 from cluster.core.redis.patterns import glob
+from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage import record as rec
 from cluster.core.values import partition_of, partition_shift
 from cluster.errors import ClusterError, Timeout
@@ -163,7 +164,9 @@ class Keyspace:
                 if partition_of(key, self._shift) < after:  # else the next page has it
                     (unsure if key in doubtful else sure).append(key)
             await trio.lowlevel.checkpoint()
-        return ScanResult(sure + await self._existing(unsure), after % self._partitions)
+        if not prefix.startswith(PREFIX):  # a sweep also wants pages that only one owner has
+            unsure = await self._existing(unsure)
+        return ScanResult(sure + unsure, after % self._partitions)
 
     async def _ask(self, topic: str, node: str | None = None, **arguments: Any) -> Any:
         """Ask a node a control topic; the keys of this one need no frame."""

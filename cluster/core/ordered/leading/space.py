@@ -85,7 +85,8 @@ class DatabaseSpace:
                 keys.append(unused.popleft()[1])
             try:
                 yield from self._store.remove(keys)
-            except StoreFailedError:  # the leader finds them again
+            except StoreFailedError as error:  # the leader finds them again
+                flows.lines.append(("warning", f"unused pages cannot be removed now: {error}"))
                 self.sweep_soon()
             yield from flows.sleep(REMOVE_AFTER_S)
 

@@ -19,6 +19,7 @@ from cluster.services.messages.ordered import ReadHead, ReadPages
 from cluster.services.messages.replicator import ScanKeys
 from cluster.services.ordered.actor import OrderedActor
 from cluster.wire.handshake import LocalNode
+from tests.cluster.kit.reserved_session import ReservedSession
 from tests.gateway.redis.ordered.kit import ask, counted, ordered
 from tests.gateway.redis.ports import say
 
@@ -237,3 +238,18 @@ async def test_a_checkpoint_loads_no_more_than_the_cache_allows(monkeypatch):
         await trio.sleep(20)
         assert max(sizes) < 600_000
         assert len(await pages_at(cluster, "n1")) == 1
+
+
+@virtual()
+async def test_a_sweep_removes_a_page_that_only_one_owner_has():
+    """Seed 1200102 of the swarm with `only_ordered`: such a page let every sweep fail."""
+    async with ordered(no_hints=True, no_anti_entropy=True) as (cluster, connect):
+        await trio.sleep(1)
+        cluster.network.faults.partition("n1", ["n2", "n3"])
+        await ReservedSession(cluster, "n1").write([page_prefix(16) + bytes(20)])
+        cluster.network.faults.clear()
+        await trio.sleep(5)
+        assert [len(await pages_at(cluster, name)) for name in cluster.names] == [1, 0, 0]
+        await say(await connect("n1"), "GET k")
+        await trio.sleep(15)
+        assert await pages_at(cluster, "n1") == []
