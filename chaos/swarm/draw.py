@@ -212,7 +212,8 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Pla
             random_stream(seed, "plan/ordered"), options, is_full=FULL_MEMORY in on
         )
         loads += _slower(ordered, ORDERED_BESIDE_SHARE) if loads else ordered
-        likely["repair_does_little"] = 0.0  # it would need minutes for thousands of pages
+        # With two or three records in a message, thousands of pages miss the deadlines of a plan.
+        likely["repair_does_little"] = likely["rebalancer_short_pages"] = 0.0
     if not ALONE.isdisjoint(on):
         options["sync_interval_s"] = max(options["sync_interval_s"], ALONE_SYNC_S_MIN)
     return Plan(

@@ -23,6 +23,7 @@ from cluster.core.ordered.transactions import (
     Ending,
     NotLeading,
     OrderedMessage,
+    TookOver,
     Transaction,
     TransactionBatch,
     TransactionKind,
@@ -35,7 +36,7 @@ PART_BYTES: Final = 48 * 1024
 PARTS_MAX: Final = 1 << 15
 """Enough for the largest transaction at the highest `--value-max`."""
 
-_BATCH, _COMMITTED, _UNDER_WAY, _NOT_LEADING, _WAKE = range(1, 6)
+_BATCH, _COMMITTED, _UNDER_WAY, _NOT_LEADING, _WAKE, _TOOK_OVER = range(1, 7)
 
 
 def parts_of(database: int, message: OrderedMessage) -> list[OrderedPart]:
@@ -59,7 +60,7 @@ def _items_of(message: OrderedMessage) -> list[bytes]:
         return [packed_numbers((_UNDER_WAY, message.number))]
     if isinstance(message, WakePops):
         return [packed_numbers((_WAKE, *message.tickets))]
-    return [packed_numbers((_NOT_LEADING,))]
+    return [packed_numbers((_TOOK_OVER if isinstance(message, TookOver) else _NOT_LEADING,))]
 
 
 def _message_in(data: bytes) -> OrderedMessage:
@@ -77,6 +78,8 @@ def _message_in(data: bytes) -> OrderedMessage:
         return WakePops(numbers)
     if tag == _NOT_LEADING:
         return NotLeading()
+    if tag == _TOOK_OVER:
+        return TookOver()
     raise UnpackError(f"no message has the tag {tag}")
 
 

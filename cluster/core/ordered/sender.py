@@ -23,6 +23,7 @@ from cluster.core.ordered.transactions import (
     Ending,
     NotLeading,
     OrderedMessage,
+    TookOver,
     Transaction,
     TransactionBatch,
     TransactionKind,
@@ -218,11 +219,8 @@ class DatabaseSender:
                 self._flows.send(node, self._database, NotLeading())
             else:
                 self.leader.take(node, message)
-        elif isinstance(message, NotLeading):
-            if node != self._flows.node:
-                self._replace(node, f"{node} could not commit")
-            elif self.leader is not None and self.leader.has_ended:
-                self._replace(node, f"{node} could not commit ({self.leader.failure})")
+        elif isinstance(message, NotLeading | TookOver):
+            self._on_change(node, message)
         elif isinstance(message, WakePops):
             for pending in filter(None, map(self._pops.get, message.tickets)):
                 self._wake(pending)
@@ -231,6 +229,16 @@ class DatabaseSender:
             if isinstance(message, BatchCommitted):
                 self._answer = message
                 self._flows.nudge()
+
+    def _on_change(self, node: NodeId, message: NotLeading | TookOver) -> None:
+        if isinstance(message, TookOver):
+            if self._target not in (node, self._flows.node):
+                self._target = None
+            self.ask_again()
+        elif node != self._flows.node:
+            self._replace(node, f"{node} could not commit")
+        elif self.leader is not None and self.leader.has_ended:
+            self._replace(node, f"{node} could not commit ({self.leader.failure})")
 
     def heard(self, node: NodeId) -> None:
         """Note that a node is working for this one."""

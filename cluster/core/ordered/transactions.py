@@ -156,6 +156,11 @@ class NotLeading:
 
 
 @attrs.frozen
+class TookOver:
+    """The sender has taken over. Pops that wait at an earlier leader would not be woken."""
+
+
+@attrs.frozen
 class WakePops:
     """The pops with these tickets should ask again."""
 
@@ -163,5 +168,5 @@ class WakePops:
 
 
 OrderedMessage: TypeAlias = (
-    TransactionBatch | BatchCommitted | BatchUnderWay | NotLeading | WakePops
+    TransactionBatch | BatchCommitted | BatchUnderWay | NotLeading | TookOver | WakePops
 )

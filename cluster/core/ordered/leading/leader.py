@@ -27,6 +27,7 @@ from cluster.core.ordered.transactions import (
     BatchUnderWay,
     Ending,
     NotLeading,
+    TookOver,
     Transaction,
     TransactionBatch,
     TransactionKind,
@@ -101,6 +102,9 @@ class DatabaseLeader:
         try:
             stamp, head = yield from self._store.take_over()
             flows.counts.takeovers += 1
+            for node in head.numbers:
+                if node != flows.node:
+                    flows.send(node, self._database, TookOver())
             flows.lines.append(("info", f"this node leads ordered database {self._database}"))
             self._term = _Term(flows, self._database, self._store, self._space, stamp, head)
             yield from self._commit_all(self._term)

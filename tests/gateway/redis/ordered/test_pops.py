@@ -5,7 +5,9 @@ import trio
 
 from actors.testing import virtual
 from chaos.clients.redis.link import ErrorReply
+from chaos.simulated.watch import behaviour_of
 from cluster.errors import ConnectionLost
+from cluster.services.ordered.actor import OrderedActor
 from tests.gateway.redis.ordered.kit import ask, counted, ordered
 from tests.gateway.redis.ports import say
 
@@ -209,3 +211,17 @@ async def test_an_element_comes_back_if_its_client_leaves_soon_after_another_nod
         await worker.close()
         await trio.sleep(15)
         assert await say(other, "LLEN q") == left
+
+
+@virtual()
+async def test_a_pop_wakes_at_once_though_its_leader_was_replaced_while_it_was_idle():
+    """Seed 1301011 of the swarm with `only_ordered`."""
+    async with ordered() as (cluster, connect):
+        pusher = await connect("n2")
+        waiter = await blocked(await connect("n1"), "BLPOP", "q", 0)
+        await say(pusher, "GET k")
+        behaviour_of(cluster["n2"], "ordered", OrderedActor)._core.on_down("n1")
+        await say(pusher, "RPUSH q a")
+        assert counted(cluster, "takeovers_total", nodes=["n2"]) == 1
+        with trio.fail_after(0.3):
+            assert await waiter.receive() == ["q", "a"]
