@@ -25,7 +25,7 @@ PLANS_MAX = 30
     ("bug", "seed", "kinds", "violated"),
     [
         (redis_bugs.watch_guards_no_write, 55, ("delay", "redis"), LINEARIZABLE),
-        (redis_bugs.nil_after_a_write, 478, ("delay", "redis"), FAILED_NEVER_HAPPENS),
+        (redis_bugs.nil_after_a_write, 760, ("delay", "redis"), FAILED_NEVER_HAPPENS),
         (redis_bugs.watch_misses_a_value_that_is_gone, 185, ("redis",), WATCH),
         (redis_bugs.messages_go_first, 10, ("redis",), CHANNELS),
         (redis_bugs.subscribers_stay, 30, ("partition", "redis"), CHANNELS),
