@@ -357,6 +357,8 @@ class FrontDoor(Behaviour[Any]):
     def _answer(self, hello: Hello, number: int) -> Welcome | Reject:
         if self._local is None:
             return Reject("the node is starting: try again")
+        if hello.role == ROLE_CLIENT and self._clients.is_closed:
+            return Reject("the node stops: ask another one")
         reader_context = self._reader_context
         wire = None if reader_context.view is None else list(reader_context.view.as_wire())
         known_boot = self._boots.get(hello.id, 0)

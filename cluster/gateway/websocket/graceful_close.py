@@ -57,6 +57,11 @@ class GracefulClose:
     def __len__(self) -> int:
         return len(self._readers)
 
+    @property
+    def is_closed(self) -> bool:
+        """Whether all clients were disconnected. A new one might get no last message any more."""
+        return self._reason is not None
+
     @contextmanager
     def reading(self, number: int, reader: ClientReader) -> Iterator[None]:
         """Register a connection while it is read. Disconnecting the client ends the block early."""

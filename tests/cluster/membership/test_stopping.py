@@ -7,6 +7,7 @@ from actors._messaging.ref import Recipient
 from actors.testing import virtual
 from cluster.assembly.node import DRAIN_TIMEOUT_S
 from cluster.client.machine.in_flight.slow_nodes import CLOSE_AFTER_S
+from cluster.errors import Unavailable
 from cluster.gateway.websocket.client_writer import WriteAndClose
 from cluster.gateway.websocket.graceful_close import ACTIVE_WAIT_MAX_S, CLOSE_MAX_S
 from cluster.services.messages.front_door import DisconnectClients, Drain
@@ -136,3 +137,16 @@ async def test_a_node_with_hints_stops_without_a_crash():
         assert life.failure is None
         await cluster.stop("n1")
         assert crashes == []
+
+
+@virtual()
+async def test_a_node_that_has_disconnected_its_clients_welcomes_no_further_one():
+    """It may end at any moment, between its welcome and its last message."""
+    async with memory_cluster(3) as cluster, cluster.client() as cache:
+        door = cluster["n1"].node.system.ref("front_door")
+        await door.ask(Drain())
+        await door.ask(DisconnectClients(idle=True))
+        with pytest.raises(Unavailable, match="the node stops"):
+            async with cluster.only("n1"):
+                pass
+        assert await cache.incr("counter") == 1

@@ -5,7 +5,7 @@ import trio
 
 from actors.testing import virtual
 from cluster.core.messages.operations import FailureCode, Refused
-from cluster.errors import ConnectionLost
+from cluster.errors import ConnectionLost, HandshakeRefused
 from cluster.gateway.websocket.client_writer import NO_REQUEST
 from cluster.gateway.websocket.graceful_close import (
     ACTIVE_S,
@@ -155,9 +155,9 @@ async def test_a_stopping_node_fails_open_control_requests_and_refuses_late_clie
                 (7, FailureCode.INTERNAL),
                 (NO_REQUEST, FailureCode.DRAINING),
             ]
-        async with client(world, 71, "other") as caller:
-            messages, _ = await rest_of(caller)
-            assert [each.request_id for each in messages] == [NO_REQUEST]
+        with pytest.raises(HandshakeRefused, match="the node stops"):
+            async with client(world, 71, "other"):
+                pass
 
 
 @pytest.mark.parametrize("clients", [0, 1])
