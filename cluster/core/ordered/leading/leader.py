@@ -103,7 +103,7 @@ class DatabaseLeader:
             stamp, head = yield from self._store.take_over()
             flows.counts.takeovers += 1
             for node in head.numbers:
-                if node != flows.node:
+                if node != flows.node and node in flows.reachable:
                     flows.send(node, self._database, TookOver())
             flows.lines.append(("info", f"this node leads ordered database {self._database}"))
             self._term = _Term(flows, self._database, self._store, self._space, stamp, head)
