@@ -2,6 +2,8 @@
 
 import socket
 from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TypeVar
 
 import attrs
 
@@ -36,9 +38,11 @@ from cluster.net.tls.certificates import Certificates
 from cluster.process.descriptors import ConnectionBudget
 from cluster.services.asking import ask
 from cluster.services.history.history_keeper import HistoryKeeper
-from cluster.services.messages.peers import GetMembers
+from cluster.services.messages.peers import GetMembers, Members
 from cluster.services.ring.automation import RING_TENDER, RingAutomation
 from cluster.services.ring.ring_keeper import FIRST_STARTUP_WAIT_S
+
+C = TypeVar("C", HttpDataClient, OwnDriver)
 
 
 @attrs.frozen(kw_only=True)
@@ -99,12 +103,23 @@ def _ring_tender(wiring: Wiring, gateway: GatewayParts) -> RingAutomation:
     )
 
 
+async def _members(wiring: Wiring) -> Members:
+    return await ask(wiring.node, "peers", GetMembers(), wiring.config.request_timeout_s)
+
+
+def _own_client(kind: type[C], wiring: Wiring, gateway: GatewayParts) -> C:
+    return kind(
+        gateway.bind,
+        wiring.config.request_timeout_s,
+        wiring.node.token,
+        environment=gateway.client_environment,
+        members=partial(_members, wiring),
+    )
+
+
 def _http(wiring: Wiring, gateway: GatewayParts) -> HttpActor:
     config = wiring.config
-    own = gateway.client_environment
-    client = HttpDataClient(
-        gateway.bind, config.request_timeout_s, wiring.node.token, environment=own
-    )
+    client = _own_client(HttpDataClient, wiring, gateway)
     data = DataEndpoints(
         client.cache, config.value_max_bytes, config.read_consistency, config.write_consistency
     )
@@ -121,8 +136,7 @@ def _http(wiring: Wiring, gateway: GatewayParts) -> HttpActor:
 
 def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort) -> RedisActor:
     config, environment = wiring.config, wiring.environment
-    own = gateway.client_environment
-    client = OwnDriver(gateway.bind, config.request_timeout_s, wiring.node.token, environment=own)
+    client = _own_client(OwnDriver, wiring, gateway)
     rng, began = environment.random("resp"), environment.now()
     local = LocalRequests(
         wiring.node.actor("replicator"),
@@ -143,7 +157,7 @@ def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort) -> RedisActor:
         Level.QUORUM if needs_quorum else config.read_consistency,
         config.write_consistency,
         local,
-        lambda: ask(wiring.node, "peers", GetMembers(), config.request_timeout_s),
+        partial(_members, wiring),
     )
     if reads_own:
         store.expect_own_reads()

@@ -1,11 +1,12 @@
 """Clients of this node's cluster within the node, for HTTP requests and commands of Redis.
 
 They are ordinary clients: they connect to the front door and find the owners of each key, so the
-same rules apply as for other clients. They connect when first needed, and stay connected.
+same rules apply as for other clients. They connect when first needed, and stay connected. A node
+that stops refuses new clients before its other ports close, so they then connect to its peers.
 """
 
-from collections.abc import Callable
-from contextlib import AbstractAsyncContextManager
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from math import inf
 from typing import Generic, TypeVar
 
@@ -18,6 +19,7 @@ from cluster.client.drivers.trio_block import opened, real_environment
 from cluster.client.values import PassOn
 from cluster.environment import Environment
 from cluster.errors import Unavailable
+from cluster.services.messages.peers import STATE_ALIVE, Members
 
 C = TypeVar("C")
 
@@ -30,6 +32,7 @@ class _Connected(Generic[C]):
         timeout_s: for connecting, and for each operation.
         token: returns the token that nodes use to authenticate as clients.
         environment: returns the clocks, randomness and network of a new client.
+        members: returns the nodes that this one knows; None: it asks no others.
     """
 
     def __init__(
@@ -39,7 +42,9 @@ class _Connected(Generic[C]):
         token: Callable[[], str | None] = lambda: None,
         *,
         environment: Callable[[], Environment] = lambda: real_environment(None),
+        members: Callable[[], Awaitable[Members]] | None = None,
     ) -> None:
+        self._members = members
         self._environment = environment
         self._address = address
         self._token = token
@@ -75,11 +80,19 @@ class _Connected(Generic[C]):
         raise Unavailable("this node does not accept its own client; try again")
 
     async def _connect(self, task_status: trio.TaskStatus[C]) -> None:
-        async with self._open() as connected:
+        async with AsyncExitStack() as stack:
+            try:
+                connected = await stack.enter_async_context(self._open([self._address()]))
+            except Unavailable:
+                members = () if self._members is None else await self._members()
+                alive = [each.address for each in members if each.state == STATE_ALIVE]
+                if len(alive) <= 1:
+                    raise
+                connected = await stack.enter_async_context(self._open(alive))
             task_status.started(connected)
             await trio.sleep_forever()
 
-    def _open(self) -> AbstractAsyncContextManager[C]:
+    def _open(self, seeds: Sequence[str]) -> AbstractAsyncContextManager[C]:
         """Connect, for the length of a block."""
         raise NotImplementedError
 
@@ -91,9 +104,9 @@ class HttpDataClient(_Connected[Cache]):
         """The connected client; raises `Unavailable` if this node does not accept it."""
         return await self._get()
 
-    def _open(self) -> AbstractAsyncContextManager[Cache]:
+    def _open(self, seeds: Sequence[str]) -> AbstractAsyncContextManager[Cache]:
         return connect(
-            self._address(),
+            *seeds,
             timeout=self._timeout_s,
             serializer=PassOn(),
             token=self._token,
@@ -108,7 +121,6 @@ class OwnDriver(_Connected[TrioDriver]):
         """The connected driver; raises `Unavailable` if this node does not accept it."""
         return await self._get()
 
-    def _open(self) -> AbstractAsyncContextManager[TrioDriver]:
+    def _open(self, seeds: Sequence[str]) -> AbstractAsyncContextManager[TrioDriver]:
         access = ClientAccess(token=self._token, direct=None)
-        environment, address = self._environment(), self._address()
-        return opened([address], "msgpack", environment, self._timeout_s, access, required=True)
+        return opened(seeds, "msgpack", self._environment(), self._timeout_s, access, required=True)

@@ -13,6 +13,7 @@ from cluster.gateway.websocket.graceful_close import ACTIVE_WAIT_MAX_S, CLOSE_MA
 from cluster.services.messages.front_door import DisconnectClients, Drain
 from cluster.services.messages.replicator import WaitIdle
 from tests.cluster.kit.memory_cluster import QUIET, memory_cluster
+from tests.gateway.redis.ports import ports, say
 
 CALLERS = 40
 PAUSE_S = 0.004
@@ -150,3 +151,15 @@ async def test_a_node_that_has_disconnected_its_clients_welcomes_no_further_one(
             async with cluster.only("n1"):
                 pass
         assert await cache.incr("counter") == 1
+
+
+@virtual()
+async def test_redis_clients_are_served_until_the_port_closes_after_the_front_door():
+    """The client within the node connects only now, and the front door refuses it."""
+    async with ports() as (cluster, connect):
+        link, system = await connect("n1"), cluster["n1"].node.system
+        for actor in ("front_door", "resp"):
+            await system.ref(actor).ask(Drain())
+        await system.ref("front_door").ask(DisconnectClients(idle=True))
+        with trio.fail_after(0.5):
+            assert await say(link, "SET k 1", "INCR k") == 2
