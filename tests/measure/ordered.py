@@ -9,12 +9,13 @@ of the first load's. A queue alternates pushes and pops. `celery` needs a `redis
 
 import argparse
 import itertools
+import os
 import shutil
 import subprocess
 import sys
 import tempfile
 import time
-from contextlib import AsyncExitStack, contextmanager
+from contextlib import AsyncExitStack, ExitStack, contextmanager
 from functools import partial
 from hashlib import md5
 from pathlib import Path
@@ -56,6 +57,7 @@ class Bench:
 
     def __init__(self, cluster, stack, given):
         self.cluster, self.stack, self.given = cluster, stack, given
+        self.nodes = cluster.nodes
 
     async def connection(self, node, database):
         client = await self.stack.enter_async_context(connect_redis([node.resp]))
@@ -159,37 +161,50 @@ def celery_app(url):
     return app
 
 
-@contextmanager
-def celery_load(url):
-    """Run a worker with two processes; yields a load that sends tasks and gets their results."""
-
-    def run_tasks(seconds):
-        count, until = 0, time.perf_counter() + seconds
+def produce(url):
+    """For each line of seconds, send tasks and get their results for so long; prints how many."""
+    app = celery_app(url)
+    for line in sys.stdin:
+        count, until = 0, time.perf_counter() + float(line)
         while time.perf_counter() < until:
             results = [app.send_task("negate", [number]) for number in range(TASKS_AT_ONCE)]
             assert all(each.get(TIMEOUT_S) == -number for number, each in enumerate(results))
             count += TASKS_AT_ONCE
-        return count
+        say(count)
+
+
+@contextmanager
+def celery_load(url, workers):
+    """Run workers with two processes each, and as many producers; yields their load."""
+
+    def start(role, **pipes):
+        command = [sys.executable, __file__, role, url]
+        process = stack.enter_context(subprocess.Popen(command, text=True, bufsize=1, **pipes))
+        stack.callback(process.terminate)
+        return process
 
     async def load(seconds):
-        return run_tasks(seconds)  # in this thread, since each has its own backend
+        for each in producers:
+            each.stdin.write(f"{seconds}\n")
+        return sum(int(each.stdout.readline()) for each in producers)
 
-    command = [sys.executable, __file__, "--worker", url]
-    with celery_app(url) as app, subprocess.Popen(command, stdout=subprocess.DEVNULL) as worker:
-        try:
-            yield load
-        finally:
-            worker.terminate()
+    with ExitStack() as stack:
+        producers = []
+        for _ in range(workers):
+            start("--worker", stdout=subprocess.DEVNULL)
+            producers.append(start("--producer", stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+        yield load
 
 
 async def tasks(bench):
-    nodes = bench.cluster.nodes
-    with (
-        real_redis(bench.given.redis) as real,
-        celery_load(f"redis://{real}/0") as at_redis,
-        celery_load(f"redis://{nodes[0].resp}/16") as at_leader,
-    ):
-        await bench.compare("Celery, with results", {"Redis": at_redis, "ordered": at_leader})
+    for workers in bench.given.workers:
+        with (
+            real_redis(bench.given.redis) as real,
+            celery_load(f"redis://{real}/0", workers) as at_redis,
+            celery_load(f"redis://{bench.nodes[0].resp}/16", workers) as at_leader,
+        ):
+            loads = {"Redis": at_redis, "ordered": at_leader}
+            await bench.compare(f"Celery with results, workers: {workers}", loads)
 
 
 PARTS = {"write": write, "crowd": crowd, "backlog": backlog, "celery": tasks}
@@ -220,10 +235,15 @@ if __name__ == "__main__":
     parser.add_argument("--slices", type=int, default=10, help="of each load, after one to warm up")
     parser.add_argument("--seconds", type=float, default=0.5, help="of a slice")
     parser.add_argument("--redis", default="redis-server", help="its path; default: from PATH")
+    parser.add_argument("--workers", type=int, nargs="+", default=[1, 4], help="of Celery")
     parser.add_argument("--worker", help=argparse.SUPPRESS)
+    parser.add_argument("--producer", help=argparse.SUPPRESS)
     given = parser.parse_args()
     if given.worker:
-        celery_app(given.worker).worker_main(["worker", "--concurrency", "2"])
+        name = f"--hostname=worker{os.getpid()}"
+        celery_app(given.worker).worker_main(["worker", "--concurrency", "2", name])
+    elif given.producer:
+        produce(given.producer)
     elif not {*given.parts} <= {*PARTS}:
         parser.error(f"the parts are {', '.join(PARTS)}")
     elif "celery" in (given.parts or PARTS) and shutil.which(given.redis) is None:
