@@ -71,7 +71,6 @@ def _flushdb(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
             cell.end()
     else:
         keys.rows.clear()
-        keys.is_flushed = True
     return OK
 
 

@@ -79,11 +79,6 @@ class Database:
         self._keys: Final = KeyRows(rows, wall_ms, value_max, seed, tuple(key_prefixes))
         self.changed: Final = self._keys.changed
 
-    @property
-    def is_flushed(self) -> bool:
-        """Whether all rows were deleted; `changed` does not have the keys of those."""
-        return self._keys.is_flushed
-
     def call(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
         """Execute a command whose arity is right; none waits.
 

@@ -46,7 +46,6 @@ class KeyRows:
         prefixes: if there are any, commands on all keys see only those that begin with one.
         changed: the keys that were written or deleted.
         expired: those that were deleted because their time had come.
-        is_flushed: whether all rows were deleted.
     """
 
     rows: Rows
@@ -56,7 +55,6 @@ class KeyRows:
     prefixes: tuple[bytes, ...]
     changed: dict[bytes, None] = attrs.Factory(dict)
     expired: list[bytes] = attrs.Factory(list)
-    is_flushed: bool = False
 
     @cached_property
     def rng(self) -> random.Random:

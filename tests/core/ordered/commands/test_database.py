@@ -229,11 +229,11 @@ def test_a_client_with_prefixes_sees_and_flushes_only_its_keys():
     assert store("SCAN 0 MATCH *[13] TYPE LIST") == [b"0", [b"a3"]]
     assert {store("RANDOMKEY") for _ in range(40)} == {b"a1", b"a2", b"a3"}
     assert (store("DBSIZE"), store("FLUSHDB")) == (3, "OK")
-    assert (sorted(store.last.changed), store.last.is_flushed) == ([b"a1", b"a2", b"a3"], False)
+    assert sorted(store.last.changed) == [b"a1", b"a2", b"a3"]
     assert store("RANDOMKEY") is None
     store.prefixes = []
     assert (store("KEYS *"), store("FLUSHDB"), store.touched) == ([b"b1"], "OK", 0)
-    assert (store.last.is_flushed, store.dump()) == (True, {})
+    assert store.dump() == {}
 
 
 def test_memory_usage_grows_with_the_members():
