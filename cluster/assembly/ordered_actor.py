@@ -65,6 +65,13 @@ def ordered_spec(
 
     return ChildSpec(
         "ordered",
-        lambda: OrderedActor(wiring.node, limits, run_script, list_keys),
+        lambda: OrderedActor(
+            wiring.node,
+            limits,
+            run_script,
+            list_keys,
+            wiring.copy_reader.owners_of,
+            has_port=bool(config.resp),
+        ),
         mailbox=MailboxSpec(capacity=MESSAGES_MAX, overflow=Overflow.REJECT),
     )

@@ -29,6 +29,7 @@ from cluster.bench.accounting import cpu_seconds
 from cluster.bench.growth.redis_client import connect_redis
 from cluster.bench.nodes.statistics import read_metrics
 from cluster.client import connect
+from cluster.core.ordered.flows import OrderedLimits
 from cluster.launch import launch_cluster
 from tests.redis.differential import real_redis
 
@@ -43,6 +44,7 @@ OPTIONS = (
     *("--resp", "127.0.0.1:0", "--request-timeout", "30s"),
     *("--probe-interval", "5s", "--probe-timeout", "5s"),
 )
+TAKEOVERS = "hypercache_dist_ordered_takeovers_total"
 INCR = [("INCR", "counter")]
 QUEUE = [("LPUSH", "queue", VALUE), ("RPOP", "queue")]
 BLOCKING_QUEUE = [("LPUSH", "queue", VALUE), ("BRPOP", "queue", 10)]
@@ -53,7 +55,7 @@ def say(line):
 
 
 class Bench:
-    """A cluster whose first node leads the ordered databases, and the connections to it."""
+    """A cluster, and the connections to it. The first of `nodes` leads database 16."""
 
     def __init__(self, cluster, stack, given):
         self.cluster, self.stack, self.given = cluster, stack, given
@@ -63,6 +65,21 @@ class Bench:
         client = await self.stack.enter_async_context(connect_redis([node.resp]))
         await client.ask({0: [("SELECT", database), ("EXISTS", "queue")]})
         return client
+
+    async def settle(self):
+        """Use database 16 until its leader has had the time to hand over, and look for that."""
+        client = await self.connection(self.nodes[0], 16)
+        for _ in range(2 * OrderedLimits(value_max=0, timeout_s=0).hand_over_commits):
+            await client.ask({0: INCR})
+        takeovers = await self.takeovers()
+        self.nodes = sorted(self.nodes, key=lambda node: not takeovers[node.id])
+        if takeovers[self.nodes[1].id]:
+            self.nodes[:2] = self.nodes[1::-1]
+
+    async def takeovers(self):
+        async with connect(*self.cluster.addresses, timeout=TIMEOUT_S) as cache:
+            metrics = {node.id: await read_metrics(cache, node.id) for node in self.nodes}
+        return {node: each[TAKEOVERS]["series"][0]["value"] for node, each in metrics.items()}
 
     async def load(self, nodes, database, commands):
         """Return a load with a connection to each of these nodes, which repeats the commands."""
@@ -107,7 +124,7 @@ async def send(clients, next_commands, seconds):
 
 
 async def write(bench):
-    for where, node in zip(("the leader's", "another"), bench.cluster.nodes, strict=False):
+    for where, node in zip(("the leader's", "another"), bench.nodes, strict=False):
         loads = {
             "INCR, ordinary": await bench.load([node], 0, [("INCR", node.id)]),
             "SET, ordered": await bench.load([node], 16, [("SET", "key", VALUE)]),
@@ -117,7 +134,7 @@ async def write(bench):
 
 
 async def crowd(bench):
-    for where, nodes in (("the leader", bench.cluster.nodes[:1]), ("all", bench.cluster.nodes)):
+    for where, nodes in (("the leader", bench.nodes[:1]), ("all", bench.nodes)):
         spread = [*itertools.islice(itertools.cycle(nodes), CONNECTIONS)]
         loads = {
             "INCR of one counter, ordinary": await bench.load(spread, 0, INCR),
@@ -140,7 +157,7 @@ def replace_field(numbers, size):
 async def backlog(bench):
     lists, hashes = {}, {}
     for database, size in BACKLOGS.items():
-        client = await bench.connection(bench.cluster.nodes[0], database)
+        client = await bench.connection(bench.nodes[0], database)
         for start in range(0, size, FILLED_AT_ONCE):
             pairs = [word for n in range(FILLED_AT_ONCE) for word in (field(start + n), VALUE)]
             await client.ask({0: [("LPUSH", "queue", *pairs[1::2]), ("HSET", "hash", *pairs)]})
@@ -217,14 +234,12 @@ async def main(given):
         cluster = await stack.enter_async_context(launch_cluster(given.nodes, options=options))
         say(f"{given.nodes} nodes, {'with' if given.disk else 'without'} disks: {cluster.pids}")
         bench = Bench(cluster, stack, given)
-        await bench.connection(cluster.nodes[0], 16)
+        await bench.settle()
         for part in given.parts or PARTS:
+            before = await bench.takeovers()
             await PARTS[part](bench)
-        async with connect(*cluster.addresses, timeout=TIMEOUT_S) as cache:
-            for node in cluster.nodes[1:]:
-                metrics = await read_metrics(cache, node.id)
-                if metrics["hypercache_dist_ordered_takeovers_total"]["series"][0]["value"]:
-                    say(f"\n{node.id} has taken over, so the first node was not always the leader")
+            if part != "backlog" and await bench.takeovers() != before:
+                say("another node has taken over meanwhile")
 
 
 if __name__ == "__main__":

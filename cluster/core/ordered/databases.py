@@ -6,7 +6,7 @@ from cluster.core.messages.ordered import OrderedPart
 from cluster.core.ordered.flows import Flows
 from cluster.core.ordered.parts import PartJoiner, parts_of
 from cluster.core.ordered.sender import DatabaseSender
-from cluster.core.ordered.transactions import NotLeading, TransactionBatch
+from cluster.core.ordered.transactions import LeadInstead, NotLeading, TransactionBatch
 from cluster.core.values import NodeId
 
 
@@ -15,7 +15,7 @@ class OrderedDatabases:
 
     Attributes:
         flows: see there for the clocks, the requests to the store and the lines for the log.
-        used: the databases that clients of this node have used.
+        used: the databases that clients of this node have used, or that it was asked to lead.
     """
 
     def __init__(self, flows: Flows) -> None:
@@ -32,7 +32,10 @@ class OrderedDatabases:
     def on_part(self, node: NodeId, part: OrderedPart) -> None:
         """Take a message of another node; raises `UnpackError` if it is none."""
         message, sender = self._joiner.add(node, part), self.used.get(part.database)
-        if sender is None:
+        if isinstance(message, LeadInstead):
+            if self.flows.may_lead:
+                self.sender(part.database).lead_instead(node)
+        elif sender is None:
             if isinstance(message, TransactionBatch):
                 self.flows.send(node, part.database, NotLeading())
         elif message is None:

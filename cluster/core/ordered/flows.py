@@ -62,6 +62,8 @@ class OrderedLimits:
         cache_bytes: memory for the pages that the leader of a database keeps loaded.
         rows_max: most rows that a transaction reads and writes.
         sweep_s: how often a leader looks for pages that nothing refers to.
+        hand_over_commits: after each so many, a leader without a copy of the register asks an owner
+            to lead instead. A database that is hardly used is not worth a takeover.
     """
 
     value_max: int
@@ -72,6 +74,7 @@ class OrderedLimits:
     cache_bytes: int = 32 << 20
     rows_max: int = 250_000
     sweep_s: float = 3600.0
+    hand_over_commits: int = 100
 
     @property
     def bytes_max(self) -> int:
@@ -110,6 +113,8 @@ class Flows:
         clock: returns the time for deadlines, which is later than `now` after a long command.
         wall_ms: the wall clock; the caller sets it.
         peer_lost_at: when a link to another node last went down; the same.
+        owners_of: returns the owners of a key; none while they change, or are unknown.
+        may_lead: whether this node takes over when a leader asks it to; the caller sets it.
         reachable: the nodes that this one has a link to.
         requests: for the store; the caller takes them.
         messages: for nodes, also for this one, each with receiver and database; the same.
@@ -134,6 +139,8 @@ class Flows:
         self.clock: Callable[[], float] = lambda: self.now
         self.wall_ms = 0
         self.peer_lost_at = -inf
+        self.owners_of: Callable[[bytes], Sequence[NodeId]] = lambda _: ()
+        self.may_lead = True
         self.reachable: Final = reachable
         self.requests: list[ClientRequest | ListKeys] = []
         self.messages: list[tuple[NodeId, int, OrderedMessage]] = []

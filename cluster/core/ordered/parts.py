@@ -5,7 +5,7 @@ with three lists of tickets. All other items are transactions or outcomes, each 
 begins with numbers, too.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import chain
 from typing import Final
 
@@ -21,6 +21,7 @@ from cluster.core.ordered.transactions import (
     BatchCommitted,
     BatchUnderWay,
     Ending,
+    LeadInstead,
     NotLeading,
     OrderedMessage,
     TookOver,
@@ -36,7 +37,12 @@ PART_BYTES: Final = 48 * 1024
 PARTS_MAX: Final = 1 << 15
 """Enough for the largest transaction at the highest `--value-max`."""
 
-_BATCH, _COMMITTED, _UNDER_WAY, _NOT_LEADING, _WAKE, _TOOK_OVER = range(1, 7)
+_BATCH, _COMMITTED, _UNDER_WAY, _NOT_LEADING, _WAKE, _TOOK_OVER, _LEAD_INSTEAD = range(1, 8)
+_WITHOUT_CONTENT: Final[Mapping[int, OrderedMessage]] = {
+    _NOT_LEADING: NotLeading(),
+    _TOOK_OVER: TookOver(),
+    _LEAD_INSTEAD: LeadInstead(),
+}
 
 
 def parts_of(database: int, message: OrderedMessage) -> list[OrderedPart]:
@@ -60,7 +66,7 @@ def _items_of(message: OrderedMessage) -> list[bytes]:
         return [packed_numbers((_UNDER_WAY, message.number))]
     if isinstance(message, WakePops):
         return [packed_numbers((_WAKE, *message.tickets))]
-    return [packed_numbers((_TOOK_OVER if isinstance(message, TookOver) else _NOT_LEADING,))]
+    return [packed_numbers((tag,)) for tag, each in _WITHOUT_CONTENT.items() if each == message]
 
 
 def _message_in(data: bytes) -> OrderedMessage:
@@ -76,10 +82,8 @@ def _message_in(data: bytes) -> OrderedMessage:
         return BatchUnderWay(numbers[0])
     if tag == _WAKE:
         return WakePops(numbers)
-    if tag == _NOT_LEADING:
-        return NotLeading()
-    if tag == _TOOK_OVER:
-        return TookOver()
+    if tag in _WITHOUT_CONTENT:
+        return _WITHOUT_CONTENT[tag]
     raise UnpackError(f"no message has the tag {tag}")
 
 

@@ -21,6 +21,7 @@ from cluster.core.ordered.transactions import (
     POPS,
     BatchCommitted,
     Ending,
+    LeadInstead,
     NotLeading,
     OrderedMessage,
     TookOver,
@@ -101,6 +102,7 @@ class DatabaseSender:
         self._target: NodeId | None = None
         """Where batches go; None: the register has to tell."""
         self._avoided: NodeId | None = None
+        self._is_asked_to_lead = False
         self._why = "no node leads the database"
         self._pauses: Final = RetryDelays(PAUSE_FIRST_S, PAUSE_MAX_S, flows.rng)
         self._number = 0
@@ -224,7 +226,7 @@ class DatabaseSender:
         elif isinstance(message, WakePops):
             for pending in filter(None, map(self._pops.get, message.tickets)):
                 self._wake(pending)
-        elif message.number == self._number:
+        elif not isinstance(message, LeadInstead) and message.number == self._number:
             self.heard(node)
             if isinstance(message, BatchCommitted):
                 self._answer = message
@@ -239,6 +241,13 @@ class DatabaseSender:
             self._replace(node, f"{node} could not commit")
         elif self.leader is not None and self.leader.has_ended:
             self._replace(node, f"{node} could not commit ({self.leader.failure})")
+
+    def lead_instead(self, node: NodeId) -> None:
+        """Take over from a node, if the register still names that."""
+        if self._target != self._flows.node or self.leader is None or self.leader.has_ended:
+            self._target, self._avoided, self.leader = None, node, None
+            self._is_asked_to_lead = True
+            self.ask_again()
 
     def heard(self, node: NodeId) -> None:
         """Note that a node is working for this one."""
@@ -273,7 +282,7 @@ class DatabaseSender:
             must_confirm = self._confirm_at <= self._flows.now and (
                 self._delivered or self._confirmed
             )
-            if self._target is None and (self._queue or must_confirm):
+            if self._target is None and (self._queue or must_confirm or self._is_asked_to_lead):
                 yield from self._find_leader(may_renumber=True)
             elif self._target is not None and (self._queue or must_confirm or self._left):
                 yield from self._send_batch()
@@ -283,6 +292,7 @@ class DatabaseSender:
     def _find_leader(self, *, may_renumber: bool) -> Flow[None]:
         """Try once to learn who leads, or to take over."""
         flows = self._flows
+        self._is_asked_to_lead = False
         is_first, pause_s = not self._pauses.failures, self._pauses.next_delay()
         yield from flows.sleep(0.0 if is_first and not self._number else pause_s)
         try:

@@ -16,7 +16,7 @@ from cluster.core.ordered.names import DATABASES, page_prefix, register_key
 from cluster.core.ordered.packing import UnpackError
 from cluster.core.ordered.tree import PageId
 from cluster.core.redis.answers import Problem, decoded
-from cluster.core.redis.calls import Call, body_of_calls
+from cluster.core.redis.calls import body_of_calls
 from cluster.core.reserved_keys import ROOM_PREFIX
 from cluster.core.storage import record as rec
 from cluster.core.values import CoreError, Level, Stamp
@@ -69,26 +69,26 @@ class DatabaseStore:
         That it needs no condition lets it succeed beside a leader that commits all the time.
         """
         calls = [[b"setrange", b"0", leader_field(self._flows.node)], [b"get"]]
-        stamp, answers = yield from self._execute(calls, b"")
-        return stamp, _head_in(answers[1])
-
-    def commit(self, stamp: Stamp, head: Head) -> Flow[Stamp]:
-        """Replace the head if the register still has a stamp; returns its new one."""
-        stamp, _ = yield from self._execute([[b"set", head.written()]], b"\0" + stamp)
-        return stamp
-
-    def _execute(self, calls: Sequence[Call], condition: bytes) -> Flow[tuple[Stamp, Any]]:
-        request_id, deadline = self._flows.new_request()
-        body = body_of_calls(calls, self._value_max)
-        keys, kind = [self._register], AtomicKind.COMMAND
-        request = Atomic(request_id, Level.LINEARIZABLE, deadline, keys, kind, [body], [condition])
-        reply = _checked((yield request))
-        if reply.records[0] is None:
-            raise StoreFailedError("another node has taken over")
+        reply = yield from self._change(AtomicKind.COMMAND, body_of_calls(calls, self._value_max))
         answers: Any = decoded(rec.value_of(reply.records[0]))
         if problems := [each for each in answers if isinstance(each, Problem)]:
             raise StoreFailedError(f"its head does not fit into a value: {problems[0]}")
-        return reply.stamps[0], answers
+        return reply.stamps[0], _head_in(answers[1])
+
+    def commit(self, stamp: Stamp, head: Head) -> Flow[Stamp]:
+        """Replace the head if the register still has a stamp; returns its new one."""
+        reply = yield from self._change(AtomicKind.REPLACE, _BYTES + head.written(), b"\0" + stamp)
+        if not reply.stamps[0]:
+            raise StoreFailedError("another node has taken over")
+        new: Stamp = reply.stamps[0]
+        return new
+
+    def _change(self, kind: AtomicKind, body: bytes, condition: bytes = b"") -> Flow[Any]:
+        request_id, deadline = self._flows.new_request()
+        level, keys = Level.LINEARIZABLE, [self._register]
+        return _checked(
+            (yield Atomic(request_id, level, deadline, keys, kind, [body], [condition]))
+        )
 
     # ------------------------------------------------------------------ pages
 

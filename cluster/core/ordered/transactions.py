@@ -161,6 +161,11 @@ class TookOver:
 
 
 @attrs.frozen
+class LeadInstead:
+    """The sender leads without a copy of the register. The receiver has one, and may take over."""
+
+
+@attrs.frozen
 class WakePops:
     """The pops with these tickets should ask again."""
 
@@ -168,5 +173,11 @@ class WakePops:
 
 
 OrderedMessage: TypeAlias = (
-    TransactionBatch | BatchCommitted | BatchUnderWay | NotLeading | TookOver | WakePops
+    TransactionBatch
+    | BatchCommitted
+    | BatchUnderWay
+    | NotLeading
+    | TookOver
+    | LeadInstead
+    | WakePops
 )

@@ -63,6 +63,7 @@ BUGGIFIED: Final[dict[str, Any]] = {
     "checkpoint_bytes": 300,
     "tail_bytes_max": 1500,
     "cache_bytes": 200_000,
+    "hand_over_commits": 5,
 }
 """The limits when buggify chooses so."""
 
@@ -84,6 +85,8 @@ class OrderedActor(Behaviour[Any]):
         limits: of the databases.
         run_script: runs a Lua script.
         list_keys: for sweeps.
+        owners_of: see `Flows`.
+        has_port: whether this node has a Redis port. If not, it may lack what scripts need.
     """
 
     never_waits = True
@@ -94,7 +97,12 @@ class OrderedActor(Behaviour[Any]):
         limits: OrderedLimits,
         run_script: ScriptRunner,
         list_keys: KeyLister,
+        owners_of: Callable[[bytes], Sequence[str]],
+        *,
+        has_port: bool,
     ) -> None:
+        self._owners_of: Final = owners_of
+        self._has_port: Final = has_port
         self._node: Final = node
         self._limits: Final = limits
         self._run_script: Final = run_script
@@ -142,7 +150,7 @@ class OrderedActor(Behaviour[Any]):
         rng = random.Random(environment.entropy(2 * _ID_BYTES))  # noqa: S311 - for unique names
         flows = Flows(self._node.node_id, limits, rng, self._run_script, self._links, self._counts)
         flows.now, flows.wall_ms = environment.now(), environment.wall_ms()
-        flows.clock = environment.now
+        flows.clock, flows.owners_of = environment.now, self._owners_of
         flows.peer_lost_at = self._peer_lost_at
         return OrderedDatabases(flows)
 
@@ -235,6 +243,7 @@ class OrderedActor(Behaviour[Any]):
             self._flows.on_reply(reply)
 
     def _on_heard(self, _: Context[Any], heard: OrderedHeard) -> None:
+        self._flows.may_lead = self._has_port and not self._is_draining
         try:
             self._core.on_part(heard.sender, heard.part)
         except UnpackError as error:

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.replication.context import CoordinatorContext
 from cluster.core.reserved_keys import any_reserved
-from cluster.core.values import KEY_BYTES_MAX, partition_of
+from cluster.core.values import KEY_BYTES_MAX, NodeId, partition_of
 from cluster.services.replicator.metrics import ReplicatorMetrics
 
 
@@ -53,10 +53,14 @@ class CopyReader:
         routes = self._context.routes
         return routes.view is None or routes.of_key(key).local
 
+    def owners_of(self, key: bytes) -> Sequence[NodeId]:
+        """Return the owners of a key; none without a ring, or while it changes."""
+        view = self._context.routes.view
+        if view is None or view.is_changing:
+            return ()
+        return view.table.rows[partition_of(key, view.shift)]
+
     def is_first_owner(self, key: bytes) -> bool:
         """Whether clients choose this node to coordinate a key that they share."""
-        context = self._context
-        view = context.routes.view
-        if view is None or view.is_changing:
-            return False
-        return view.table.rows[partition_of(key, view.shift)][0] == context.settings.node_id
+        owners = self.owners_of(key)
+        return bool(owners) and owners[0] == self._context.settings.node_id

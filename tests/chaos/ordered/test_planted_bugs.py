@@ -33,8 +33,8 @@ OPTIONS = {
 
 
 def commits_have_no_condition():
-    execute = DatabaseStore._execute
-    return patch.object(DatabaseStore, "_execute", lambda self, calls, _: execute(self, calls, b""))
+    change = DatabaseStore._change
+    return patch.object(DatabaseStore, "_change", lambda self, *given: change(self, *given[:2]))
 
 
 def reads_need_no_commit():

@@ -27,7 +27,7 @@ from cluster.core.storage import record as rec
 NODES = ("n1", "n2", "n3")
 LIMITS = OrderedLimits(
     value_max=2000, timeout_s=1.0, page_bytes=150, checkpoint_bytes=200, tail_bytes_max=600,
-    cache_bytes=30_000, sweep_s=3.0,
+    cache_bytes=30_000, sweep_s=3.0, hand_over_commits=3,
 )  # fmt: skip
 WALL_MS = 1_700_000_000_000
 
@@ -44,6 +44,7 @@ class World:
     def restart(self, name):
         rng = random.Random(self.rng.random())
         self.nodes[name] = OrderedDatabases(Flows(name, LIMITS, rng, None, NODES, self.counts))
+        self.nodes[name].flows.owners_of = lambda _: self.rng.sample(NODES, 2)
 
     def later(self, function, *arguments):
         is_late = self.is_hostile and self.rng.random() < 0.02
@@ -89,7 +90,8 @@ class World:
             reply = op.WriteReply(number, stamp, [], [], 1, 1)
         else:
             (key,) = request.keys
-            step = AtomicStep(None, 0, Act.COMMAND, request.bodies[0], request.conditions[0])
+            act = Act[request.kind.name]
+            step = AtomicStep(None, 0, act, request.bodies[0], request.conditions[0])
             record, ((_, result),) = execute_steps([step], self.records.get(key), stamp, WALL_MS)
             self.records[key] = record or self.records[key]
             reply = op.AtomicReply(number, [result.stamp], [result.record], [], 1, 1)
@@ -206,7 +208,8 @@ def test_transactions_have_one_order_and_no_page_stays_unused():
 
 
 def commit_without_condition(self, _, head):
-    return (yield from self._execute([[b"set", head.written()]], b""))[0]
+    body = bytes((rec.BYTES,)) + head.written()
+    return (yield from self._change(op.AtomicKind.REPLACE, body)).stamps[0]
 
 
 def repeat_by_executing(self, node, batch):

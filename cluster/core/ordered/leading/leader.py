@@ -10,6 +10,7 @@ any later leader answers that batch again without executing it again.
 
 from collections.abc import Sequence
 from functools import partial
+from itertools import count
 from math import inf
 from typing import Final
 
@@ -19,6 +20,7 @@ from cluster.core.ordered.leading import redelivery
 from cluster.core.ordered.leading.checkpoints import Checkpoints
 from cluster.core.ordered.leading.execution import SHARE_BYTES, SHARE_ROWS, SHARE_S, Executor
 from cluster.core.ordered.leading.space import DatabaseSpace
+from cluster.core.ordered.names import register_key
 from cluster.core.ordered.packing import packed, unpacked
 from cluster.core.ordered.parts import outcome_in, written_outcome
 from cluster.core.ordered.storing import DatabaseStore, LostPageError, StoreFailedError
@@ -26,6 +28,7 @@ from cluster.core.ordered.transactions import (
     BatchCommitted,
     BatchUnderWay,
     Ending,
+    LeadInstead,
     NotLeading,
     TookOver,
     Transaction,
@@ -43,6 +46,8 @@ UPKEEP_PAUSE_S: Final = 0.01
 """The pause between two steps of that, while more is due."""
 UPKEEP_MAX_S: Final = 60.0
 """The longest wait for an expiry, since the wall clock may be set meanwhile."""
+HAND_OVER_S: Final = 10.0
+"""The least time between two requests to lead instead, since that owner may fail to."""
 KEEP_MS_MAX: Final = 600_000
 
 _ANSWERS: Final = b"\0a"
@@ -72,6 +77,7 @@ class DatabaseLeader:
         self._waiting: dict[NodeId, TransactionBatch] = {}
         self._under_way: dict[NodeId, TransactionBatch] = {}
         self._term: _Term | None = None
+        self._hand_over_at = -inf
         self.has_ended = False
         self.failure = ""
         flows.start(self._lead())
@@ -119,7 +125,7 @@ class DatabaseLeader:
             flows.send(node, self._database, NotLeading())
 
     def _commit_all(self, term: "_Term") -> Flow[None]:
-        while True:
+        for commits in count(1):
             while not self._waiting and term.due_at > self._flows.now:
                 yield term.due_at
             self._under_way, self._waiting = self._waiting, {}
@@ -131,6 +137,17 @@ class DatabaseLeader:
             self._under_way = {}
             for node, answer in answers.items():
                 self._flows.send(node, self._database, answer)
+            if not commits % self._flows.limits.hand_over_commits:
+                self._hand_over()
+
+    def _hand_over(self) -> None:
+        """Without a copy of the register, a commit takes two rounds. An owner needs only one."""
+        flows = self._flows
+        owners = flows.owners_of(register_key(self._database))
+        reachable = [each for each in owners if each in flows.reachable]
+        if reachable and flows.node not in owners and self._hand_over_at <= flows.now:
+            self._hand_over_at = flows.now + HAND_OVER_S
+            flows.send(flows.rng.choice(reachable), self._database, LeadInstead())
 
 
 class _Term:

@@ -7,12 +7,13 @@ import pytest
 import trio
 
 from actors.testing import virtual
+from chaos.simulated.watch import behaviour_of
 from cluster.assembly import ordered_actor
 from cluster.core.ordered.flows import OrderedLimits
 from cluster.core.ordered.leading import checkpoints
 from cluster.core.ordered.leading.execution import Executor
 from cluster.core.ordered.leading.leader import _Term
-from cluster.core.ordered.names import page_prefix
+from cluster.core.ordered.names import page_prefix, register_key
 from cluster.core.ordered.tree import EMPTY, PageCache
 from cluster.services.asking import ask as ask_actor
 from cluster.services.messages.ordered import ReadHead, ReadPages
@@ -253,3 +254,28 @@ async def test_a_sweep_removes_a_page_that_only_one_owner_has():
         await say(await connect("n1"), "GET k")
         await trio.sleep(15)
         assert await pages_at(cluster, "n1") == []
+
+
+@pytest.mark.parametrize("owners_have_ports", [True, False])
+@virtual()
+async def test_a_busy_leader_without_a_copy_of_the_register_hands_over(owners_have_ports):
+    async with ordered(5) as (cluster, connect):
+        owners = cluster["n1"].node._wiring.copy_reader.owners_of(register_key(16))
+        first, second = (name for name in cluster.names if name not in owners)
+        for name in owners:
+            behaviour_of(cluster[name], "ordered", OrderedActor)._has_port = owners_have_ports
+        cluster.network.faults.delay(cluster.names, cluster.names, 0.001, 0.002)
+        link, waiter = await connect(first), await connect(second)
+        await say(link, "GET n")
+        await waiter.send(["BLPOP", "q", 0])
+        numbers, until = [], trio.current_time() + 2
+        async with trio.open_nursery() as nursery:
+            for node in (first, second, *owners):
+                nursery.start_soon(count_on, await connect(node), until, numbers)
+        assert sorted(numbers) == [*range(1, len(numbers) + 1)]
+        (leader,) = [name for name in cluster.names if counted(cluster, "led", nodes=[name])]
+        assert leader in (owners if owners_have_ports else [first])
+        assert counted(cluster, "takeovers_total") == 1 + owners_have_ports
+        await say(link, "RPUSH q a")
+        with trio.fail_after(0.05):
+            assert await waiter.receive() == ["q", "a"]
