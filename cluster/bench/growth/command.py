@@ -25,7 +25,7 @@ def add_growth(add: Callable[..., object]) -> None:
         choices=[REAL, SIMULATED],
         const=REAL,
         help=f"measure what a key costs with {_listed(real.SIZES)} node processes, in about 4 "
-        f"minutes, nothing else; or simulate {_listed(simulated.SIZES)} nodes, in about 3",
+        f"minutes, nothing else; or simulate {_listed(simulated.SIZES)} nodes, in about 17",
     )
     add("--nodes", type=sizes, metavar="N,N", help="with --growth: these sizes instead")
     add(
@@ -34,7 +34,7 @@ def add_growth(add: Callable[..., object]) -> None:
         metavar="PROGRAM",
         help="with --growth: also measure Redis Cluster of the same sizes; version 7 or later",
     )
-    add("--picture", type=_path, metavar="FILE.svg", help="with --growth: draw the curves")
+    add("--picture", type=_path, metavar="FILE.svg", help="with --growth: draw the charts")
     add(
         "--page",
         type=_path,

@@ -52,7 +52,7 @@ LOADS: Final = (
     CallKind("set_many of 1,000", Measurement(Access.SET, 1, 1_000), ratio_max=2.0),
     CallKind("get_many of 100", Measurement(Access.GET, 1, 100), ratio_max=5.0),
     CallKind("32 sets in flight", Measurement(Access.SET, 32, 0), ratio_max=5.0),
-    CallKind("one set after the other", Measurement(Access.SET, 1, 0)),
+    CallKind("sequential set", Measurement(Access.SET, 1, 0)),
     CallKind(
         "pipeline of 1,000 SET", Measurement(Access.SET, 1, 1_000), is_redis=True, ratio_max=2.0
     ),

@@ -16,11 +16,11 @@ def test_frames_of_calls_are_counted_without_those_of_idle_nodes(tmp_path, capsy
     body = json.loads(capsys.readouterr().out)
     assert code == any(each["met"] is False for each in body["figures"])
     curves = {(each["table"], each["name"]): each["values"] for each in body["curves"]}
-    assert curves[FRAMES, "one set after the other, direct"] == {"3": 3, "5": 3}
-    assert curves[FRAMES, "one set after the other, through a coordinator"] == {"3": 5, "5": 5}
+    assert curves[FRAMES, "sequential set, direct"] == {"3": 3, "5": 3}
+    assert curves[FRAMES, "sequential set, through a coordinator"] == {"3": 5, "5": 5}
     bounds = {each["name"]: each["bound"] for each in body["figures"]}
     assert bounds["set_many of 1,000, direct: frames with 5 nodes"] == 5
     assert bounds["get_many of 100, through a coordinator: frames with 5 nodes"] == 10
     assert curves[IDLE, "frames that it receives in a second"]["5"] >= 2, "a ping and an ack"
     assert curves[JOIN, "kB that a node receives"]["3"] > 300, "a third of one copy of all records"
-    assert "| one set after the other, direct | 3 | 3 |" in page.read_text()
+    assert "| sequential set, direct | 3 | 3 |" in page.read_text()
