@@ -17,14 +17,14 @@ from chaos.history.counter_values import COUNT_SPAN
 from chaos.history.operations import Action, History, OperationOutcome
 from chaos.history.transactions import RecordedTransaction
 from chaos.history.violation import Violation
-from cluster.core.values import Level
+from cluster.core.values import Consistency
 from cluster.errors import BatchError, ClusterError
 
 CHAIN_HALF_BITS: Final = 32
 NUMBERS_MAX: Final = 100_000
 """Most values that one client writes."""
-ATOMIC: Final = Level.LINEARIZABLE.name
-LEVELS: Final = ", ".join(Level.__members__)
+ATOMIC: Final = Consistency.LINEARIZABLE.name
+LEVELS: Final = ", ".join(Consistency.__members__)
 
 
 @attrs.define(eq=False)
@@ -104,12 +104,14 @@ class RecordingClient:
         If the block raises, those without an outcome get the error.
         """
         level = level or self._level
-        if level not in Level.__members__:
+        if level not in Consistency.__members__:
             raise ScenarioError(f"there is no level {level!r:.80}; there are {LEVELS}")
         if not all(isinstance(value, str) for value in values):
             raise ScenarioError("values are text, so that they can be told apart in the history")
         recorder, timeout_s = self._recorder, timeout_s or self._timeout_s
-        calls = RecordedCall(self.name, self._last_chain, recorder, action, Level[level], timeout_s)
+        calls = RecordedCall(
+            self.name, self._last_chain, recorder, action, Consistency[level], timeout_s
+        )
         asked["connection"] = self._connection()
         written: Sequence[str | None] = values or [None] * len(keys)
         for key, value in zip(keys, written, strict=True):
@@ -136,7 +138,7 @@ class RecordedCall:
     last_chain: Callable[[], int]
     recorder: Recorder
     action: Action
-    level: Level
+    level: Consistency
     timeout_s: float
     open: dict[str, int] = attrs.field(factory=dict)
 

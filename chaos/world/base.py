@@ -26,7 +26,7 @@ from chaos.history.result import RunEvent
 from chaos.history.violation import NO_CRASH, Violation
 from chaos.world.names import Names, Selection, select
 from cluster.client import Cache
-from cluster.core.values import Level
+from cluster.core.values import Consistency
 from cluster.errors import ClusterError, Unavailable
 from cluster.net.simulation.fault_rules import FaultRule
 
@@ -442,14 +442,14 @@ class WorldBase(abc.ABC):
         self._nursery.start_soon(function, *arguments)
 
 
-def level_of(text: str) -> Level:
+def level_of(text: str) -> Consistency:
     """Return the level of this name.
 
     Raises:
         ScenarioError: there is none.
     """
     try:
-        return Level[text]
+        return Consistency[text]
     except KeyError:
-        known = ", ".join(each.name for each in Level)
+        known = ", ".join(each.name for each in Consistency)
         raise ScenarioError(f"there is no level {text!r:.80}; there are {known}") from None

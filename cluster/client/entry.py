@@ -12,17 +12,10 @@ from typing import Any, Final, Self
 import attrs
 
 from cluster.core.storage.clock import STAMP_BYTES, hlc_of
-from cluster.core.values import COUNTER_BITS, Level
+from cluster.core.values import COUNTER_BITS, Consistency
 from cluster.errors import InvalidValue
 
 __all__ = ["Consistency", "Entry", "Stamp"]
-
-Consistency = Level
-"""How many owners of a key must answer: ONE, QUORUM (a majority) or ALL.
-
-At level LINEARIZABLE a majority agrees on one order of all operations on the key. The level is set
-per request or for a whole cache.
-"""
 
 _HALF: Final = STAMP_BYTES // 2
 _HALF_DIGITS: Final = 2 * _HALF

@@ -21,7 +21,7 @@ import msgpack
 
 from cluster.core.storage import record
 from cluster.core.storage.clock import STAMP_BYTES
-from cluster.core.values import KEY_BYTES_MAX, Level
+from cluster.core.values import KEY_BYTES_MAX, Consistency
 from cluster.errors import InvalidKey, InvalidValue, ProtocolError
 
 K = TypeVar("K", str, bytes, str | bytes)
@@ -242,17 +242,17 @@ def check_timeout(timeout: Duration) -> float:
     )
 
 
-def check_level(level: Level | str) -> Level:
+def check_level(level: Consistency | str) -> Consistency:
     """Check a consistency level or its name, and return the level.
 
     Raises:
         InvalidValue: it is not a member of `Consistency`, nor the name of one.
     """
-    if type(level) is Level:
+    if type(level) is Consistency:
         return level
-    if isinstance(level, str) and level in Level.__members__:
-        return Level[level]
-    known = ", ".join(f"Consistency.{name}" for name in Level.__members__)
+    if isinstance(level, str) and level in Consistency.__members__:
+        return Consistency[level]
+    known = ", ".join(f"Consistency.{name}" for name in Consistency.__members__)
     raise InvalidValue(f"consistency is one of {known}, not {level!r:.{_SHOWN_CHARS}}")
 
 

@@ -58,8 +58,12 @@ class InvalidNodeIdError(CoreError):
     """Raised for a node id with characters or a length that are not allowed."""
 
 
-class Level(enum.IntEnum):
-    """How many owners of a key must have answered before an operation completes."""
+class Consistency(enum.IntEnum):
+    """How many owners of a key must answer: ONE, QUORUM (a majority) or ALL.
+
+    At level LINEARIZABLE a majority agrees on one order of all operations on the key. The level is
+    set per request or for a whole cache.
+    """
 
     ONE = 1
     QUORUM = 2
@@ -69,9 +73,13 @@ class Level(enum.IntEnum):
 
     def needed(self, owners: int) -> int:
         """How many answers this level needs if a key has `owners` owners, reachable or not."""
-        if self is Level.ONE:
+        if self is Consistency.ONE:
             return 1
-        return owners if self is Level.ALL else quorum(owners)
+        return owners if self is Consistency.ALL else quorum(owners)
+
+
+Level: TypeAlias = Consistency
+"""The short name, for use inside the project. Users and their type checkers see the long one."""
 
 
 SUCCESSOR_MAX_MS: Final = 10_000
