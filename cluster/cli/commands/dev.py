@@ -298,6 +298,7 @@ def _introduce(local: LocalCluster, files: TlsFiles, kept: str | None, no_resp: 
     target = "" if first.ws == f"{HOST}:{BASE_PORT}" else f" --target {first.ws}"
     scheme = "https" if files.ca else "http"
     names = ", ".join(node.id for node in local.nodes)
+    seeds = " ".join(node.ws for node in local.nodes)
     if files.ca:
         target += f" --tls-ca {files.ca}"
     lines = [
@@ -305,7 +306,7 @@ def _introduce(local: LocalCluster, files: TlsFiles, kept: str | None, no_resp: 
         f"  {program} set{target} greeting hello",
         f"  {program} get{target} greeting",
         f"  {program} status{target}",
-        f"Python client: {' '.join(node.ws for node in local.nodes)}",
+        f"Python client: {seeds} (from cluster.client.blocking import connect)",
         f"Clients of Redis: {no_resp or _for_redis(local.nodes, files)}",
         f"Console, in a browser: {scheme}://{first.http}/",
         f"Logs: {local.log_dir}. Ctrl-C ends it"
