@@ -10,11 +10,13 @@ import os
 import re
 import shutil
 import sys
+from base64 import b64encode
 
 import pytest
 import trio
 
 from cluster.client import connect
+from cluster.core.ordered.names import register_key
 from cluster.launch import launch_cluster
 
 pytestmark = pytest.mark.browser
@@ -125,6 +127,16 @@ def look_around(browser, data):
     assert phone.evaluate(CUT_OFF) == []
 
 
+def see_an_ordered_database_among_the_requests(browser):
+    page = browser.page()
+    head = {"key": {"b64": b64encode(register_key(16)).decode()}, "bytes": 1}
+    page.route("**/dist/large_keys*", lambda route: route.fulfill(json={"keys": [head]}))
+    page.get_by_role("link", name="Requests", exact=True).click()
+    large = page.get_by_role("table", name="Large keys")
+    large.get_by_text("ordered database 16").wait_for()
+    assert large.get_by_role("link").count() == 0, "no page can show this key"
+
+
 def focused(page):
     return page.evaluate("document.activeElement.textContent")
 
@@ -172,6 +184,8 @@ def stop_a_node(browser):
     page.get_by_role("link", name="n3").click()
     page.get_by_text("unknown: the node does not answer").wait_for()
     assert not page.get_by_role("button", name="Stop n3").is_visible()
+    page.get_by_role("link", name="Requests", exact=True).click()
+    page.get_by_role("region", name="Hot keys").get_by_text("Without n3: no answer.").wait_for()
 
 
 def lose_the_connection(browser):
@@ -199,6 +213,7 @@ async def test_a_cluster_at_work(tmp_path):
             await cache.get("hot")
         address = nodes.nodes[0].http
         assert await in_browser(address, look_around, data) == []
+        assert await in_browser(address, see_an_ordered_database_among_the_requests) == []
         assert await in_browser(address, use_the_keyboard) == []
         assert await in_browser(address, lose_the_connection) == []
         assert await in_browser(address, stop_a_node) == []

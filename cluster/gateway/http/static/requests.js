@@ -23,7 +23,7 @@ export class RequestsPage {
 
   update(body) {
     const isFirst = !this.members;
-    this.members = body.nodes.filter((each) => !each.error).map((each) => each.id);
+    this.members = body.nodes;
     if (isFirst) this.load();
   }
 
@@ -40,11 +40,12 @@ class Part {
   constructor(title, path, columns, merge, empty) {
     this.table = new Table(title, columns, { key: (row) => row.id, empty });
     this.loader = new Loader(this.table.root, async () => {
-      const asked = this.members.map((member) => get(path, { member, limit: ROWS }));
+      const running = this.members.filter((each) => !each.error);
+      const asked = running.map(({ id }) => get(path, { member: id, limit: ROWS }));
       const answers = await Promise.allSettled(asked);
       const found = answers.filter((each) => each.status === "fulfilled").map((each) => each.value);
       if (!found.length && answers.length) throw answers[0].reason;
-      const silent = this.members.filter((_, at) => answers[at].status === "rejected");
+      const silent = this.members.filter((each) => answers[running.indexOf(each)]?.status !== "fulfilled").map((each) => each.id);
       fill(this.silent, silent.length ? `Without ${silent.join(", ")}: no answer.` : "");
       this.table.update(merge(found).slice(0, ROWS));
     });
@@ -99,7 +100,10 @@ const SLOW = [
   { label: "Keys", wide: true, of: keysOf },
 ];
 
+/** The keys in which an ordered database is stored have no page: they stand for their database. */
 function keyLink(key) {
+  const reserved = typeof key !== "string" && /^\xffordered:(\d*)/.exec(atob(key.b64));
+  if (reserved) return element("span", { title: keyText(key) }, reserved[1] ? `ordered database ${reserved[1]}` : "ordered databases");
   return element("a", { class: "key", href: `#/keys/${encodeURIComponent(keyBase64(key))}` }, keyText(key));
 }
 
