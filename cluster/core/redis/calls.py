@@ -13,7 +13,7 @@ there is one (`version_of`). Such calls change nothing if one of them meets a li
 release 0.1.0 do not read the terms, and only check the condition of the request.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import chain
 from typing import Final, TypeAlias
 
@@ -28,7 +28,7 @@ from cluster.core.redis.packed import (
     SortedSet,
     collection_of,
 )
-from cluster.core.redis.table import COMMANDS, FUNCTIONS
+from cluster.core.redis.table import COMMANDS, FUNCTIONS, RedisCommand
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.integers import integer_of_body
@@ -297,3 +297,24 @@ def is_discarded(answer: Answer) -> bool:
 def answer_body(answers: list[Answer]) -> bytes:
     """Write answers as the body of the record that a node answers with."""
     return bytes((BYTES,)) + encoded(answers, BETWEEN_NODES)
+
+
+def command_in_script(words: Sequence[bytes], *, writes: bool) -> RedisCommand | Problem:
+    """The command that a script calls, or why a script may not call it."""
+    command = COMMANDS.get(words[0].lower().decode("latin-1"))
+    if command is None:
+        return Problem("ERR Unknown Redis command called from script")
+    if not command.takes(len(words)):
+        return Problem("ERR Wrong number of args calling Redis command from script")
+    if (command.is_write or command.name == "publish") and not writes:
+        return Problem("ERR Write commands are not allowed from read-only scripts.")
+    return command
+
+
+def keyless_in_script(name: str, words: Sequence[bytes], time_us: Callable[[], int]) -> Answer:
+    """The answer to a command of a script that concerns neither a key nor a channel."""
+    if name == "time":
+        return [b"%d" % part for part in divmod(time_us(), 10**6)]
+    if name in ("echo", "ping") and not words[2:]:
+        return words[1] if words[1:] else "PONG"
+    return Problem("ERR This Redis command is not allowed from script")

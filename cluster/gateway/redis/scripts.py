@@ -26,14 +26,16 @@ from cluster.core.redis.calls import (
     Call,
     body_of_calls,
     calls_that_store,
+    command_in_script,
     discarded,
     execute,
     is_discarded,
+    keyless_in_script,
     limit_in,
     unchanged,
 )
 from cluster.core.redis.cell import WRONG_TYPE, CommandError, KeyCell, cell_of, keys_of_script
-from cluster.core.redis.table import COMMANDS, NEEDS_ORDER, SEVERAL_KEYS, RedisCommand
+from cluster.core.redis.table import NEEDS_ORDER, SEVERAL_KEYS, RedisCommand
 from cluster.core.storage.record import BYTES, value_of
 from cluster.errors import ClusterError, Contended
 from cluster.gateway.redis.keyspace import script_key
@@ -302,24 +304,16 @@ class ScriptRun:
 
     def _call(self, words: list[bytes]) -> Answer:
         """Execute a command of the script."""
-        command = COMMANDS.get(words[0].lower().decode("latin-1"))
-        if command is None:
-            return Problem("ERR Unknown Redis command called from script")
-        if not command.takes(len(words)):
-            return Problem("ERR Wrong number of args calling Redis command from script")
-        if (command.is_write or command.name == "publish") and not self._script.writes:
-            return Problem("ERR Write commands are not allowed from read-only scripts.")
+        command = command_in_script(words, writes=self._script.writes)
+        if isinstance(command, Problem):
+            return command
         if command.needs_order:
             return Problem(NEEDS_ORDER.format(command.name))
         if command.function is not None:
             return self._call_on_key(command, words)
         if command.name == "publish":
             return self._note(*words[1:])
-        if command.name == "time":
-            return [b"%d" % part for part in divmod(self._time_us, 10**6)]
-        if command.name in ("echo", "ping") and not words[2:]:
-            return words[1] if words[1:] else "PONG"
-        return Problem("ERR This Redis command is not allowed from script")
+        return keyless_in_script(command.name, words, lambda: self._time_us)
 
     def _call_on_key(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
         if [*command.keys_of(words)] != [*self._script.keys]:

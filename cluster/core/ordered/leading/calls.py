@@ -11,7 +11,7 @@ from cluster.core.ordered.flows import Flows
 from cluster.core.ordered.rows import Rows, TooManyRowsError
 from cluster.core.ordered.transactions import Transaction, Words, command_of
 from cluster.core.redis.answers import Answer, Problem, encoded
-from cluster.core.redis.calls import SCRIPT_LIMITS, limit_in
+from cluster.core.redis.calls import SCRIPT_LIMITS, command_in_script, keyless_in_script, limit_in
 from cluster.core.redis.cell import CommandError, keys_of_script
 from cluster.core.redis.table import RedisCommand
 
@@ -134,22 +134,14 @@ class TransactionCalls:
 
     def _call_of_script(self, words: list[bytes], *, writes: bool, full_at: int) -> Answer:
         """Execute a command of a script. One that has written may go on at a full node."""
-        command = command_of(words)
-        if command is None:
-            return Problem("ERR Unknown Redis command called from script")
-        if not command.takes(len(words)):
-            return Problem("ERR Wrong number of args calling Redis command from script")
-        if (command.is_write or command.name == "publish") and not writes:
-            return Problem("ERR Write commands are not allowed from read-only scripts.")
+        command = command_in_script(words, writes=writes)
+        if isinstance(command, Problem):
+            return command
         if runs(command):
             return self._call_on_keys(command, words, is_full=self._rows.mark() == full_at)
         if command.name == "publish":
             return self._publish(*words[1:])
-        if command.name == "time":
-            return [b"%d" % part for part in divmod(self._time_us(), 10**6)]
-        if command.name in ("echo", "ping") and not words[2:]:
-            return words[1] if words[1:] else "PONG"
-        return Problem("ERR This Redis command is not allowed from script")
+        return keyless_in_script(command.name, words, self._time_us)
 
     def _publish(self, channel: bytes, message: bytes) -> Answer:
         """Note a message, which the client's node publishes after the commit."""
