@@ -6,13 +6,13 @@ together in the next one. A batch is sent until a leader answers it, or its time
 
 from collections import deque
 from collections.abc import Callable
-from itertools import takewhile
 from math import inf
 from typing import Final
 
 import attrs
 
 from cluster.core.backoff import RetryDelays
+from cluster.core.ordered.confirmations import PopConfirmations
 from cluster.core.ordered.flows import Flow, Flows
 from cluster.core.ordered.leading.leader import DatabaseLeader
 from cluster.core.ordered.leading.space import DatabaseSpace
@@ -52,12 +52,6 @@ ASK_AGAIN_S: Final = 1.0
 """How often pops ask again without being woken, since a message or the leader may be lost."""
 TIMEOUTS_S: Final = 0.02
 """Timeouts of pops are checked at most this often."""
-CONFIRM_S: Final = 4.0
-"""A client has its element if it sends another command. It also has if this node serves all its
-clients for so long after the pop, since the client has recorded the element by then."""
-WARY_S: Final = 120.0
-"""That does not hold for this time after another node was lost. A client may still try to record
-the element at that node, and then drop it and close its connections."""
 
 _COUNTER_BITS: Final = 20
 _FAILED: Final = frozenset((Ending.REFUSED, Ending.UNKNOWN, Ending.UNAVAILABLE))
@@ -91,6 +85,7 @@ class DatabaseSender:
 
     Attributes:
         leader: the leader of this node, if it has one.
+        confirmations: of the pops of its clients.
     """
 
     def __init__(self, flows: Flows, database: int) -> None:
@@ -115,10 +110,8 @@ class DatabaseSender:
         self._pops: Final[dict[int, PendingTransaction]] = {}
         """By ticket, the oldest first."""
         self._left: list[int] = []
-        self._delivered: Final[dict[int, float]] = {}
-        """The tickets of pops that may be undone, and when they count as confirmed."""
-        self._confirmed: list[int] = []
-        self._confirm_at = self._ask_again_at = self._timeout_at = inf
+        self.confirmations: Final = PopConfirmations(flows)
+        self._ask_again_at = self._timeout_at = inf
         flows.start(self._send_all())
         flows.start(self._keep_times())
 
@@ -135,25 +128,9 @@ class DatabaseSender:
             self._pops[pending.transaction.ticket] = pending
         self._enqueue(pending)
 
-    def confirm(self, ticket: int) -> None:
-        """Note that the client of a pop has its element; the next batch tells the leader."""
-        self._delivered.pop(ticket, None)
-        self._confirmed.append(ticket)
-        self._confirm_at = min(self._confirm_at, self._flows.now + CONFIRM_S)
-        self._flows.nudge()
-
-    def abandon(self, ticket: int) -> None:
-        """Note that the client of a pop has closed its connection without another command."""
-        if self._is_wary():
-            self._delivered.pop(ticket, None)
-
-    def _is_wary(self) -> bool:
-        return self._flows.now < self._flows.peer_lost_at + WARY_S
-
     def drain(self) -> None:
-        """Note that this node stops: its clients may be unable to record what they have popped."""
-        self._delivered.clear()
-        self._confirm_at = self._flows.now
+        """Note that this node stops."""
+        self.confirmations.drain()
         self.ask_again()
 
     def ask_again(self) -> None:
@@ -183,10 +160,9 @@ class DatabaseSender:
         counts.unknown += outcome.ending is Ending.UNKNOWN
         counts.unavailable += outcome.ending is Ending.UNAVAILABLE
         if outcome.ending in _FAILED:
-            self._delivered.clear()
+            self.confirmations.doubt_all()
         elif outcome.ending is Ending.HELD and pending.is_there():
-            self._delivered[transaction.ticket] = confirm_at = self._flows.now + CONFIRM_S
-            self._confirm_at = min(self._confirm_at, confirm_at)
+            self.confirmations.delivered(transaction.ticket)
         pending.end(outcome)
 
     def _keep_times(self) -> Flow[None]:
@@ -279,15 +255,13 @@ class DatabaseSender:
 
     def _send_all(self) -> Flow[None]:
         while True:
-            must_confirm = self._confirm_at <= self._flows.now and (
-                self._delivered or self._confirmed
-            )
+            must_confirm = self.confirmations.due_at <= self._flows.now
             if self._target is None and (self._queue or must_confirm or self._is_asked_to_lead):
                 yield from self._find_leader(may_renumber=True)
             elif self._target is not None and (self._queue or must_confirm or self._left):
                 yield from self._send_batch()
             else:
-                yield self._confirm_at if self._delivered or self._confirmed else inf
+                yield self.confirmations.due_at
 
     def _find_leader(self, *, may_renumber: bool) -> Flow[None]:
         """Try once to learn who leads, or to take over."""
@@ -322,12 +296,12 @@ class DatabaseSender:
         by_clock = flows.wall_ms << _COUNTER_BITS | flows.rng.getrandbits(_COUNTER_BITS - 1)
         self._number, self._answer = max(self._number + 1, by_clock), None
         transactions = [each.transaction for each in sent]
-        confirmed, (aged, renewed) = self._confirmed, self._take_aged()
+        confirmed, aged, renewed = self.confirmations.take()
         batch = TransactionBatch(self._number, transactions, self._left, confirmed + aged, renewed)
-        self._left, self._confirmed = [], []
+        self._left = []
         answer = yield from self._exchange(batch, RESEND_S + size_bytes / RESEND_BYTES_S)
         if answer is None or len(answer.outcomes) != len(sent):
-            self._confirmed += confirmed
+            self.confirmations.repeat(confirmed)
             for pending in sent:
                 self._end(pending, TransactionOutcome(Ending.UNKNOWN, [self._why.encode()]))
             return
@@ -335,16 +309,6 @@ class DatabaseSender:
         self._avoided = None
         self._number_above(answer.last)
         self._take_outcomes(sent, answer)
-
-    def _take_aged(self) -> tuple[list[int], list[int]]:
-        """Return the tickets that count as confirmed by now, and those that need more time."""
-        aged = [*takewhile(lambda each: self._delivered[each] <= self._flows.now, self._delivered)]
-        for ticket in aged:
-            del self._delivered[ticket]
-        renewed = aged if self._is_wary() else []
-        self._delivered.update(dict.fromkeys(renewed, self._flows.now + CONFIRM_S))
-        self._confirm_at = next(iter(self._delivered.values()), inf)
-        return [] if renewed else aged, renewed
 
     def _take_from_queue(self) -> tuple[list[PendingTransaction], int]:
         sent, size_bytes = list[PendingTransaction](), 0

@@ -14,6 +14,7 @@ import attrs
 
 from actors import Behaviour, Context, Ref, Reply
 from cluster.core.messages.operations import FailureCode, Refused, Settled
+from cluster.core.ordered.confirmations import PopConfirmations
 from cluster.core.ordered.databases import OrderedDatabases
 from cluster.core.ordered.flows import (
     Flow,
@@ -123,8 +124,8 @@ class OrderedActor(Behaviour[Any]):
             RunTransaction: self._on_run,
             Replies: self._on_replies,
             OrderedHeard: self._on_heard,
-            ConfirmPop: lambda _, pop: self._core.sender(pop.database).confirm(pop.ticket),
-            AbandonPop: lambda _, pop: self._core.sender(pop.database).abandon(pop.ticket),
+            ConfirmPop: lambda _, pop: self._confirmations(pop.database).confirm(pop.ticket),
+            AbandonPop: lambda _, pop: self._confirmations(pop.database).abandon(pop.ticket),
             ReadHead: self._on_read_head,
             ReadPages: self._on_read_pages,
             ListDatabases: lambda ctx, _: self._read(ctx.take_reply(), used_databases(self._flows)),
@@ -209,6 +210,9 @@ class OrderedActor(Behaviour[Any]):
         self._open += 1
         pending = PendingTransaction(run.transaction, end, is_there, self._flows.now + run.blocks_s)
         self._core.sender(run.database).submit(pending)
+
+    def _confirmations(self, database: int) -> PopConfirmations:
+        return self._core.sender(database).confirmations
 
     def _on_drain(self, ctx: Context[Any], _: Drain) -> None:
         """Refuse further transactions, end pops that wait, and answer when all have ended."""
