@@ -55,7 +55,7 @@ class RecordedTransaction:
     """Steps that take effect at one moment, or not at all.
 
     Attributes:
-        number: position in the history, in order of invocation, from 1.
+        number: position in the history, from 1: in order of invocation, but a backup at its end.
         client: "c1", ...
         steps: in their order. A push or pop is the only step of its transaction.
         invoke_s: when it was sent, in seconds since the start of the run.
@@ -64,6 +64,9 @@ class RecordedTransaction:
         after: the number of the transaction before it in its pipeline; 0: none.
         blocks: whether it is a pop that waits for an element.
         error: why it did not succeed.
+        node: to which it was sent.
+        confirmed_s: for a pop that `--resp-redeliver` may undo: when the next transaction on its
+            connection had succeeded, which proves that it stays.
     """
 
     number: int
@@ -75,6 +78,8 @@ class RecordedTransaction:
     after: int = 0
     blocks: bool = False
     error: str = ""
+    node: str = ""
+    confirmed_s: float = -math.inf
 
     @property
     def is_ok(self) -> bool:

@@ -16,13 +16,17 @@ from cluster.services.ordered.actor import OrderedActor
 from cluster.services.replicator.replicator import Replicator
 
 
-def hasten_sweeps(life: Life) -> None:
+def hasten_sweeps(life: Life, *, ends_waits: bool) -> None:
     """Make the sweeps that a node has planned due at its next message, as if an hour had passed."""
     actor = behaviour_of(life, "ordered", OrderedActor)
     for sender in actor._core.used.values() if actor and actor._session_id else ():  # noqa: SLF001
         space = sender._space  # noqa: SLF001 - a run is far shorter than the time between two sweeps
         if space is not None and space._sweep_at < inf:  # noqa: SLF001
             space.sweep_soon(0.0)
+        if ends_waits:
+            sender._flows.peer_lost_at = -inf  # noqa: SLF001
+        if ends_waits and space is not None:
+            space.keep_until_ms = 0
 
 
 async def held_pages(lives: list[Life], database: int) -> HeldPages:

@@ -251,10 +251,10 @@ class SimulatedWorld(World):
         ready = [self.cluster[node] for node in self.up() if node not in recovering]
         return await pages.held_pages(ready, database)
 
-    def hasten_sweeps(self) -> None:
+    def hasten_sweeps(self, *, ends_waits: bool = False) -> None:
         """Let leaders of ordered databases look for unused pages now, and not in an hour."""
         for life in self.cluster.lives.values():
-            pages.hasten_sweeps(life)
+            pages.hasten_sweeps(life, ends_waits=ends_waits)
 
     async def traffic(self) -> dict[str, float]:
         """Return the number of frames, and the counters of repairs."""

@@ -17,6 +17,7 @@ from chaos.history.result import Run, Verdict, verdict_of
 from chaos.history.transactions import RecordedTransaction
 from chaos.history.violation import DURABILITY, PROPERTIES, Violation
 from chaos.runner.scenario import run_simulated
+from chaos.swarm.ordered import catches_up
 from chaos.swarm.plan import SAFETY_S, Plan
 from chaos.swarm.play import CORE_WORKS, scenario_of
 from cluster.environment import BuggifySites
@@ -133,7 +134,7 @@ def judge(played: Played) -> RunResult:
         failures=(*run.violations, *_losses(played)),
         error=run.error,
         trace_dir=run.trace_dir,
-        done=_done_under_faults(run),
+        done=_done_under_faults(run, played.plan),
         counters=run.counters | {f"site {name}": float(n) for name, n in played.fired.items()},
         digest=run.digest,
         simulated_s=run.duration_s,
@@ -159,11 +160,11 @@ def _mark(violation: Violation) -> str:
     return f"{violation.property} of {violation.key}" if violation.key else violation.property
 
 
-def _done_under_faults(run: Run) -> int:
+def _done_under_faults(run: Run, plan: Plan) -> int:
     operations: list[Operation | RecordedTransaction] = [*run.history.operations, *run.transactions]
     if not operations:
         return 0
     end_s = next((each.at_s for each in run.events if each.text == CORE_WORKS), math.inf)
-    if not run.majority_crashes:  # else the first phase goes on until the nodes are back
+    if not (run.majority_crashes or catches_up(plan.kinds)):  # else the first phase goes on
         end_s = min(each.invoke_s for each in operations) + SAFETY_S
     return sum(each.outcome is OperationOutcome.OK and each.invoke_s < end_s for each in operations)

@@ -1,6 +1,7 @@
 """The part of a plan that is about ordered databases: its clients, and limits of memory."""
 
 import random
+from collections.abc import Collection
 from typing import Any, Final
 
 from chaos.clients.ordered.load import MIX
@@ -28,6 +29,8 @@ ALONE_SYNC_S_MIN: Final = 3.0
 
 SECOND_DATABASE_SHARE: Final = 0.3
 MOSTLY_READ_SHARE: Final = 0.2
+BACKUP_SHARE: Final = 0.3
+"""Part of the plans without a memory limit that take backups; these keep all pages from removal."""
 LEFT_OUT_SHARE: Final = 0.2
 """Probability that a load lacks a kind of call."""
 MOVES_FACTOR: Final = 300
@@ -36,6 +39,14 @@ VALUE_MAX_MIN: Final = 1024
 """Nodes with a lower `--value-max` refuse ordered databases."""
 SMALL_VALUE_BYTES: Final = 200
 """Elements up to this size are below any `value_max_bytes` of a plan."""
+
+
+def catches_up(kinds: Collection[str]) -> bool:
+    """Whether the first phase of a plan goes on until its clients have done enough.
+
+    Commits need the disks of a majority, so power cuts may stop them nearly throughout.
+    """
+    return "outage" in kinds and not ALONE.isdisjoint(kinds)
 
 
 def ordered_loads(rng: random.Random, options: dict[str, Any], *, is_full: bool) -> list[Any]:
@@ -67,4 +78,6 @@ def ordered_loads(rng: random.Random, options: dict[str, Any], *, is_full: bool)
         )
     if rng.random() < MOSTLY_READ_SHARE:
         loads[0] = load | {"mix": mix | {"read": 100}, "ballast": load["ballast"] if is_full else 0}
+    if rng.random() < BACKUP_SHARE and not is_full:
+        loads[0] = loads[0] | {"backup_s": rng.choice((0.5, 2.0))}
     return loads

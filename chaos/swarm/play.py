@@ -27,7 +27,7 @@ from chaos.clients.hypercache import Client
 from chaos.errors import NotPossible, UnknownName
 from chaos.history.violation import LIVENESS, Violation
 from chaos.runner.scenario import Scenario
-from chaos.swarm.ordered import ALONE, FULL_MEMORY
+from chaos.swarm.ordered import ALONE, FULL_MEMORY, catches_up
 from chaos.swarm.outage import BACK_S, NEVER, Outage, play_outage, play_partial_cut, take_locks
 from chaos.swarm.plan import (
     DEMAND_S,
@@ -56,6 +56,10 @@ RECOVERY_S: Final = 8.0
 FREED_S: Final = 5.0
 """Seconds from a `DEL` in a full ordered database until it has room: the leader removes the rows,
 writes a checkpoint, removes its old pages and asks for room, each after up to a second."""
+
+CATCH_UP_S: Final = 8.0
+CATCH_UP_TRANSACTIONS: Final = 150
+"""How long the first phase may go on for so many successes; see `catches_up`."""
 
 DEMAND_KEYS: Final = 20
 """Number of keys that the second phase uses one by one, enough for the owners of a small cluster.
@@ -110,7 +114,16 @@ async def _safety(world: World, plan: Plan) -> None:
                 nursery.start_soon(take_locks, world)
             await steps.run()
             await steps.end()
+            if catches_up(plan.kinds):
+                await _catch_up(world)
             nursery.cancel_scope.cancel()
+
+
+async def _catch_up(world: World) -> None:
+    """Let clients of ordered databases work on nodes that are back, if they hardly could so far."""
+    with trio.move_on_after(CATCH_UP_S):
+        while sum(one.is_ok for one in world.recorded) < CATCH_UP_TRANSACTIONS:
+            await world.sleep(DEMAND_PAUSE_S)
 
 
 class _Steps:

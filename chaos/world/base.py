@@ -123,6 +123,8 @@ class WorldBase(abc.ABC):
         """Whether their connections begin as if they had sent READONLY."""
         self.sync_interval_s = SYNC_INTERVAL_S
         """The longest time between two comparisons of copies."""
+        self.clock_error_ms = 0
+        """The largest error of any wall clock so far, in milliseconds."""
         self._recorder: Final = Recorder(self.history, self.now_s)
         self.recorded: Final = self._recorder.transactions
         """The transactions of the clients of ordered databases."""
@@ -351,8 +353,12 @@ class WorldBase(abc.ABC):
         """Compare the last commit of an ordered database with what the ready nodes hold."""
         raise NotPossible(f"only simulated nodes show the pages of database {database}")
 
-    def hasten_sweeps(self) -> None:
-        """Let leaders of ordered databases look for unused pages now, and not in an hour."""
+    def hasten_sweeps(self, *, ends_waits: bool = False) -> None:
+        """Let leaders of ordered databases look for unused pages now, and not in an hour.
+
+        With `ends_waits`, nodes also wait no longer for backups, nor for clients that have popped.
+        """
+        del ends_waits
         raise NotPossible("only the sweeps of simulated nodes can be brought forward")
 
     async def copy_of(self, node: str, key: str) -> str | None:

@@ -105,8 +105,6 @@ class Faults(WorldBase):
         self._network_faults: Final[dict[FaultHandle, NetworkFault]] = {}
         self._skews: Final[dict[str, int]] = {}
         self._wrong_ms: Final[dict[str, int]] = {}
-        self.clock_error_ms = 0
-        """The largest error of any wall clock so far, in milliseconds."""
 
     # ------------------------------------------------------------------ frames
 

@@ -5,7 +5,7 @@
 1. A transaction with `WATCH` succeeds through each node that is ready.
 2. Each client that has blocked through all faults wakes when its queue gets elements.
 3. Clients that block at several nodes are served in order, except one that has left.
-4. All keys are read, and all queues emptied.
+4. All keys are read, also by a backup, and all queues emptied, until no element has to come back.
 5. After a sweep, nodes hold exactly the pages of the last commit.
 """
 
@@ -20,15 +20,16 @@ import trio
 
 from chaos.checkers.ordered import queues, serializable
 from chaos.checkers.phrases import contradiction
-from chaos.clients.ordered import at_rest
+from chaos.clients.ordered import at_rest, backups
 from chaos.clients.ordered.client import LOST, OrderedClient
-from chaos.clients.ordered.keys import OrderedKeys
+from chaos.clients.ordered.keys import TASKS, OrderedKeys
 from chaos.clients.ordered.load import BALLAST, OrderedPlan, OrderedWorker, fill, sleep_on
 from chaos.errors import ScenarioError
 from chaos.history.violation import DURABILITY, LIVENESS, PAGES_REMOVED, QUEUES, Violation
-from chaos.world.base import WorldBase
+from chaos.world.base import CRASHED, WorldBase
 from cluster.environment import random_stream
 from cluster.errors import ClusterError
+from cluster.gateway.control.ordered import reading
 
 AT_REST_S: Final = 5.0
 """Seconds that a transaction may take in a healthy cluster."""
@@ -39,6 +40,8 @@ SWEPT_S: Final = 40.0
 """Seconds within which pages that nothing refers to have to be removed."""
 SWEEP_S: Final = 3.0
 """Seconds that a sweep takes in a healthy cluster."""
+PUT_BACK_S: Final = 2 * queues.PUT_BACK_S
+"""Seconds within which pops have to be undone, beside the time by which clocks were set back."""
 
 
 @attrs.define
@@ -94,6 +97,9 @@ class Transacting(WorldBase):
             used.sleepers[queue] = start(partial(sleep_on, queue=queue))
         if plan.sweep_s:
             self.spawn(self._sweep, plan.sweep_s, stopping)
+        if plan.backup_s:
+            ended.append(trio.Event())
+            self.spawn(self._take_backups, used.keys, plan.backup_s, stopping, ended[-1])
         try:
             yield
         finally:
@@ -105,6 +111,29 @@ class Transacting(WorldBase):
         while not stopping.is_set():
             self.hasten_sweeps()
             await trio.sleep(every_s)
+
+    async def _take_backups(
+        self, keys: OrderedKeys, every_s: float, stopping: trio.Event, ended: trio.Event
+    ) -> None:
+        """Faults may let a backup fail, but not for lack of pages, unless it was held up."""
+        rng = random_stream(self.seed, f"backups/{keys.database}/{len(self.clients)}")
+        while not stopping.is_set():
+            began_s, ask = self.now_s(), partial(self.ask, rng.choice(self.nodes))
+            try:
+                await backups.take_backup(keys, self._recorder, ask, backups.PAUSE_S)
+            except ClusterError as error:
+                took_s = self.now_s() - began_s + self._clocks_s
+                is_excused = self.may_lose_commits or took_s > reading.KEEP_S - reading.KEEP_AGAIN_S
+                if reading.LOST in str(error) and not is_excused:
+                    self.found([Violation(DURABILITY, f"a backup: {error}", at_s=self.now_s())])
+            with trio.move_on_after(every_s):
+                await stopping.wait()
+        ended.set()
+
+    @property
+    def _clocks_s(self) -> float:
+        """How far wall clocks may have differed or jumped."""
+        return 2 * self.clock_error_ms / 1000
 
     def _start_client(
         self, keys: OrderedKeys, timeout_s: float, work: Callable[[OrderedClient], Awaitable[None]]
@@ -199,6 +228,22 @@ class Transacting(WorldBase):
             if wrong := await at_rest.serve_in_order(clients, f"in-order-{len(self.clients)}"):
                 self.found([Violation(QUEUES, f"{wrong}.", at_s=self.now_s())])
             await at_rest.read_everything(clients[-1])
+            ask = partial(self.ask, clients[0].link.node)
+            await backups.take_backup(used.keys, self._recorder, ask)
+            if not self.may_lose_commits:
+                await self._await_put_back(clients[-1])
+
+    async def _await_put_back(self, client: OrderedClient) -> None:
+        deadline_s = self.now_s() + PUT_BACK_S + self._clocks_s
+        crashes = [(at_s, node) for at_s, node, state in self.members if state == CRASHED]
+        own = f"db{client.keys.database}:{TASKS}"
+        while self.now_s() < deadline_s:
+            calls = [one for one in self.recorded if one.steps and one.steps[0].key.startswith(own)]
+            if not (lacking := queues.not_put_back(calls, crashes)):
+                return
+            await trio.sleep(1.0)
+            await at_rest.empty_queues(client, TASKS)
+        self.found(lacking)
 
     async def _wake(self, client: OrderedClient, queue: str, woken: trio.Event) -> None:
         await at_rest.push(client, queue)
@@ -211,7 +256,7 @@ class Transacting(WorldBase):
     async def _look_at_pages(self, database: int, *, until_idle: bool) -> None:
         deadline_s = self.now_s() + SWEPT_S
         while True:
-            self.hasten_sweeps()
+            self.hasten_sweeps(ends_waits=True)
             held = await self.held_pages(database)
             is_busy = held.unused or (until_idle and held.has_tail)
             if held.missing or not is_busy or self.now_s() > deadline_s:
@@ -230,6 +275,6 @@ class Transacting(WorldBase):
         self.found(serializable.check(transactions, may_lose=self.may_lose_commits))
         if not self.may_lose_commits:
             healthy = (0.0, self.now_s()) if is_undisturbed else self._healthy
-            self.found(queues.check(transactions, healthy))
+            self.found(queues.check(transactions, healthy, self._clocks_s))
             refused = [one for one in transactions if one.error.startswith(LOST)][:1]
             self.found([contradiction(DURABILITY, "a page is lost", one) for one in refused])

@@ -9,12 +9,15 @@ While the cluster is healthy, these hold as well:
 
 * No pop blocks for `WAKE_S` beside an element.
 * A client that has closed its connection takes no element that is pushed `LEAVE_S` later.
+
+A pop that `--resp-redeliver` may undo lets its element come again, out of order, unless it was
+confirmed in time. In a queue with such pops, only the first rule holds, and that of `not_put_back`.
 """
 
 import math
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterator, Sequence
-from itertools import accumulate
+from itertools import accumulate, islice
 from typing import Final
 
 from chaos.checkers.phrases import contradiction
@@ -24,19 +27,59 @@ from chaos.history.violation import QUEUES, Violation
 
 WAKE_S: Final = 0.5
 LEAVE_S: Final = 0.1
+PUT_BACK_S: Final = 10.0
+SERVING_S: Final = 4.0
+"""A pop is undone after the first time, unless its node confirms it or serves for the second."""
 
 Span = tuple[float, float]
 NEVER: Final = (math.inf, math.inf)
 
 
-def check(transactions: Sequence[RecordedTransaction], healthy: Span = NEVER) -> list[Violation]:
-    """Return the first violation of each queue; nothing was broken in the span `healthy`."""
+def check(
+    transactions: Sequence[RecordedTransaction], healthy: Span = NEVER, clocks_s: float = 0.0
+) -> list[Violation]:
+    """Return the first violation of each queue.
+
+    Args:
+        transactions: a history.
+        healthy: when nothing was broken.
+        clocks_s: how far wall clocks may have differed or jumped.
+    """
+    queues = [_Queue(some, healthy, clocks_s) for some in _by_key(transactions)]
+    return [found for each in queues for found in islice(each.contradictions(), 1)]
+
+
+def not_put_back(
+    transactions: Sequence[RecordedTransaction], crashes: Sequence[tuple[float, str]]
+) -> list[Violation]:
+    """Return a violation for each emptied queue that lacks elements which have to come back.
+
+    A pop with an unknown outcome explains no missing element if it may be undone, and its node has
+    answered with an error, or has crashed before it could confirm it.
+    """
+
+    def is_undone(pop: RecordedTransaction) -> bool:
+        has_crashed = any(n == pop.node and 0 <= at - pop.invoke_s < SERVING_S for at, n in crashes)
+        return pop.confirmed_s > 0 and (has_crashed or pop.error.startswith("ERR "))
+
+    found = []
+    for some in _by_key(transactions):
+        pops = [one for one in some if one.steps[0].verb is Verb.POP]
+        unknown = [pop for pop in pops if pop.outcome is OperationOutcome.UNKNOWN]
+        popped, undone = {*map(_element, pops)}, [*filter(is_undone, unknown)]
+        missing = [one for one in some if one.is_ok and _element(one) not in popped]
+        if len(missing) > len(unknown) - len(undone) and any(p.confirmed_s > 0 for p in pops):
+            text = f"too many elements were not put back: {', '.join(map(_element, missing))}"
+            found.append(contradiction(QUEUES, text, *missing, *undone))
+    return found
+
+
+def _by_key(transactions: Sequence[RecordedTransaction]) -> list[list[RecordedTransaction]]:
     by_key: dict[str, list[RecordedTransaction]] = {}
     for one in transactions:
         if one.steps and one.steps[0].verb in (Verb.PUSH, Verb.POP):
             by_key.setdefault(one.steps[0].key, []).append(one)
-    first = (next(_Queue(some, healthy).contradictions(), None) for some in by_key.values())
-    return [each for each in first if each]
+    return [*by_key.values()]
 
 
 def _element(one: RecordedTransaction) -> str:
@@ -47,7 +90,10 @@ def _element(one: RecordedTransaction) -> str:
 class _Queue:
     """The pushes and pops of one key, in order of invocation."""
 
-    def __init__(self, transactions: Sequence[RecordedTransaction], healthy: Span) -> None:
+    def __init__(
+        self, transactions: Sequence[RecordedTransaction], healthy: Span, clocks_s: float
+    ) -> None:
+        self._confirm_s: Final = PUT_BACK_S - clocks_s
         self._healthy: Final = healthy
         self._pushes: Final = {_element(t): t for t in transactions if t.steps[0].verb is Verb.PUSH}
         self._pops: Final = [one for one in transactions if one.steps[0].verb is Verb.POP]
@@ -56,6 +102,8 @@ class _Queue:
     def contradictions(self) -> Iterator[Violation]:
         """Yield violations. Each check assumes that those before it have found none."""
         yield from self._wrong_elements()
+        if any(map(self._may_be_undone, self._pops)):
+            return
         missing = []
         for push, proof in self._deadlines():
             element = _element(push)
@@ -67,6 +115,9 @@ class _Queue:
                 yield contradiction(QUEUES, text, push, *self._with_push(proof), taker)
         yield from self._lost(missing)
         yield from self._sleepers()
+
+    def _may_be_undone(self, pop: RecordedTransaction) -> bool:
+        return pop.confirmed_s >= pop.invoke_s + self._confirm_s
 
     def _with_push(self, pop: RecordedTransaction) -> list[RecordedTransaction]:
         return [self._pushes[_element(pop)], pop] if _element(pop) else [pop]
@@ -82,8 +133,14 @@ class _Queue:
             elif push.outcome is OperationOutcome.FAILED:
                 text = f"{popped}, though {push.name} was answered as not executed"
                 yield contradiction(QUEUES, text, push, pop)
-            elif other is not pop:
+            elif self._may_be_undone(other):
+                self._takers[element] = pop
+            elif other is not pop and not self._may_precede(pop, other):
                 yield contradiction(QUEUES, f"{popped}, as {other.name} did", push, other, pop)
+
+    def _may_precede(self, pop: RecordedTransaction, other: RecordedTransaction) -> bool:
+        """Whether a pop may have been undone before one that was sent earlier took its element."""
+        return self._may_be_undone(pop) and pop.invoke_s < other.complete_s
 
     def _deadlines(self) -> Iterator[tuple[RecordedTransaction, RecordedTransaction]]:
         """Yield acknowledged pushes, each with the first pop that shows its element to be gone."""

@@ -49,14 +49,14 @@ async def write_watched(client: OrderedClient) -> None:
 
 async def read_everything(client: OrderedClient) -> None:
     """Read all keys in one transaction, and empty all queues."""
-    keys = client.keys
-    _demand(
-        await client.send(
-            Sending([*map(keys.read, keys.growing), *map(keys.read_group, keys.groups)])
-        )
-    )
-    for queue in list(keys.queues):
-        while _demand(await client.pop(queue)).steps[0].elements:
+    _demand(await client.send(Sending(client.keys.read_all())))
+    await empty_queues(client)
+
+
+async def empty_queues(client: OrderedClient, prefix: str = "") -> None:
+    """Pop all elements of the queues whose names have a prefix."""
+    for queue in list(client.keys.queues):
+        while queue.startswith(prefix) and _demand(await client.pop(queue)).steps[0].elements:
             pass
 
 

@@ -3,6 +3,7 @@
 It concludes from an error what `chaos.clients.redis.client` does, and never sends a command again.
 """
 
+import math
 import random
 from collections.abc import Sequence
 from itertools import islice
@@ -11,7 +12,7 @@ from typing import Any, Final
 import attrs
 import trio
 
-from chaos.clients.ordered.keys import OrderedKeys, Piece, watched_for
+from chaos.clients.ordered.keys import TASKS, OrderedKeys, Piece, watched_for
 from chaos.clients.recorder import Recorder
 from chaos.clients.redis.client import PLAIN, SCRIPT, TRANSACTION, error_of
 from chaos.clients.redis.link import Command, ErrorReply, RedisLink
@@ -60,6 +61,7 @@ class OrderedClient:
         keys: of its database.
         rng: for all its choices.
         timeout_s: for each round of commands.
+        successes: how many of its transactions have succeeded.
     """
 
     def __init__(
@@ -79,6 +81,9 @@ class OrderedClient:
         self._recorder: Final = recorder
         self._selected = 0
         self._elements = 0
+        self._popped: RecordedTransaction | None = None
+        """The last transaction on this connection, if it is a pop that may be undone."""
+        self.successes = 0
 
     def new_element(self) -> str:
         """Return an element that no other step writes."""
@@ -93,6 +98,7 @@ class OrderedClient:
         """
         await self.link.open(node)
         if self._selected != self.link.count:
+            self._popped = None
             await self._prepare(["SELECT", self.keys.database])
             self._selected = self.link.count
 
@@ -104,7 +110,7 @@ class OrderedClient:
 
     async def send(self, *pipeline: Sending, wait_s: float = 0.0) -> RecordedTransaction:
         """Send transactions at once, wait this much longer than usual, and return the last one."""
-        records = self._begin(pipeline)
+        records, popped, self._popped = self._begin(pipeline), self._popped, None
         commands = [each.commands for each in pipeline]
         try:
             answers = iter(
@@ -116,6 +122,8 @@ class OrderedClient:
         else:
             for sending, record, own in zip(pipeline, records, commands, strict=True):
                 self._end(sending, record, list(islice(answers, len(own))))
+        if popped and popped.is_ok and records[0].is_ok:
+            popped.confirmed_s = records[0].complete_s
         return records[-1]
 
     async def watch(self, keys: Sequence[str]) -> Piece | None:
@@ -134,6 +142,9 @@ class OrderedClient:
             return await self._wait_for_ever(sending)
         record = await self.send(sending, wait_s=wait_s or 0.0)
         record.blocks = wait_s is not None
+        may_have_one = record.outcome is OperationOutcome.UNKNOWN or record.steps[0].elements
+        if record.blocks and key.startswith(TASKS) and may_have_one:
+            self._popped, record.confirmed_s = record, math.inf
         return record
 
     async def _wait_for_ever(self, sending: Sending) -> RecordedTransaction:
@@ -169,6 +180,7 @@ class OrderedClient:
                 steps=[step for piece in sending.pieces for step in piece.steps],
                 invoke_s=self._now_s(),
                 after=records[-1].number if records else 0,
+                node=self.link.node,
             )
             records.append(record)
             history.append(record)
@@ -189,6 +201,7 @@ class OrderedClient:
             self._fail(record, self._error_of(own, commands))
         else:
             record.outcome, left = OperationOutcome.OK, iter(own)
+            self.successes += 1
             for piece in sending.pieces:
                 piece.learn(list(islice(left, len(piece.commands))))
 

@@ -6,21 +6,26 @@
 * A **list** grows by `RPUSH`. Its elements move to a second list, by `LMOVE`, `BLMOVE`, `RENAMENX`
   or a script with `DEL`, and a read joins both. So a move changes nothing for the checker, unless
   it loses an element, or leaves one behind.
+* **Members** lie in a hash, set, sorted set or stream, and move as well, also by `SMOVE` and the
+  `STORE` commands. Each append also notes its element in a text, by which a read sorts the members.
 * The keys of a **group** have one writer, which overwrites them by `MSET` and deletes them in the
   end. It never writes them again after an error. So the order of the writes is known, and each
   value stands for all writes up to it.
 """
 
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 import attrs
 
 from chaos.clients.redis.link import Command
 from chaos.history.transactions import RecordedStep, Verb
+from cluster.gateway.redis.ordered import KOMBU_MARK
 
-TEXT, GUARDED, LIST = "text", "guarded", "list"
+TEXT, GUARDED, LIST, MEMBERS = "text", "guarded", "list", "members"
+TASKS: Final = "tasks"
+"""How the names of queues begin whose pops that block look like those of kombu."""
 APPENDS_MAX: Final = 16
 """Appends after which a new key takes the place of an old one, so that reads stay short."""
 GROUPS_READ: Final = 4
@@ -29,6 +34,13 @@ PADDING: Final = "."
 GONE: Final = "gone"
 """The element that stands for the deletion of a group."""
 
+_READS: Final[Mapping[str, Command]] = {
+    "hash": ["HVALS"],
+    "set": ["SMEMBERS"],
+    "zset": ["ZRANGE", 0, -1],
+    "stream": ["XRANGE", "-", "+"],
+}
+"""The types of members, and how each is read; the key follows the first word."""
 _MOVE_ALL: Final = (
     "for _, e in ipairs(redis.call('lrange', KEYS[1], 0, -1)) do "
     "redis.call('rpush', KEYS[1] .. ':old', e) end return redis.call('del', KEYS[1])"
@@ -70,7 +82,7 @@ class OrderedKeys:
 
     Attributes:
         database: its number.
-        growing: all texts and lists so far, and how many appends each has had.
+        growing: all texts, lists and keys with members so far, and how many appends each has had.
         groups: those whose first write was acknowledged.
         queues: the names of all queues so far.
     """
@@ -84,6 +96,8 @@ class OrderedKeys:
         self.queues: Final[dict[str, None]] = {}
         self._places: Final[dict[tuple[str, int], str]] = {}
         self._groups_made = 0
+        self._newest: Final[dict[str, str]] = {}
+        """The member that was last sent for each key."""
 
     def step(self, verb: Verb, key: str, *elements: str) -> RecordedStep:
         """Return a step on a key of this database; without elements its answer is unknown."""
@@ -93,20 +107,30 @@ class OrderedKeys:
         """Return the key of this kind that is in use at a place."""
         key = self._places.get((kind, place))
         if key is None or self.growing[key] >= APPENDS_MAX:
-            key = self._places[kind, place] = f"{kind}-{len(self.growing) + 1}"
+            name = [*_READS][len(self.growing) % len(_READS)] if kind == MEMBERS else kind
+            key = self._places[kind, place] = f"{name}-{len(self.growing) + 1}"
             self.growing[key] = 0
         return key
 
-    # ------------------------------------------------------------------ texts and lists
+    # ------------------------------------------------------------------ keys that grow
 
     def append(self, key: str, element: str, padding: int = 0) -> Piece:
-        """Append to a text or list; only elements of lists are padded."""
+        """Append to a key; texts are not padded."""
         self.growing[key] += 1
         commands: list[Command] = [["APPEND", key, f"{element} "]]
         if key.startswith(LIST):
             commands = [["RPUSH", key, element + PADDING * padding]]
         elif key.startswith(GUARDED):
             commands = [["SET", watched_for(key), 1], *commands, ["DEL", watched_for(key)]]
+        elif _type_of(key) in _READS:
+            member = self._newest[key] = element + PADDING * padding
+            adds: dict[str, Command] = {
+                "hash": ["HSET", key, element, member],
+                "set": ["SADD", key, member],
+                "zset": ["ZADD", key, padding, member],
+                "stream": ["XADD", key, "*", "element", member],
+            }
+            commands = [adds[_type_of(key)], ["APPEND", f"{key}:order", f"{element} "]]
         return Piece(commands, [self.step(Verb.APPEND, key, element)])
 
     def rewrite(self, found: dict[str, tuple[str, ...]], elements: Sequence[str]) -> Piece:
@@ -118,7 +142,9 @@ class OrderedKeys:
         return Piece([["MSET", *words]], steps)
 
     def read(self, key: str) -> Piece:
-        """Read a text or list."""
+        """Read a key that grows."""
+        if _type_of(key) in _READS:
+            return self._read_members(key)
         if not key.startswith(LIST):
             return self.read_texts([key])
         step = self.step(Verb.READ, key)
@@ -127,6 +153,20 @@ class OrderedKeys:
             step.elements = tuple(each.rstrip(PADDING) for part in answers for each in part)
 
         return Piece([["LRANGE", f"{key}:old", 0, -1], ["LRANGE", key, 0, -1]], [step], learn)
+
+    def _read_members(self, key: str) -> Piece:
+        step, (name, *rest) = self.step(Verb.READ, key), _READS[_type_of(key)]
+
+        def learn(answers: Sequence[Any]) -> None:
+            order, old, new = answers
+            members = [each[1][1] if name == "XRANGE" else each for each in (*old, *new)]
+            elements = [each.rstrip(PADDING) for each in members]
+            if name != "XRANGE":  # it has an order of its own
+                elements.sort(key=lambda each: (order or "").find(f"{each} "))
+            step.elements = tuple(elements)
+
+        reads = [[name, each, *rest] for each in (f"{key}:old", key)]
+        return Piece([["GET", f"{key}:order"], *reads], [step], learn)
 
     def read_texts(self, keys: Sequence[str]) -> Piece:
         """Read texts by one command."""
@@ -145,12 +185,26 @@ class OrderedKeys:
         return Piece([["MGET" if len(keys) > 1 else "GET", *keys]], steps, learn)
 
     def move(self, key: str, rng: random.Random, *, is_alone: bool) -> Piece:
-        """Move elements of a list to its second list. Some commands do that only on their own."""
-        ends = key, f"{key}:old", "LEFT", "RIGHT"
-        ways: list[Command] = [["LMOVE", *ends]]
-        if is_alone:
-            ways += [["BLMOVE", *ends, "0.2"], ["RENAMENX", *ends[:2]], ["EVAL", _MOVE_ALL, 1, key]]
-        return Piece([rng.choice(ways)])
+        """Move elements to the second key, if its type can. Some commands do that only alone."""
+        old, ways = f"{key}:old", list[list[Command]]()
+        match _type_of(key):
+            case "list":
+                ways = [[["LMOVE", key, old, "LEFT", "RIGHT"]]]
+                if is_alone:
+                    ways += [[["BLMOVE", key, old, "LEFT", "RIGHT", "0.2"]]]
+                    ways += [[["EVAL", _MOVE_ALL, 1, key]]]
+            case "set":
+                ways = [[["SMOVE", key, old, self._newest.get(key, "")]]]
+                ways += [[["SUNIONSTORE", old, old, key], ["DEL", key]]]
+            case "zset":
+                ways = [[["ZUNIONSTORE", old, 2, old, key], ["DEL", key]]]
+        ways += [[["RENAMENX", key, old]]] if is_alone else []
+        return Piece(rng.choice(ways)) if ways else self.read(key)
+
+    def read_all(self, *, may_expire: bool = True) -> list[Piece]:
+        """Read all keys but queues, or of these only the ones that never expire."""
+        groups = [each for each in self.groups if may_expire or len(each.keys) > 1]
+        return [*map(self.read, self.growing), *map(self.read_group, groups)]
 
     # ------------------------------------------------------------------ groups
 
@@ -191,13 +245,18 @@ class OrderedKeys:
             element = answers[0][1] if answers[0] and wait_s is not None else answers[0]
             step.elements = () if element is None else (element.rstrip(PADDING),)
 
-        command = [name, key] if wait_s is None else [f"B{name}", "empty", key, f"{wait_s:g}"]
+        empty = f"empty{KOMBU_MARK.decode()}3" if key.startswith(TASKS) else "empty"
+        command = [name, key] if wait_s is None else [f"B{name}", empty, key, f"{wait_s:g}"]
         return Piece([command], [step], learn)
 
 
 def watched_for(key: str) -> str:
     """Return the key that changes with each append to this one."""
     return f"{key}:guard" if key.startswith(GUARDED) else key
+
+
+def _type_of(key: str) -> str:
+    return key.partition("-")[0]
 
 
 def _is_mirrored(queue: str) -> bool:

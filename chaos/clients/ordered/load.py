@@ -9,7 +9,17 @@ import attrs
 import trio
 
 from chaos.clients.ordered.client import OrderedClient, Sending
-from chaos.clients.ordered.keys import GONE, GROUPS_READ, GUARDED, LIST, TEXT, KeyGroup, Piece
+from chaos.clients.ordered.keys import (
+    GONE,
+    GROUPS_READ,
+    GUARDED,
+    LIST,
+    MEMBERS,
+    TASKS,
+    TEXT,
+    KeyGroup,
+    Piece,
+)
 from chaos.clients.redis.client import PLAIN, RUSH_EVERY_S, RUSH_S, SCRIPT, TRANSACTION
 from chaos.clients.redis.link import Command
 from chaos.errors import ScenarioError
@@ -26,6 +36,10 @@ CALLS: Final = (*MIX, "read")
 its stale reads would only show where few clients write."""
 MOVE_RATE: Final = 0.03
 """Probability that a client moves to another node before a call."""
+BEHIND_SHARE: Final = 0.4
+HURRY: Final = 20
+"""A client with fewer successes than this part of its rate calls so many times as fast, while its
+calls succeed. Faults may leave a database only moments in which it can work."""
 THINK_S: Final = (0.0, 0.0, 0.0, 0.02, 0.1, 0.6)
 """Times between WATCH and EXEC."""
 WAITS_S: Final = (None, None, 0.05, 0.3, 1.0)
@@ -52,6 +66,7 @@ class OrderedPlan:
         sleepers: how many further clients block on an empty queue, until `settle` fills it.
         ballast: bytes of the elements with which a further client fills memory; 0: there is none.
         sweep_s: how often leaders are made to look for unused pages; 0: they decide.
+        backup_s: the pause between two backups; 0: there are none.
     """
 
     database: int = DATABASES[0]
@@ -64,6 +79,7 @@ class OrderedPlan:
     sleepers: int = 1
     ballast: int = 0
     sweep_s: float = 0.0
+    backup_s: float = 0.0
 
     def __attrs_post_init__(self) -> None:
         if self.database not in DATABASES:
@@ -92,9 +108,12 @@ class OrderedWorker:
             "move": self._move, "group": self._group, "push": self._push, "pop": self._pop,
             "leave": self._leave, "read": self._read,
         }  # fmt: skip
+        rate, began, successes = plan.rate / plan.clients, trio.current_time(), 0
         while True:
-            due = trio.current_time() + rng.expovariate(plan.rate / plan.clients)
-            if rng.getrandbits(1):
+            now, before, successes = trio.current_time(), successes, self._client.successes
+            hurries = before < successes < BEHIND_SHARE * rate * (now - began)
+            due = now + rng.expovariate(rate * HURRY if hurries else rate)
+            if not hurries and rng.getrandbits(1):
                 due = math.ceil(due / RUSH_EVERY_S) * RUSH_EVERY_S + rng.uniform(0.0, RUSH_S)
             await trio.sleep_until(due)
             if stopping.is_set():
@@ -106,7 +125,7 @@ class OrderedWorker:
                 await calls[rng.choices(list(plan.mix), list(plan.mix.values()))[0]]()
 
     def _key(self, *kinds: str) -> str:
-        kind = self._rng.choice(kinds or (TEXT, TEXT, GUARDED, LIST, LIST))
+        kind = self._rng.choice(kinds or (TEXT, TEXT, GUARDED, LIST, LIST, MEMBERS, MEMBERS))
         return self._keys.at(kind, self._rng.randrange(self._plan.keys))
 
     def _padding(self) -> int:
@@ -125,7 +144,7 @@ class OrderedWorker:
             case "group" if keys.groups:
                 return keys.read_group(rng.choice(keys.groups[-GROUPS_READ:]))
             case "move":
-                return keys.move(self._key(LIST), rng, is_alone=False)
+                return keys.move(self._key(LIST, MEMBERS), rng, is_alone=False)
         return keys.read(self._key())
 
     def _in_any_way(self, *pieces: Piece) -> Sending:
@@ -163,8 +182,8 @@ class OrderedWorker:
         await self._client.send(Sending([reads, write]))
 
     async def _move(self) -> None:
-        move = self._keys.move(self._key(LIST), self._rng, is_alone=True)
-        await self._client.send(Sending([move], PLAIN))
+        move = self._keys.move(self._key(LIST, MEMBERS), self._rng, is_alone=True)
+        await self._client.send(Sending([move], PLAIN if len(move.commands) == 1 else TRANSACTION))
 
     async def _group(self) -> None:
         """Write the own group once more, or end it. A group of one key ends by its expiry."""
@@ -182,8 +201,9 @@ class OrderedWorker:
             self._own = group
             self._keys.groups.extend([group] if len(group.written) == 1 else [])
 
-    def _queue(self) -> str:
-        return f"queue-{self._rng.randrange(self._plan.keys) + 1}"
+    def _queue(self, *kinds: str) -> str:
+        kind = self._rng.choice(kinds or ("queue", "queue", TASKS))
+        return f"{kind}-{self._rng.randrange(self._plan.keys) + 1}"
 
     async def _push(self) -> None:
         push = self._keys.push(self._queue(), self._client.new_element(), self._padding())
@@ -194,7 +214,7 @@ class OrderedWorker:
 
     async def _leave(self) -> None:
         with trio.move_on_after(self._rng.uniform(0.0, 0.3)):
-            await self._client.pop(self._queue(), 0)
+            await self._client.pop(self._queue("queue"), 0)
 
 
 async def sleep_on(client: OrderedClient, queue: str) -> None:

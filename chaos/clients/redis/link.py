@@ -41,6 +41,7 @@ class RedisLink:
 
     Attributes:
         count: how many connections it has opened.
+        node: the one that it has dialled last.
     """
 
     def __init__(
@@ -53,6 +54,7 @@ class RedisLink:
         self._stream: MemoryStream | None = None
         self._buffer = b""
         self.count = 0
+        self.node = ""
 
     async def open(self, node: str = "") -> None:
         """Connect to this node or a random one, unless it is connected.
@@ -62,9 +64,9 @@ class RedisLink:
         """
         if self._stream is not None:
             return
-        address = f"{node or self._rng.choice(self._nodes())}:{RESP_PORT}"
+        self.node = node or self._rng.choice(self._nodes())
         try:
-            dial = self._transport.dial(address, timeout_s=DIAL_S)
+            dial = self._transport.dial(f"{self.node}:{RESP_PORT}", timeout_s=DIAL_S)
             end = await self._stack.enter_async_context(dial)
         except ConnectionLost as lost:
             await trio.sleep(AGAIN_S)

@@ -3,6 +3,7 @@
 from contextlib import contextmanager, nullcontext
 from unittest.mock import patch
 
+import attrs
 import pytest
 
 from chaos.history.result import Verdict
@@ -10,12 +11,14 @@ from chaos.history.violation import DURABILITY, PAGES_REMOVED, QUEUES, SERIALIZA
 from chaos.runner.scenario import Scenario, run_simulated
 from chaos.world import ordered
 from cluster.core.eviction import victims
+from cluster.core.ordered.commands import combinations
 from cluster.core.ordered.head import Head
-from cluster.core.ordered.leading import leader, space
+from cluster.core.ordered.leading import leader, redelivery, space
 from cluster.core.ordered.leading.checkpoints import Checkpoints
 from cluster.core.ordered.leading.execution import Executor
 from cluster.core.ordered.leading.waiters import Waiters
 from cluster.core.ordered.rows import Rows
+from cluster.core.ordered.snapshots import Snapshot
 from cluster.core.ordered.storing import DatabaseStore
 from cluster.environment import BuggifySites
 from cluster.services.ordered import actor
@@ -28,6 +31,8 @@ SITE = "ordered_small_pages"
 LOAD = {"clients": 6, "rate": 60, "timeout_s": 3.0, "sweep_s": 1.0}
 OPTIONS = {
     "power_cut": {"data_dir": "disk", "fsync_interval_s": 5.0},
+    "pops_in_a_power_cut": {"data_dir": "disk"},
+    "backups": {"value_max_bytes": 4096},  # so that one takes several answers
     "full_memory": {"memory_max_bytes": 100_000, "value_max_bytes": 4096},
 }
 
@@ -96,9 +101,62 @@ def clients_never_leave():
     )
 
 
+def stores_leave_out_a_member():
+    store = combinations._store
+    return patch.object(combinations, "_store", lambda *given: store(*given[:3], given[3][1:]))
+
+
+def nothing_is_put_back():
+    return patch.object(redelivery, "hold", lambda *_: None)
+
+
+def confirmations_are_ignored():
+    return patch.object(redelivery, "confirm", lambda *_: None)
+
+
+def backups_lack_the_tail():
+    """They show the last checkpoint."""
+    begin = Snapshot.__init__
+    return patch.object(
+        Snapshot,
+        "__init__",
+        lambda self, cache, head, ms: begin(self, cache, attrs.evolve(head, tail=b""), ms),
+    )
+
+
+def backups_keep_no_pages():
+    return patch.object(leader, "KEEP_MS_MAX", 0)
+
+
 async def calm(world):
     async with world.transactions(**LOAD):
         await world.sleep(1)
+
+
+async def moves(world):
+    async with world.transactions(**LOAD, keys=1, mix={"transaction": 2, "move": 1}):
+        await world.sleep(2)
+
+
+async def backups(world):
+    async with world.transactions(**LOAD, backup_s=0.1):
+        await world.sleep(4)
+
+
+async def pops_in_a_power_cut(world):
+    """Clients do not get the answers to their last pops, and no node lives to confirm these."""
+    async with world.transactions(**LOAD | {"clients": 20}, mix={"push": 2, "pop": 1}):
+        await world.sleep(2)
+        mute = world.cut("n*", "c*")
+        await world.sleep(1)
+        await world.outage()
+        mute.stop()
+
+
+async def late_pops(world):
+    async with world.transactions(**LOAD, mix={"push": 2, "pop": 1}):
+        await world.sleep(1)
+    await world.sleep(11)
 
 
 async def rival_leaders(world, **load):
@@ -184,6 +242,11 @@ def play(faults, seed, bug=nullcontext):
         (pages_are_evicted, full_memory, DURABILITY),
         (nobody_is_woken, calm, QUEUES),
         (clients_never_leave, calm, QUEUES),
+        (stores_leave_out_a_member, moves, SERIALIZABLE),
+        (nothing_is_put_back, pops_in_a_power_cut, QUEUES),
+        (confirmations_are_ignored, late_pops, QUEUES),
+        (backups_lack_the_tail, backups, SERIALIZABLE),
+        (backups_keep_no_pages, backups, DURABILITY),
     ],
     ids=lambda each: getattr(each, "__name__", ""),
 )
@@ -195,7 +258,16 @@ def test_the_checkers_find(bug, faults, violated):
 
 
 @pytest.mark.parametrize(
-    "faults", [rivals_that_read, lost_answers, failing_commits, power_cut, full_memory]
+    "faults",
+    [
+        rivals_that_read,
+        lost_answers,
+        failing_commits,
+        power_cut,
+        full_memory,
+        backups,
+        pops_in_a_power_cut,
+    ],
 )
 def test_without_a_bug_the_same_faults_do_no_harm(faults):
     run = play(faults, 0)

@@ -4,7 +4,7 @@ from itertools import count
 
 import pytest
 
-from chaos.checkers.ordered.queues import check
+from chaos.checkers.ordered.queues import check, not_put_back
 from chaos.history.transactions import RecordedStep, Verb
 from tests.chaos.checkers.ordered.written import has_an_order, history, random_history
 
@@ -55,6 +55,31 @@ def test_pops_that_block_are_judged_while_the_cluster_is_healthy(lines, told):
 )
 def test_what_a_healthy_queue_may_do(lines):
     assert check(history(*lines), HEALTHY) == []
+
+
+@pytest.mark.parametrize(
+    ("pops", "clocks_s", "is_wrong"),
+    [
+        (["2 3 ok q>a redelivers", "12 13 ok q>a"], 0, False),
+        (["2 13 ok q>a", "3 4 ok q>a redelivers"], 0, False),
+        (["2 3 ok q>a confirmed", "12 13 ok q>a"], 60, False),
+        (["2 3 ok q>a confirmed", "12 13 ok q>a redelivers"], 0, True),
+        (["2 3 ok q>a redelivers", "12 13 ok q>a", "22 23 ok q>a"], 0, True),
+    ],
+)
+def test_an_element_comes_again_only_after_a_pop_that_was_not_confirmed(pops, clocks_s, is_wrong):
+    assert bool(check(history("0 1 ok q<a", *pops), clocks_s=clocks_s)) is is_wrong
+
+
+def test_an_element_has_to_come_back_if_the_node_of_its_pop_could_not_confirm_it():
+    lines = "0 1 ok q<a", "2 3 unknown q>? redelivers"
+    assert not_put_back(history(*lines), [(5.0, "n1")])
+    assert not not_put_back(history(*lines), [(1.0, "n1"), (5.0, "n2"), (6.0, "n1")])
+    assert not not_put_back(history(*lines, "12 13 ok q>a"), [(5.0, "n1")])
+    assert not not_put_back(history(*lines, "4 5 unknown q>?"), [(5.0, "n1")])
+    refused = history(*lines)
+    refused[1].error = "ERR it may or may not have taken effect"
+    assert not_put_back(refused, [])
 
 
 def test_it_blames_no_history_that_has_an_order_and_nearly_all_others():

@@ -12,11 +12,13 @@ def history(*lines):
     """Read lines such as `0 2 ok x+a y=bc`: times, outcome, and steps whose elements are letters.
 
     `q<a` pushes and `q>a` pops; `?` is an unknown answer. The words `blocks` and `piped` mark a
-    pop that waits, and a transaction that follows the one before it in a pipeline.
+    pop that waits, and a transaction that follows the one before it in a pipeline. `redelivers`
+    marks a pop that may be undone, `confirmed` one that was confirmed at once.
     """
     transactions = []
     for number, line in enumerate(lines, 1):
         invoke, complete, outcome, *words = line.split()
+        ends = {"redelivers": math.inf, "confirmed": float(complete)}
         steps = [
             RecordedStep(SIGNS[word[1]], word[0], None if word[2:] == "?" else tuple(word[2:]))
             for word in words
@@ -32,6 +34,8 @@ def history(*lines):
                 outcome=OperationOutcome(outcome),
                 after=number - 1 if "piped" in words else 0,
                 blocks="blocks" in words,
+                node="n1",
+                confirmed_s=next((at for word, at in ends.items() if word in words), -math.inf),
             )
         )
     return transactions

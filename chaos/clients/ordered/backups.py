@@ -1,0 +1,61 @@
+"""A backup of an ordered database. To the checker it is one transaction that reads all keys."""
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Any, Final
+
+import trio
+
+from chaos.clients.ordered.keys import OrderedKeys
+from chaos.clients.recorder import Recorder
+from chaos.clients.redis.link import Command
+from chaos.history.operations import OperationOutcome
+from chaos.history.transactions import RecordedTransaction
+from cluster.core.ordered.pieces import piece_in
+
+PAUSE_S: Final = 1.5
+"""After the first answer: longer than pages stay that a commit has replaced."""
+
+
+async def take_backup(
+    keys: OrderedKeys, recorder: Recorder, ask: Callable[..., Awaitable[Any]], pause_s: float = 0.0
+) -> None:
+    """Export a database by the control topics of one node, and record what it holds.
+
+    Keys that expire are not judged: an export goes by the clock of its node, not the leader's.
+
+    Raises:
+        ClusterError: it has failed.
+    """
+    reads, invoke_s = keys.read_all(may_expire=False), recorder.history.moment(recorder.now_s())
+    page: dict[str, Any] = {"export": "", "cursor": ""}
+    found = dict[str, list[list[str]]]()
+    while page["cursor"] is not None:
+        place = {"export": page["export"], "cursor": page["cursor"]}
+        page = await ask("ordered_export", database=keys.database, **place)
+        for piece in map(piece_in, page["pieces"]):
+            members = [[word.decode() for word in each] for each in piece.members]
+            found.setdefault(piece.key.decode(), []).extend(members)
+        await trio.sleep(0.0 if place["export"] or page["cursor"] is None else pause_s)
+    for read in reads:
+        read.learn([_answer(command, found) for command in read.commands])
+    recorder.transactions.append(
+        RecordedTransaction(
+            number=len(recorder.transactions) + 1,
+            client="a backup",
+            steps=[step for read in reads for step in read.steps],
+            invoke_s=invoke_s,
+            complete_s=recorder.history.moment(recorder.now_s()),
+            outcome=OperationOutcome.OK,
+        )
+    )
+
+
+def _answer(command: Command, found: Mapping[str, Sequence[Sequence[str]]]) -> Any:
+    """Return what a database with these members answers to a read of `OrderedKeys`."""
+    name, *keys = map(str, command)
+    if name in ("GET", "MGET"):
+        texts = [found[key][0][0] if key in found else None for key in keys]
+        return texts if name == "MGET" else texts[0]
+    return [
+        [each[0], each[1:]] if name == "XRANGE" else each[-1] for each in found.get(keys[0], ())
+    ]
