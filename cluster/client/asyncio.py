@@ -28,7 +28,7 @@ from cluster.client.methods.arguments import (
 )
 from cluster.client.methods.lock import Lock
 from cluster.client.near.options import Near
-from cluster.client.values import Duration, Key, Serializer
+from cluster.client.values import ConsistencyOrName, Duration, Key, Serializer
 
 if TYPE_CHECKING:
     import os
@@ -111,7 +111,7 @@ class _Connecting(NotConnected):
 def connect(
     *seeds: str,
     codec: "CodecName" = "msgpack",
-    consistency: Consistency = Consistency.QUORUM,
+    consistency: ConsistencyOrName = Consistency.QUORUM,
     timeout: Duration = TIMEOUT_S_DEFAULT,
     serializer: Serializer | None = None,
     required: bool = True,

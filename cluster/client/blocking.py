@@ -49,7 +49,7 @@ from cluster.client.methods.arguments import (
 from cluster.client.methods.cache import LOCK_TTL_S, WAIT_S
 from cluster.client.methods.lock import Lock, LockBlock
 from cluster.client.near.options import Near
-from cluster.client.values import Duration, Key, Serializer
+from cluster.client.values import ConsistencyOrName, Duration, Key, Serializer
 from cluster.errors import InvalidValue
 from cluster.net.tcp import dns_threads
 
@@ -319,7 +319,7 @@ class _UwsgiCache(Cache):
 def connect(
     *seeds: str,
     codec: "CodecName" = "msgpack",
-    consistency: Consistency = Consistency.QUORUM,
+    consistency: ConsistencyOrName = Consistency.QUORUM,
     timeout: Duration = TIMEOUT_S_DEFAULT,
     serializer: Serializer | None = None,
     required: bool = True,

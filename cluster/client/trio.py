@@ -13,7 +13,7 @@ from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT, check_arguments,
 from cluster.client.methods.cache import Cache
 from cluster.client.methods.lock import Lock
 from cluster.client.near.options import Near
-from cluster.client.values import Duration, Key, Serializer
+from cluster.client.values import ConsistencyOrName, Duration, Key, Serializer
 from cluster.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -30,7 +30,7 @@ __all__ = ["Cache", "Consistency", "Entry", "Lock", "Near", "Stamp", "connect"]
 def connect(
     *seeds: str,
     codec: "CodecName" = "msgpack",
-    consistency: Consistency = Consistency.QUORUM,
+    consistency: ConsistencyOrName = Consistency.QUORUM,
     timeout: Duration = TIMEOUT_S_DEFAULT,
     serializer: Serializer | None = None,
     required: bool = True,

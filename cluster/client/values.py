@@ -15,7 +15,7 @@ import enum
 import inspect
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Literal, Protocol, TypeVar
 
 import msgpack
 
@@ -32,6 +32,8 @@ Key = str | bytes
 
 Duration = float | dt.timedelta
 """A time: a number is seconds."""
+
+ConsistencyOrName = Consistency | Literal["ONE", "QUORUM", "ALL", "LINEARIZABLE"]
 
 TTL_S_MAX: Final = 100 * 365 * 86_400
 """Longest time to live in seconds: a hundred years."""

@@ -28,4 +28,5 @@ def in_threads() -> None:
     assert_type(cache.keys(match="k*"), Iterator[str])
     assert_type(cache.keys(b"k"), Iterator[bytes])
     assert_type(cache.ttl("k"), float | None)
+    assert_type(cache.exists("k", consistency="ALL"), bool)
     assert_type(cluster.__version__, str)

@@ -9,6 +9,7 @@ import attrs
 from cluster.client.entry import Consistency
 from cluster.client.near.options import Near
 from cluster.client.values import (
+    ConsistencyOrName,
     Duration,
     Key,
     Serializer,
@@ -120,7 +121,7 @@ class CacheSettings:
 
 def check_arguments(
     codec: str,
-    consistency: Consistency,
+    consistency: ConsistencyOrName,
     timeout: Duration,
     serializer: Serializer | None,
     near: Near | Duration | None,

@@ -21,7 +21,14 @@ from cluster.client.methods.load_request import Loading
 from cluster.client.methods.loads import Loads
 from cluster.client.methods.lock import LOCK_SUFFIX, LockBlock, hold
 from cluster.client.methods.retry_pauses import Waiting
-from cluster.client.values import Duration, Key, check_timeout, encode_key, seconds_of
+from cluster.client.values import (
+    ConsistencyOrName,
+    Duration,
+    Key,
+    check_timeout,
+    encode_key,
+    seconds_of,
+)
 
 if TYPE_CHECKING:
     from cluster.client.drivers.base import Driver
@@ -196,7 +203,7 @@ class Cache(AtomicCache):
         self,
         prefix: Key,
         *,
-        consistency: Consistency | None = None,
+        consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> None:
         """Delete every key that begins with a prefix, including locks; `""`: all of this client.

@@ -19,6 +19,7 @@ from cluster.client.machine.operation import (
 )
 from cluster.client.near.outcomes import MISSED
 from cluster.client.values import (
+    ConsistencyOrName,
     Duration,
     Key,
     ValueCodec,
@@ -66,7 +67,7 @@ class Calls:
         return list(map(self._key, keys)) if self._prefix else encode_keys(keys)
 
     def _how(
-        self, consistency: Consistency | None, timeout_s: Duration | None
+        self, consistency: ConsistencyOrName | None, timeout_s: Duration | None
     ) -> tuple[Consistency, float]:
         """Return the consistency level and the deadline of one call."""
         level = self._consistency if consistency is None else check_level(consistency)
@@ -74,7 +75,7 @@ class Calls:
         return level, self._driver.deadline(wait_s)
 
     def _near_for(
-        self, consistency: Consistency | None, timeout_s: Duration | None
+        self, consistency: ConsistencyOrName | None, timeout_s: Duration | None
     ) -> "NearCache | None":
         """Return the near cache, if there is one and a read at this level may use it."""
         level = self._consistency if consistency is None else check_level(consistency)
@@ -85,7 +86,7 @@ class Calls:
     async def _nearby(
         self,
         key: bytes,
-        consistency: Consistency | None = None,
+        consistency: ConsistencyOrName | None = None,
         timeout_s: Duration | None = None,
         fresh_s: float = 0.0,
     ) -> Any:
@@ -98,7 +99,7 @@ class Calls:
         return near.get(key, fresh_s)
 
     def _reading(
-        self, keys: list[bytes], consistency: Consistency | None, timeout_s: Duration | None
+        self, keys: list[bytes], consistency: ConsistencyOrName | None, timeout_s: Duration | None
     ) -> ReadOperation:
         level, deadline = self._how(consistency, timeout_s)
         return ReadOperation(level, deadline, keys)

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping
 from math import inf
 from typing import Any, Final, TypeVar, overload
 
-from cluster.client.entry import Consistency, Entry, Stamp
+from cluster.client.entry import Entry, Stamp
 from cluster.client.machine.operation import (
     DeleteOperation,
     ExpireOperation,
@@ -14,6 +14,7 @@ from cluster.client.machine.operation import (
 from cluster.client.methods.calls import Calls, all_or_raise, cluster_time_s, single, stamps_of
 from cluster.client.near.outcomes import ABSENT, MISSED
 from cluster.client.values import (
+    ConsistencyOrName,
     Duration,
     Key,
     expires_at,
@@ -43,7 +44,7 @@ class DataCache(Calls):
         key: Key,
         default: Any = None,
         *,
-        consistency: Consistency | None = None,
+        consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - part of the interface; no scope per call
     ) -> Any:
         """Return the value of a key, or `default` if it is absent, deleted or expired.
@@ -66,7 +67,7 @@ class DataCache(Calls):
         self,
         key: Key,
         *,
-        consistency: Consistency | None = None,
+        consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> Entry | None:
         """Return a key's value with its stamp, expiry and how it was read; None if it has no value.
@@ -96,7 +97,7 @@ class DataCache(Calls):
         self,
         key: Key,
         *,
-        consistency: Consistency | None = None,
+        consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> bool:
         """Whether a key has a value. This asks the nodes for the value, but does not decode it.
@@ -110,7 +111,7 @@ class DataCache(Calls):
         self,
         key: Key,
         *,
-        consistency: Consistency | None = None,
+        consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> float | None:
         """Return the seconds until a key expires; `math.inf`: never; None: it is absent.
@@ -134,7 +135,7 @@ class DataCache(Calls):
         value: Any,
         ttl: Duration | None = None,
         *,
-        consistency: Consistency | None = None,
+        consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> Stamp:
         """Store a value, and return its stamp.
@@ -165,7 +166,7 @@ class DataCache(Calls):
         self,
         key: Key,
         *,
-        consistency: Consistency | None = None,
+        consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> Stamp: ...
 
@@ -183,7 +184,7 @@ class DataCache(Calls):
         key: Key,
         *,
         expected: Stamp | None = None,
-        consistency: Consistency | None = None,
+        consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> Stamp | None:
         """Delete a key, whether or not it exists, and return the stamp of the tombstone.
@@ -211,7 +212,7 @@ class DataCache(Calls):
         key: Key,
         ttl: Duration,
         *,
-        consistency: Consistency | None = None,
+        consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> bool:
         """Let a key expire `ttl` seconds from now at the earliest; False if it is absent.
@@ -235,7 +236,7 @@ class DataCache(Calls):
         key: Key,
         ttl: Duration | None,
         *,
-        consistency: Consistency | None = None,
+        consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> bool:
         """Set a key to expire `ttl` seconds from now; False if it is absent.
@@ -266,7 +267,7 @@ class DataCache(Calls):
         self,
         keys: Iterable[K],
         *,
-        consistency: Consistency | None = None,
+        consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> dict[K, Any]:
         """Return the values of several keys, in the order of `keys`, without those that have none.
@@ -287,7 +288,7 @@ class DataCache(Calls):
         self,
         asked: list[K],
         encoded: list[bytes],
-        consistency: Consistency | None,
+        consistency: ConsistencyOrName | None,
         timeout_s: Duration | None,
     ) -> tuple[dict[K, Any], dict[K, ClusterError]]:
         """Ask the nodes for several keys; returns the values and the errors."""
@@ -311,7 +312,7 @@ class DataCache(Calls):
         self,
         asked: list[K],
         encoded: list[bytes],
-        consistency: Consistency | None,
+        consistency: ConsistencyOrName | None,
         timeout_s: Duration | None,
     ) -> tuple[dict[K, Any], dict[K, ClusterError]]:
         """Read several keys, and ask the nodes only for those that the near cache does not have."""
@@ -346,7 +347,7 @@ class DataCache(Calls):
         items: Mapping[K, Any],
         ttl: Duration | None = None,
         *,
-        consistency: Consistency | None = None,
+        consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> dict[K, Stamp]:
         """Store several values, without order or transaction; returns their stamps.
@@ -374,7 +375,7 @@ class DataCache(Calls):
         self,
         keys: Iterable[K],
         *,
-        consistency: Consistency | None = None,
+        consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> dict[K, Stamp]:
         """Delete several keys, whether or not they exist; returns the stamps of the tombstones.
