@@ -148,11 +148,11 @@ def _invalid(request: ClientRequest, value_max: int) -> tuple[FailureCode, str] 
     if not 0 < len(keys) <= REQUEST_KEYS_MAX:
         text = f"a request names 1 to {REQUEST_KEYS_MAX} keys, not {len(keys)}"
         return FailureCode.INVALID, text
-    sizes = {len(key) for key in keys}
-    if not all(0 < size <= KEY_BYTES_MAX for size in sizes):
+    sizes = set(map(len, keys))
+    if 0 in sizes or max(sizes) > KEY_BYTES_MAX:
         bad = 0 if 0 in sizes else max(sizes)
         return FailureCode.INVALID, f"a key has 1 to {KEY_BYTES_MAX} bytes, not {bad}"
-    if isinstance(request, Write | Delete) and request.tried and not _is_tried(request):
+    if isinstance(request, (Write, Delete)) and request.tried and not _is_tried(request):
         return FailureCode.INVALID, f"a write was tried with 1 to {TRIED_MAX} stamps"
     if type(request) is Write:
         return _invalid_write(request, value_max)

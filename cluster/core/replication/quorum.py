@@ -545,8 +545,10 @@ class ReadRound(RequestRound):
             answer = self.answers[node] = _Answer(boot)
         if answer.covered:
             indices = [answer.covered + index for index in indices]
-        answer.differing.update(zip(indices, records, strict=True))
-        answer.promised.update(answer.covered + index for index in promised)
+        if indices or records:
+            answer.differing.update(zip(indices, records, strict=True))
+        if promised:
+            answer.promised.update(answer.covered + index for index in promised)
         answer.covered += covered
         return answer.covered >= len(self.keys)
 
@@ -578,8 +580,10 @@ class ReadRound(RequestRound):
     @property
     def answered(self) -> int:
         """How many owners, this node included, have answered all keys."""
-        total = len(self.keys)
-        return (self.own is not None) + sum(a.covered >= total for a in self.answers.values())
+        count, total = int(self.own is not None), len(self.keys)
+        for answer in self.answers.values():  # a generator would cost three times as much
+            count += answer.covered >= total
+        return count
 
     def answered_at(self, _position: int) -> int:
         """The same for every key: see `answered`."""
@@ -620,6 +624,14 @@ class ReadRound(RequestRound):
         boots = [answer.boot for answer in self.answers.values() if answer.covered >= total]
         return max([*boots, boot] if self.own is not None else boots)
 
+    @property
+    def confirms_copies(self) -> bool:
+        """Whether all owners agree with the local copies, so that there is nothing to `resolve`."""
+        for answer in self.answers.values():
+            if answer.differing or answer.promised:
+                return False
+        return self.own is not None and not (self.own_promised or self.left_out)
+
     def resolve(self) -> ReadOutcome:
         """Compare the answers: find the newest record of each key and the owners that lack it."""
         total = len(self.keys)
@@ -636,8 +648,6 @@ class ReadRound(RequestRound):
         if self.own is not None:
             if self.own_promised:
                 promised[self.own] = set(self.own_promised)
-            elif not promised and not any(answers.values()):
-                return outcome
         elif not promised and self.joint is None:
             first, *others = answers.values()
             if all(each == first for each in others) and are_plain(first.values()):

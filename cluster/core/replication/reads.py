@@ -227,12 +227,15 @@ class ReadCoordinator(RequestHandler[ReadRound]):
     def _finish(self, round_: ReadRound) -> None:
         if len(round_.asked) > len(round_.answers):
             self._note_missing(round_)
-        outcome = self._compare(round_)
-        round_.found = outcome.records
-        for position in outcome.unsettled:
-            part, index = locate(round_, position)
-            if part.open:
-                self._context.registers.continue_as_register(part.request, index)
+        if round_.confirms_copies:  # as nearly always
+            round_.found = list(round_.copies)
+        else:
+            outcome = self._compare(round_)
+            round_.found = outcome.records
+            for position in outcome.unsettled:
+                part, index = locate(round_, position)
+                if part.open:
+                    self._context.registers.continue_as_register(part.request, index)
         self._settle(round_, self._tell)
 
     def _tell(self, round_: ReadRound, part: RequestPart) -> None:

@@ -10,11 +10,6 @@ from typing import Final
 import attrs
 import trio
 
-try:  # `trio.testing` is where it is documented, but that loads pytest where there is one
-    from trio._core._run import wait_all_tasks_blocked
-except ImportError:
-    from trio.testing import wait_all_tasks_blocked
-
 from cluster.core.requests.fair_scheduling import (
     PATIENCE,
     ClientLoad,
@@ -23,6 +18,7 @@ from cluster.core.requests.fair_scheduling import (
     FairScheduler,
 )
 from cluster.core.telemetry.metrics import Registry
+from cluster.net.tcp.read_loop import wait_until_idle
 from cluster.services.node_clock import NodeClock
 
 CLIENTS_FULL: Final = (
@@ -66,7 +62,7 @@ class LowPriorityQueue:
         self._is_taken = True
         try:
             with trio.move_on_after(PATIENCE * share.last_s):
-                await wait_all_tasks_blocked()
+                await wait_until_idle()
         finally:
             self._call_next()
         self._paused_s.value += self._environment.now() - began

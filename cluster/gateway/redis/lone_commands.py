@@ -180,7 +180,7 @@ class LoneCommands:
         """Read and begin commands until cancelled."""
         try:
             while True:
-                ready = iter(await self._poller.wait())
+                ready = iter(await self._poller.wait(self._take_turn))
                 while self._take_turn(ready):
                     await trio.lowlevel.checkpoint()
         finally:

@@ -316,6 +316,7 @@ class FrontDoor(Behaviour[Any]):
                     )
             else:
                 with self._peer(connection, codec, hello, number) as reader:
+                    accepted.take = None if answer.compression else reader.take
                     await reader.run()
         finally:
             self._client_slots.leave(number)

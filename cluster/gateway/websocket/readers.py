@@ -418,6 +418,8 @@ class PeerReader:
         self._codec: Final = codec
         self._traffic: Final = traffic
         self._slice_keys: Final = _slice_keys(context)
+        self._sliced_from: Final = SLICED_FRAME_BYTES_MIN if self._slice_keys == SLICE_KEYS else 0
+        self._environment: Final = context.node.environment
         self._sender: Final = sender
         self._boot: Final = boot
         self._refuses = False
@@ -430,40 +432,53 @@ class PeerReader:
             ConnectionLost: the connection has ended.
             ProtocolError: the peer sent a message that only clients may send.
         """
-        environment, traffic = self._context.node.environment, self._traffic
-        receive, decode = self._connection.receive, self._codec.decode
-        now, wall_ms, readings = environment.now, environment.wall_ms, self._context.readings
-        is_buggified = environment.is_buggified
-        sliced_from = SLICED_FRAME_BYTES_MIN if self._slice_keys == SLICE_KEYS else 0
+        while True:
+            data = await self._connection.receive()
+            if not self.take(data):
+                await self._take_large(data)
+            del data  # or each quiet connection would keep its last frame
+
+    def take(self, data: bytes) -> bool:
+        """Handle a frame, unless it is large; returns whether it did. Raises as `run`."""
+        if len(data) >= self._sliced_from:
+            return False
         try:
-            while True:
-                data = await receive()
-                size_bytes = len(data)
-                traffic.frames_in.value += 1
-                traffic.bytes_in.value += size_bytes
-                frame = decode(data, now(), wall_ms)
-                if size_bytes >= SLICED_FRAME_BYTES_MIN:  # decoding took a while: others first
-                    await trio.lowlevel.checkpoint()
-                if is_buggified:
-                    self._refuses = environment.buggify("door_refuses_peers", BUGGIFY_REFUSE_RATE)
-                header, messages = frame.header, frame.messages
-                if header.clock:
-                    readings[self._sender] = header.clock
-                if not _REPLICA.issuperset(map(type, messages)):
-                    messages = self._sort(header, messages)
-                if messages and size_bytes < sliced_from:
-                    self._submit(header, messages, size_bytes)
-                elif messages:
-                    await self._submit_slices(header, messages, size_bytes)
-                del data, frame, messages  # or each quiet connection would keep its last frame
+            frame = self._decode(data)
+            if messages := self._for_replicator(frame):
+                self._submit(frame.header, messages, len(data))
         except ProtocolError:
-            traffic.protocol_errors.value += 1
+            self._traffic.protocol_errors.value += 1
+            raise
+        return True
+
+    async def _take_large(self, data: bytes) -> None:
+        try:
+            frame = self._decode(data)
+            if len(data) >= SLICED_FRAME_BYTES_MIN:  # decoding took a while: others first
+                await trio.lowlevel.checkpoint()
+            if messages := self._for_replicator(frame):
+                await self._submit_slices(frame.header, messages, len(data))
+        except ProtocolError:
+            self._traffic.protocol_errors.value += 1
             raise
 
-    def _sort(self, header: FrameHeader, messages: list[Any]) -> list[Any]:
+    def _decode(self, data: bytes) -> Frame:
+        traffic, environment = self._traffic, self._environment
+        traffic.frames_in.value += 1
+        traffic.bytes_in.value += len(data)
+        return self._codec.decode(data, environment.now(), environment.wall_ms)
+
+    def _for_replicator(self, frame: Frame) -> list[Any]:
         """Dispatch messages for other actors; returns those for the replicator."""
+        if self._environment.is_buggified:
+            self._refuses = self._environment.buggify("door_refuses_peers", BUGGIFY_REFUSE_RATE)
+        header = frame.header
+        if header.clock:
+            self._context.readings[self._sender] = header.clock
+        if _REPLICA.issuperset(map(type, frame.messages)):
+            return frame.messages
         data, swim = [], []
-        for message in messages:
+        for message in frame.messages:
             if type(message) in _REPLICA:
                 data.append(message)
             elif type(message) in _SWIM:

@@ -1,6 +1,5 @@
 """Low-priority clients are served one after the other, when the node has nothing else to do."""
 
-import runpy
 from types import SimpleNamespace
 
 import trio
@@ -9,7 +8,6 @@ import trio.testing
 from actors.testing import virtual
 from cluster.core.requests.fair_scheduling import PATIENCE, ClientLoad
 from cluster.core.telemetry.metrics import Registry
-from cluster.gateway.access import low_priority
 from cluster.gateway.access.low_priority import LowPriorityQueue
 
 WORK_S = 0.001
@@ -102,9 +100,3 @@ async def test_a_cancelled_waiter_does_not_block_the_queue():
     assert done.count("stays") == 40
     with trio.fail_after(1):
         await low_priority.wait(ClientLoad(last_s=WORK_S), owner)
-
-
-def test_a_trio_that_has_moved_its_parts_is_asked_where_it_documents_them(monkeypatch):
-    monkeypatch.delattr("trio._core._run.wait_all_tasks_blocked")
-    moved = runpy.run_path(low_priority.__file__)
-    assert moved["wait_all_tasks_blocked"] is trio.testing.wait_all_tasks_blocked
