@@ -12,9 +12,13 @@ import pytest
 import trio
 import trio.testing
 
+from cluster.client import connect
 from cluster.core.telemetry.metrics import Registry
+from cluster.launch import launch_cluster
+from cluster.net.addresses import parse_address
 from cluster.net.tcp import read_loop
 from cluster.net.tcp.read_loop import (
+    READS_TOTAL,
     ROUNDS_MAX,
     read_loop_suspended,
     read_while,
@@ -25,6 +29,7 @@ from cluster.net.websocket.frames import BINARY, frame_of
 from cluster.net.websocket.transport import WebSocketTransport
 from tests.net.websocket.test_transport import serve, upgraded
 from tests.net.worlds import LIMITS, TEST_TIMEOUT_S
+from tests.process.kit.raw import UNHURRIED
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has epoll")
 
@@ -219,6 +224,23 @@ async def test_frames_keep_their_order_whoever_takes_them():
     assert both == frames
     assert taken
     assert returned
+
+
+@pytest.mark.process
+async def test_a_node_uses_it():
+    async with (
+        launch_cluster(1, options=("--resp=127.0.0.1:0", *UNHURRIED)) as nodes,
+        connect(*nodes.addresses, timeout=TEST_TIMEOUT_S) as cache,
+        await trio.open_tcp_stream(*parse_address(nodes.nodes[0].resp)) as stream,
+    ):
+        with trio.fail_after(TEST_TIMEOUT_S):
+            reads = 0
+            while not reads:
+                for _ in range(50):
+                    await stream.send_all(b"GET key\r\n")
+                    assert await stream.receive_some() == b"$-1\r\n"
+                (series,) = (await cache.control("stats"))["metrics"][READS_TOTAL]["series"]
+                reads = series["value"]
 
 
 def test_a_trio_that_has_moved_its_parts_is_asked_where_it_documents_them(monkeypatch):
