@@ -44,9 +44,9 @@ SMALL_VALUE_BYTES: Final = 200
 def catches_up(kinds: Collection[str]) -> bool:
     """Whether the first phase of a plan goes on until its clients have done enough.
 
-    Commits need the disks of a majority, so power cuts may stop them nearly throughout.
+    Commits need the disks of a majority, so faults of disks may stop them nearly throughout.
     """
-    return "outage" in kinds and not ALONE.isdisjoint(kinds)
+    return ("outage" in kinds or "bad_disks" in kinds) and not ALONE.isdisjoint(kinds)
 
 
 def ordered_loads(rng: random.Random, options: dict[str, Any], *, is_full: bool) -> list[Any]:

@@ -7,7 +7,7 @@ are awaited.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from itertools import count
 from typing import Any, Final
@@ -89,6 +89,7 @@ class World(Faults, Changes, Settling):
     ) -> None:
         await self.confirmed()
         await self.take_evictions()
+        self.node(node, UP, PAUSED)  # something else may have ended it meanwhile
         self.evictions.ended(node)
         self._to_state(node, state)
         self._down[node] = self.event("node", text, node, lasting=True)
@@ -118,7 +119,7 @@ class World(Faults, Changes, Settling):
         self.event("node", f"power cut of {', '.join(nodes) or 'all nodes'}", *nodes)
         ended = []
         for node in named:
-            if self.states[node] in (UP, PAUSED):
+            with suppress(NotPossible):  # it is down
                 await self.crash(node)
                 ended.append(node)
         return ended

@@ -21,9 +21,10 @@ import trio
 from chaos.checkers.ordered import queues, serializable
 from chaos.checkers.phrases import contradiction
 from chaos.clients.ordered import at_rest, backups
-from chaos.clients.ordered.client import LOST, OrderedClient
-from chaos.clients.ordered.keys import TASKS, OrderedKeys
+from chaos.clients.ordered.client import LOST, OrderedClient, Sending
+from chaos.clients.ordered.keys import TASKS, OrderedKeys, Piece
 from chaos.clients.ordered.load import BALLAST, OrderedPlan, OrderedWorker, fill, sleep_on
+from chaos.clients.redis.client import PLAIN
 from chaos.errors import ScenarioError
 from chaos.history.violation import DURABILITY, LIVENESS, PAGES_REMOVED, QUEUES, Violation
 from chaos.world.base import CRASHED, WorldBase
@@ -261,6 +262,10 @@ class Transacting(WorldBase):
             is_busy = held.unused or (until_idle and held.has_tail)
             if held.missing or not is_busy or self.now_s() > deadline_s:
                 break
+            if not held.is_led:
+                async with self._ordered_client(self._used[database].keys) as client:
+                    await client.connect((await self._ready())[0])
+                    await client.send(Sending([Piece([["EXISTS", BALLAST]])], PLAIN))
             await trio.sleep(SWEEP_S)
         text = f"the last commit of database {database}"
         if held.missing:

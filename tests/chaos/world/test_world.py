@@ -341,3 +341,18 @@ def test_a_node_whose_clock_was_ahead_comes_back_as_the_real_one_does():
         await world.settle(**NO_IDLING)
 
     assert not play(scenario).violations
+
+
+def test_of_two_power_cuts_that_wait_for_evictions_only_one_ends_a_node():
+    async def scenario(world):
+        async def cut():
+            ended.extend(await world.power_cut())
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(cut)
+            nursery.start_soon(cut)
+
+    ended = []
+    run = play(scenario, options={"memory_max_bytes": 10_000_000})
+    assert not run.error
+    assert sorted(ended) == ["n1", "n2", "n3"]
