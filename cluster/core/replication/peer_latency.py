@@ -18,6 +18,7 @@ needed.
 """
 
 from collections.abc import Collection, Sequence
+from math import inf
 from typing import Final
 
 import attrs
@@ -46,6 +47,38 @@ TRY_S: Final = 0.25
 
 FORGOTTEN_S: Final = 5.0
 """How long to time an answer that no read waits for; after that, another one is timed instead."""
+
+PERIOD_S: Final = 0.1
+STREAM_READS: Final = 41
+"""More reads than this in a period are a stream. It is a prime, so that streams that last for one
+period do not all end at the same peer."""
+
+
+class Turns:
+    """Whose turn it is among equally quick peers.
+
+    It changes with every read, but in a stream of reads only with every period: a peer that has
+    just answered has its code and data in the CPU's caches, and so answers at less cost.
+    """
+
+    def __init__(self) -> None:
+        self.current = 0
+        """The turn of the last read; see `PeerLatency.order`."""
+        self._period_end = -inf
+        self._reads = 0
+        """In this period."""
+        self._turns_max = STREAM_READS
+
+    def next(self, now: float) -> int:
+        """The turn of a new read."""
+        if now >= self._period_end:
+            goes_on = self._reads > STREAM_READS and now < self._period_end + PERIOD_S
+            self._turns_max = 1 if goes_on else STREAM_READS
+            self._period_end, self._reads = now + PERIOD_S, 0
+        self._reads += 1
+        if self._reads <= self._turns_max:
+            self.current += 1
+        return self.current
 
 
 @attrs.define(eq=False)
@@ -133,7 +166,7 @@ class PeerLatency:
 
         Args:
             nodes: in an order that is the same at every call.
-            turn: a number that is different at every call.
+            turn: see `Turns`.
         """
         if len(nodes) <= 1:
             return nodes

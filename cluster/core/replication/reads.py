@@ -21,6 +21,7 @@ from cluster.core.replication.admission import why_unavailable
 from cluster.core.replication.context import CoordinatorContext, NodeReply, pieces
 from cluster.core.replication.hedging import Hedging
 from cluster.core.replication.mixed_reads import MixedReads
+from cluster.core.replication.peer_latency import Turns
 from cluster.core.replication.quorum import ReadOutcome, ReadRound, locate
 from cluster.core.replication.request import PendingRequest, RequestPart
 from cluster.core.replication.rounds import RequestHandler, Rounds, why_late
@@ -45,7 +46,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         rounds.handle(ReadRound, self)
         self._quickness: Final = rounds.peer_latency
         self._write_back: Final = write_back
-        self._turn = 0
+        self._turns: Final = Turns()
         settings = context.settings
         self._hedging: Final = Hedging(settings.hedge_max_s, enabled=settings.hedging)
         self._mixed: Final = MixedReads(context, rounds, self._hedging, self._read_apart, settled)
@@ -146,8 +147,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
 
     def in_turn(self, others: Sequence[NodeId]) -> Sequence[NodeId]:
         """These owners, in the order in which the next read asks them."""
-        self._turn += 1
-        return self._quickness.order(others, self._turn)
+        return self._quickness.order(others, self._turns.next(self._context.now))
 
     def hedge_at(self) -> float:
         """When a read that is sent now should ask one more owner."""
@@ -170,7 +170,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             self._ask(round_, node)
 
     def _another(self, round_: ReadRound) -> NodeId | None:
-        others = self._quickness.order(self._others(round_), self._turn)
+        others = self._quickness.order(self._others(round_), self._turns.current)
         return next((node for node in others if node not in round_.asked), None)
 
     def _others(self, round_: ReadRound) -> tuple[NodeId, ...]:

@@ -8,7 +8,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.core.replication.hedging import DELAY_MIN_S, GRID_S, SHARE, TOKENS_MAX, Hedging
-from cluster.core.replication.peer_latency import FORGOTTEN_S, SLOW_FROM_S, TRY_S, PeerLatency
+from cluster.core.replication.peer_latency import (
+    FORGOTTEN_S,
+    SLOW_FROM_S,
+    STREAM_READS,
+    TRY_S,
+    PeerLatency,
+    Turns,
+)
 
 MAX_S = 0.05
 NODES = ("n1", "n2", "n3", "n4")
@@ -103,6 +110,22 @@ def test_peers_that_are_about_equally_quick_take_turns():
     peer_latency = timed(n1=0.001, n2=0.009, n3=0.004)
     firsts = [peer_latency.order(NODES[:3], turn)[0] for turn in range(6)]
     assert firsts == ["n1", "n2", "n3"] * 2
+
+
+def test_reads_with_pauses_change_the_peer_each_time():
+    turns = Turns()
+    assert [turns.next(read * 0.01) for read in range(100)] == [*range(1, 101)]
+
+
+@pytest.mark.parametrize("peers", [2, 3, 4, 6])
+def test_a_stream_of_reads_seldom_changes_the_peer_and_still_spreads_evenly(peers):
+    turns = Turns()
+    found = [turns.next(read * 0.0005) for read in range(12 * 200)]
+    assert len(set(found)) == STREAM_READS + 11
+    assert [turns.next(5.0), turns.next(5.0)] == [found[-1] + 1, found[-1] + 2]
+    for peer in range(peers):
+        asked = sum(turn % peers == peer for turn in found)
+        assert asked == pytest.approx(len(found) / peers, rel=0.1)
 
 
 def test_much_slower_peers_are_asked_last_in_order_of_latency():
