@@ -214,6 +214,7 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Pla
         loads += _slower(ordered, ORDERED_BESIDE_SHARE) if loads else ordered
         # With two or three records in a message, thousands of pages miss the deadlines of a plan.
         likely["repair_does_little"] = likely["rebalancer_short_pages"] = 0.0
+        likely["hint_queue_small_batches"] = 0.0
     if not ALONE.isdisjoint(on):
         options["sync_interval_s"] = max(options["sync_interval_s"], ALONE_SYNC_S_MIN)
     return Plan(
