@@ -1,6 +1,7 @@
 """The actor of the ordered databases, and the parts of the gateway that it borrows."""
 
 from collections.abc import Callable, Sequence
+from importlib.util import find_spec
 from typing import Final
 
 import trio
@@ -72,6 +73,7 @@ def ordered_spec(
             list_keys,
             wiring.copy_reader.owners_of,
             has_port=bool(config.resp),
+            has_lua=find_spec("lupa") is not None,
         ),
         mailbox=MailboxSpec(capacity=MESSAGES_MAX, overflow=Overflow.REJECT),
     )

@@ -33,7 +33,9 @@ class OrderedDatabases:
         """Take a message of another node; raises `UnpackError` if it is none."""
         message, sender = self._joiner.add(node, part), self.used.get(part.database)
         if isinstance(message, LeadInstead):
-            if self.flows.may_lead:
+            flows = self.flows
+            has_room = flows.limits.value_max >= message.value_max
+            if flows.may_lead and has_room and flows.has_lua >= message.has_lua:
                 self.sender(part.database).lead_instead(node)
         elif sender is None:
             if isinstance(message, TransactionBatch):

@@ -115,6 +115,8 @@ class Flows:
         peer_lost_at: when a link to another node last went down; the same.
         owners_of: returns the owners of a key; none while they change, or are unknown.
         may_lead: whether this node takes over when a leader asks it to; the caller sets it.
+        has_lua: whether it can run scripts; the same.
+        hand_over_at: by database, when this node may ask another to lead again.
         reachable: the nodes that this one has a link to.
         requests: for the store; the caller takes them.
         messages: for nodes, also for this one, each with receiver and database; the same.
@@ -140,7 +142,8 @@ class Flows:
         self.wall_ms = 0
         self.peer_lost_at = -inf
         self.owners_of: Callable[[bytes], Sequence[NodeId]] = lambda _: ()
-        self.may_lead = True
+        self.may_lead = self.has_lua = True
+        self.hand_over_at: Final[dict[int, float]] = {}
         self.reachable: Final = reachable
         self.requests: list[ClientRequest | ListKeys] = []
         self.messages: list[tuple[NodeId, int, OrderedMessage]] = []

@@ -41,7 +41,6 @@ _BATCH, _COMMITTED, _UNDER_WAY, _NOT_LEADING, _WAKE, _TOOK_OVER, _LEAD_INSTEAD =
 _WITHOUT_CONTENT: Final[Mapping[int, OrderedMessage]] = {
     _NOT_LEADING: NotLeading(),
     _TOOK_OVER: TookOver(),
-    _LEAD_INSTEAD: LeadInstead(),
 }
 
 
@@ -66,6 +65,8 @@ def _items_of(message: OrderedMessage) -> list[bytes]:
         return [packed_numbers((_UNDER_WAY, message.number))]
     if isinstance(message, WakePops):
         return [packed_numbers((_WAKE, *message.tickets))]
+    if isinstance(message, LeadInstead):
+        return [packed_numbers((_LEAD_INSTEAD, message.value_max, message.has_lua))]
     return [packed_numbers((tag,)) for tag, each in _WITHOUT_CONTENT.items() if each == message]
 
 
@@ -82,6 +83,8 @@ def _message_in(data: bytes) -> OrderedMessage:
         return BatchUnderWay(numbers[0])
     if tag == _WAKE:
         return WakePops(numbers)
+    if tag == _LEAD_INSTEAD:
+        return LeadInstead(numbers[0], bool(numbers[1]))
     if tag in _WITHOUT_CONTENT:
         return _WITHOUT_CONTENT[tag]
     raise UnpackError(f"no message has the tag {tag}")

@@ -222,8 +222,8 @@ class DatabaseSender:
         """Take over from a node, if the register still names that."""
         if self._target != self._flows.node or self.leader is None or self.leader.has_ended:
             self._target, self._avoided, self.leader = None, node, None
-            self._is_asked_to_lead = True
-            self.ask_again()
+        self._is_asked_to_lead = True  # if it believes that it leads, an empty batch tests that
+        self.ask_again()
 
     def heard(self, node: NodeId) -> None:
         """Note that a node is working for this one."""
@@ -256,9 +256,10 @@ class DatabaseSender:
     def _send_all(self) -> Flow[None]:
         while True:
             must_confirm = self.confirmations.due_at <= self._flows.now
-            if self._target is None and (self._queue or must_confirm or self._is_asked_to_lead):
+            has_work = self._queue or must_confirm or self._is_asked_to_lead
+            if self._target is None and has_work:
                 yield from self._find_leader(may_renumber=True)
-            elif self._target is not None and (self._queue or must_confirm or self._left):
+            elif self._target is not None and (has_work or self._left):
                 yield from self._send_batch()
             else:
                 yield self.confirmations.due_at
@@ -298,7 +299,7 @@ class DatabaseSender:
         transactions = [each.transaction for each in sent]
         confirmed, aged, renewed = self.confirmations.take()
         batch = TransactionBatch(self._number, transactions, self._left, confirmed + aged, renewed)
-        self._left = []
+        self._left, self._is_asked_to_lead = [], False
         answer = yield from self._exchange(batch, RESEND_S + size_bytes / RESEND_BYTES_S)
         if answer is None or len(answer.outcomes) != len(sent):
             self.confirmations.repeat(confirmed)
@@ -306,7 +307,8 @@ class DatabaseSender:
                 self._end(pending, TransactionOutcome(Ending.UNKNOWN, [self._why.encode()]))
             return
         self._pauses.reset()
-        self._avoided = None
+        if not self._is_asked_to_lead:
+            self._avoided = None
         self._number_above(answer.last)
         self._take_outcomes(sent, answer)
 

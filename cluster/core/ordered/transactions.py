@@ -162,7 +162,13 @@ class TookOver:
 
 @attrs.frozen
 class LeadInstead:
-    """The sender leads without a copy of the register. The receiver has one, and may take over."""
+    """The sender leads without a copy of the register. The receiver has one, and may take over.
+
+    It does not if it could execute less than the sender, whose abilities these are.
+    """
+
+    value_max: int
+    has_lua: bool
 
 
 @attrs.frozen

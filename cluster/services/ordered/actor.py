@@ -88,6 +88,7 @@ class OrderedActor(Behaviour[Any]):
         list_keys: for sweeps.
         owners_of: see `Flows`.
         has_port: whether this node has a Redis port. If not, it may lack what scripts need.
+        has_lua: whether it can run scripts.
     """
 
     never_waits = True
@@ -101,9 +102,11 @@ class OrderedActor(Behaviour[Any]):
         owners_of: Callable[[bytes], Sequence[str]],
         *,
         has_port: bool,
+        has_lua: bool,
     ) -> None:
         self._owners_of: Final = owners_of
         self._has_port: Final = has_port
+        self._has_lua: Final = has_lua
         self._node: Final = node
         self._limits: Final = limits
         self._run_script: Final = run_script
@@ -152,7 +155,7 @@ class OrderedActor(Behaviour[Any]):
         flows = Flows(self._node.node_id, limits, rng, self._run_script, self._links, self._counts)
         flows.now, flows.wall_ms = environment.now(), environment.wall_ms()
         flows.clock, flows.owners_of = environment.now, self._owners_of
-        flows.peer_lost_at = self._peer_lost_at
+        flows.peer_lost_at, flows.has_lua = self._peer_lost_at, self._has_lua
         return OrderedDatabases(flows)
 
     @property

@@ -77,7 +77,6 @@ class DatabaseLeader:
         self._waiting: dict[NodeId, TransactionBatch] = {}
         self._under_way: dict[NodeId, TransactionBatch] = {}
         self._term: _Term | None = None
-        self._hand_over_at = -inf
         self.has_ended = False
         self.failure = ""
         flows.start(self._lead())
@@ -145,9 +144,11 @@ class DatabaseLeader:
         flows = self._flows
         owners = flows.owners_of(register_key(self._database))
         reachable = [each for each in owners if each in flows.reachable]
-        if reachable and flows.node not in owners and self._hand_over_at <= flows.now:
-            self._hand_over_at = flows.now + HAND_OVER_S
-            flows.send(flows.rng.choice(reachable), self._database, LeadInstead())
+        is_due = flows.hand_over_at.get(self._database, -inf) <= flows.now
+        if reachable and flows.node not in owners and is_due:
+            flows.hand_over_at[self._database] = flows.now + HAND_OVER_S
+            message = LeadInstead(flows.limits.value_max, flows.has_lua)
+            flows.send(flows.rng.choice(reachable), self._database, message)
 
 
 class _Term:

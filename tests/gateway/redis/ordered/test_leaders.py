@@ -14,6 +14,7 @@ from cluster.core.ordered.leading import checkpoints
 from cluster.core.ordered.leading.execution import Executor
 from cluster.core.ordered.leading.leader import _Term
 from cluster.core.ordered.names import page_prefix, register_key
+from cluster.core.ordered.storing import DatabaseStore, StoreFailedError
 from cluster.core.ordered.tree import EMPTY, PageCache
 from cluster.services.asking import ask as ask_actor
 from cluster.services.messages.ordered import ReadHead, ReadPages
@@ -256,14 +257,37 @@ async def test_a_sweep_removes_a_page_that_only_one_owner_has():
         assert await pages_at(cluster, "n1") == []
 
 
-@pytest.mark.parametrize("owners_have_ports", [True, False])
+def roles(cluster):
+    """The owners of the register of database 16, and the other nodes."""
+    owners = cluster["n1"].node._wiring.copy_reader.owners_of(register_key(16))
+    return owners, [name for name in cluster.names if name not in owners]
+
+
+def actor_of(cluster, name):
+    return behaviour_of(cluster[name], "ordered", OrderedActor)
+
+
+async def count_slowly(link, times, pause_s):
+    for _ in range(times):
+        await say(link, "INCR n")
+        await trio.sleep(pause_s)
+
+
+@pytest.mark.parametrize(
+    "lack",
+    [
+        {},
+        {"_has_port": False},
+        {"_has_lua": False},
+        {"_limits": OrderedLimits(value_max=4096, timeout_s=2.0)},
+    ],
+)
 @virtual()
-async def test_a_busy_leader_without_a_copy_of_the_register_hands_over(owners_have_ports):
+async def test_a_busy_leader_without_a_copy_of_the_register_hands_over_to_an_able_owner(lack):
     async with ordered(5) as (cluster, connect):
-        owners = cluster["n1"].node._wiring.copy_reader.owners_of(register_key(16))
-        first, second = (name for name in cluster.names if name not in owners)
+        owners, (first, second) = roles(cluster)
         for name in owners:
-            behaviour_of(cluster[name], "ordered", OrderedActor)._has_port = owners_have_ports
+            vars(actor_of(cluster, name)).update(lack)
         cluster.network.faults.delay(cluster.names, cluster.names, 0.001, 0.002)
         link, waiter = await connect(first), await connect(second)
         await say(link, "GET n")
@@ -274,8 +298,51 @@ async def test_a_busy_leader_without_a_copy_of_the_register_hands_over(owners_ha
                 nursery.start_soon(count_on, await connect(node), until, numbers)
         assert sorted(numbers) == [*range(1, len(numbers) + 1)]
         (leader,) = [name for name in cluster.names if counted(cluster, "led", nodes=[name])]
-        assert leader in (owners if owners_have_ports else [first])
-        assert counted(cluster, "takeovers_total") == 1 + owners_have_ports
+        assert leader in ([first] if lack else owners)
+        assert counted(cluster, "takeovers_total") == (1 if lack else 2)
         await say(link, "RPUSH q a")
         with trio.fail_after(0.05):
             assert await waiter.receive() == ["q", "a"]
+
+
+@virtual()
+async def test_owners_that_cannot_commit_are_seldom_asked_to_lead(monkeypatch):
+    def failing(store, *given, commit=DatabaseStore.commit):
+        if store._flows.node in owners:
+            raise StoreFailedError("overloaded")
+        return (yield from commit(store, *given))
+
+    async with ordered(5) as (cluster, connect):
+        owners, (first, _) = roles(cluster)
+        monkeypatch.setattr(DatabaseStore, "commit", failing)
+        await count_slowly(await connect(first), 350, 0.002)
+        assert counted(cluster, "takeovers_total", nodes=owners) == 1
+
+
+@virtual()
+async def test_an_owner_that_was_displaced_unawares_leads_again():
+    async with ordered(5) as (cluster, connect):
+        (owner, *_), (first, _) = roles(cluster)
+        actor_of(cluster, first)._owners_of = lambda _: [owner]
+        link = await connect(first)
+        await count_slowly(link, 110, 0.1)
+        actor_of(cluster, first)._core.on_down(owner)  # as a short break of the link does
+        await count_slowly(link, 220, 0.1)
+        assert (await at(cluster, first, "ordered", ReadHead(16))).leader == owner
+        assert counted(cluster, "takeovers_total", nodes=[owner]) == 2
+
+
+@virtual()
+async def test_a_request_to_lead_that_comes_with_an_answer_is_followed():
+    def with_request(node, message):
+        del sender.on_message
+        sender.on_message(node, message)
+        sender.lead_instead(node)
+
+    async with ordered(5) as (cluster, connect):
+        (owner, *_), (first, _) = roles(cluster)
+        await say(await connect(first), "GET n")
+        sender = actor_of(cluster, owner)._core.sender(16)
+        sender.on_message = with_request
+        await count_slowly(await connect(owner), 1, 2.0)
+        assert (await at(cluster, first, "ordered", ReadHead(16))).leader == owner
