@@ -216,7 +216,11 @@ async def _find_trio_epoll() -> int | None:
 def _epoll_that_watches(descriptor: int) -> int | None:
     inode = os.fstat(descriptor).st_ino
     watched = re.compile(rf"^tfd: *{descriptor} .* ino:{inode:x} ", re.MULTILINE)
-    for description in Path("/proc/self/fdinfo").glob("*"):
+    try:
+        descriptions = [*Path("/proc/self/fdinfo").iterdir()]
+    except OSError:  # there is no /proc, or it may not be read
+        return None
+    for description in descriptions:
         with contextlib.suppress(OSError):  # it was closed meanwhile, or may not be read
             if watched.search(description.read_text(errors="replace")):
                 return int(description.name)
