@@ -27,7 +27,12 @@ REQUEST_BYTES_MIN: Final = 16 * 1024
 READ_KEYS_MAX: Final = 64
 LISTING_S: Final = 600.0
 NAME_BYTES: Final = 8
+REPEAT_S: Final = 1.0
+REPEAT_PAUSE_S: Final = 0.05
+"""How long and how often a refused commit is repeated. A link that is dialled again, or a moment of
+overload, should not cost a leader its cached pages, and its clients their watches."""
 
+_NOT_NOW: Final = frozenset((FailureCode.UNAVAILABLE, FailureCode.OVERLOADED))
 _NUMBER_BYTES: Final = 4
 _BYTES: Final = bytes((rec.BYTES,))
 _AT_ONCE_MS: Final = 1
@@ -77,7 +82,14 @@ class DatabaseStore:
 
     def commit(self, stamp: Stamp, head: Head) -> Flow[Stamp]:
         """Replace the head if the register still has a stamp; returns its new one."""
-        reply = yield from self._change(AtomicKind.REPLACE, _BYTES + head.written(), b"\0" + stamp)
+        body, until, reply = _BYTES + head.written(), self._flows.now + REPEAT_S, None
+        while reply is None:
+            try:
+                reply = yield from self._change(AtomicKind.REPLACE, body, b"\0" + stamp)
+            except StoreFailedError as error:
+                if error.code not in _NOT_NOW or self._flows.now >= until:
+                    raise
+                yield from self._flows.sleep(REPEAT_PAUSE_S)
         if not reply.stamps[0]:
             raise StoreFailedError("another node has taken over")
         new: Stamp = reply.stamps[0]

@@ -95,6 +95,8 @@ class World:
             record, ((_, result),) = execute_steps([step], self.records.get(key), stamp, WALL_MS)
             self.records[key] = record or self.records[key]
             reply = op.AtomicReply(number, [result.stamp], [result.record], [], 1, 1)
+        if self.is_hostile and isinstance(request, op.Atomic) and self.rng.random() < 0.03:
+            reply = op.Refused(number, op.FailureCode.UNAVAILABLE, "safety rests on no refusal")
         if self.copies():
             self.later(self.at, node, lambda: node.flows.on_reply(reply))
 

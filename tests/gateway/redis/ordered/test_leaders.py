@@ -9,6 +9,7 @@ import trio
 from actors.testing import virtual
 from chaos.simulated.watch import behaviour_of
 from cluster.assembly import ordered_actor
+from cluster.core.messages.operations import AtomicKind, FailureCode
 from cluster.core.ordered.flows import OrderedLimits
 from cluster.core.ordered.leading import checkpoints
 from cluster.core.ordered.leading.execution import Executor
@@ -346,3 +347,22 @@ async def test_a_request_to_lead_that_comes_with_an_answer_is_followed():
         sender.on_message = with_request
         await count_slowly(await connect(owner), 1, 2.0)
         assert (await at(cluster, first, "ordered", ReadHead(16))).leader == owner
+
+
+@pytest.mark.parametrize(("away_s", "takeovers"), [(0.3, 1), (1.3, 2)])
+@virtual()
+async def test_a_leader_outlasts_a_short_refusal_of_its_commits(monkeypatch, away_s, takeovers):
+    """Swarm seed 1400275 with `+only_ordered` had a takeover for each link that closed."""
+
+    def refusing(store, kind, *given, change=DatabaseStore._change):
+        if kind is AtomicKind.REPLACE and trio.current_time() < until:
+            raise StoreFailedError("too few owners can be reached", FailureCode.UNAVAILABLE)
+        return (yield from change(store, kind, *given))
+
+    async with ordered() as (cluster, connect):
+        link = await connect("n1")
+        await say(link, "WATCH n")
+        until = trio.current_time() + away_s
+        monkeypatch.setattr(DatabaseStore, "_change", refusing)
+        assert await say(link, "MULTI", "INCR n", "EXEC") == ([1] if takeovers == 1 else None)
+        assert counted(cluster, "takeovers_total") == takeovers
