@@ -67,18 +67,24 @@ class Incarnation:
     async def run(self, on_ready: Callable[[], None]) -> None:
         """Run to the end. Never raises an Exception; `failure` has the error, if there was one."""
         ACTIVE.set(self._active)
-        with self._scope:
-            async with trio.open_nursery() as self._nursery:
-                try:
-                    await self._live(on_ready)
-                except Exception as error:  # noqa: BLE001  # turned into data, for the supervisor
-                    self.crash(error)
-                except BaseException:
-                    self._lose_in_hand(DeadReason.CANCELLED)
-                    raise
-                finally:
-                    self._nursery.cancel_scope.cancel("the incarnation of its actor is over")
+        try:
+            with self._scope:
+                await self._live_with_helpers(on_ready)
+        except Exception as error:  # noqa: BLE001  # it shared a group with a cancellation until here
+            self.crash(error)
         self._end()
+
+    async def _live_with_helpers(self, on_ready: Callable[[], None]) -> None:
+        async with trio.open_nursery() as self._nursery:
+            try:
+                await self._live(on_ready)
+            except Exception as error:  # noqa: BLE001  # turned into data, for the supervisor
+                self.crash(error)
+            except BaseException:
+                self._lose_in_hand(DeadReason.CANCELLED)
+                raise
+            finally:
+                self._nursery.cancel_scope.cancel("the incarnation of its actor is over")
 
     async def _live(self, on_ready: Callable[[], None]) -> None:
         cell = self._cell

@@ -55,9 +55,13 @@ class _Connected(Generic[C]):
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Keep the connections open until cancelled."""
-        async with trio.open_nursery() as self._nursery:
+        async with trio.open_nursery() as nursery:
+            self._nursery = nursery
             task_status.started()
-            await trio.sleep_forever()
+            try:
+                await trio.sleep_forever()
+            finally:
+                self._nursery = None
 
     async def _get(self) -> C:
         """Return the connected client or driver.
@@ -71,7 +75,7 @@ class _Connected(Generic[C]):
             async with self._turn:
                 waiting.deadline = inf
                 if self._nursery is None:
-                    raise Unavailable("this node is starting; try again")
+                    raise Unavailable("this node starts or stops; try again")
                 connected: C | None = self._connected
                 if connected is None:
                     self._connected = connected = await self._nursery.start(self._connect)

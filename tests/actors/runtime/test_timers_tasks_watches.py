@@ -1,6 +1,7 @@
 # ruff: noqa: ARG002, ARG005  # signatures of behaviours and callbacks
 """Messages that an actor gets later: from timers, helpers, watches and children."""
 
+import pytest
 import trio
 
 from actors import Behaviour, Restart
@@ -267,3 +268,24 @@ async def test_a_watch_ends_with_the_incarnation_that_set_it():
         b.tell(lambda _, ctx: ctx.stop())
         await trio.sleep(1)
         assert log == ["a started 1", "a started 2"]
+
+
+@pytest.mark.parametrize("where", ["helper", "handler"])
+@virtual()
+async def test_an_error_beside_a_cancellation_is_a_crash_and_the_system_stops(where):
+    """Such a group is no `Exception`. Swarm seed 1500077 with `+only_ordered` hung on one."""
+
+    async def work(*_):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(trio.sleep_forever)
+            try:
+                await trio.sleep_forever()
+            finally:
+                raise OSError("no route")
+
+    crashes = []
+    async with running(system(child("a"), on_crash=crashes.append)) as s:
+        s.ref("a").tell(work if where == "handler" else lambda _, ctx: ctx.start_task(work))
+        await trio.sleep(1)
+    (crash,) = crashes
+    assert crash.error.subgroup(OSError)
