@@ -5,6 +5,7 @@ answers go into the history, where the checkers judge them.
 """
 
 from collections.abc import Sequence
+from typing import Final
 
 import trio
 
@@ -14,6 +15,10 @@ from chaos.clients.ordered.keys import LIST, TEXT, Piece
 from chaos.clients.redis.client import PLAIN
 from chaos.history.transactions import RecordedTransaction
 from cluster.errors import Unavailable
+
+ROOM_S: Final = 3.0
+"""A node near its limit is full while it still holds replaced pages. They are removed within two
+seconds, and the leader asks for room every second."""
 
 
 def _demand(done: RecordedTransaction) -> RecordedTransaction:
@@ -60,11 +65,17 @@ async def empty_queues(client: OrderedClient, prefix: str = "") -> None:
             pass
 
 
-async def push(client: OrderedClient, queue: str) -> str:
-    """Push a new element, and return it."""
-    element = client.new_element()
-    _demand(await client.send(Sending([client.keys.push(queue, element)], PLAIN)))
-    return element
+async def push(client: OrderedClient, queue: str, count: int = 1) -> list[str]:
+    """Push new elements in one pipeline, and return them. Wait for room if a node is full."""
+    until = trio.current_time() + ROOM_S
+    while True:
+        elements = [client.new_element() for _ in range(count)]
+        pushes = [Sending([client.keys.push(queue, each)], PLAIN) for each in elements]
+        last = await client.send(*pushes)
+        if not last.error.startswith("OOM ") or trio.current_time() >= until:
+            _demand(last)
+            return elements
+        await trio.sleep(LEAVE_S)
 
 
 async def serve_in_order(clients: Sequence[OrderedClient], queue: str) -> str:
@@ -87,8 +98,10 @@ async def serve_in_order(clients: Sequence[OrderedClient], queue: str) -> str:
                 waiting.start_soon(wait, each)
             leaving.cancel_scope.cancel()
         await trio.sleep(2 * LEAVE_S)
-        elements = [pusher.new_element() for _ in waiters]
-        await pusher.send(*(Sending([pusher.keys.push(queue, each)], PLAIN) for each in elements))
+        try:
+            elements = await push(pusher, queue, len(waiters))
+        except Unavailable as error:  # the nursery would wrap it in a group
+            return f"nothing can be pushed for clients that block: {error}"
     if list(got.values()) == [(each,) for each in elements]:
         return ""
     return f"{', '.join(got)} blocked in this order, but got {list(got.values())} of {elements}"
