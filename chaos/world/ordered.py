@@ -164,17 +164,16 @@ class Transacting(WorldBase):
 
         Args:
             without: nodes that need not serve.
-            within_s: how long it is tried again.
+            within_s: how long each is tried again; misbehaving sites still close links.
 
         Returns:
             Whether all have succeeded.
         """
-        deadline_s = self.now_s() + within_s
         nodes = [node for node in await self._ready() if node not in without]
         for used in self._used.values():
             async with self._ordered_client(used.keys) as client:
                 for node in nodes:
-                    if why := await self._refusal(client, node, deadline_s):
+                    if why := await self._refusal(client, node, self.now_s() + within_s):
                         self._does_not_work(used, f"through {node}: {why}")
                         return False
         return True
