@@ -23,6 +23,9 @@ UNUSED_MAX: Final = 1_000_000
 SWEEP_SOON_S: Final = 10.0
 ROOM_S: Final = 1.0
 """How often the leader of a full database looks for room."""
+FULL_SWEEP_S: Final = 5.0
+"""It also sweeps after this time, and then after twice as long each time. An owner that has missed
+the removal of pages brings them back if the others have evicted the markers of that."""
 
 
 class DatabaseSpace:
@@ -104,10 +107,16 @@ class DatabaseSpace:
                 self.sweep_soon()
 
     def _look_for_room(self) -> Flow[None]:
+        sweep_s, sweep_at = FULL_SWEEP_S, inf
         while True:
             if not (self.is_full and self._is_leading):
+                sweep_s, sweep_at = FULL_SWEEP_S, inf
                 yield inf
                 continue
+            if sweep_at <= self._flows.now:
+                sweep_s, sweep_at = 2 * sweep_s, inf
+                self.sweep_soon(0.0)
+            sweep_at = min(sweep_at, self._flows.now + sweep_s)
             yield from self._flows.sleep(ROOM_S)
             try:
                 self.is_full = not (yield from self._store.has_room())

@@ -258,6 +258,22 @@ async def test_a_sweep_removes_a_page_that_only_one_owner_has():
         assert await pages_at(cluster, "n1") == []
 
 
+@virtual()
+async def test_a_database_that_unused_pages_fill_gets_room_again():
+    """Seed 1600306 of the swarm with `only_ordered`: an owner had brought removed pages back."""
+    async with ordered(memory_max_bytes=150_000) as (cluster, connect):
+        link = await connect("n1")
+        await say(link, "GET k")
+        await trio.sleep(15)  # the sweep of the takeover is over
+        keys = [page_prefix(16) + number.to_bytes(20) for number in range(20)]
+        assert await ReservedSession(cluster, "n1").write(keys, bytes(10_000)) is None
+        await ask(link, "SET", "large", "x" * 20_000)  # its checkpoint asks for room
+        await trio.sleep(1)
+        assert (await say(link, "INCR n")).text.startswith("OOM")
+        await trio.sleep(10)
+        assert await say(link, "INCR n") == 1
+
+
 def roles(cluster):
     """The owners of the register of database 16, and the other nodes."""
     owners = cluster["n1"].node._wiring.copy_reader.owners_of(register_key(16))
