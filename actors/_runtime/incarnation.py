@@ -70,7 +70,8 @@ class Incarnation:
         try:
             with self._scope:
                 await self._live_with_helpers(on_ready)
-        except Exception as error:  # noqa: BLE001  # it shared a group with a cancellation until here
+        except Exception as error:  # noqa: BLE001  # turned into data, for the supervisor
+            # A group that also holds a cancellation is no Exception, so inner handlers missed it.
             self.crash(error)
         self._end()
 

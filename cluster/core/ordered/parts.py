@@ -5,7 +5,7 @@ with three lists of tickets. All other items are transactions or outcomes, each 
 begins with numbers, too.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from itertools import chain
 from typing import Final
 
@@ -38,10 +38,6 @@ PARTS_MAX: Final = 1 << 15
 """Enough for the largest transaction at the highest `--value-max`."""
 
 _BATCH, _COMMITTED, _UNDER_WAY, _NOT_LEADING, _WAKE, _TOOK_OVER, _LEAD_INSTEAD = range(1, 8)
-_WITHOUT_CONTENT: Final[Mapping[int, OrderedMessage]] = {
-    _NOT_LEADING: NotLeading(),
-    _TOOK_OVER: TookOver(),
-}
 
 
 def parts_of(database: int, message: OrderedMessage) -> list[OrderedPart]:
@@ -67,7 +63,7 @@ def _items_of(message: OrderedMessage) -> list[bytes]:
         return [packed_numbers((_WAKE, *message.tickets))]
     if isinstance(message, LeadInstead):
         return [packed_numbers((_LEAD_INSTEAD, message.value_max, message.has_lua))]
-    return [packed_numbers((tag,)) for tag, each in _WITHOUT_CONTENT.items() if each == message]
+    return [packed_numbers((_TOOK_OVER if isinstance(message, TookOver) else _NOT_LEADING,))]
 
 
 def _message_in(data: bytes) -> OrderedMessage:
@@ -85,8 +81,10 @@ def _message_in(data: bytes) -> OrderedMessage:
         return WakePops(numbers)
     if tag == _LEAD_INSTEAD:
         return LeadInstead(numbers[0], bool(numbers[1]))
-    if tag in _WITHOUT_CONTENT:
-        return _WITHOUT_CONTENT[tag]
+    if tag == _NOT_LEADING:
+        return NotLeading()
+    if tag == _TOOK_OVER:
+        return TookOver()
     raise UnpackError(f"no message has the tag {tag}")
 
 

@@ -20,8 +20,8 @@ from cluster.core.ordered.storing import DatabaseStore, StoreFailedError
 from cluster.core.ordered.transactions import (
     POPS,
     BatchCommitted,
+    BatchUnderWay,
     Ending,
-    LeadInstead,
     NotLeading,
     OrderedMessage,
     TookOver,
@@ -202,7 +202,7 @@ class DatabaseSender:
         elif isinstance(message, WakePops):
             for pending in filter(None, map(self._pops.get, message.tickets)):
                 self._wake(pending)
-        elif not isinstance(message, LeadInstead) and message.number == self._number:
+        elif isinstance(message, BatchCommitted | BatchUnderWay) and message.number == self._number:
             self.heard(node)
             if isinstance(message, BatchCommitted):
                 self._answer = message
