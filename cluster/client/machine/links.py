@@ -52,6 +52,9 @@ EXPECTED_S: Final = 0.25
 moment.
 """
 
+FIRST_DIAL: Final = "no answer yet"
+"""The reason for a missing connection until the first attempt to connect has ended."""
+
 
 class NotAccepted(str):
     """A reason for a missing connection: the nodes do not accept this client's credentials."""
@@ -85,7 +88,7 @@ class ClientLink:
     dialled_at: float = -inf
     lost_at: float = inf
     """When the connection broke."""
-    reason: str = "no answer yet"
+    reason: str = FIRST_DIAL
     """Why there is no connection; empty: there is one."""
     is_away: bool = False
     """Whether the last attempt to connect failed, or the last connection was closed as silent."""

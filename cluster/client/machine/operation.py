@@ -39,6 +39,14 @@ DIRECT_TAG: Final = 10
 client has started on the direct path.
 """
 
+QUESTIONS: Final = frozenset((
+    "actors", "channels", "clients", "config", "databases", "events", "evictions", "hints",
+    "hints_drained", "hot_keys", "keys", "large_keys", "latency", "members", "merkle",
+    "ordered_export", "overview", "partitions", "plan", "record", "report", "ring", "sequence",
+    "slow_requests", "stats", "status", "trace",
+))  # fmt: skip
+"""The control topics that change nothing."""
+
 
 class _Mark(enum.Enum):
     OPEN = enum.auto()
@@ -56,8 +64,6 @@ class BatchOperation:
     `ClusterError`.
     """
 
-    moves_freely: ClassVar[bool] = False
-    """Whether another node may be asked while the first one may still execute the request."""
     meets_others: ClassVar[bool] = False
     """Whether it is meant for keys that other clients change, too."""
     needs_tag: ClassVar[int] = 0
@@ -105,6 +111,11 @@ class BatchOperation:
     def tag(self) -> int:
         """The highest tag that a node must know to execute this; 0: any node can."""
         return DIRECT_TAG if self.tried else self.needs_tag
+
+    @property
+    def moves_freely(self) -> bool:
+        """Whether another node may be asked while the first one may still execute the request."""
+        return False
 
     def request(self, request_id: int, indices: Sequence[int] | None) -> Request:
         """Make the wire message for some of the keys, or for all (None)."""
@@ -168,7 +179,10 @@ class BatchOperation:
 class ReadOperation(BatchOperation):
     """Reads keys. The outcome of a key is its record, or None."""
 
-    moves_freely: ClassVar[bool] = True
+    @property
+    def moves_freely(self) -> bool:
+        """Any node may be asked, at any time."""
+        return True
 
     def request(self, request_id: int, indices: Sequence[int] | None) -> Read:
         """Make a `Read`."""
@@ -276,6 +290,11 @@ class ControlOperation(BatchOperation):
     arguments: Mapping[str, str | int | float | bool]
     node: str | None
     """Id or address of the node to ask; None: any node."""
+
+    @property
+    def moves_freely(self) -> bool:
+        """Whether it changes nothing, and any node may answer it."""
+        return self.node is None and self.topic in QUESTIONS
 
     def request(self, request_id: int, indices: Sequence[int] | None) -> ControlRequest:
         """Make a `ControlRequest`."""

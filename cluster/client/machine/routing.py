@@ -176,9 +176,10 @@ class Router:
                 return link
         return route[0] if route else None
 
-    def any_node(self) -> ClientLink | None:
+    def any_node(self, tried: Sequence[int] = ()) -> ClientLink | None:
         """Return a node for a request that every node can answer, a different one each time."""
-        links = self._healthy or self._links
+        healthy = [link for link in self._healthy if link.boot not in tried]
+        links = healthy or [link for link in self._links if link.boot not in tried]
         self._turn += 1
         return links[self._turn % len(links)] if links else None
 

@@ -19,6 +19,7 @@ from cluster.client.control.key_listing import (
     place_of,
 )
 from cluster.client.entry import Consistency
+from cluster.client.machine.links import FIRST_DIAL
 from cluster.client.machine.operation import ReadOperation
 from cluster.client.methods.retry_pauses import PASSING, Waiting
 from cluster.client.values import Key, encode_prefix, has_value
@@ -199,6 +200,7 @@ class InTurn:
 
 
 def _away(driver: "Driver") -> set[str]:
-    """Return the nodes that cannot be reached, or have not answered for a while."""
-    dead = {link.address for link in driver.statistics().links if link.away or link.silent}
+    """Return the nodes that cannot be reached, have just hung up, or are silent."""
+    links = driver.statistics().links
+    dead = {link.address for link in links if link.silent or link.reason not in ("", FIRST_DIAL)}
     return {node for node, addresses in driver.core.members.items() if dead.issuperset(addresses)}

@@ -135,6 +135,16 @@ async def test_a_dead_node_delays_nothing_and_two_are_an_error():
         assert (await cluster.ask("n3", "keys"))["keys"] == [], "the keys that were found are gone"
 
 
+@pytest.mark.parametrize("node", ["n1", "n2", "n3"])
+@virtual()
+async def test_a_node_that_dies_just_before_a_listing_delays_nothing(node):
+    async with memory_cluster(3) as cluster, cluster.client() as cache:
+        await cache.set_many(dict.fromkeys(names("k", 9), 1))
+        cluster.kill(node)
+        with trio.fail_after(0.5):
+            assert await listed(cache) == names("k", 9)
+
+
 @virtual()
 async def test_a_failed_delete_is_reported_as_keys_that_may_be_left():
     async with memory_cluster(3) as cluster, cluster.client() as cache:

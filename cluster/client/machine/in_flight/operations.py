@@ -9,7 +9,8 @@ exactly one place:
 * waiting for any node to be connected.
 
 There is one exception: reads that a late node has are sent to another node as well. Of these the
-first successful answer counts, and a refusal only if it is the last answer.
+first successful answer counts, and a refusal only if it is the last answer. A control request that
+changes nothing and names no node counts as a read.
 
 A request that is not a read is never sent to another node once it was sent: the first node may
 execute it, and a write with two coordinators can take effect twice, before and after another write.
@@ -316,6 +317,8 @@ class OperationsInFlight:
                 continue
             if operation.level is Level.LINEARIZABLE and link.is_steady(now):
                 continue  # this node stays the coordinator
+            if type(operation) is ControlOperation and not operation.moves_freely:
+                continue
             self._replace(part, tried)
 
     # ---------------------------------------------------------------- time
@@ -354,10 +357,10 @@ class OperationsInFlight:
     ) -> bool:
         """Send keys to nodes that are not in `tried`; returns False if there is none."""
         if isinstance(operation, ControlOperation):
-            if tried:
+            if tried and not operation.moves_freely:
                 return False
             wanted = operation.node
-            link = self._router.any_node() if wanted is None else self._links.find(wanted)
+            link = self._router.any_node(tried) if wanted is None else self._links.find(wanted)
             if link is not None:
                 self.requests.add(operation, None, link, tried)
             return link is not None

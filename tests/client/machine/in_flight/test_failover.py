@@ -4,6 +4,7 @@ import pytest
 
 from cluster.client.machine.in_flight.budget import RETRIES_AT_START
 from cluster.client.machine.in_flight.operations import RESEND_WITHIN_S, TRIED_MAX
+from cluster.client.machine.operation import QUESTIONS, ControlOperation
 from cluster.core.messages.operations import (
     Failure,
     FailureCode,
@@ -23,6 +24,8 @@ from cluster.errors import (
     Timeout,
     Unavailable,
 )
+from cluster.gateway.access.permissions import TOPICS, WRITE
+from cluster.wire.control import ControlRequest
 from tests.client.kit.fakes import address_of
 from tests.client.kit.world import World, cluster, key_of
 
@@ -433,3 +436,47 @@ def test_keys_that_did_not_fit_into_an_answer_are_asked_for_at_once():
     assert all(type(record) is bytes for record in read.outcomes)
     assert sum(asked(world, Read).values()) == 51
     assert world.core.statistics().retried_keys == 0
+
+
+# --------------------------------------------------------------------------- control requests
+
+
+def held_control(world, topic, node=None):
+    """Send a control request whose answer does not arrive; returns it, and who has it."""
+    world.hold_replies = set(map(address_of, NAMES))
+    operation = world.submit(ControlOperation(Level.ONE, world.now + 20, [b"-"], topic, {}, node))
+    (name,) = [name for name, count in asked(world, ControlRequest).items() if count]
+    world.hold_replies = {address_of(name)}
+    return operation, name
+
+
+def test_a_question_to_any_node_goes_to_another_one_when_the_first_dies():
+    world = three()
+    question, name = held_control(world, "ring")
+    world.cut(address_of(name))
+    assert question.outcomes == [["ring", {}]]
+    assert_nothing_is_left(world)
+
+
+def test_a_question_to_any_node_goes_to_another_one_when_the_first_is_silent():
+    world = three()
+    question, _ = held_control(world, "ring")
+    world.advance(2.0)
+    assert question.outcomes == [["ring", {}]]
+    assert sorted(asked(world, ControlRequest).values()) == [0, 1, 1]
+
+
+@pytest.mark.parametrize(("topic", "node"), [("change", None), ("new", None), ("ring", "n2")])
+def test_other_control_requests_stay_with_their_node(topic, node):
+    world = three()
+    operation, name = held_control(world, topic, node)
+    world.advance(2.0)
+    world.cut(address_of(name))
+    world.advance(20.0)
+    assert isinstance(operation.outcomes[0], Timeout)
+    assert sum(asked(world, ControlRequest).values()) == 1
+
+
+def test_only_topics_that_change_nothing_count_as_questions():
+    changing = {name for name, needs in TOPICS.items() if needs.changes or WRITE in needs.scopes}
+    assert TOPICS.keys() - changing - {"publish"} == QUESTIONS
