@@ -71,6 +71,8 @@ class Round(ABC):
     """Owners whose copies are incomplete while the owners change: they count in the target only."""
     refused: dict[NodeId, int] = attrs.field(factory=dict, init=False)
     """The last `FailureCode` of each owner that refused."""
+    turned_away: tuple[NodeId, ...] = attrs.field(default=(), init=False)
+    """The owners that have had no room for the last message, and so no longer work on it."""
     attempt: int = attrs.field(default=0, init=False)
     opened_at: float = attrs.field(default=0.0, init=False)
     """When the owners were first asked, in seconds on the node's clock."""

@@ -135,14 +135,18 @@ class Rounds:
                 context.send((node,), round_.question(node, context.now))
 
     def repeat(self, round_: Round, nodes: Iterable[NodeId]) -> bool:
-        """Resend to those of these nodes that have exceeded their usual answer time.
+        """Resend to those of these nodes that take longer than usual, or have had no room.
 
         Returns:
             Whether there were any.
         """
         now, known = self._context.now, self._resend_timeouts
-        lacking = filter(round_.awaits, nodes)
-        late = [node for node in lacking if now >= round_.opened_at + known.wait_s(node)]
+        turned_away, round_.turned_away = round_.turned_away, ()
+        late = [
+            node
+            for node in filter(round_.awaits, nodes)
+            if node in turned_away or now >= round_.opened_at + known.wait_s(node)
+        ]
         for node in late:
             round_.is_repeated = True
             known.asked_again(node, now)
@@ -168,6 +172,8 @@ class Rounds:
             self._handlers[type(round_)].refused(round_)
             if reply.refused == FailureCode.NOT_OWNER:
                 self._resend_soon(round_)
+            elif reply.refused == FailureCode.OVERLOADED:
+                round_.turned_away += (sender,)
         elif not context.routes.is_current(sender, reply.boot):
             counters.answers_void += 1
         elif not self._handlers[type(round_)].on_answer(round_, sender, reply):

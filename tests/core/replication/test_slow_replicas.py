@@ -4,7 +4,7 @@ from types import MappingProxyType
 
 import pytest
 
-from cluster.core.messages.operations import ReadReply, ReplicaRead
+from cluster.core.messages.operations import FailureCode, ReadReply, ReplicaRead, ReplicaReadReply
 from cluster.core.replication.hedging import TOKENS_MAX
 from cluster.core.values import Level
 from tests.core.replication.coordination import Cluster
@@ -147,3 +147,21 @@ def test_a_wider_quorum_hedges_one_by_one():
     cluster.cut |= {("n1", "n4"), ("n1", "n5")}
     assert all(read(cluster, wait_s=0.1) < 0.05 for _ in range(100))
     assert counters(cluster).read_hedges >= 2
+
+
+def test_a_replica_that_was_slow_gets_a_refused_message_again_without_its_long_wait():
+    """Found by seed 1710099 of the ordered databases: that wait was longer than the timeout."""
+    cluster = Cluster(2, replication_factor=2)
+    cluster.lag_s["n2"] = 1.0
+    for _ in range(4):
+        read(cluster)
+    cluster.lag_s.clear()
+    cluster.cut.add(("n1", "n2"))
+    request_id, node = cluster.read("n1", [KEY]), cluster.nodes["n1"]
+    *_, asked_for = cluster.sent[-1]
+    refusal = ReplicaReadReply(asked_for.round_id, 0, 0, [], [], FailureCode.OVERLOADED)
+    node.coordinator.on_reply("n2", refusal)
+    cluster.run(0.01)
+    cluster.cut.clear()
+    cluster.run(0.3)
+    assert isinstance(cluster.reply(request_id), ReadReply)
