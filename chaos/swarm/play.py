@@ -76,7 +76,10 @@ AFTER_OUTAGE_S: Final = 1.0
 
 OUTAGE: Final = "outage"
 RESTART: Final = "restart"
-BREAKS_A_DISK: Final = ("full_disk", "lose_disk")
+LOSE_DISK: Final = "lose_disk"
+BREAKS_A_DISK: Final = ("full_disk", LOSE_DISK)
+UNAWARE_S: Final = 4.0
+"""Seconds within which a node writes to its journal, and so notices that the disk is another."""
 CHANGE: Final = "change"
 CHANGE_TRIED_S: Final = 4.0
 """Seconds for which a ring change is tried again, since it is refused while another one is under
@@ -138,6 +141,8 @@ class _Steps:
         self._handles: Final[dict[int, FaultHandle]] = {}
         self._to_restart: Final[dict[int, str]] = {}
         self._is_strict: Final = plan.options.get("fsync_interval_s") == 0
+        self._unaware: Final[list[str]] = []
+        """Nodes that have to end for a lost disk, but still ran when it worked again."""
         self._beside = 0
         """How many outages, shutdowns and restarts are under way beside the other steps."""
         self._outages: Final = trio.Lock()
@@ -171,6 +176,9 @@ class _Steps:
         self._has_ended = True
         world = self._world
         if world.has_disks:
+            with trio.move_on_after(UNAWARE_S):
+                while any(world.states[node] in (UP, PAUSED) for node in self._unaware):
+                    await world.sleep(DEMAND_PAUSE_S)
             for node in world.nodes:  # those that have ended for their disks
                 self._start_beside(self._restart, node)
             was_down = False
@@ -233,7 +241,7 @@ class _Steps:
         """Whether `Outage.emptied` could leave too few disks for any promise."""
         steps = self._plan.steps
         fates = sum("fate" in step.options for step in steps)
-        return bool(self._plan.lost) or fates > 1 or any(s.method == "lose_disk" for s in steps)
+        return bool(self._plan.lost) or fates > 1 or any(s.method == LOSE_DISK for s in steps)
 
     async def _may_forget(self, step: PlanStep) -> bool:
         """Whether, after this step, at most a minority of a key's copies has lost its memory.
@@ -301,6 +309,8 @@ class _Steps:
         node = self._to_restart.pop(step.number, "")
         if handle is not None and step.method in BREAKS_A_DISK and self._is_strict:
             node = str(step.subjects[0])  # it has ended for its disk
+            if step.method == LOSE_DISK and self._world.states[node] in (UP, PAUSED):
+                self._unaware.append(node)
         if node and self._world.has_disks:
             self._start_beside(self._restart, node)
         elif node and self._world.states[node] in (CRASHED, STOPPED):
