@@ -34,6 +34,7 @@ RARE_PATHS: Final[Mapping[str, str]] = {
     "clock_refused": "a clock is too far ahead to be believed",
     "replica_expired": "a message between nodes comes too late to be worked on",
     "replica_records_behind": "a write meets a newer one",
+    "writes_held": "an owner gets a write later, together with others",
     "rounds_let_go": "a write is done while an owner stays behind",
     "register_successors": "who wrote a register last writes it again without asking",
     "register_accepts_late": "an owner gets what the others have accepted before",

@@ -40,6 +40,9 @@ encoded message takes at most twice the sum, in every format."""
 IDLE_AFTER_S: Final = 1.0
 """After this time without clients, background work need not leave room for them."""
 
+HELD_S: Final = 0.01
+"""Longest time for which a message waits for others to the same node; see `hold`."""
+
 VERSION_BYTES: Final = 32
 """Size assumed for the version that is sent with each key of a read."""
 
@@ -103,6 +106,7 @@ class Counters:
         rounds: rounds started.
         restamps: keys written again with a higher stamp.
         resends: messages sent again.
+        writes_held: messages of small writes that waited for others to the same owner.
         write_backs: keys that a read wrote to a majority before it answered.
         read_repairs: keys that a read sent to other owners after it had answered.
         read_repairs_coalesced: read repairs that were merged with a waiting one.
@@ -160,6 +164,7 @@ class Counters:
     rounds: int = 0
     restamps: int = 0
     resends: int = 0
+    writes_held: int = 0
     write_backs: int = 0
     read_repairs: int = 0
     read_repairs_coalesced: int = 0
@@ -275,6 +280,9 @@ class CoordinatorContext:
         """When this node last worked for a client, either its own or one of another node."""
         self.effects = Effects()
         """Output since the shell last took it, without the replies."""
+        self._held: dict[NodeId, list[NodeRequest]] = {}
+        self.held_until: float | None = None
+        """When `send_held` is due; None if it is not."""
         self.replies: dict[int, list[ClientReply | ReplicaReply]] = {}
         """Replies since the shell last took them, per session. It replaces the dict by an empty
         one."""
@@ -330,7 +338,22 @@ class CoordinatorContext:
             if node in sends:
                 sends[node].append(message)
             else:
-                sends[node] = [message]
+                sends[node] = [*self._held.pop(node, ()), message]
+
+    def hold(self, node: NodeId, message: NodeRequest) -> None:
+        """Queue a message that leaves with the next one to this node, or else within `HELD_S`."""
+        if node in self.effects.sends:
+            self.effects.sends[node].append(message)
+            return
+        self._held.setdefault(node, []).append(message)
+        self.counters.writes_held += 1
+        if self.held_until is None:
+            self.held_until = self.now + HELD_S
+
+    def send_held(self) -> None:
+        """Send the messages that wait for others."""
+        self.effects.sends.update(self._held)  # no node is in both
+        self._held, self.held_until = {}, None
 
     def answer(self, session_id: int, reply: ClientReply | ReplicaReply) -> None:
         """Queue a reply for a session."""

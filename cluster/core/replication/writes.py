@@ -12,6 +12,9 @@ passed. Owners that still lack the records are then reported for repair.
 A write of room keys (`reserved_keys`) fails as soon as a single owner is full, which would
 otherwise take pages without a limit. So it waits for all reachable owners, until its first resend.
 
+In a stream of small writes, only the owners that were quickest get each round at once. The others
+get several in one frame (`CoordinatorContext.hold`). To the rules that is a slow link, no more.
+
 See `quorum` for how acks count, and docs/protocol/reads-and-writes.md for why.
 """
 
@@ -26,6 +29,7 @@ from cluster.core.owners.routes import Route, mixed
 from cluster.core.owners.skipped_owners import DECIDES_S
 from cluster.core.replication.admission import why_unavailable, with_room
 from cluster.core.replication.context import (
+    HELD_S,
     CoordinatorContext,
     NodeReply,
     pieces,
@@ -46,6 +50,13 @@ _FOR_GOOD: Final = frozenset((FailureCode.INVALID, FailureCode.TOO_OLD))
 
 LARGE_KEYS: Final = 100
 """A round with this many keys or more is sent before it is applied to the local copy."""
+
+SMALL_KEYS_MAX: Final = 8
+SMALL_BYTES_MAX: Final = 4096
+"""Limits of a round that may be held for the owners that a majority does not need."""
+
+RACE_S: Final = 0.1
+"""How often such a round goes to all owners at once, to find out which are quickest."""
 
 DELIVERY_MAX: Final = 4096
 DELIVERY_BYTES_MAX: Final = 32 << 20
@@ -68,6 +79,12 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         self._delivery: dict[int, WriteRound] = {}
         """Completed rounds that wait for the acks of stragglers, by id."""
         self._delivery_bytes = 0
+        self._race: WriteRound | None = None
+        """The last small round that went to all owners at once."""
+        self._quickest: tuple[NodeId, ...] = ()
+        """The owners whose acks completed it; empty until then."""
+        self._small_at = -inf
+        """When the last small round began."""
 
     # ------------------------------------------------------------------ requests
 
@@ -229,9 +246,41 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             context.left_out.note(left_out, context.now)
         if round_.acked:
             others = [node for node in others if node not in round_.acked]
-        if others:
-            round_.sent = (*round_.sent, *others)
+        if not others:
+            return
+        quickest = self._enough_of(round_, others)
+        round_.sent = (*round_.sent, *others)
+        if not quickest:
             self._rounds.send(round_, others)
+            return
+        message = round_.message()
+        for node in others:
+            if node in quickest:
+                context.send((node,), message)
+            else:
+                context.hold(node, message)
+
+    def _enough_of(self, round_: WriteRound, others: Sequence[NodeId]) -> Sequence[NodeId]:
+        """The owners that are to get a round at once; empty if all are."""
+        if (
+            round_.origin != Origin.CLIENT
+            or round_.sent
+            or round_.shares is not None
+            or round_.joint is not None
+            or round_.left_out
+            or not 1 < round_.need <= len(others) == len(round_.owners) - 1
+            or len(round_.keys) > SMALL_KEYS_MAX
+            or round_.size_bytes > SMALL_BYTES_MAX
+            or _asks_for_room(round_)
+        ):
+            return ()
+        race, now, before = self._race, self._context.now, self._small_at
+        self._small_at = now
+        if race is None or now > min(before + HELD_S, race.opened_at + RACE_S):
+            self._race, self._quickest = round_, ()
+        elif race.owners == round_.owners:
+            return self._quickest
+        return ()
 
     def apply_large(self) -> None:
         """Apply to the local copy the large rounds that were sent."""
@@ -319,6 +368,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
 
     def refused(self, round_: WriteRound) -> None:
         """End a round that cannot succeed after this refusal; otherwise it is resent."""
+        self._context.send_held()
         memory_limit, is_delivery = self._context.memory_limit, _is_delivery(round_)
         if is_delivery and (code := round_.refused[round_.owners[0]]) in _FOR_GOOD:
             self._fail_delivery(round_, FailureCode(code), "refuses it for good")
@@ -344,6 +394,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         *,
         votes: bool,
     ) -> None:
+        if higher or not votes:
+            self._context.send_held()
         if higher and self._is_skewed(higher):
             round_.skewed = (*round_.skewed, node) if round_.shares else ()
             if round_.is_late and not round_.done:
@@ -373,6 +425,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
                 self._rounds.close(round_)
             return
         if not was_done:
+            if round_ is self._race:
+                self._quickest = tuple(round_.acked)
             self._settle(round_)
             self._tell_early(round_)
         if round_.delivered or len(round_.moved) == len(round_.keys):

@@ -11,6 +11,7 @@ count, `reply_cache` for retries of a client, and `admission` for what is refuse
 
 import random
 from collections.abc import Callable, Sequence
+from math import inf
 from typing import Final
 
 from cluster.core.eviction.evictor import Evictor
@@ -191,6 +192,7 @@ class Coordinator:
     def send_background_work(self) -> None:
         """Send at once what gathers in the background, since this node is about to stop."""
         self._registers.late_accepts.flush()
+        self._context.send_held()
 
     def client_gone(self, session_id: int) -> None:
         """Note that a client's connection has ended; its outcomes are kept for a while."""
@@ -334,6 +336,8 @@ class Coordinator:
         if self._registers.queues:
             self._registers.tick()
         self._rounds.tick()
+        if (self._context.held_until or inf) <= self._context.now:
+            self._context.send_held()
         if self._registers.late_accepts.wake_at is not None:
             self._registers.late_accepts.tick()
         if self._write_back.repairs.wake_at is not None:
@@ -344,6 +348,7 @@ class Coordinator:
         """When `tick` is needed next; None if nothing waits."""
         times = (
             self._rounds.wake_at,
+            self._context.held_until,
             self._registers.wake_at if self._registers.queues else None,
             self._promise_cleaner.look_at if self._context.promises.open else None,
             self._registers.late_accepts.wake_at,
@@ -365,6 +370,7 @@ class Coordinator:
             if known.removed and view.table_number == known.epoch:
                 context.routes.lost_ms = context.wall_ms
             context.routes.note_change(known, view, context.clock.read(context.wall_ms))
+            context.send_held()
             context.effects.sends.clear()  # they would be sent as if made for the new ring
             self._rounds.restart()
             self._registers.restart()
@@ -380,6 +386,7 @@ class Coordinator:
     def peer_down(self, node: NodeId) -> None:
         """Remove a peer that can no longer be reached."""
         self.flush()
+        self._context.send_held()
         self._context.routes.peer_down(node)
         self._reads.peer_down(node)
         self._writes.peer_down(node)
