@@ -242,7 +242,7 @@ class CommandBatch:
         if (len(call) == _PLAIN and call[0] in _SETS_ALWAYS) or replaces(call[0], call[1:]):
             weight = 1
         else:
-            weight = KEPT_WEIGHT if _may_answer_much(call) else EXECUTED_WEIGHT
+            weight = KEPT_WEIGHT if may_answer_much(call) else EXECUTED_WEIGHT
         if step is not None and not step.is_write:  # the reads before it cannot be repeated now
             weight += KEPT_WEIGHT * len(step.calls)
         return weight
@@ -494,7 +494,7 @@ async def execute_each(
     together = list[bytes]()
     async with trio.open_nursery() as nursery:
         for key, own in calls.items():
-            if any(map(_may_answer_much, own)):
+            if any(map(may_answer_much, own)):
                 nursery.start_soon(ask, (key,))
             else:
                 together.append(key)
@@ -508,7 +508,7 @@ def _done(answers: list[Answer]) -> list[Answer]:
     return answers[: answers.index(TOO_MUCH)] if answers[-1] == TOO_MUCH else answers
 
 
-def _may_answer_much(call: Call) -> bool:
+def may_answer_much(call: Call) -> bool:
     """Whether a command may answer with what the key holds."""
     return call[0] in _ANSWER_MUCH or (call[0] == b"set" and b"GET" in map(bytes.upper, call[2:]))
 

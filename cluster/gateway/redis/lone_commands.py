@@ -4,7 +4,9 @@ Most clients send one command and wait for its answer. Waking the task of each c
 costs more than the command. So this task reads what has arrived, and begins it if it is
 
 * a command that reads one key, or some GETs;
-* or a command that stores a value whatever its key holds, or some SETs without options.
+* a command that stores a value whatever its key holds, or some SETs without options;
+* or another write with a short answer, such as INCR, if this node coordinates its key and has no
+  step under way for that.
 
 The calls of all connections leave together (`local_requests`), and each is answered when its reply
 comes. This task never waits for a reply or for a client. Everything else goes back to the task of
@@ -25,6 +27,7 @@ from cluster.core.identity.identity import Identity, Scope
 from cluster.core.redis.answers import OK, Answer, bytes_in, encoded
 from cluster.core.redis.calls import execute
 from cluster.core.redis.cell import cell_of
+from cluster.core.redis.strings import replaces
 from cluster.core.redis.table import Join
 from cluster.core.storage.record import BYTES, HEADER_BYTES
 from cluster.errors import ClusterError, Unauthorized
@@ -35,6 +38,7 @@ from cluster.gateway.redis.batches import (
     SPELLED,
     KeyStep,
     is_simple,
+    may_answer_much,
     replaced,
 )
 from cluster.gateway.redis.client import RespClient
@@ -43,6 +47,7 @@ from cluster.gateway.redis.keyspace import prefix_of
 from cluster.gateway.redis.parsing import AT_ONCE_BYTES_MAX, Parsed, RequestParser
 from cluster.gateway.redis.port import Poller, RespStream
 from cluster.gateway.redis.records.local_requests import LocalCall, LocalRequests
+from cluster.gateway.redis.records.shared_steps import StepOutcome
 from cluster.gateway.redis.records.store import problem_of
 
 LONG_COMMANDS: Final = 32
@@ -62,6 +67,7 @@ _PICKS: Final = frozenset((b"hrandfield", b"srandmember", b"zrandmember"))
 """Commands that can make much work out of a small record."""
 _READS: Final = (Scope.READ,)
 _WRITES: Final = (Scope.WRITE,)
+_BOTH: Final = (Scope.READ, Scope.WRITE)
 
 
 @attrs.define
@@ -99,6 +105,8 @@ class _Served:
     values: dict[bytes, bytes] | None = None
     """What they store, by key; None if they read."""
     ttl_ms: int = 0
+    is_step: bool = False
+    """Whether instead the command is a step that this node executes."""
     free: Identity | None = None
     """Its identity, once that is known to have the right to all keys."""
 
@@ -225,12 +233,12 @@ class LoneCommands:
         elif call.outcomes is None:
             call.on_done = partial(self._on_done, served)
         else:
-            self._answer(served, call)
+            self._on_done(served, call)
         return len(data)
 
     def _begin(self, served: _Served, commands: Sequence[Sequence[bytes]]) -> LocalCall | None:
         """Begin commands; None if they are not for this task, and nothing was done."""
-        words, prefix, served.values = commands[0], served.prefix, None
+        words, prefix, served.values, served.is_step = commands[0], served.prefix, None, False
         if len(words) == _SET_WORDS and words[0] in _SETS:
             sets = [each for each in commands if len(each) == _SET_WORDS and each[0] in _SETS]
             values = {prefix + key: _TEXT + value for _, key, value in sets}
@@ -253,7 +261,11 @@ class LoneCommands:
         services, key = self._services, served.prefix + words[1]
         if not command.is_write:
             return None if command.word in _PICKS else self._begin_read(served, [key])
-        step = KeyStep(key, [[command.word, *words[2:]]])
+        call = [command.word, *words[2:]]
+        if not replaces(call[0], call[1:]):
+            served.is_step = not may_answer_much(call) and served.may(_BOTH, [key])
+            return services.store.begin_step(key, call) if served.is_step else None
+        step = KeyStep(key, [call])
         new = replaced(step, services.wall_ms, services.value_max)
         if new is None:
             return None
@@ -279,14 +291,31 @@ class LoneCommands:
     # ------------------------------------------------------------------ answers
 
     def _on_done(self, served: _Served, call: LocalCall) -> None:
-        if self._served.get(served.stream) is served:  # else its task was cancelled
-            try:
+        try:
+            if served.is_step:
+                self._answer_step(served, self._services.store.end_step(call))
+            elif self._is_served(served):
                 self._answer(served, call)
-            except Exception as error:  # noqa: BLE001 - the task of the connection raises it
-                self._give_back(served, error)
+        except Exception as error:  # noqa: BLE001 - the task of the connection raises it
+            self._give_back(served, error)
+
+    def _is_served(self, served: _Served) -> bool:
+        """Whether its task still waits, and was not cancelled."""
+        return self._served.get(served.stream) is served
+
+    def _answer_step(self, served: _Served, outcome: StepOutcome | None) -> None:
+        assert served.parsed is not None, "its command is under way"
+        if not self._is_served(served):
+            return
+        if outcome is None:
+            self._give_back(served, Leftover(served.parsed))
+            return
+        self._services.reports.commands += 1
+        answer = problem_of(outcome) if isinstance(outcome, ClusterError) else outcome[0]
+        self._send(served, encoded(answer, served.client.protocol))
 
     def _answer(self, served: _Served, call: LocalCall) -> None:
-        parsed, outcomes, stream = served.parsed, call.outcomes, served.stream
+        parsed, outcomes = served.parsed, call.outcomes
         assert parsed is not None, "its commands are under way"
         assert outcomes is not None, "the call is done"
         commands, data = parsed.commands, None
@@ -301,8 +330,10 @@ class LoneCommands:
                 self._give_back(served, Leftover(write=partial(self._finish_write, served, call)))
                 return
             data = _STORED * len(commands)
-        served.values = None
-        served.parsed = None
+        self._send(served, data)
+
+    def _send(self, served: _Served, data: bytes) -> None:
+        stream, served.values, served.parsed = served.stream, None, None
         if not stream.send_now(data):
             self._give_back(served, Leftover(unsent=data))
         elif stream.has_unsent or stream.has_buffered or self._is_stopping:

@@ -63,7 +63,7 @@ async def at_once(links, lines):
 
 @virtual()
 async def test_plain_commands_need_no_task_of_their_own(taken):
-    async with ports() as (_, connect):
+    async with ports(1) as (_, connect):
         link = await connect("n1")
         for line, answer in (
             ("SELECT 2", "OK"),
@@ -73,6 +73,7 @@ async def test_plain_commands_need_no_task_of_their_own(taken):
             ("TTL brief", 9),
             ("GET brief", "w"),
             ("HSET h a 1", 1),
+            ("GETSET k v", "v"),
             ("HGETALL h", ["a", "1"]),
             ("SET k x NX", None),
             ("SELECT 0", "OK"),
@@ -83,7 +84,7 @@ async def test_plain_commands_need_no_task_of_their_own(taken):
         assert await link.ask([["SET", "k", number] for number in range(3)], 9) == ["OK"] * 3
         assert await say(link, "GET k") == "2"
         assert (await say(link, "GET redis-db2:h")).text.startswith("WRONGTYPE")
-        assert taken == ["SELECT 2", "HSET h a 1", "SET k x NX", "SELECT 0"]
+        assert taken == ["SELECT 2", "GETSET k v", "SELECT 0"]
         assert [await say(link, line) for line in ("MULTI", "GET k", "EXEC")][1] == "QUEUED"
 
 
@@ -206,6 +207,40 @@ async def test_a_write_that_this_node_cannot_coordinate_goes_to_another_one(take
 
 
 @virtual()
+async def test_a_step_is_executed_here_if_this_node_coordinates_its_key_and_has_no_other(taken):
+    async with ports() as (cluster, connect):
+        own = await key_with(cluster, lambda owners: owners[0] == "n1")
+        other = await key_with(cluster, lambda owners: owners[0] != "n1")
+        links = await opened(connect, 20)
+        taken.clear()
+        assert [await say(links[0], f"INCR {key}") for key in (own, other, own)] == [1, 1, 2]
+        assert (await say(links[0], f"LPUSH {own} a")).text.startswith("WRONGTYPE")
+        assert taken == [f"INCR {other}"]
+        cluster.network.faults.delay("n1", ["n2", "n3"], 0.02, 0.02)
+        before = await requests_at(cluster)
+        found = await at_once(links, [f"INCR {own}"] * 20)
+        assert sorted(answer for answer, _ in found) == [*range(3, 23)]
+        assert await requests_at(cluster) - before == 2, "the others share the next step"
+        taken.clear()
+        assert (await say(links[0], f"INCR {own}"), taken) == (23, [])
+
+
+@virtual()
+async def test_a_step_is_sent_again_only_if_it_never_began(monkeypatch):
+    async with ports() as (cluster, connect):
+        key = await key_with(cluster, lambda owners: owners[0] == "n1")
+        (link,) = await opened(connect, 1)
+        node = cluster["n1"].node._wiring.copy_reader._context
+        node.pending += node.settings.requests_max  # it refuses all requests
+        assert await say(link, f"INCR {key}") == 1
+        node.pending -= node.settings.requests_max
+        with monkeypatch.context() as patch:
+            patch.setattr(local_requests, "_outcomes", lambda *_: [Timeout("perhaps")])
+            assert (await say(link, f"INCR {key}")).text == "ERR perhaps"
+        assert await say(link, f"INCR {key}") == 3
+
+
+@virtual()
 async def test_of_several_writes_only_those_that_never_began_are_sent_again(monkeypatch):
     """The node has no client either, which must not make it deny the write that it has done."""
 
@@ -273,6 +308,8 @@ async def test_identities_and_passwords_count_as_for_other_commands(taken):
             ("reader", "SET own:k w", "NOPERM"),
             ("writer", "GET own:k", "NOPERM"),
             ("writer", "SET own:k w GET", "NOPERM"),
+            ("writer", "APPEND own:k w", "NOPERM"),
+            ("some", "APPEND k w", "NOPERM"),
             ("all", "GET own:k", "v"),
         ):
             await say(link, f"AUTH {name}")

@@ -54,11 +54,17 @@ class SharedSteps:
         self._next: Final[dict[bytes, _Step | None]] = {}
         """For each key with a step under way, the next one, if any commands wait."""
 
+    def try_begin(self, key: bytes) -> bool:
+        """Note the start of a step, unless one is under way. Call `let_next_begin` at its end."""
+        if key in self._next:
+            return False
+        self._next[key] = None
+        return True
+
     async def execute(self, key: bytes, calls: Sequence[Call]) -> StepOutcome:
         """Execute calls on a key without interruption."""
         size_bytes = sum(1 + len(word) for call in calls for word in call)
-        if key not in self._next:
-            self._next[key] = None
+        if self.try_begin(key):
             return await self._lead(key, calls)
         step = self._next[key]
         if step is None:
@@ -80,9 +86,10 @@ class SharedSteps:
         try:
             return await self._execute(key, calls)
         finally:
-            self._let_next_begin(key)
+            self.let_next_begin(key)
 
-    def _let_next_begin(self, key: bytes) -> None:
+    def let_next_begin(self, key: bytes) -> None:
+        """Note the end of a step."""
         following = self._next.pop(key)
         if following is not None:
             self._next[key] = None
@@ -103,7 +110,7 @@ class SharedSteps:
         finally:
             if step.outcome is None:  # its client was interrupted before it began
                 if step.may_begin.is_set():
-                    self._let_next_begin(key)
+                    self.let_next_begin(key)
                 else:
                     self._next[key] = None
             step.is_done.set()

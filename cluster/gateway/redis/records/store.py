@@ -94,6 +94,8 @@ class RecordStore:
         self._read_level: Final = read_level
         self._write_level: Final = write_level
         self._local: Final = local
+        self._for_steps: Final = None if read_level is Consistency.ONE else local
+        """A read at ONE sees only the writes that the session of the client knows."""
         self._steps: Final = SharedSteps(self._execute_step)
         self.seeds: Final = count()
         """For the cells of keys that are read here; see `KeyCell.seed`."""
@@ -269,8 +271,7 @@ class RecordStore:
             The answers or the error for each key; None if it does not meet its condition.
         """
         keys = [*bodies]
-        # A read at ONE sees only the writes that the session of the client knows.
-        local = None if self._read_level is Consistency.ONE else self._local
+        local = self._for_steps
         begun = None if local is None else local.execute(bodies, conditions)
         outcomes = () if begun is None else begun.outcomes or await begun.wait()
         if not _is_done(begun, outcomes):
@@ -290,12 +291,37 @@ class RecordStore:
                 )
                 await driver.run(operation)
                 outcomes = _filled(outcomes, operation.outcomes)
+        return self._answers_of(keys, outcomes)
+
+    def _answers_of(
+        self, keys: Sequence[bytes], outcomes: Sequence[Any]
+    ) -> list[list[Answer] | ClusterError | None]:
         self._wrote(keys, [each[0] if type(each) is tuple else each for each in outcomes])
         return [_answers(outcome) for outcome in outcomes]
 
     async def execute_together(self, key: bytes, calls: Sequence[Call]) -> StepOutcome:
         """Execute calls on a key in one step, maybe with those of other clients."""
         return await self._steps.execute(key, calls)
+
+    def begin_step(self, key: bytes, call: Call) -> LocalCall | None:
+        """Begin a call as a step of its own, if this node coordinates the key and has none for it.
+
+        Pass the result to `end_step` once it has outcomes.
+        """
+        local = self._for_steps
+        if local is None or not (
+            local.own.reader.is_first_owner(key) and self._steps.try_begin(key)
+        ):
+            return None
+        return local.execute({key: body_of_calls([call], _ANY_SIZE)}, ())
+
+    def end_step(self, begun: LocalCall) -> StepOutcome | None:
+        """Let the next step of the key begin; returns the outcome, or None if nothing was done."""
+        assert begun.outcomes is not None, "the call is done"
+        self._steps.let_next_begin(begun.keys[0])
+        if begun.outcomes[0] is ELSEWHERE:
+            return None
+        return self._answers_of(begun.keys, begun.outcomes)[0]
 
     async def _execute_step(self, key: bytes, calls: Sequence[Call]) -> StepOutcome:
         (outcome,) = await self.execute({key: body_of_calls(calls, _ANY_SIZE)})
