@@ -150,6 +150,10 @@ def may_follow(principal: Principal) -> bool:
     return principal.may(REQUESTS[Follow], (b"",))
 
 
+class _NoRoomError(Exception):
+    """Raised after a frame was handled, if the next one must not be read yet."""
+
+
 class ClientReader:
     """Reads the connection of one client."""
 
@@ -170,6 +174,7 @@ class ClientReader:
         self._codec: Final = codec
         self._traffic: Final = traffic
         self._slice_keys: Final = _slice_keys(context)
+        self._sliced_from: Final = SLICED_FRAME_BYTES_MIN if self._slice_keys == SLICE_KEYS else 0
         self._room: trio.Event | None = None
         """Event that lets the reader continue; None while it need not wait."""
         self._share: Final = ClientLoad()
@@ -197,40 +202,68 @@ class ClientReader:
             ConnectionLost: the connection has ended.
             ProtocolError: the client sent a message that only nodes may send.
         """
-        environment, traffic, share = self._context.node.environment, self._traffic, self._share
         try:
             while True:
-                data = await self._connection.receive()
-                size_bytes = len(data)
-                traffic.frames_in.value += 1
-                traffic.bytes_in.value += size_bytes
-                now = began = environment.now()
-                if share.is_low_priority:  # before decoding: later frames stay unread meanwhile
-                    await self._yield_to_others()
-                    began = environment.now()
-                frame = self._codec.decode(data, now)
-                if size_bytes >= SLICED_FRAME_BYTES_MIN:  # decoding took a while: others first
-                    self._worked(began, 0)
-                    await self._yield_to_others()
-                    began = environment.now()
-                messages = self._sort(frame)
-                if not messages:
-                    continue
-                self.heard_at = began
-                pieces = self._pieces(messages, size_bytes)
-                for some in pieces:
-                    self._submit(frame.header, some, size_bytes * len(some) // len(messages))
-                    self._worked(began, len(some))
-                    if self._room is not None:
-                        await self._wait_room()
-                    if some is not pieces[-1]:
-                        await self._yield_to_others()
-                        began = environment.now()
+                try:
+                    data = await self._connection.receive()
+                    if not self.take(data):
+                        await self._take_in_turns(data)
+                except _NoRoomError:
+                    await self._wait_room()
         except ProtocolError:
-            traffic.protocol_errors.value += 1
+            self._traffic.protocol_errors.value += 1
             raise
         except Unauthorized as error:  # for instance because a token has expired
             self.invalid_reason = str(error)
+
+    def take(self, data: bytes) -> bool:
+        """Handle a frame, unless others may have to go first; returns whether it did.
+
+        Its exceptions are for `run`.
+        """
+        if len(data) >= self._sliced_from or self._share.is_low_priority:
+            return False
+        began = self._count(data)
+        frame = self._codec.decode(data, began)
+        if messages := self._sort(frame):
+            self.heard_at = began
+            self._submit(frame.header, messages, len(data))
+            self._worked(began, len(messages))
+            if self._room is not None:
+                raise _NoRoomError
+        return True
+
+    async def _take_in_turns(self, data: bytes) -> None:
+        """Handle a large frame, or one of a low-priority client, and let others run in between."""
+        environment, size_bytes = self._context.node.environment, len(data)
+        now = began = self._count(data)
+        if self._share.is_low_priority:  # before decoding: later frames stay unread meanwhile
+            await self._yield_to_others()
+            began = environment.now()
+        frame = self._codec.decode(data, now)
+        if size_bytes >= SLICED_FRAME_BYTES_MIN:  # decoding took a while: others first
+            self._worked(began, 0)
+            await self._yield_to_others()
+            began = environment.now()
+        messages = self._sort(frame)
+        if not messages:
+            return
+        self.heard_at = began
+        pieces = self._pieces(messages, size_bytes)
+        for some in pieces:
+            self._submit(frame.header, some, size_bytes * len(some) // len(messages))
+            self._worked(began, len(some))
+            await self._wait_room()
+            if some is not pieces[-1]:
+                await self._yield_to_others()
+                began = environment.now()
+
+    def _count(self, data: bytes) -> float:
+        """Count a frame; returns the time."""
+        traffic = self._traffic
+        traffic.frames_in.value += 1
+        traffic.bytes_in.value += len(data)
+        return self._context.node.environment.now()
 
     async def wait_answered(self, timeout_s: float) -> bool:
         """Wait until all requests are answered; call it only once reading has stopped.
@@ -254,7 +287,7 @@ class ClientReader:
         """Split the messages of a frame into slices for the replicator."""
         if self._share.is_low_priority:
             return slices(messages, min(LOW_PRIORITY_SLICE_KEYS, self._slice_keys))
-        if size_bytes < SLICED_FRAME_BYTES_MIN and self._slice_keys == SLICE_KEYS:
+        if size_bytes < self._sliced_from:
             return (messages,)
         return slices(messages, self._slice_keys)
 

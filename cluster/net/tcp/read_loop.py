@@ -11,19 +11,16 @@ once that happens, or a task can run. But the sockets that it reads make that de
 too. So while they have data without a pause, other sockets, signals and threads wait for up to
 `ROUNDS_MAX` reads of each.
 
-Without a `ReadLoop`, as on systems without epoll, each task calls its function itself.
+Without a `ReadLoop`, each task calls its function itself. That is so on systems without epoll, and
+with a trio that lacks the private parts which the loop looks at (`_TrioState`).
 """
 
 import contextlib
 import contextvars
-import os
-import re
 import select
-import socket
 import sys
-from collections.abc import Callable, Iterator
-from pathlib import Path
-from typing import Final
+from collections.abc import Callable, Iterator, Sized
+from typing import Any, Final
 
 import attrs
 import trio
@@ -39,9 +36,6 @@ READS_TOTAL: Final = "hypercache_dist_read_loop_reads_total"
 
 ROUNDS_MAX: Final = 8
 """Most reads of one socket in a row, while it is unknown whether trio has something to do."""
-
-SOCKETS_MAX: Final = 200
-"""The loop is not used while tasks wait for more sockets: trio's statistics count them all."""
 
 START_READS: Final = 2
 CREDIT_MAX: Final = 16
@@ -63,18 +57,29 @@ class _Reader:
     error: Exception | None = None
 
 
+@attrs.frozen
+class _TrioState:
+    """Private parts of trio, which are only read. Its public statistics cost 7 % of a request."""
+
+    epoll: int
+    runnable: Sized
+    next_deadline: Callable[[], float]
+    now: Callable[[], float]
+
+
 class ReadLoop:
     """Waits in trio's place; see the module. Made by `run_read_loop`.
 
     Args:
-        trio_epoll: the descriptor at which trio waits.
+        state: tells whether trio has work.
         reads: counts the calls that it makes.
     """
 
-    def __init__(self, trio_epoll: int, reads: Counter) -> None:
+    def __init__(self, state: _TrioState, reads: Counter) -> None:
         assert sys.platform == "linux", "only there is epoll"
         self._epoll: Final = select.epoll()
-        self._epoll.register(trio_epoll, select.EPOLLIN)
+        self._epoll.register(state.epoll, select.EPOLLIN)
+        self._state: Final = state
         self._reads: Final = reads
         self._readers: Final[dict[int, _Reader]] = {}
         self._pause_left = PAUSE_READS
@@ -111,7 +116,7 @@ class ReadLoop:
                 await self._is_wanted.wait()
                 credit = 0.0
                 while credit >= 0:
-                    # trio's statistics omit the tasks of the current turn; now there are none.
+                    # The runnable tasks omit those of the current turn; now there are none.
                     await wait_all_tasks_blocked()
                     before = reads.value
                     self._read_while_idle()
@@ -123,18 +128,15 @@ class ReadLoop:
 
     def _read_while_idle(self) -> None:
         poll, readers, reads, rounds = self._epoll.poll, self._readers, self._reads, 0
-        most = len(readers) + 1
+        most, state = len(readers) + 1, self._state
         while not self.suspended and rounds < ROUNDS_MAX:
-            state = trio.lowlevel.current_statistics()
-            left_s, sockets = state.seconds_to_next_deadline, state.io_statistics
-            assert sockets.backend == "epoll", "it has an epoll descriptor"
-            if state.tasks_runnable or left_s <= 0 or sockets.tasks_waiting_read > SOCKETS_MAX:
+            if state.runnable or (left_s := state.next_deadline() - state.now()) <= 0:
                 return
-            if not (events := poll(0, most)):  # so trio has nothing to do either
-                events, rounds = poll(min(left_s, _WAIT_MAX_S), most), 0
+            if rounds >= ROUNDS_MAX // 2 and not poll(0, most):  # so trio has nothing to do either
+                rounds = 0
             rounds += 1
             before = reads.value
-            for descriptor, _ in events:
+            for descriptor, _ in poll(min(left_s, _WAIT_MAX_S), most):
                 if (reader := readers.get(descriptor)) is not None:
                     reads.value += 1
                     try:
@@ -153,15 +155,14 @@ _LOOP: Final = trio.lowlevel.RunVar[ReadLoop | None]("read loop", None)
 async def run_read_loop(
     registry: Registry, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
 ) -> None:
-    """Serve later calls of `read_while` until cancelled; ends at once without epoll or /proc."""
+    """Serve later calls of `read_while` until cancelled; ends at once where there is no loop."""
     reads = registry.counter(
-        READS_TOTAL, "Reads from peers and Redis clients that needed no turn of the event loop."
+        READS_TOTAL, "Reads from peers and clients that needed no turn of the event loop."
     ).labels()
-    trio_epoll = await _find_trio_epoll() if sys.platform == "linux" else None
-    if trio_epoll is None:
+    if (state := _find_trio_state()) is None:
         task_status.started()
         return
-    loop = ReadLoop(trio_epoll, reads)
+    loop = ReadLoop(state, reads)
     token = _LOOP.set(loop)
     try:
         task_status.started()
@@ -205,23 +206,13 @@ async def wait_until_idle() -> None:
         await wait_all_tasks_blocked()
 
 
-async def _find_trio_epoll() -> int | None:
-    """The descriptor at which trio waits: it watches a socket for which only trio has waited."""
-    near, far = socket.socketpair()
-    with near, far:
-        await trio.lowlevel.wait_writable(near)
-        return _epoll_that_watches(near.fileno())
-
-
-def _epoll_that_watches(descriptor: int) -> int | None:
-    inode = os.fstat(descriptor).st_ino
-    watched = re.compile(rf"^tfd: *{descriptor} .* ino:{inode:x} ", re.MULTILINE)
+def _find_trio_state() -> _TrioState | None:
+    task: Any = trio.lowlevel.current_task()
     try:
-        descriptions = [*Path("/proc/self/fdinfo").iterdir()]
-    except OSError:  # there is no /proc, or it may not be read
+        runner = task._runner  # noqa: SLF001 - see `_TrioState`
+        epoll = runner.io_manager._epoll.fileno()  # noqa: SLF001
+        return _TrioState(
+            epoll, runner.runq, runner.deadlines.next_deadline, runner.clock.current_time
+        )
+    except AttributeError:  # the system has no epoll, or this trio is built differently
         return None
-    for description in descriptions:
-        with contextlib.suppress(OSError):  # it was closed meanwhile, or may not be read
-            if watched.search(description.read_text(errors="replace")):
-                return int(description.name)
-    return None

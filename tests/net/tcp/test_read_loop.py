@@ -179,13 +179,12 @@ async def test_a_task_that_waits_for_idleness_is_not_kept_waiting():
             await wait_until_idle()
 
 
-@pytest.mark.parametrize("why", ["suspended", "many sockets", "no epoll"])
+@pytest.mark.parametrize("why", ["suspended", "another trio"])
 async def test_tasks_read_for_themselves(why, monkeypatch):
-    if why == "many sockets":
-        monkeypatch.setattr(read_loop, "SOCKETS_MAX", 0)
-    if why == "no epoll":
-        monkeypatch.setattr(read_loop, "_find_trio_epoll", trio.lowlevel.checkpoint)
+    if why == "another trio":
+        monkeypatch.setattr(trio.lowlevel, "current_task", object)
     async with running() as nursery:
+        monkeypatch.undo()
         with read_loop_suspended() if why == "suspended" else trio.CancelScope():
             nursery.start_soon((reader := Reader()).run)
             while reader.by_task < 10 and not reader.by_loop:  # noqa: ASYNC110 - it tells nobody
@@ -224,6 +223,27 @@ async def test_frames_keep_their_order_whoever_takes_them():
     assert both == frames
     assert taken
     assert returned
+
+
+async def test_a_connection_goes_on_after_an_error_of_take():
+    """So the reader of a client makes its task wait before the next frame."""
+    taken, errors = [], trio.Semaphore(0)
+
+    async def handle(connection):
+        connection.take = lambda frame: taken.append(frame) or 1 / 0
+        for _ in range(5):
+            with pytest.raises(ZeroDivisionError):
+                await connection.receive()
+            errors.release()
+
+    async with running() as nursery:
+        stream = await upgraded(await serve(nursery, WebSocketTransport(LIMITS), handle))
+        for number in range(5):
+            await wait_until_idle()
+            await stream.send_all(frame_of(BINARY, b"the frame %d" % number, 0))
+            await errors.acquire()
+        await stream.aclose()
+    assert taken == [b"the frame %d" % number for number in range(5)]
 
 
 @pytest.mark.process
