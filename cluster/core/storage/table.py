@@ -23,6 +23,7 @@ its digests (`merkle`).
 """
 
 from collections.abc import Mapping, Sequence
+from itertools import chain
 from types import MappingProxyType
 from typing import Any, Final
 
@@ -577,13 +578,12 @@ class RecordTable:
 
     def _next_due(self, wall: bytes) -> int | None:
         """The next partition to sweep: round robin, so the one not swept for longest."""
-        if min(self._sweep_at) > wall:
-            return None
-        partition = self._sweep_next
-        while self._sweep_at[partition] > wall:
-            partition = (partition + 1) % len(self._partitions)
-        self._sweep_next = (partition + 1) % len(self._partitions)
-        return partition
+        due_at, first = self._sweep_at, self._sweep_next
+        for partition in chain(range(first, len(due_at)), range(first)):
+            if due_at[partition] <= wall:
+                self._sweep_next = (partition + 1) % len(due_at)
+                return partition
+        return None
 
     def _sweep(self, partition: int, wall: bytes) -> int:
         records = self._partitions[partition]
