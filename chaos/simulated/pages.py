@@ -1,7 +1,7 @@
 """Looks at the pages of ordered databases inside simulated nodes, and hastens their sweeps."""
 
 from math import inf
-from typing import Any
+from typing import Any, Final
 
 from actors import AskError, NoSuchActor
 from chaos.simulated.cluster import ASK_TIMEOUT_S, Life
@@ -14,6 +14,9 @@ from cluster.errors import InternalError
 from cluster.services.messages.ordered import ReadHead, ReadPages
 from cluster.services.ordered.actor import OrderedActor
 from cluster.services.replicator.replicator import Replicator
+
+PAGES_AT_ONCE: Final = 32
+"""With buggify's small replies each page takes a round, and a whole level would miss a deadline."""
 
 
 def hasten_sweeps(life: Life, *, ends_waits: bool) -> None:
@@ -35,7 +38,9 @@ async def held_pages(lives: list[Life], database: int) -> HeldPages:
     cache, level = PageCache(), [] if head.root == EMPTY else [head.root]
     used, missing = set[bytes](), list[str]()
     while level:
-        pages = await _ask(lives[0], ReadPages(database, level))
+        pages = dict[bytes, bytes]()
+        for at in range(0, len(level), PAGES_AT_ONCE):
+            pages |= await _ask(lives[0], ReadPages(database, level[at : at + PAGES_AT_ONCE]))
         used.update(level)
         missing += [each.hex() for each in level if each not in pages]
         for page_id, data in pages.items():
