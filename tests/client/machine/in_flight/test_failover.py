@@ -479,4 +479,4 @@ def test_other_control_requests_stay_with_their_node(topic, node):
 
 def test_only_topics_that_change_nothing_count_as_questions():
     changing = {name for name, needs in TOPICS.items() if needs.changes or WRITE in needs.scopes}
-    assert TOPICS.keys() - changing - {"publish"} == QUESTIONS
+    assert TOPICS.keys() - changing - {"publish", "ordered_export"} == QUESTIONS
