@@ -425,7 +425,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
                 self._rounds.close(round_)
             return
         if not was_done:
-            if round_ is self._race:
+            if round_ is self._race and len(round_.acked) >= round_.need:
                 self._quickest = tuple(round_.acked)
             self._settle(round_)
             self._tell_early(round_)

@@ -241,6 +241,8 @@ class Replicator(Behaviour[Any]):
         self._context.now, self._is_timed = ctx.now(), False  # includes the time that the mail took
         while coordinator.flush():
             self._let_out(ctx)  # other nodes work on it while this one continues
+        if self._wait_idle:
+            coordinator.send_background_work()
         self._let_out(ctx)
         if self._recovery.has_news:
             self._recovering.settled(ctx)
@@ -562,4 +564,3 @@ class Replicator(Behaviour[Any]):
 
     def _on_wait_idle(self, ctx: Context[Any], _: WaitIdle) -> None:
         self._wait_idle.append(ctx.take_reply())
-        self._coordinator.send_background_work()

@@ -7,11 +7,14 @@ from actors._messaging.ref import Recipient
 from actors.testing import virtual
 from cluster.assembly.node import DRAIN_TIMEOUT_S
 from cluster.client.machine.in_flight.slow_nodes import CLOSE_AFTER_S
+from cluster.core.messages.operations import Write
+from cluster.core.values import Level
 from cluster.errors import Unavailable
 from cluster.gateway.websocket.client_writer import WriteAndClose
 from cluster.gateway.websocket.graceful_close import ACTIVE_WAIT_MAX_S, CLOSE_MAX_S
 from cluster.services.messages.front_door import DisconnectClients, Drain
-from cluster.services.messages.replicator import WaitIdle
+from cluster.services.messages.replicator import ClientBatch, WaitIdle
+from cluster.wire.client_messages import FrameHeader
 from tests.cluster.kit.memory_cluster import QUIET, memory_cluster
 from tests.gateway.redis.ports import ports, say
 
@@ -163,3 +166,18 @@ async def test_redis_clients_are_served_until_the_port_closes_after_the_front_do
         await system.ref("front_door").ask(DisconnectClients(idle=True))
         with trio.fail_after(0.5):
             assert await say(link, "SET k 1", "INCR k") == 2
+
+
+@virtual()
+async def test_a_node_that_stops_holds_back_no_write_for_an_owner():
+    async with ports() as (cluster, connect):
+        node, link = cluster["n1"].node, await connect("n1")
+        context, replicator = node._wiring.copy_reader._context, node.system.ref("replicator")
+        for _ in range(3):
+            await say(link, "SET k v")
+        await replicator.ask(WaitIdle())
+        held = context.counters.writes_held
+        write = Write(1 << 40, Level.QUORUM, context.now + 1, [b"k"], [b"\1w"], 0)
+        replicator.tell(ClientBatch(7, node.system.ref("resp"), FrameHeader(0, 0, 0), [write], 2))
+        await replicator.ask(WaitIdle())
+        assert (context.counters.writes_held, context._held) == (held + 1, {})
