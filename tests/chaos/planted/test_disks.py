@@ -8,6 +8,7 @@ from chaos.history.violation import (
     FENCING,
     LIVENESS,
     NO_INVENTED_VALUE,
+    PLANNED_SHARES,
 )
 from chaos.swarm.draw import draw
 from chaos.swarm.judge import judge, play_plan
@@ -19,7 +20,7 @@ pytestmark = pytest.mark.swarm
 @pytest.mark.parametrize(
     ("bug", "seed", "violated"),
     [
-        (disk_bugs.changes_wait_for_no_disk, 1402, DURABILITY),
+        (disk_bugs.changes_wait_for_no_disk, 2646, PLANNED_SHARES),
         (disk_bugs.no_ceiling, 379, FENCING),
         (disk_bugs.everyone_has_to_be_back, 10, LIVENESS),
         (disk_bugs.one_clock_expires_values, 814, DURABILITY),
