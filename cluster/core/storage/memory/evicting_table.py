@@ -176,7 +176,8 @@ class EvictingTable(RecordTable):
     ) -> None:
         """Queue markers for another owner whose records are evicted here.
 
-        Expiry markers are left out: not all owners need to have them.
+        Expiry markers are left out: not all owners need to have them. So is a marker that came from
+        the watermark of another node: this table holds it as a record, which comparisons pass on.
 
         Args:
             keys: the keys that the other owner sent.
@@ -189,9 +190,9 @@ class EvictingTable(RecordTable):
                 is_watermark(newer)
                 and flags != EXPIRES
                 and len(self.queued_markers) < OVERRULED_MAX
+                and (over := self.watermarks.marker_for(keys[at]))
             ):
-                is_evicted = bool(flags & ENCODING_MASK)
-                self.queued_markers[keys[at]] = (self.watermarks.marker_for(keys[at]), is_evicted)
+                self.queued_markers[keys[at]] = (over, bool(flags & ENCODING_MASK))
 
 
 def _is_over(version: bytes, wall_ms: int) -> bool:

@@ -296,3 +296,14 @@ def test_an_old_marker_at_one_owner_does_not_revive_an_evicted_value_at_another(
     fill_in_markers(exchange, round_)
     (found,) = round_.resolve().records
     assert not rec.is_visible(found, 0)
+
+
+def test_a_record_that_loses_to_the_watermark_of_another_node_queues_no_empty_marker():
+    """Such a marker crashed a node in seed 1800328 of the swarm with `only_ordered`."""
+    other, table, key = table_of_one_slot(), table_of_one_slot(), KEYS[0]
+    other.apply(key, ended(9))
+    forget(other, key)
+    table.apply(key, other.watermarks.marker_for(key))
+    for each, queued in ((table, []), (other, [(table.get(key), True)])):
+        each.queue_markers([key], [record(5)], each.apply_many([key], [record(5)]))
+        assert [*each.queued_markers.values()] == queued
