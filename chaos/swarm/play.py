@@ -76,10 +76,9 @@ AFTER_OUTAGE_S: Final = 1.0
 
 OUTAGE: Final = "outage"
 RESTART: Final = "restart"
-LOSE_DISK: Final = "lose_disk"
-BREAKS_A_DISK: Final = ("full_disk", LOSE_DISK)
+BREAKS_A_DISK: Final = ("full_disk", "lose_disk")
 UNAWARE_S: Final = 4.0
-"""Seconds within which a node writes to its journal, and so notices that the disk is another."""
+"""Seconds within which a node writes to its journal, or ends for a write that has failed."""
 CHANGE: Final = "change"
 CHANGE_TRIED_S: Final = 4.0
 """Seconds for which a ring change is tried again, since it is refused while another one is under
@@ -142,7 +141,7 @@ class _Steps:
         self._to_restart: Final[dict[int, str]] = {}
         self._is_strict: Final = plan.options.get("fsync_interval_s") == 0
         self._unaware: Final[list[str]] = []
-        """Nodes that have to end for a lost disk, but still ran when it worked again."""
+        """Nodes that may yet end for a failure of their disk, which has passed."""
         self._beside = 0
         """How many outages, shutdowns and restarts are under way beside the other steps."""
         self._outages: Final = trio.Lock()
@@ -220,7 +219,7 @@ class _Steps:
             nodes = ()
         if self._outages.locked():
             outage = Outage(down_s=outage.down_s, apart_s=outage.apart_s)
-            await play_outage(world, nodes, outage, rng, self._is_calm)
+            await play_outage(world, nodes, outage, rng, self._is_calm_and_back)
             return
         if self._loses_another_disk:
             outage = attrs.evolve(outage, emptied="")
@@ -236,12 +235,16 @@ class _Steps:
     def _is_calm(self) -> bool:
         return self._has_ended and not self._partial_cuts
 
+    def _is_calm_and_back(self) -> bool:
+        """The return of a late node is a fault, too: see `Outage.emptied`."""
+        return self._is_calm() and not self._outages.locked()
+
     @property
     def _loses_another_disk(self) -> bool:
         """Whether `Outage.emptied` could leave too few disks for any promise."""
         steps = self._plan.steps
         fates = sum("fate" in step.options for step in steps)
-        return bool(self._plan.lost) or fates > 1 or any(s.method == LOSE_DISK for s in steps)
+        return bool(self._plan.lost) or fates > 1 or any(s.method == "lose_disk" for s in steps)
 
     async def _may_forget(self, step: PlanStep) -> bool:
         """Whether, after this step, at most a minority of a key's copies has lost its memory.
@@ -309,7 +312,7 @@ class _Steps:
         node = self._to_restart.pop(step.number, "")
         if handle is not None and step.method in BREAKS_A_DISK and self._is_strict:
             node = str(step.subjects[0])  # it has ended for its disk
-            if step.method == LOSE_DISK and self._world.states[node] in (UP, PAUSED):
+            if self._world.states[node] in (UP, PAUSED):
                 self._unaware.append(node)
         if node and self._world.has_disks:
             self._start_beside(self._restart, node)
