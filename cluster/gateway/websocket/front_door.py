@@ -308,10 +308,8 @@ class FrontDoor(Behaviour[Any]):
             if hello.role == ROLE_CLIENT:
                 accepted.keep = self._keep(number)
                 with self._client(ctx, connection, codec, hello, number) as (session, reader):
-                    accepted.take = None if answer.compression else reader.take
                     with self._clients.reading(number, reader):
-                        await reader.run()
-                    accepted.take = None
+                        await reader.run(None if answer.compression else accepted)
                     is_exact = not self._principals.may_get_older_answers(number)
                     await self._clients.close_connection(
                         session, connection, reader, is_exact=is_exact

@@ -67,7 +67,7 @@ from cluster.gateway.access.low_priority import LowPriorityQueue
 from cluster.gateway.access.permissions import REQUESTS
 from cluster.gateway.websocket.client_writer import SendRing
 from cluster.gateway.websocket.request_samples import RequestSamples
-from cluster.net.interface import Connection
+from cluster.net.interface import AcceptedConnection, Connection
 from cluster.services.membership.traffic import Traffic
 from cluster.services.messages.anti_entropy import DigestHeard
 from cluster.services.messages.failure_detector import SwimHeard
@@ -195,8 +195,12 @@ class ClientReader:
         self.refused_at = -math.inf
         """When it last refused a request because this node drains."""
 
-    async def run(self) -> None:
+    async def run(self, plain: AcceptedConnection | None) -> None:
         """Read until the connection ends, or the credentials of the client are no longer valid.
+
+        Args:
+            plain: the connection, if it is not compressed. It offers frames to `take`, except while
+                the client has low priority: such a client is read only in its own turn.
 
         Raises:
             ConnectionLost: the connection has ended.
@@ -204,6 +208,8 @@ class ClientReader:
         """
         try:
             while True:
+                if plain is not None:
+                    plain.take = None if self._share.is_low_priority else self.take
                 try:
                     data = await self._connection.receive()
                     if not self.take(data):
@@ -215,6 +221,9 @@ class ClientReader:
             raise
         except Unauthorized as error:  # for instance because a token has expired
             self.invalid_reason = str(error)
+        finally:
+            if plain is not None:
+                plain.take = None
 
     def take(self, data: bytes) -> bool:
         """Handle a frame, unless others may have to go first; returns whether it did.
