@@ -239,12 +239,8 @@ class RecordTable:
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
         """The result of `get` for each key, in the same order."""
-        partitions = self._partitions
-        shift = self._shift
-        return [
-            partitions[hashed >> shift].get(key)
-            for key, hashed in zip(keys, map(hash_of, keys), strict=True)
-        ]
+        partitions, shift = self._partitions, self._shift
+        return [partitions[hash_of(key) >> shift].get(key) for key in keys]
 
     def apply(self, key: bytes, record: bytes) -> Stamp | None:
         """Merges one record.

@@ -245,6 +245,8 @@ class LoneCommands:
             is_short = len(sets) == len(commands) < LONG_COMMANDS
             return self._begin_write(served, values, 0) if is_short else None
         if len(words) == _GET_WORDS and words[0] in _GETS:
+            if len(commands) == 1:
+                return self._begin_read(served, [prefix + words[1]])
             keys = [
                 prefix + each[1]
                 for each in commands
@@ -358,7 +360,8 @@ class LoneCommands:
     ) -> bytes | None:
         """Answer reads like `words`, one for each record; None if one has failed, or it is much."""
         services, is_get = self._services, words[0] in _GETS
-        parts, left_bytes = list[bytes](), LARGE_BYTES if is_get else SMALL_BYTES
+        parts: list[bytes] = []
+        left_bytes = LARGE_BYTES if is_get else SMALL_BYTES
         for record in records:
             if record is not None:
                 if type(record) is not bytes:

@@ -91,6 +91,7 @@ class RequestParser:
         self.is_known = False
         self._new_reader: Final = partial(hiredis.Reader, encoding=None)
         self._error: Final = hiredis.HiredisError
+        self._write: Final = hiredis.pack_command
         self._reader = self._new_reader()
         self._value_max: Final = value_max
         self._bytes_max: Final = bytes_max(value_max)
@@ -155,14 +156,14 @@ class RequestParser:
         """
         if not data.startswith(b"*") or _LONG_LIST.search(data):
             return [], 0
-        reader, commands, written = self._reader, list[list[bytes]](), list[bytes]()
+        reader = self._reader
+        commands: list[list[bytes]] = []
+        written: list[bytes] = []
         reader.feed(data)
         try:
             while (words := reader.gets()) is not False:
-                written.append(b"*%d\r\n" % len(words))
-                for word in words:
-                    written += (b"$%d\r\n" % len(word), word, _END)
                 if words:
+                    written.append(self._write(tuple(words)))
                     commands.append(words)
             whole = b"".join(written)
         except (TypeError, self._error):
@@ -175,6 +176,8 @@ class RequestParser:
     @property
     def unfinished_bytes(self) -> int:
         """Bytes that a command needs which has arrived in part; 0 if there is none."""
+        if self._words is None:
+            return len(self._buffer)
         return self._passed + max(self._at, len(self._buffer))
 
     # ------------------------------------------------------------------ lists

@@ -100,8 +100,9 @@ class LocalReads:
     def _are_chosen(self, keys: Sequence[bytes], records: Sequence[bytes | None]) -> bool:
         """Whether no record may be a lost proposal. The others are checked if there is room."""
         are_all = True
-        for key, record in zip(keys, records, strict=True):
+        for at, record in enumerate(records):
             if record is not None and is_ballot(record):
+                key = keys[at]
                 stamp = self._chosen.get(key) or self._chosen_before.get(key)
                 if stamp != record[:STAMP_BYTES]:
                     are_all = False
