@@ -136,6 +136,11 @@ class _Source:
     has_answered: bool = False
     """Whether it has answered since it last became reachable."""
 
+    @property
+    def is_within_partition(self) -> bool:
+        """Whether it has sent a part of a partition, and is to be asked for the rest."""
+        return self.begun is not None and self.begun.partition in self.line
+
 
 class Pulls:
     """The partitions that this node is to pull. Times are seconds on the node's clock."""
@@ -359,6 +364,8 @@ class Pulls:
         """Whether a source has partitions that are worth requesting from it now."""
         if not source.line:  # most peers in a large cluster
             return False
+        if source.is_within_partition:  # another one may be within it, too, and wait for this one
+            return True
         sent = self._sent_by_others(source)
         return any(each not in self._own.held and each not in sent for each in source.line)
 
@@ -367,13 +374,13 @@ class Pulls:
 
         If two sources met at the same partition, both would send the same from then on. So a source
         skips these, and continues with partitions that no other source has sent. When it comes back
-        to the skipped ones, they are here already. Partitions of silent sources are not skipped.
+        to the skipped ones, they are here already. Only sources that can go on count.
         """
         sent = set[int]()
         for other in self._sources.values():
-            if other is source or other.failures:
+            if other is source or other.failures or not other.is_up:
                 continue
-            if other.begun is not None:
+            if other.begun is not None and other.is_within_partition:
                 sent.add(other.begun.partition)  # its transfer may be paused
             if other.asked is not None:
                 news = (p for p in other.asked.partitions if p not in self._own.roots)
@@ -392,9 +399,9 @@ class Pulls:
         self._own.look_up_at = now + (LOOK_UP_REST_S if self._pace.is_gentle else 0.0)
 
     def _request(self, source: _Source) -> TransferRead:
+        if not source.is_within_partition:
+            source.begun = None
         begun = source.begun
-        if begun is not None and begun.partition not in source.line:
-            begun = source.begun = None
         first = [] if begun is None else [begun.partition]
         later = {*first, *self._own.held, *self._sent_by_others(source)}
         rest = (each for each in source.line if each not in later)

@@ -21,6 +21,7 @@ from cluster.core.transfer.pulls import LOOK_AGAIN_S, SOURCES_MAX, Pulls
 from cluster.core.transfer.source import (
     ROOTS_LOOKED_MAX,
     TransferRead,
+    TransferReply,
     TransferSource,
     is_set,
     root_of,
@@ -228,6 +229,52 @@ def test_pages_are_cut_and_go_on_where_they_ended():
     world.run()
     assert len(world.table) == 500
     assert world.pulls.counters.pages >= 500
+
+
+def one_partition_in_pages(nodes):
+    """A world in which only one partition is wanted. n2 has sent the first of its many pages."""
+    world = World(nodes, page_bytes=64, copies=nodes)
+    keys = [key for key in texts(5000, "k" * 300) if world.view.partition_of(key) == 0]
+    for source in world.sources.values():
+        source.put(*keys)
+    world.begin("n2")
+    world.pulls.stop_pulling(range(1, PARTITIONS))
+    world.step()
+    assert 0 < len(world.table) < len(keys)
+    return world, keys
+
+
+def test_two_sources_that_have_begun_the_same_partition_do_not_wait_for_each_other():
+    world, keys = one_partition_in_pages(3)  # as in seed 1900030 with +only_ordered
+    world.step(lost=lambda: True)
+    world.pulls.peer_up("n3", 1, world.now)
+    asked = world.pulls.requests(world.now)
+    assert [node for node, _ in asked] == ["n2", "n3"], "n2 is silent, so n3 does not wait for it"
+    for node, request in asked:
+        world.hear(node, world.sources[node].answer(request))
+    world.run()
+    assert len(world.table) == len(keys)
+
+
+def test_a_partition_whose_source_dies_between_two_pages_is_pulled_from_the_others():
+    world, keys = one_partition_in_pages(5)
+    world.pulls.peer_down("n2")
+    for node in ("n3", "n4", "n5"):
+        world.pulls.peer_up(node, 1, world.now)
+    world.run()
+    assert len(world.table) == len(keys)
+
+
+def test_a_partition_that_its_source_withholds_after_a_page_is_pulled_from_the_others():
+    world, keys = one_partition_in_pages(5)
+    n2 = world.sources["n2"]
+    n2.answer = lambda asked: TransferReply(
+        asked.request_id, n2.boot, len(asked.partitions), b"", [], [], b"", [], withheld=True
+    )
+    for node in ("n3", "n4", "n5"):
+        world.pulls.peer_up(node, 1, world.now)
+    world.run()
+    assert len(world.table) == len(keys)
 
 
 def test_a_silent_source_is_asked_again_and_one_that_is_away_is_waited_for():
