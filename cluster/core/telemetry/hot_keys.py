@@ -3,13 +3,15 @@
 One frame in about `EVERY` is noted, with the keys of its requests. The distance varies, so that a
 client that uses keys in turn has all of them noted. Uses are counted only when the result is
 requested, so the memory does not depend on the number of keys. A key that was noted only once is
-left out: it may be one of a million that were each used once.
+left out: it may be one of a million that were each used once. Of a large batch only some keys are
+noted, and each stands for many. Chance may pick one of them twice, so no key counts more often than
+there were such batches.
 
 On the direct path, several owners serve one request of a client. Each of them counts its share, so
 that the rates of all nodes can be added up.
 """
 
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Sequence
 from typing import Final, TypeAlias
 
@@ -46,9 +48,9 @@ class HotKey:
         return self.reads_per_s + self.writes_per_s
 
 
-_Use: TypeAlias = tuple[float, bytes, float, bool]
-"""When a key was used, the key, how many uses that stands for, and whether it was written. The
-garbage collector stops visiting such a tuple."""
+_Use: TypeAlias = tuple[float, bytes, float, bool, int]
+"""When a key was used, the key, how many uses that stands for, whether it was written, and how many
+keys its request had. The garbage collector stops visiting such a tuple."""
 
 
 class HotKeys:
@@ -77,18 +79,29 @@ class HotKeys:
         step = -(-len(keys) // SAMPLED_KEYS_MAX) or 1
         noted = keys[(self._state >> 16) % step :: step]
         uses = EVERY * len(keys) / (max(1, len(noted)) * max(1, owners))
-        self._uses.extend((now, key, uses, is_write) for key in noted)
+        self._uses.extend((now, key, uses, is_write, len(keys)) for key in noted)
 
     def top(self, now: float, limit: int) -> list[HotKey]:
         """The keys that were used most, most used first; none that was noted only once."""
         recent = [each for each in self._uses if each[0] > now - AGE_MAX_S]
         seconds = max(SECONDS_MIN, now - recent[0][0]) if recent else SECONDS_MIN
-        counts: dict[bytes, list[float]] = {}
+        alone = defaultdict[tuple[bytes, bool], float](float)
+        in_batches = defaultdict[tuple[bytes, bool], float](float)
+        batches = {False: 0.0, True: 0.0}
         first_at: dict[bytes, float] = {}
         again: set[bytes] = set()
-        for at, key, uses, is_write in recent:
-            counts.setdefault(key, [0.0, 0.0])[is_write] += uses
+        for at, key, uses, is_write, size in recent:
+            if size > SAMPLED_KEYS_MAX:
+                in_batches[key, is_write] += uses
+                batches[is_write] += uses / size
+            else:
+                alone[key, is_write] += uses
             if first_at.setdefault(key, at) != at:
                 again.add(key)
-        keys = (HotKey(key, counts[key][0] / seconds, counts[key][1] / seconds) for key in again)
+
+        def rate(key: bytes, *, is_write: bool) -> float:
+            uses = alone[key, is_write] + min(in_batches[key, is_write], batches[is_write])
+            return uses / seconds
+
+        keys = (HotKey(key, rate(key, is_write=False), rate(key, is_write=True)) for key in again)
         return sorted(keys, key=lambda each: (-each.per_s, each.key))[:limit]

@@ -48,6 +48,15 @@ def test_a_large_batch_stands_for_all_its_keys():
     assert 0.6 < total / (160 * 32) < 1.4
 
 
+def test_a_key_of_large_batches_is_not_used_more_often_than_there_are_batches():
+    batch = [b"%d" % key for key in range(1000)]
+    frames = [frame for _ in range(600) for frame in (batch, *[[b"hot"]] * 4)]
+    first, *others = play(frames, 100.0).top(100.0, 20)
+    assert first.key == b"hot"
+    assert others, "some were noted twice by chance"
+    assert max(each.per_s for each in others) < 2 * 6, "each is in six batches a second"
+
+
 def test_old_uses_are_forgotten_and_two_are_no_storm():
     keys = HotKeys()
     assert keys.top(5.0, 9) == []
