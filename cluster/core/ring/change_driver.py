@@ -2,13 +2,15 @@
 
 One node is the **change driver**: the node that was asked for the change. If that is unreachable
 for a while, it is the reachable member with the lowest id. Two drivers do no harm, since the ring
-that they propose has to be decided, see `ring_consensus`.
+that they propose has to be decided, see `ring_consensus`. That member also steps in if the driver
+does not act, since a restarted node has forgotten that it was asked.
 
 The driver finishes the change when every target member has reported, in its current boot, that it
 has all its copies, also on its disk if it has one. It cancels the change when a joining node has
 been unreachable for `AWAY_S`.
 """
 
+from math import inf
 from typing import Final
 
 import attrs
@@ -45,6 +47,8 @@ class ChangeDriver:
         self.asked: NodeId = ""
         """The node that was asked for the change; empty if unknown."""
         self._began_at = 0.0
+        self._due_since = inf
+        """Since when the change could be ended."""
         self._told: Final[dict[NodeId, tuple[BootId, int]]] = {}
         self._saving_since: Final[dict[NodeId, float]] = {}
 
@@ -53,7 +57,7 @@ class ChangeDriver:
         if self._ring is None or ring.epoch != self._ring.epoch:
             self._told.clear()
             self._saving_since.clear()
-            self._began_at = now
+            self._began_at, self._due_since = now, inf
             self.asked = asked
         self._ring = ring
 
@@ -127,16 +131,23 @@ class ChangeDriver:
         ring = self._ring
         if ring is None or not ring.is_changing:
             return ""
-        if not self._is_gone(self.asked, now):
-            return self.asked
-        reachable = (member.id for member in ring.members if self._is_there(member.id))
-        return min(reachable, default="")
+        return self._deputy(ring) if self._is_gone(self.asked, now) else self.asked
+
+    def _deputy(self, ring: RingSpec) -> NodeId:
+        return min((each.id for each in ring.members if self._is_there(each.id)), default="")
 
     def next_ring(self, now: float) -> RingSpec | None:
-        """The ring that ends the change, if this node drives it and it is time; else None."""
+        """The ring that ends the change, if it is time for this node to propose it; else None."""
         ring = self._ring
-        if ring is None or self.driver(now) != self._own:
+        if ring is None or not ring.is_changing:
             return None
+        if self._own not in (driver := self.driver(now), self._deputy(ring)):
+            return None
+        ending = self._ending(ring, now)
+        self._due_since = inf if ending is None else min(self._due_since, now)
+        return ending if driver == self._own or now - self._due_since >= AWAY_S else None
+
+    def _ending(self, ring: RingSpec, now: float) -> RingSpec | None:
         members = {member.id for member in ring.members}
         if any(each.id not in members and self._is_gone(each.id, now) for each in ring.target):
             return cancel(ring)

@@ -233,6 +233,28 @@ async def test_a_change_goes_on_though_every_ring_keeper_has_crashed():
         await ring_is(cluster, 3, "n1", "n2", "n3", "n4")
 
 
+@pytest.mark.parametrize("how", ["restart", "crash of its ring keeper"])
+@virtual()
+async def test_a_change_ends_though_its_driver_has_forgotten_that_it_was_asked(how):
+    options = {"data_dir": "data", "virtual_nodes": 256}
+    async with memory_cluster(3, **options) as cluster:
+        await ring_changes.add_guest(cluster, "n4", **options)
+        cut = cluster.network.faults.partition("n4", "n3")
+        assert (await change(cluster, "n2", "n1", "n2", "n3", "n4")).refused == ""
+        await ring_changes.spread(cluster)
+        await trio.sleep(2)
+        if how == "restart":
+            await cluster.stop("n2")
+            await cluster.start("n2", seeds=("n1",), bootstrap_expect=3, **options)
+        else:
+            cluster["n2"].crash("ring_keeper")
+        await trio.sleep(1)
+        for fault in cut:
+            fault.stop()
+        await trio.sleep(AWAY_S)
+        await ring_is(cluster, 3, "n1", "n2", "n3", "n4")
+
+
 @virtual()
 async def test_the_owners_of_a_large_ring_are_worked_out_beside_everything_else(monkeypatch):
     monkeypatch.setattr(ring_keeper, "AT_ONCE_MAX", 0)

@@ -103,6 +103,19 @@ def test_the_member_with_the_lowest_id_takes_over():
     assert made.driver(AWAY_S) == "c"
 
 
+def test_the_member_with_the_lowest_id_steps_in_for_a_driver_that_does_not_act():
+    lowest, other = driving("a", asked="c"), driving("b", asked="c")
+    assert lowest.next_ring(50.0) is None
+    for made in (lowest, other):
+        all_synced(made, *"abcd")
+        assert made.next_ring(60.0) is None
+        assert made.next_ring(60.0 + AWAY_S - 0.1) is None
+    assert lowest.next_ring(60.0 + AWAY_S) == finish(JOINING)
+    assert other.next_ring(60.0 + AWAY_S) is None
+    lowest.down("d", 80.0)
+    assert lowest.next_ring(80.0 + 2 * AWAY_S) == cancel(JOINING)
+
+
 def test_a_stable_ring_needs_no_driver():
     made = driving(ring=RING)
     assert (made.driver(99.0), made.next_ring(99.0), made.unsynced()) == ("", None, {})
