@@ -359,7 +359,12 @@ class RingConsensus:
         asked: Question
         if proposal is None:
             asked = RingPrepare(ring.epoch, ring.digest, b"")
-            left = [node for node in self._everyone() if node not in self.reported_votes]
+            told, members = self.reported_votes, frozenset(self._members())
+            left = [  # a member that had no vote may have read it by now
+                node
+                for node in self._everyone()
+                if node not in told or (node in members and not told[node].votes)
+            ]
         elif proposal.ring is None:
             asked = RingPrepare(ring.epoch, ring.digest, proposal.ballot)
             promised = self._promises(proposal)

@@ -57,6 +57,18 @@ def test_the_next_proposer_adopts_a_ring_that_may_have_been_decided():
     assert c.decided.digest == LARGER.digest
 
 
+def test_a_member_that_had_no_vote_is_asked_again():
+    a, b, c, d, e = nodes = [RingConsensus(name, ord(name)) for name in "abcde"]
+    for each in nodes:
+        each.enter(founded("abcde"), founded=each not in (a, b))
+    ask(a, b, c, d)
+    ask(b, c, d, e)  # then e dies
+    assert (a.confirmed, b.confirmed) == (False, True)
+    assert [to for to, _ in a.questions()] == ["b", "e"]
+    ask(a, b)
+    assert a.confirmed
+
+
 def test_a_restarted_node_reads_the_votes_of_the_others_before_it_votes():
     a, b, c = map(node, "abc")
     a.propose(LARGER)
