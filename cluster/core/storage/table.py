@@ -63,6 +63,9 @@ dict, as measured at 1,000,000 records (`tests/measure/record_table.py`)."""
 DELETED_TOGETHER_MIN: Final = 16
 """From this many keys on, deletes with one stamp are merged by a loop of their own."""
 
+BOOKMARKS_MAX: Final = 256
+"""Bookmarks that are kept. An older one holds only while its partition removes no record at all."""
+
 _NEVER: Final = b"\xff" * EXPIRY_BYTES
 _EXPIRY_END: Final = HEADER_BYTES + EXPIRY_BYTES
 _LIVE_EXPIRING: Final = EXPIRES | ENCODING_MASK
@@ -147,6 +150,7 @@ class RecordTable:
     """
 
     __slots__ = (
+        "_bookmarks",
         "_bytes",
         "_partitions",
         "_rest_until_ms",
@@ -174,9 +178,9 @@ class RecordTable:
         self.digests: Final = Digests(self._partitions, self._shift)
         """Digests of the held records, by partition."""
         self.removals: Final = [0] * partitions
-        """Number of removed records, by partition. While it stays the same, so does the order of
-        keys, and a caller that reads a partition in steps can continue where it was
-        (`partition`)."""
+        """Number of removed records, by partition; see `bookmark`."""
+        self._bookmarks: dict[bytes, int] = {}
+        """Keys that have kept their place since their partition had so many `removals`."""
         self.purge_cutoffs: Final = PurgeCutoffs(partitions)
         """Up to when records were purged; purged records are not accepted again."""
         self.retired_registers: Final = RetiredRegisters(self._shift)
@@ -414,6 +418,7 @@ class RecordTable:
         hashed = hash_of(key)
         held = self._partitions[hashed >> self._shift].pop(key)
         self.removals[hashed >> self._shift] += 1
+        self._bookmarks.pop(key, None)
         self._bytes -= RECORD_OVERHEAD_BYTES + len(key) + len(held)
         self._count_out(held)
         self.reserved -= _is_reserved_value(key, held)
@@ -431,6 +436,7 @@ class RecordTable:
         self.dropped.add(records)
         self.reserved -= _reserved_values(records) if self.reserved else 0
         self.removals[partition] += len(records) + 1
+        self._bookmarks.clear()
         self._sweep_at[partition] = _NEVER
         self.digests.drop(partition)
         self.purge_cutoffs.drop(partition)
@@ -466,6 +472,18 @@ class RecordTable:
         A key that was removed and added again is at the end.
         """
         return MappingProxyType(self._partitions[partition])
+
+    def bookmark(self, key: bytes) -> int:
+        """Notes that a reader of `partition` pauses at a key; returns a mark for `is_in_place`."""
+        removals = self.removals[hash_of(key) >> self._shift]
+        self._bookmarks[key] = self._bookmarks.pop(key, removals)
+        if len(self._bookmarks) > BOOKMARKS_MAX:
+            del self._bookmarks[next(iter(self._bookmarks))]
+        return removals
+
+    def is_in_place(self, key: bytes, mark: int) -> bool:
+        """Whether a key was certainly not removed since its `bookmark`, so a reader can go on."""
+        return self._bookmarks.get(key, self.removals[hash_of(key) >> self._shift]) <= mark
 
     def states_of(self, keys: Sequence[bytes]) -> tuple[list[bytes], list[tuple[bytes, Stamp]]]:
         """What the journal saves of some keys: see `unsaved.Saved`."""

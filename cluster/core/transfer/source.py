@@ -3,14 +3,13 @@
 A node pulls partitions from another owner in pages. A request names the partitions that are left,
 in order, and the key in the first of them after which to continue. An answer is limited in keys and
 bytes, so that neither side works on it for long. Within a partition, keys are sent in the order in
-which they first arrived. Writes do not change that order: new keys are added at the end. So the
-source needs no state between two pages.
+which they first arrived. Writes do not change that order: new keys are added at the end. So a key
+tells where to continue.
 
-Removing a record does change the order: its key may come again, at the end, and a transfer that
-continued after it would skip all keys in between. So each page says how many records its partition
-has removed (`RecordTable.removals`), and the next request repeats that number. If the number has
-changed by then, the partition starts again. Records are removed in passes that are far apart, so
-every transfer finishes.
+A key that is removed may come again, at the end, and a transfer that continued after it would skip
+all keys in between. So each page has a mark (`RecordTable.bookmark`), and the next request repeats
+it. If the last key of the page may have been removed since, the partition starts again. Other
+removals must not cause that: a node that evicts removes records all the time.
 
 Nothing is sent of a partition that the requesting node already holds. Its request may name the
 digest of its copy (`merkle`). Each record that it held when it looked up the digest it still holds,
@@ -22,8 +21,8 @@ Along with a partition, the source sends its watermarks (`watermarks`): up to wh
 keys. Another owner may hold older records of keys that this node no longer has.
 
 A pull guarantees two things: it contains all records that the source held when it answered the
-first page, and from then on the source knew the boot of the requesting node. `voting_copies` says
-why both matter.
+first page and has not removed since, and from then on the source knew the boot of the requesting
+node. `voting_copies` says why both matter.
 
 `WarmBits` is defined here, too; `announcements` sends it. `pulls` decides which partitions are
 pulled from which node, and when.
@@ -241,7 +240,7 @@ class TransferSource:
             records=page.records,
             after=after,
             boots=self._boots(),
-            removals=table.removals[partitions[done]] if after else 0,
+            removals=table.bookmark(after) if after else 0,
             promises=page.floors,
             watermarks=page.watermarks,
             uses=bytes(map(table.popularity.of, page.keys))
@@ -259,7 +258,7 @@ class TransferSource:
             How many partitions are complete with it, and the last key sent of the next one.
         """
         table, after, looked = self._table, message.after, 0
-        if table.removals[message.partitions[0]] != message.removals:
+        if not table.is_in_place(after, message.removals):
             after = b""
         named = zip_longest(message.partitions, message.roots, fillvalue=0)
         marks = table.watermarks if isinstance(table, EvictingTable) else None

@@ -459,6 +459,32 @@ def test_a_key_that_was_forgotten_and_has_come_again_is_no_place_to_go_on_from()
     assert (rest.done, rest.after, rest.removals) == (1, b"", 0)
 
 
+def test_a_pull_ends_though_the_source_removes_another_record_after_each_page():
+    source = Source("n2", view_of(3))
+    same = [key for key in texts(20_000) if source.view.partition_of(key) == 0][:40]
+    source.put(*same)
+    pages = [ask(source, [0], bytes_max=200)]
+    for gone in same[:20]:
+        if not pages[-1].done:
+            forget(source, gone)
+            pages.append(ask(source, [0], pages[-1].after, 200, pages[-1].removals))
+    assert len(pages) > 5
+    assert [key for page in pages for key in page.keys] == same
+
+
+def test_a_key_that_has_come_again_is_no_place_to_go_on_from_though_another_pull_pauses_there():
+    source = Source("n2", view_of(3))
+    same = [key for key in texts(20_000) if source.view.partition_of(key) == 0][:40]
+    source.put(*same[:20])
+    first = ask(source, [0], bytes_max=200)
+    forget(source, first.after)
+    source.put(first.after, *same[20:])
+    other = ask(source, [0], same[19], 1, removals=1)
+    assert other.after == first.after
+    assert ask(source, [0], first.after, removals=first.removals).keys[0] == same[0]
+    assert ask(source, [0], other.after, removals=other.removals).keys == same[20:]
+
+
 def test_a_pull_is_whole_though_a_key_was_forgotten_and_came_again_between_two_pages():
     world = World(page_bytes=300)
     partition = world.view.partition_of(b"k0")
