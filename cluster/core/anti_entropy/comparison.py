@@ -55,6 +55,7 @@ from cluster.core.messages.digests import (
 )
 from cluster.core.owners.voting_copies import bits_of
 from cluster.core.storage.merkle import DIGEST_BYTES, FAN_OUT, LEAVES, root_sum, unpacked
+from cluster.core.values import hash_of
 
 SECOND_LOOK_S: Final = 1.0
 """Time before differences are looked at again: longer than a write takes, with one resend."""
@@ -232,7 +233,10 @@ class Comparison:
         elif not dirty:
             self._result.root = root
         self._result.their_interval_ms = theirs.interval_ms
-        return sorted(dirty, key=lambda each: (each not in self._first, each)), looked_at
+        # Differences that need no repair stay, and may use up a session. So each starts elsewhere.
+        start = hash_of(b"%d" % self._result.at_ms) % max(1, len(dirty))
+        turned = [*dirty[start:], *dirty[:start]]
+        return sorted(turned, key=lambda each: each not in self._first), looked_at
 
     def _below(
         self, level: int, items: Sequence[int]

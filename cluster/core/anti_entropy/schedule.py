@@ -118,6 +118,8 @@ class RepairSchedule:
         self._patient: Final = patient
         self._late_at = -math.inf
         """When this node last noticed that it had been paused."""
+        self._was_full = False
+        """Whether all sessions were in use after the last `begin`, so that others had to wait."""
         self._checked_at = -math.inf
         self._peers: dict[NodeId, _ComparedPeer] = {}
         self._away: dict[NodeId, dict[int, None]] = {}
@@ -197,6 +199,7 @@ class RepairSchedule:
             peer.in_session, peer.forced = True, False
             marked, peer.marked = peer.marked, {}
             begun.append((node, list(marked)))
+        self._was_full = under_way + len(begun) >= SESSIONS_MAX
         return begun
 
     def ended(
@@ -289,7 +292,7 @@ class RepairSchedule:
         compares.
         """
         wake_at = self.wake_at
-        late = wake_at is not None and now - wake_at > self._shortest_s
+        late = not self._was_full and wake_at is not None and now - wake_at > self._shortest_s
         if self._patient and late and now - self._late_at > 2 * self._interval_s:
             self._late_at = now
             for node, peer in self._peers.items():

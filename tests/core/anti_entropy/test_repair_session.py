@@ -66,6 +66,19 @@ def versions(table):
     return {key: rec.version(record) for key, record in table.items()}
 
 
+def test_repair_gets_past_expired_records_that_only_one_owner_holds():
+    here, there = owners()
+    expired = rec.expiry_marker(value(WALL_MS - HOUR_MS, expiry_ms=WALL_MS - 60_000))
+    for number in range(200):
+        here.put(b"old-%d" % number, expired)
+    last = max(KEYS, key=leaf_of)
+    here.put(last, value(WALL_MS - 5000))
+    for second in range(20):
+        result = Pair(here, there, limits=Limits(leaves=50), at_ms=WALL_MS + 1000 * second).run()
+        assert result.outcome == "partial"
+    assert [*there.table] == [last]
+
+
 def test_equal_tables_cost_one_question():
     here, there = owners()
     for key in KEYS:

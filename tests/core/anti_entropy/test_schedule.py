@@ -294,3 +294,12 @@ def test_nothing_is_checked_with_few_peers_or_after_a_change_of_the_ring():
     made = resting()
     made.keep(OTHERS)
     assert made.check_at is None
+
+
+def test_waiting_for_a_free_session_is_not_taken_for_a_pause_of_the_process():
+    made = RepairSchedule("n1", 10.0, random.Random(1), patient=True)
+    for node in ("n2", "n3", "n4"):
+        made.peer_up(node, 1, 0.0)
+    assert [node for node, _ in made.begin(7.5)] == ["n2", "n3"]
+    made.ended("n2", [], 8.6, "settled")
+    assert made.begin(8.6) == [("n4", [])]

@@ -101,7 +101,7 @@ class Owner:
 class Pair:
     """A repair session of one owner with another, and the messages between them."""
 
-    def __init__(self, here, there, *, limits=None, first=(), lose=lambda _: False):
+    def __init__(self, here, there, *, limits=None, first=(), lose=lambda _: False, at_ms=WALL_MS):
         self.here, self.there, self.lose = here, there, lose
         self.now = 100.0
         self.ids = 0
@@ -111,7 +111,7 @@ class Pair:
             Geometry(here.shared, SHIFT),
             self.new_id,
             now=self.now,
-            wall_ms=WALL_MS,
+            wall_ms=at_ms,
             ages=AGES,
             first=first,
             limits=limits,
