@@ -6,18 +6,20 @@ and value (4 bytes each), the key and the value. A deleted key has the highest l
 
 import struct
 from bisect import bisect_left, insort
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from math import inf
 from typing import Final
 
 import attrs
 
 from cluster.core.ordered.packing import UnpackError
-from cluster.core.ordered.tree import EMPTY, PageCache, PageId, Row
+from cluster.core.ordered.tree import EMPTY, MissingPagesError, PageCache, PageId, Row
 from cluster.core.values import CoreError
 
 INSERTED_MAX: Final = 64
 """Up to this many new keys are put in order one by one; more are sorted."""
+MISSED_MAX: Final = 1_000
+"""Most pages that `get_many` asks for at a time."""
 
 _LENGTHS: Final = struct.Struct(">II")
 _DELETED: Final = 0xFFFFFFFF
@@ -86,6 +88,21 @@ class Rows:
         value = self._changes[key] if key in self._changes else self._cache.get(self.root, key)
         self._count(key, value)
         return value
+
+    def get_many(self, keys: Iterable[bytes]) -> list[bytes | None]:
+        """The values of scattered keys. It misses all their pages at once, but no neighbours."""
+        values, missed = list[bytes | None](), dict[PageId, None]()
+        for key in keys:
+            try:
+                values.append(self.get(key))
+            except MissingPagesError as missing:
+                missed[missing.ids[0]] = None
+                if len(missed) == MISSED_MAX:
+                    break
+        if missed:
+            first, *others = missed
+            raise MissingPagesError([first], others)
+        return values
 
     def scan(self, start: bytes, stop: bytes, *, reverse: bool = False) -> Iterator[Row]:
         """The rows from one key up to another, which is left out. Do not write meanwhile."""

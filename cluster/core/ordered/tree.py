@@ -36,10 +36,10 @@ class MissingPagesError(CoreError):
         others: further pages that will be needed, as far as the caller has found out.
     """
 
-    def __init__(self, ids: Sequence[PageId]) -> None:
+    def __init__(self, ids: Sequence[PageId], others: Sequence[PageId] = ()) -> None:
         super().__init__("a page is not loaded")
         self.ids: Final = ids
-        self.others: Sequence[PageId] = ()
+        self.others = others
 
 
 @attrs.define

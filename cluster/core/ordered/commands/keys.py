@@ -75,8 +75,7 @@ class KeyRows:
         """Delete up to this many keys that have expired; returns how many."""
         due = self.rows.scan(EXPIRY, EXPIRY + number_bytes(self.wall_ms + 1))
         digests = [key[-layout.DIGEST_BYTES :] for key, _ in islice(due, count)]
-        for digest in digests:
-            row = self.rows.get(KEY + digest)
+        for row in self.rows.get_many(KEY + digest for digest in digests):
             assert row is not None, "the index has only keys"
             self.cell_in(row)
         return len(digests)

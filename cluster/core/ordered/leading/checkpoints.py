@@ -55,7 +55,8 @@ class Checkpoints:
         """Call a function until it misses no page, and return at once after that call.
 
         Each attempt loads twice as many neighbours of the missing page, so long reads need few.
-        It does not if the missing pages are scattered, or a few keys would load all pages.
+        It does not if the missing pages are scattered, or a few keys would load all pages. A script
+        does not tell that. So on a guess, neighbours get only half of the memory for pages.
 
         Raises:
             StoreFailedError: a page cannot be read.
@@ -70,10 +71,16 @@ class Checkpoints:
                 except MissingPagesError as missing:
                     if most and near and (missing.ids[0] in near or not missing.others):
                         most *= 2
+                    if most and missing.ids[0] not in near and self._is_crowded:
+                        most = 1
                     near, ids = missing.ids, [*missing.ids[:most], *missing.others]
                 yield from self._load([*dict.fromkeys(ids)])
         finally:
             self._loaders -= 1
+
+    @property
+    def _is_crowded(self) -> bool:
+        return self._cache.memory_bytes > CACHES_MAX // 2 * self._flows.limits.cache_bytes
 
     def _load(self, ids: Sequence[PageId]) -> Flow[None]:
         if self._cache.memory_bytes > CACHES_MAX * self._flows.limits.cache_bytes:

@@ -84,7 +84,7 @@ class Executor:
             rows_left = rows.rows_left
             rows.allow(FORESEEN_ROWS, limits.bytes_max)
             found = missing_pages(rows, self._own_view(), transaction.commands)
-            missing.others = [each for each in found if each != missing.ids[0]]
+            missing.others = [each for each in (*missing.others, *found) if each != missing.ids[0]]
             rows.rows_left = rows_left
             raise
         except TooManyRowsError as limit:

@@ -78,13 +78,15 @@ class DatabaseSpace:
             self._flows.nudge()
 
     def _remove(self) -> Flow[None]:
-        flows, unused = self._flows, self._unused
+        flows, unused, was_kept = self._flows, self._unused, False
         while True:
             if not unused or unused[0][0] > flows.now:
                 yield unused[0][0] if unused else inf
                 continue
-            keys = list[bytes]()
-            while unused and unused[0][0] <= flows.now and self.keep_until_ms <= flows.wall_ms:
+            if was_kept and self.keep_until_ms <= flows.wall_ms:
+                yield from self._read_keep()
+            keys, was_kept = list[bytes](), self.keep_until_ms > flows.wall_ms
+            while unused and unused[0][0] <= flows.now and not was_kept:
                 keys.append(unused.popleft()[1])
             try:
                 yield from self._store.remove(keys)
@@ -92,6 +94,17 @@ class DatabaseSpace:
                 flows.lines.append(("warning", f"unused pages cannot be removed now: {error}"))
                 self.sweep_soon()
             yield from flows.sleep(REMOVE_AFTER_S)
+
+    def _read_keep(self) -> Flow[None]:
+        """An idle leader does not notice a successor, at which a backup may keep pages longer."""
+        try:
+            head = yield from self._store.read_head()
+        except StoreFailedError as error:
+            self._flows.lines.append(("warning", f"unused pages cannot be removed now: {error}"))
+            self._unused.clear()
+            self.sweep_soon()
+        else:
+            self.keep_until_ms = max(self.keep_until_ms, head.keep_until_ms)
 
     def _list(self) -> Flow[None]:
         flows = self._flows

@@ -1,5 +1,6 @@
 """Changes of the leader of an ordered database, and the pages that it leaves behind."""
 
+from contextlib import asynccontextmanager
 from functools import partial
 
 import attrs
@@ -241,6 +242,53 @@ async def test_a_checkpoint_loads_no_more_than_the_cache_allows(monkeypatch):
         await trio.sleep(20)
         assert max(sizes) < 600_000
         assert len(await pages_at(cluster, "n1")) == 1
+
+
+@asynccontextmanager
+async def larger_than_the_cache(monkeypatch, options=lambda _: ()):
+    """A connection to a database of 3,000 keys, whose leader keeps a thirtieth of the pages."""
+    limits = partial(OrderedLimits, cache_bytes=40_000, page_bytes=2048, checkpoint_bytes=4096)
+    monkeypatch.setattr(ordered_actor, "OrderedLimits", limits)
+    async with ordered(1) as (_, connect):
+        link = await connect("n1")
+        for first in range(0, 3000, 20):
+            sets = [["SET", n, "x" * 200, *options(n)] for n in range(first, first + 20)]
+            assert await link.ask(sets, 60) == ["OK"] * 20
+            await trio.sleep(0.01)
+        yield link
+
+
+@virtual()
+async def test_keys_expire_steadily_in_a_database_that_is_larger_than_the_cache(monkeypatch):
+    failures = []
+    monkeypatch.setattr(_Term, "_note", lambda _, error, what: failures.append((what, error)))
+    async with larger_than_the_cache(monkeypatch, lambda n: ("PX", 5000 + 50 * n)) as link:
+        await trio.sleep(10)
+        assert 2850 < await say(link, "DBSIZE") < 2900
+        assert failures == []
+
+
+@virtual()
+async def test_a_script_reads_scattered_keys_of_a_database_larger_than_the_cache(monkeypatch):
+    script = "local n = 0 for key = 1, 15 do n = n + redis.call('STRLEN', key) end return n"
+    async with larger_than_the_cache(monkeypatch) as link:
+        await trio.sleep(15)
+        assert await ask(link, "EVAL", script, 0) == 15 * 200
+
+
+@virtual()
+async def test_a_replaced_leader_that_is_idle_keeps_the_pages_of_a_running_backup():
+    async with ordered() as (cluster, connect):
+        link = await connect("n1")
+        await ask(link, "RPUSH", "list", *["x" * 3000] * 100)
+        root = (await at(cluster, "n2", "ordered", ReadHead(16, keep_s=20))).root
+        await ask(link, "RPUSH", "list", *["x" * 3000] * 10)
+        for turn in range(12):
+            await trio.sleep(5)
+            if turn == 3:
+                actor_of(cluster, "n2")._core.on_down("n1")  # a short break of the link
+            await at(cluster, "n2", "ordered", ReadHead(16, keep_s=20))
+            assert await at(cluster, "n2", "ordered", ReadPages(16, [root]))
 
 
 @virtual()
