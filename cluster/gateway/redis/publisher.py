@@ -29,8 +29,8 @@ CHECK_S: Final = 1.0
 """How often a node with listeners asks others which messages there were."""
 LATE_S: Final = 2.0
 """How long it then waits for those that it lacks, or for a majority."""
-SENT_AT_ONCE_BYTES: Final = 256 * 1024
-"""Most bytes of messages in one request, unless a single one has more."""
+SENT_AT_ONCE_BYTES: Final = 48 * 1024
+"""Most bytes of messages in one request, unless a single one has more: it fits any frame limit."""
 
 NO_MAJORITY: Final = "this node reaches too few others to get all messages of channels"
 
@@ -132,7 +132,7 @@ class Publisher:
         some, size_bytes = list[_Message](), 0
         for each in self._under_way.values():
             if node not in each.reached:
-                size_bytes += len(each.channel) + len(each.content)
+                size_bytes += len(each.text)
                 if some and size_bytes > SENT_AT_ONCE_BYTES:
                     break
                 some.append(each)
@@ -238,7 +238,8 @@ class Publisher:
     ) -> bool:
         """Call a function for each other node; returns whether it succeeded for a majority.
 
-        Calls beyond that majority are cancelled after `patience_s`.
+        Calls beyond that majority are cancelled after `patience_s`, and the others one timeout
+        later, although they may have waited for their turn until then.
         """
         missing, until = self._needed(members), trio.current_time() + patience_s
 
@@ -254,8 +255,7 @@ class Publisher:
                 nursery.cancel_scope.deadline = until
 
         async with trio.open_nursery() as nursery:
-            if missing <= 0:
-                nursery.cancel_scope.deadline = until
+            nursery.cancel_scope.deadline = until + (self._store.timeout_s if missing > 0 else 0.0)
             for each in self._others(members):
                 nursery.start_soon(call_for, each)
         return missing <= 0

@@ -12,6 +12,7 @@ from cluster.gateway.control import channels
 from cluster.gateway.redis import publisher
 from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.gateway.kit.identities import known, rules
+from tests.gateway.redis.ports import ports
 from tests.gateway.redis.talk import services_on, talker
 
 
@@ -272,3 +273,35 @@ async def test_messages_come_before_the_end_of_their_subscription():
         await say.connection.answer([[b"UNSUBSCRIBE"]])
         kinds = [each[0] for each in decoded(b"*2\r\n" + b"".join(say.sent))]
         assert kinds == [b"message", b"unsubscribe"]
+
+
+async def publish_together(links, message):
+    answers = []
+
+    async def publish(link):
+        answers.extend(await link.ask([["PUBLISH", "news", message]], 600))
+
+    async with trio.open_nursery() as nursery:
+        for link in links:
+            nursery.start_soon(publish, link)
+    return answers
+
+
+@virtual()
+async def test_many_publishers_learn_together_that_the_majority_is_gone():
+    async with ports() as (cluster, connect):
+        links = [await connect("n1") for _ in range(30)]
+        assert await publish_together(links, "a") == [0] * 30
+        cluster.network.faults.partition("n1", ["n2", "n3"])
+        began = trio.current_time()
+        answers = await publish_together(links, "b")
+        assert all("too few nodes took the message" in each.text for each in answers)
+        assert trio.current_time() - began < 4
+
+
+@virtual()
+async def test_messages_that_leave_together_fit_the_smallest_frame():
+    async with ports(value_max_bytes=30_000, frame_max_bytes=65_536) as (cluster, connect):
+        cluster.network.faults.delay(cluster.names, cluster.names, 0.002, 0.004)
+        links = [await connect("n1") for _ in range(8)]
+        assert await publish_together(links, "m" * 10_000) == [0] * 8

@@ -90,7 +90,7 @@ class RecordStore:
     ) -> None:
         self._members: Final = members
         self._driver: Final = driver
-        self._timeout_s: Final = timeout_s
+        self.timeout_s: Final = timeout_s
         self._read_level: Final = read_level
         self._write_level: Final = write_level
         self._local: Final = local
@@ -193,7 +193,7 @@ class RecordStore:
         if _is_done(begun, outcomes):
             return outcomes
         driver = await self._driver()
-        deadline = driver.deadline(self._timeout_s)
+        deadline = driver.deadline(self.timeout_s)
         operation = ReadOperation(self._read_level, deadline, _left(keys, outcomes))
         await driver.run(operation)
         return _filled(outcomes, operation.outcomes)
@@ -219,7 +219,7 @@ class RecordStore:
             driver = await self._driver()
         except ClusterError as error:  # this node does not take part now
             return _filled(outcomes, [error] * len(keys))
-        deadline = driver.deadline(self._timeout_s)
+        deadline = driver.deadline(self.timeout_s)
         bodies = [values[key] for key in keys]
         operation = WriteOperation(self._write_level, deadline, keys, bodies, ttl_ms)
         await driver.run(operation)
@@ -239,7 +239,7 @@ class RecordStore:
         if _is_done(begun, outcomes):
             return outcomes
         driver = await self._driver()
-        deadline = driver.deadline(self._timeout_s)
+        deadline = driver.deadline(self.timeout_s)
         operation = DeleteOperation(self._write_level, deadline, _left(keys, outcomes))
         await driver.run(operation)
         self._wrote(operation.keys, operation.outcomes)
@@ -283,7 +283,7 @@ class RecordStore:
             else:
                 operation = AtomicOperation(
                     Consistency.LINEARIZABLE,
-                    driver.deadline(self._timeout_s),
+                    driver.deadline(self.timeout_s),
                     left,
                     AtomicKind.COMMAND,
                     [bodies[key] for key in left],
@@ -346,7 +346,7 @@ class RecordStore:
             for each in await self._members():
                 if each.id == node:
                     driver.core.seek(node, each.address, driver.deadline(0.0))
-        deadline = driver.deadline(self._timeout_s if timeout_s is None else timeout_s)
+        deadline = driver.deadline(self.timeout_s if timeout_s is None else timeout_s)
         operation = ControlOperation(
             Consistency.ONE, deadline, [b"control"], topic, arguments, node
         )
