@@ -273,7 +273,8 @@ class PeerDirectory:
         """Forget members that own nothing and have been unreachable for `FORGET_AFTER_S`.
 
         Other nodes may still name such a member in its old boot; that is ignored. It is known again
-        once it dials, or answers as a seed.
+        once it dials, or answers as a seed. A member stays while its connection to this node is
+        open, since it would not dial again.
 
         Args:
             owners: ring members, which are never forgotten.
@@ -284,7 +285,7 @@ class PeerDirectory:
         """
         gone = []
         for node, peer in self._peers.items():
-            if peer.usable_link is not None or node in owners:
+            if peer.session is not None or node in owners:
                 peer.away_since = None
             elif peer.away_since is None:
                 peer.away_since = now

@@ -379,3 +379,19 @@ async def test_wall_clocks_that_differ_within_the_limit_do_not_matter():
                 stamps.append(await one.set("key", turn))
                 assert await one.get("key") == turn
         assert stamps == sorted(stamps), "each write comes after the one before it"
+
+
+@pytest.mark.usefixtures("soon")
+@virtual()
+async def test_a_coordinator_that_could_not_be_dialled_for_long_is_reached_again(monkeypatch):
+    async with memory_cluster(3, membership="static") as cluster:
+        host = type(cluster.network.transport("other"))
+        walled, refusal = {"n4"}, host.refusal
+        monkeypatch.setattr(
+            host, "refusal", lambda at, port: "firewall" if at.host in walled else refusal(at, port)
+        )
+        await cluster.start("n4", seeds=("n1",), membership="static")
+        await trio.sleep(250)
+        walled.clear()
+        await trio.sleep(60)
+        assert "n4" in await cluster.reachable("n1")
