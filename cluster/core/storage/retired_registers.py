@@ -49,6 +49,15 @@ class RetiredRegisters:
         """The partitions that have retired registers."""
         return self._ballots.keys()
 
+    @property
+    def saved_bytes(self) -> int:
+        """About what they take in a journal, which names each key twice."""
+        return 2 * (self.bytes - (ENTRY_BYTES - STAMP_BYTES) * self.count)
+
+    def count_in(self, partition: int) -> int:
+        """Number of retired registers in a partition."""
+        return len(self._ballots.get(partition, ()))
+
     def in_partition(self, partition: int) -> list[tuple[bytes, Stamp]]:
         """Keys and ballots of the retired registers of a partition."""
         return list(self._ballots.get(partition, {}).items())

@@ -502,8 +502,8 @@ class RecordTable:
         return [*held, *retired]
 
     def size_of(self, partition: int) -> int:
-        """Number of records in a partition."""
-        return len(self._partitions[partition])
+        """Number of records and retired registers in a partition."""
+        return len(self._partitions[partition]) + self.retired_registers.count_in(partition)
 
     def longest_value_bytes(self, above: int) -> int:
         """Bytes of the longest value if it has more than `above`, else 0. Looks at every record."""

@@ -275,8 +275,9 @@ class Journal(Behaviour[Any]):
         if not self._number:
             there = {number for number, _ in await self._files.sizes()}
             ledger.is_incomplete = ledger.is_incomplete or not there.issuperset(upkeep.sizes)
-        held, changed = table.statistics(), len(ledger.unsaved)
-        if upkeep.is_due(held.records, held.bytes, changed, is_full=self._is_full):
+        held, retired, changed = table.statistics(), table.retired_registers, len(ledger.unsaved)
+        records, table_bytes = held.records + retired.count, held.bytes + retired.saved_bytes
+        if upkeep.is_due(records, table_bytes, changed, is_full=self._is_full):
             self._number = 0
             upkeep.begin(self._next_number)
         if ledger.sets_aside:
@@ -289,7 +290,7 @@ class Journal(Behaviour[Any]):
         if ledger.unsaved.partitions == table.partitions:
             self._number = 0
             upkeep.begin(self._next_number, done=table.partitions)
-        again = saved_at_once(held.records, held.bytes, changed)
+        again = saved_at_once(records, table_bytes, changed)
         ledger.unsaved.note_partitions(upkeep.next_partitions(table, again))
 
     async def _write(self, *, is_last: bool) -> bool:

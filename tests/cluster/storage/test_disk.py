@@ -266,3 +266,20 @@ async def test_status_tells_size_lag_and_failure():
         await trio.sleep(10)
         disk = (await cluster.ask("n1", "status"))["disk"]
         assert (disk["failure"], disk["behind_s"] > 9) == ("No space left on device", True)
+
+
+@virtual()
+async def test_an_idle_journal_with_many_retired_registers_is_not_saved_again(monkeypatch):
+    monkeypatch.setattr(upkeep, "SMALL_BYTES", 10_000)
+    async with running(membership="static") as cluster:
+        async with cluster.client() as cache:
+            await cache.set_many(dict.fromkeys(KEYS, 1), ttl=1, consistency=LINEARIZABLE)
+        counter = cluster["n1"].counter
+        with trio.fail_after(300):
+            while counter("hypercache_dist_registers_retired") < len(KEYS):
+                await trio.sleep(1)
+        await trio.sleep(5)
+        before = counter("hypercache_dist_journal_written_bytes_total")
+        await trio.sleep(20)
+        written = counter("hypercache_dist_journal_written_bytes_total") - before
+        assert written < upkeep.SMALL_BYTES < counter("hypercache_dist_journal_bytes")
