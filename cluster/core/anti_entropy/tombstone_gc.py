@@ -35,6 +35,10 @@ repaired itself. This case is not excluded.
 
 The second comparison also serves as the first one for records that have passed their age limit by
 then. Work is done in slices. This module does not compare, and it reads no clock.
+
+The owners of a **busy** partition purge in step: only up to multiples of `BATCH_MS` on the wall
+clock. Otherwise one of them would always lack what another has yet to purge, in nearly every leaf,
+and retired registers are removed only from leaves that stay equal for a while.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -60,6 +64,12 @@ from cluster.core.values import COUNTER_BITS, BootId, NodeId, hash_of
 
 MESSAGE_LIFETIME_MS: Final = 65_000
 """Longer than any message between nodes is valid, which is 60 s at most."""
+
+BATCH_MS: Final = 2 * MESSAGE_LIFETIME_MS
+"""Leaves time for all owners to retire a batch of registers, and then to compare twice."""
+
+BUSY_MIN: Final = 64
+"""A partition is busy if a purge leaves so many tombstones and records with an expiry."""
 
 PURGED_MAX: Final = 500
 """Most records to purge at a time. The rest of their partition follows in the next slice."""
@@ -161,7 +171,8 @@ class TombstoneGc:
         self._wall_ms = 0
         self._due_ms: dict[int, int] = {}
         """By partition with tombstones or expiring records: a time no later than the first of them
-        passes its age limit."""
+        passes its age limit. In a busy partition, the end of that batch."""
+        self._busy: Final[set[int]] = set()
         self._proofs: dict[int, dict[NodeId, _Proof]] = {}
         self._not_before_ms: dict[int, int] = {}
         """By partition: when a record last arrived that was already past its age limit."""
@@ -289,11 +300,15 @@ class TombstoneGc:
 
     def _note(self, overs: Iterable[tuple[int, int]]) -> None:
         for partition, over_ms in overs:
-            self._due_ms[partition] = min(over_ms, self._due_ms.get(partition, over_ms))
+            due_ms = self._end_of_batch_ms(partition, over_ms)
+            self._due_ms[partition] = min(due_ms, self._due_ms.get(partition, due_ms))
             if over_ms <= self._wall_ms:
                 self._not_before_ms[partition] = self._wall_ms
                 if self._proofs.pop(partition, None) is not None:
                     self.counters.purge_proofs_void += 1
+
+    def _end_of_batch_ms(self, partition: int, at_ms: int) -> int:
+        return at_ms + -at_ms % BATCH_MS if partition in self._busy else at_ms
 
     def _try(self, partition: int, wall_ms: int, limit: int) -> int:
         """Purge a partition if that is proven to be safe; return the work, in records looked at."""
@@ -324,6 +339,8 @@ class TombstoneGc:
         Returns:
             The work, in records looked at; it stays near `limit`.
         """
+        if partition in self._busy:
+            began_ms -= began_ms % BATCH_MS
         records = self._table.partition(partition)
         latest = (max(0, began_ms - self._ttl_ms) << COUNTER_BITS | _COUNTERS).to_bytes(8, "big")
         expiry = max(0, began_ms - self._offset_ms).to_bytes(EXPIRY_BYTES, "big")
@@ -362,10 +379,14 @@ class TombstoneGc:
         The last comparisons serve as the first ones for these records.
         """
         proofs = self._proofs.pop(partition, {})
+        self._busy.discard(partition)
         if not kept:
             del self._due_ms[partition]
             return
-        self._due_ms[partition] = due_ms = min(map(self._purgeable_at_ms, kept))
+        if len(kept) >= BUSY_MIN and self._others(partition):
+            self._busy.add(partition)
+        first_ms = min(map(self._purgeable_at_ms, kept))
+        self._due_ms[partition] = due_ms = self._end_of_batch_ms(partition, first_ms)
         lasts = ((node, proof.last) for node, proof in proofs.items())
         rolled = {
             node: _Proof(at, at, at.except_leaves) for node, at in lasts if at.began_ms >= due_ms

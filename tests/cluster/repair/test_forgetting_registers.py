@@ -1,12 +1,14 @@
 """Expired registers are purged at all nodes, which compare their copies by themselves."""
 
 from contextlib import AsyncExitStack
+from itertools import count
 
 import pytest
 import trio
 
 from actors.testing import virtual
 from cluster.client import Consistency
+from cluster.core.values import partition_of, partition_shift
 from tests.cluster.kit.memory_cluster import ALL, ONE, QUORUM, memory_cluster
 
 LINEARIZABLE = Consistency.LINEARIZABLE
@@ -36,6 +38,23 @@ async def test_expired_registers_are_given_up_and_then_forgotten():
         assert (0, len(KEYS)) in seen, "all given up, none forgotten"
         for name in cluster.names:
             assert cluster[name].counter("hypercache_dist_expired_purged_total") == len(KEYS)
+
+
+@virtual()
+async def test_retired_registers_of_a_busy_partition_go_though_its_owners_started_apart():
+    shift, options = partition_shift(256), {"membership": "static"}
+    keys = (str(number) for number in count() if partition_of(b"%d" % number, shift) == 0)
+    async with memory_cluster(3, **options) as cluster, cluster.client() as cache:
+        for step in range(140):
+            if name := {7: "n2", 14: "n3"}.get(step):
+                await cluster.stop(name)
+                await cluster.start(name, seeds=("n1",), bootstrap_expect=3, **options)
+                await cluster.serving()
+            await cache.set_many(
+                {next(keys): 1 for _ in range(50)}, ttl=1, consistency=LINEARIZABLE
+            )
+            await trio.sleep(5)
+        assert max(map(sum, await held(cluster))) < 3500, "the keys of 350 s, of 700 s in all"
 
 
 async def set_apart(cluster):
