@@ -18,7 +18,9 @@ clients write, digests mostly differ because of a record or two. So a request ma
 digests of the sixteenths of a partition, and gets only those that differ.
 
 Along with a partition, the source sends its watermarks (`watermarks`): up to when it has evicted
-keys. Another owner may hold older records of keys that this node no longer has.
+keys. Another owner may hold older records of keys that this node no longer has. The requesting node
+takes keys that were not sent for evicted. So a partition with watermarks is sent whole, and starts
+again if it gets its first one between two pages: the mark tells that, too.
 
 A pull guarantees two things: it contains all records that the source held when it answered the
 first page and has not removed since, and from then on the source knew the boot of the requesting
@@ -97,7 +99,7 @@ class TransferReply:
         after: the last key sent of the partition that is not complete; empty if it has not begun.
         boots: the boots of nodes that the source knows.
         refused: a `FailureCode`, or 0. If it is set, the other fields have no meaning.
-        removals: how many records the partition of `after` has removed; 0 if `after` is empty.
+        removals: a mark that tells the source whether it can continue at `after`; 0 without that.
         promises: for partitions that begin with this page, the highest ballot promised in each, for
             owners that do not know `promised`; and the promise for all keys of a partition, if
             there is one (see `acceptor`).
@@ -240,7 +242,7 @@ class TransferSource:
             records=page.records,
             after=after,
             boots=self._boots(),
-            removals=table.bookmark(after) if after else 0,
+            removals=self._mark(partitions[done], after) if after else 0,
             promises=page.floors,
             watermarks=page.watermarks,
             uses=bytes(map(table.popularity.of, page.keys))
@@ -251,6 +253,19 @@ class TransferSource:
             is_idle=is_idle,
         )
 
+    def _watermarks_of(self, partition: int) -> bytes:
+        table = self._table
+        return table.watermarks.of_partition(partition) if isinstance(table, EvictingTable) else b""
+
+    def _mark(self, partition: int, after: bytes) -> int:
+        return 2 * self._table.bookmark(after) + bool(self._watermarks_of(partition))
+
+    def _may_continue(self, message: TransferRead) -> bool:
+        bookmark, had_watermarks = divmod(message.removals, 2)
+        if not had_watermarks and self._watermarks_of(message.partitions[0]):
+            return False
+        return self._table.is_in_place(message.after, bookmark)
+
     def _fill(self, page: "_Page", message: TransferRead) -> tuple[int, bytes]:
         """Fill a page.
 
@@ -258,15 +273,14 @@ class TransferSource:
             How many partitions are complete with it, and the last key sent of the next one.
         """
         table, after, looked = self._table, message.after, 0
-        if not table.is_in_place(after, message.removals):
+        if not self._may_continue(message):
             after = b""
         named = zip_longest(message.partitions, message.roots, fillvalue=0)
-        marks = table.watermarks if isinstance(table, EvictingTable) else None
         promised = self._promised_in(frozenset(message.partitions))
         for done, (partition, root) in enumerate(named):
             if root and not after and looked > ROOTS_LOOKED_MAX:
                 return done, b""
-            readings = marks.of_partition(partition) if marks is not None else b""
+            readings = self._watermarks_of(partition)
             begun = promised.get(partition, ()) if not after else ()
             given_up = table.retired_registers.in_partition(partition)
             size = len(readings) + sum(len(key) + ITEM_BYTES for key, _ in (*begun, *given_up))

@@ -448,12 +448,10 @@ def test_a_key_that_was_forgotten_and_has_come_again_is_no_place_to_go_on_from()
     same = [key for key in texts(20_000) if source.view.partition_of(key) == partition][:40]
     source.put(*same)
     first = ask(source, [partition], bytes_max=200)
-    assert first.removals == 0
     forget(source, first.after)
     source.put(first.after)
     second = ask(source, [partition], first.after, 200, first.removals)
     assert second.keys[0] == same[0], "begun anew"
-    assert second.removals == 1
     rest = ask(source, [partition], second.after, removals=second.removals)
     assert sorted([*second.keys, *rest.keys]) == sorted(same)
     assert (rest.done, rest.after, rest.removals) == (1, b"", 0)
@@ -479,8 +477,9 @@ def test_a_key_that_has_come_again_is_no_place_to_go_on_from_though_another_pull
     first = ask(source, [0], bytes_max=200)
     forget(source, first.after)
     source.put(first.after, *same[20:])
-    other = ask(source, [0], same[19], 1, removals=1)
-    assert other.after == first.after
+    other = ask(source, [0], bytes_max=1)
+    while other.after != first.after:
+        other = ask(source, [0], other.after, 1, other.removals)
     assert ask(source, [0], first.after, removals=first.removals).keys[0] == same[0]
     assert ask(source, [0], other.after, removals=other.removals).keys == same[20:]
 
@@ -648,6 +647,26 @@ def test_every_partition_comes_with_its_watermarks_once_in_pages_of_any_size(pag
     assert told == [each for each in wanted if each[2]]
     assert len(keys) == (0 if is_same else len(source.table))
     assert pages > 1 or page_bytes > 3_000
+
+
+def test_a_partition_that_gets_its_first_watermark_between_two_pages_is_sent_whole():
+    """The requesting node would evict the keys of the sixteenths that the first page left out."""
+    source, other = evicting_source(0), evicting_source(0)
+    keys = [key for key in texts(40_000) if source.view.partition_of(key) == 0]
+    source.put(*keys)
+    other.put(*keys[:50], *keys[56:])
+    root_of(source.table, 0)
+    asked = TransferRead(1, [0], [root_of(other.table, 0)], b"", 300, 0, [sums_of(other.table, 0)])
+    page = source.answer(asked)
+    came = {*page.keys}
+    source.table.watermarks.raise_for(keys[-1], source.table.get(keys[-1]))
+    forget(source, keys[-1])
+    for _ in keys:
+        if not page.done:
+            page = source.answer(attrs.evolve(asked, after=page.after, removals=page.removals))
+            came.update(page.keys)
+    assert page.watermarks
+    assert came == {*keys[:-1]}
 
 
 @pytest.mark.parametrize("page_bytes", [1, 300, 1 << 20])
