@@ -37,6 +37,10 @@ CLOCKS_APART_S: Final = 0.5
 RENEWALS: Final = 3
 """How often a lease is renewed within its time to live, if every attempt succeeds."""
 
+RENEWAL_ANSWER_S: Final = 1.1
+"""A renewal waits for its answer for half of the time that is left, so that another node can be
+asked. But it waits at least this long: by then the client avoids a silent node."""
+
 RELEASE_SHARE: Final = 0.1
 """Part of the time to live that a holder waits at most for the confirmation of a release."""
 
@@ -216,8 +220,9 @@ class Lease:
         backoff = RetryDelays(PAUSE_FIRST_S, PAUSE_MAX_S, self._driver.rng)
         why = "this client stood still"
         while self._now() < self._ends_at:
+            limit_s = max(RENEWAL_ANSWER_S, (self._ends_at - self._now()) / 2)
             try:
-                renewed = await self._renew()
+                renewed = await self._renew(limit_s)
             except ClusterError as error:
                 why = str(error)
             else:
@@ -227,9 +232,11 @@ class Lease:
                 return ""
         return f"it could not be renewed in time: {why}"
 
-    async def _renew(self) -> bool:
+    async def _renew(self, limit_s: float = inf) -> bool:
         asked_at = self._now()
-        stamp, _ = await self._ask(AtomicKind.REPLACE, body=self._body, condition=self._body)
+        stamp, _ = await self._ask(
+            AtomicKind.REPLACE, body=self._body, condition=self._body, limit_s=limit_s
+        )
         if stamp:
             self._ends_at = self._end_of(asked_at)
         return bool(stamp)

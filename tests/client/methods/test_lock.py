@@ -32,7 +32,15 @@ from cluster.errors import (
     Unavailable,
     WrongContext,
 )
-from tests.client.kit.fake_cluster import everywhere, in_time, until
+from tests.client.kit.fake_cluster import (
+    NODES,
+    everywhere,
+    in_time,
+    mute,
+    run_in,
+    until,
+    wall_ms_now,
+)
 
 
 @everywhere()
@@ -546,3 +554,21 @@ async def test_waiting_for_a_lock_raises_when_the_client_is_closed(town):
         closed_at = trio.current_time()
         await until(lambda: told_at)
         assert told_at[0] - closed_at < 1
+
+
+@pytest.mark.parametrize("how", ["crash", "silence"])
+@pytest.mark.parametrize(("ttl", "timeout"), [(10, 2), (3, 2), (10, 10)])
+def test_a_lock_outlasts_the_node_that_was_asked_to_renew_it(how, ttl, timeout):
+    async def check(town):
+        def crash(message):
+            if isinstance(message, Atomic) and message.kind == AtomicKind.REPLACE:
+                return town.stop(node)
+            return NotImplemented
+
+        async with town.client("a", timeout=timeout) as cache, cache.lock("job", ttl=ttl) as lock:
+            node = next(n for n in town.nodes if any(isinstance(m, Atomic) for m in n.requests))
+            node.script = crash if how == "crash" else mute
+            await trio.sleep(3 * ttl)
+            assert lock.is_held
+
+    run_in("memory", check, NODES, {"wall_ms": wall_ms_now})
