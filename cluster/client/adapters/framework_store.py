@@ -200,12 +200,16 @@ class FrameworkStore:
 
     async def _remove_all(self, driver: ThreadsDriver) -> None:
         """Delete old values as soon as nodes answer; runs in a thread of the client."""
+        start = 0
         while self._old and not driver.is_closed:
             await driver.sleep(PAUSE_S)
-            for key, at in list(self._old.items()):
+            old = list(self._old.items())
+            start %= len(old) or 1
+            for key, at in (*old[start:], *old[:start]):
                 if driver.now() > at + KEPT_S:
                     self._give_up(key)
                 elif not self._try_to_remove(key):
+                    start += 1  # the owners of the next key may answer
                     break
         self._is_removing.release()
         if not driver.is_closed:  # another old value may have been noted just now

@@ -186,8 +186,6 @@ class ClientCore:
             if self._direct is not None:
                 self._direct.learn_boot(link.node_id, link.boot)
             self._operations.connected(link, now)
-            if self.feed is not None and self.feed.is_followed and self.view is not None:
-                self.feed.met(link, self.view)
 
     def disconnected(self, address: str, reason: str, now: float) -> None:
         """Handle the end of a connection, or a failed attempt to connect."""
@@ -467,6 +465,8 @@ class ClientCore:
         self._router.set_links(links, now)
         if self._direct is not None:
             self._direct.set_links(links, now)
+        if self.feed is not None and self.feed.is_followed and self.view is not None:
+            self.feed.met({link.node_id for link in links if link.is_healthy(now)}, self.view)
         registers = self._router.coordinators
         waited, (registers.expected, until) = registers.expected, self._links.expected(now)
         together_until = registers.together_until if registers.together_until > now else inf

@@ -11,6 +11,7 @@ partitions are removed, as no further invalidations would come for them.
 """
 
 from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Set as AbstractSet
 from typing import TYPE_CHECKING, Any, Final
 
 import attrs
@@ -106,19 +107,19 @@ class Feed:
             bits[partition >> 3] |= 1 << (partition & 7)
         return (Follow(bytes(bits)),)
 
-    def met(self, link: ClientLink, view: "RingView") -> None:
-        """Handle a new connection to a node that may own partitions followed elsewhere.
+    def met(self, nodes: AbstractSet[str], view: "RingView") -> None:
+        """Note which nodes answer now; they may own partitions that are followed elsewhere.
 
-        This happens at the start, when one connection serves all keys. A node that is not an owner
-        does not get the writes of a partition. So its entries are removed, and the next read
-        follows the partition at an owner.
+        That happens at the start, when one connection serves all keys, and while the client avoids
+        the owners. A node that is not an owner does not get the writes of a partition. So its
+        entries are removed, and the next read follows the partition at an owner.
         """
         self.moved(view)
-        for other, known in self._at.items():
+        for link, known in self._at.items():
             owned = {
                 each
                 for each in known.partitions
-                if link.node_id in (owners := view.rows[each]) and other.node_id not in owners
+                if link.node_id not in (owners := view.rows[each]) and not nodes.isdisjoint(owners)
             }
             if owned:
                 known.partitions -= owned

@@ -209,3 +209,22 @@ def test_a_write_that_began_before_a_failed_delete_brings_nothing_back(town, sto
     store.set(KEY, "ada", 60)
     wait_for(lambda: not store._old)
     assert store.get(KEY, None) is None
+
+
+def test_an_old_value_goes_though_the_owners_of_another_key_are_down(town, store, monkeypatch):
+    monkeypatch.setattr(framework_store, "APART_S", PATIENCE_S)
+    down = {b"other", KEY.encode()}
+
+    def script(message):
+        if down.isdisjoint(getattr(message, "keys", ())):
+            return NotImplemented
+        return Refused(message.request_id, FailureCode.UNAVAILABLE, "too few owners")
+
+    store.set(KEY, "ada", 60)
+    for node in town.nodes:
+        node.script = script
+    for key in ("other", KEY):
+        with pytest.raises(Unavailable):
+            store.delete(key)
+    down.remove(KEY.encode())
+    wait_for(lambda: store.client.get(KEY) is None)

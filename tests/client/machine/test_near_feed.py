@@ -9,7 +9,8 @@ from cluster.client.machine.near_feed import IN_VAIN_MAX, Feed
 from cluster.core.messages.following import Changed, Follow
 from cluster.core.messages.operations import Delete, Read, Settled
 from cluster.core.values import Level, hash_of, partition_of, partition_shift
-from tests.client.kit.fakes import ring_of, stamp_at
+from tests.client.kit.fakes import address_of, ring_of, stamp_at
+from tests.client.kit.world import World, cluster
 
 RING = ring_of("n1", "n2", "n3")
 SHIFT = partition_shift(RING.virtual_nodes)
@@ -133,3 +134,20 @@ def test_every_requested_partition_is_followed_on_exactly_one_connection():
         if asked is not None:
             followed[link] = asked
         assert sum(partition_of(key, SHIFT) in each for each in followed.values()) == 1
+
+
+def test_a_partition_is_followed_at_its_owner_again_after_that_was_late():
+    world = World(cluster("n1", "n2", "n3", replication_factor=1), [address_of("n1")])
+    world.core.feed = Heard().feed
+    view = world.core.view
+    first, key = [each for each in KEYS if view.owners_of(each)[0] == "n1"][:2]
+    world.hold_replies.add(address_of("n1"))
+    world.get(first)
+    world.advance(0.1)
+    world.hold_replies.clear()
+    world.release()
+    for _ in range(5):
+        world.get(key)
+        world.advance(10)
+    followed = int.from_bytes(world.asked(Follow)["n1"][-1].partitions, "little")
+    assert followed >> view.partition_of(key) & 1
