@@ -320,7 +320,9 @@ def _ring(scene: Scene) -> list[PlanStep]:
             PlanStep(method="isolate", subjects=(member,), at_s=at_s - DEAD_S, for_s=away_s)
         )
     for number, subjects in enumerate(changes):
-        options = {"weight": rng.choice((0.5, 2.0))} if subjects[0] == "weight" else {}
+        options: dict[str, Any] = {"at": other}  # the node that drives the change may break, too
+        if subjects[0] == "weight":
+            options["weight"] = rng.choice((0.5, 2.0))
         when_s = at_s + number * pace_s
         steps.append(PlanStep(method="change", subjects=subjects, options=options, at_s=when_s))
     if rng.random() < 0.2:  # noqa: PLR2004 - a share

@@ -260,9 +260,11 @@ class _Steps:
 
     async def _change(self, step: PlanStep) -> None:
         """Begin a ring change beside the other steps; it may have to wait for another one."""
-        subjects = map(str, step.subjects)
+        subjects, options = map(str, step.subjects), dict(step.options)
+        if options.get("at") not in self._world.up():
+            options["at"] = ""
         try:
-            await self._world.change(*subjects, patience_s=CHANGE_TRIED_S, **step.options)
+            await self._world.change(*subjects, patience_s=CHANGE_TRIED_S, **options)
         except (ClusterError, UnknownName) as error:
             self._world.event("phase", f"step {step.number} is left out: {error}")
 
