@@ -13,7 +13,7 @@ from cluster.core.storage.clock import stamp
 from cluster.core.storage.scanning import scan
 from cluster.core.storage.table import RecordTable
 from tests.core.anti_entropy.digests import ask, fold
-from tests.core.anti_entropy.two_owners import Owner, Pair
+from tests.core.anti_entropy.two_owners import Owner, Pair, leaf_of
 
 MEMBERS = tuple(RingMember(f"n{number}", f"h{number}:1") for number in (1, 2))
 
@@ -126,11 +126,10 @@ def test_partitions_beyond_the_key_limit_are_left_to_later_sessions(apart):
     result = pair.run()
     assert result.outcome == "partial"
     assert 500 <= result.divergent < 4_000
-    excepted = {leaf // 256 for leaf in result.except_leaves}
-    looked_at = [each for each in range(256) if each in excepted]
-    assert set(range(256)) - set(result.equal) - {looked_at[-1]} == set(
-        range(looked_at[-1] + 1, 256)
-    ), "what was not looked at is not said to be equal"
+    left = {key for key, _ in versions(pair.here).items() ^ versions(pair.there).items()}
+    unequal = {leaf_of(key) // 256 for key in left}
+    assert result.equal
+    assert unequal.isdisjoint(result.equal), "what was not looked at is not said to be equal"
     sessions = 1
     while apart(limits=Limits(leaves=1 << 16, keys=500)).run().outcome != "clean":
         sessions += 1
