@@ -36,13 +36,13 @@ FAULTS = tuple(kind for kind in DEFAULT_KINDS if kind not in {"ring", *NEEDS_DIS
 """All faults except those of rings, disks and ordered databases, which have tests of their own."""
 SEEDS_MAX = 100
 FIRST_SEED = {
-    bugs.stamps_the_wrong_way_in_reads: 3,
-    bugs.tombstones_ignored: 18,
+    bugs.stamps_the_wrong_way_in_reads: 5,
+    bugs.tombstones_ignored: 25,
     bugs.a_replicator_that_forgets: 9,
     bugs.writes_repeated_elsewhere: 2,
     bugs.sessions_that_forget: 5,
-    bugs.reads_without_write_back: 1,
-    bugs.acknowledged_but_not_stored: 3,
+    bugs.reads_without_write_back: 12,
+    bugs.acknowledged_but_not_stored: 4,
     bugs.accepts_without_a_look_at_promises: 8,
     bugs.reads_without_agreement: 3,
 }
