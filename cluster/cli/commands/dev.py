@@ -24,6 +24,7 @@ from loguru import logger
 from rich.console import Console
 from rich.live import Live
 from rich.table import Table
+from rich.text import Text
 
 from cluster.cli.exits import DONE, UNAVAILABLE
 from cluster.cli.parsing import Commands, checked
@@ -347,7 +348,7 @@ async def _watch(
 
 def _print_above(console: Console) -> Callable[[str], None]:
     """Return a function that prints whole lines above the table, so that they can be copied."""
-    return partial(console.print, markup=False, highlight=False, soft_wrap=True)
+    return lambda line: console.print(Text(line), soft_wrap=True)
 
 
 async def attend(

@@ -4,9 +4,13 @@ import sys
 from pathlib import Path
 
 import pytest
+from rich.console import Console
+from rich.live import Live
 
 from cluster.cli.commands.dev import (
     RESP_OFFSET,
+    _print_above,
+    _table,
     attend,
     check_kept,
     check_options,
@@ -120,3 +124,13 @@ async def test_a_node_that_was_stopped_with_unsaved_changes_stays_down(autojump_
     await attend(node, (), said.append, restarts=True)
     assert node.starts == 1
     assert said[0].startswith("node n1: the disk did not take the last changes")
+
+
+def test_a_line_above_the_table_stays_text_and_the_table_keeps_its_colours():
+    console = Console(force_terminal=True, force_interactive=True)
+    table = _table([["n1", "", "", "", "[green]ready[/green]"]])
+    with console.capture() as shown, Live(table, console=console, auto_refresh=False):
+        _print_above(console)("--data-dir [red]")
+    assert "--data-dir [red]" in shown.get()
+    assert "ready" in shown.get()
+    assert "[green]" not in shown.get()
