@@ -36,7 +36,10 @@ from cluster.gateway.http.server.http_connection import (
 from cluster.gateway.http.server.http_exchange import Headers, answer, scope_of
 
 WINDOW_BYTES: Final = 256 * 1024
-"""Most bytes that a client may send on a connection before a page reads them."""
+"""Most bytes that a client may send ahead of a page that reads them."""
+FIRST_WINDOW_BYTES: Final = 65_535
+"""The same before the page has begun to read, as HTTP/2 sets it. The window of a connection has
+room for that on all streams, so that requests that wait for their turn do not stall the others."""
 RECEIVE_BYTES: Final = 16 * 1024
 HEAD_BYTES_MAX: Final = 32 * 1024
 """Most bytes of the fields of a request; each counts for 32 bytes more than its name and value."""
@@ -83,14 +86,10 @@ class _Connection:
 
     async def serve(self, received: bytes) -> None:
         self.h2.initiate_connection()
-        self.h2.update_settings(
-            {
-                SettingCodes.INITIAL_WINDOW_SIZE: WINDOW_BYTES,
-                SettingCodes.MAX_HEADER_LIST_SIZE: HEAD_BYTES_MAX,
-            }
-        )
+        self.h2.update_settings({SettingCodes.MAX_HEADER_LIST_SIZE: HEAD_BYTES_MAX})
         self.h2.decoder.max_header_list_size = HEAD_BYTES_MAX  # before the client confirms it, too
-        self.h2.increment_flow_control_window(WINDOW_BYTES - self.h2.inbound_flow_control_window)
+        streams = self.h2.local_settings.max_concurrent_streams
+        self.h2.increment_flow_control_window(streams * FIRST_WINDOW_BYTES)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._write, nursery.cancel_scope)
             try:
@@ -250,6 +249,7 @@ class _Http2Exchange:
         self._news: Final = trio.lowlevel.ParkingLot()
         self._waits = waits
         self._ended = False
+        self._is_read = False
 
     # ------------------------------------------------------------------ from the client
 
@@ -278,6 +278,12 @@ class _Http2Exchange:
             self._waits = False
             with _gone_if_closed():
                 connection.h2.send_headers(self.stream_id, [(b":status", b"100")])
+            connection.flush()
+        if not (self._is_read or self._ended):
+            self._is_read = True
+            more_bytes = WINDOW_BYTES - FIRST_WINDOW_BYTES
+            with suppress(ProtocolError, KeyError):  # the stream was reset a moment ago
+                connection.h2.increment_flow_control_window(more_bytes, self.stream_id)
             connection.flush()
         while not self._owed:
             if self._ended:

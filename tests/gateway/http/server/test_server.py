@@ -851,3 +851,31 @@ async def test_downloads_that_nobody_reads_keep_out_only_their_own_party(monkeyp
         assert kept.size == len(VALUE), "one unread answer has made room"
         assert len(await hear_all(first)) < len(VALUE)
         assert len(await hear_all(second)) > len(VALUE) - 100
+
+
+async def test_uploads_that_wait_for_their_turn_do_not_stall_the_others_of_their_connection(
+    monkeypatch,
+):
+    monkeypatch.setattr(http_app, "WAIT_S", PATIENCE_S)
+    gate = http_app._Gate(http_app.DATA_REQUESTS_MAX, buffer_limit.KeptBytes(0))
+    page = http_app._answered(gate.guard(Pages().upload), PATIENCE_S, None)
+    app = Starlette(routes=[Route("/upload", page, methods=["PUT"])])
+    async with serving(app) as served, h2_client(served.address) as client:
+        left = {await client.begin("PUT", "/upload", last=False): 40_000 for _ in range(80)}
+        numbers = [*left]
+        while left:  # a frame of each in turn, as clients send them
+            for number in [*left]:
+                while number not in client.over and not (
+                    room := client.h2.local_flow_control_window(number)
+                ):
+                    await client.hear()
+                if number in client.over:
+                    del left[number]
+                    continue
+                size = min(room, left[number], 16_384)
+                left[number] -= size
+                client.h2.send_data(number, bytes(size), end_stream=not left[number])
+                await client.flush()
+                if not left[number]:
+                    del left[number]
+        assert [(await client.answer(number))[0] for number in numbers] == [200] * 80
