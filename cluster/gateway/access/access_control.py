@@ -132,10 +132,12 @@ class Principal:
     def party(self) -> str:
         """The name under which it shares what the node keeps for clients; see `buffer_limit`.
 
-        Where there are identities, all anonymous clients share as one.
+        Where there are identities, all anonymous clients share as one. Credentials that are no
+        longer valid count for their last identity.
         """
-        is_anonymous = self.claim == ANONYMOUS and not self._authority.is_open
-        return "anonymous" if is_anonymous else self.counts_as
+        if self.claim == ANONYMOUS:
+            return self.counts_as if self._authority.is_open else "anonymous"
+        return f"identity {self.name or self._identity.name}"
 
     @property
     def counts_as(self) -> str:

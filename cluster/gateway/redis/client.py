@@ -64,6 +64,8 @@ class RespClient:
         self.subscriptions: Callable[[], tuple[int, int]] = lambda: (0, 0)
         self._shown: tuple[bytes, bytes] | None = None
         """User and password that it has authenticated with."""
+        self._asking: Final = trio.Lock()
+        """Held while the password is checked again: commands and messages may both need that."""
 
     @property
     def identity(self) -> Identity:
@@ -124,14 +126,19 @@ class RespClient:
 
         Clients of Redis authenticate only when they connect.
         """
-        if self._shown is not None and self.principal is not None and not self.principal.may(()):
-            shown, self._shown = self._shown, None
+        if not self._has_expired():
+            return
+        async with self._asking:
             try:
-                await self.authenticate(*shown)
+                if self._shown is not None and self._has_expired():
+                    await self.authenticate(*self._shown)
             except Unavailable:
-                self._shown = shown  # the next command asks again
+                pass  # the next command asks again
             except (CommandError, Overloaded):
-                pass  # commands are refused from now on
+                self._shown = None  # commands are refused from now on
+
+    def _has_expired(self) -> bool:
+        return self.has_password and self.principal is not None and not self.principal.may(())
 
     def _admit(self, principal: Principal) -> None:
         if refusal := self._take_place(principal):

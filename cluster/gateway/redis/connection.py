@@ -419,6 +419,7 @@ class RespConnection:
         """Send messages of channels as they come; returns why the client gets no further ones."""
         while await self._listener.wait():
             async with self._whole:
+                await self._client.reauthenticate()
                 if not self._may_listen():
                     return "it may no longer hear its channels"
                 self._say_messages()

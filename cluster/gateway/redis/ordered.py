@@ -295,18 +295,32 @@ class OrderedCommands:
         self, command: RedisCommand, words: Words, is_allowed: Callable[[], bool]
     ) -> bytes:
         """Execute a blocking command; returns its answer, or nothing if the client has left."""
-        access = self._access
+        access, was_allowed = self._access, True
+
+        def is_there() -> bool:
+            nonlocal was_allowed
+            was_allowed = is_allowed()
+            return was_allowed and self._is_there()
+
         try:
             keys, seconds = wait_of(command, words)
             words = await self._from_last_entries(words) if command.name == "xread" else words
             is_kombu = access.redeliver == "kombu" and any(KOMBU_MARK in key for key in keys)
             redelivers = command.name in PUSHES and (is_kombu or access.redeliver == "all")
-            ticket = int.from_bytes(access.node.environment.entropy(_TICKET_BYTES)) | 1
             kind = TransactionKind.POP if keys else TransactionKind.WHOLE
-            request = self._transaction([words], kind, ticket=ticket, redelivers=redelivers)
-            request.blocks_s = seconds or inf
-            request.is_there = lambda: is_allowed() and self._is_there()
-            outcome = await self._run(request)
+            blocks_s = seconds or inf
+            until = trio.current_time() + blocks_s
+            while True:
+                ticket = int.from_bytes(access.node.environment.entropy(_TICKET_BYTES)) | 1
+                request = self._transaction([words], kind, ticket=ticket, redelivers=redelivers)
+                request.blocks_s, request.is_there, was_allowed = blocks_s, is_there, True
+                outcome = await self._run(request)
+                if outcome.ending is not Ending.BLOCKED or was_allowed:
+                    break
+                await self._client.reauthenticate()  # the answer of a verifier may have expired
+                if not is_allowed():
+                    break
+                blocks_s = max(0.0, until - trio.current_time())
         except CommandError as error:
             return encoded(Problem(error))
         except ClusterError as error:
