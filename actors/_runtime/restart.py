@@ -30,6 +30,10 @@ class Restart(enum.Enum):
     TEMPORARY = "temporary"
     """No exit."""
 
+    def follows(self, *, failed: bool) -> bool:
+        """Whether a restart follows a crash (`failed`), or else a stop."""
+        return self is Restart.PERMANENT or (self is Restart.TRANSIENT and failed)
+
 
 class Strategy(enum.Enum):
     """Which children are restarted when one of them is."""
@@ -117,7 +121,7 @@ class RestartPolicy:
             now: Seconds on the caller's clock.
         """
         name, restart = children[index]
-        if restart is Restart.TEMPORARY or (restart is Restart.TRANSIENT and not failed):
+        if not restart.follows(failed=failed):
             self._history.pop(name, None)
             return ChildDone()
         while self._recent and self._recent[0] <= now - self.period_s:

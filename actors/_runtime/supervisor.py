@@ -18,7 +18,7 @@ import trio
 
 from actors._errors import RestartLimit, StartFailed
 from actors._messaging.current_actor import ACTIVE, NOBODY
-from actors._runtime.restart import ChildDone, GiveUp, Restart, RestartChildren, RestartPolicy
+from actors._runtime.restart import GiveUp, Restart, RestartChildren, RestartPolicy
 from actors.introspection import GroupTree, Tree
 
 
@@ -81,7 +81,8 @@ class Supervisor:
         self._policy = policy
         self._final = final
         self._stop_begins = stop_begins
-        self._slots: list[Slot] = []
+        self._slots: dict[Slot, None] = {}
+        """In start order. There may be one for each client, and all may end at once."""
         self._exits_in, self._exits_out = trio.open_memory_channel[tuple[Slot, int]](math.inf)
         # Made before it is entered: a stop may come before the task of the group has run.
         self._serving = trio.CancelScope()
@@ -90,12 +91,12 @@ class Supervisor:
 
     def add(self, child: Child) -> None:
         """Add a child of the static tree: it starts with the group."""
-        self._slots.append(Slot(child))
+        self._slots[Slot(child)] = None
 
     def add_now(self, child: Child) -> None:
         """Add a child that starts as soon as the group runs."""
         slot = Slot(child, due=-math.inf)
-        self._slots.append(slot)
+        self._slots[slot] = None
         self._exits_in.send_nowait((slot, -1))  # wakes the loop, which starts children that are due
 
     # One incarnation of the group.
@@ -190,13 +191,14 @@ class Supervisor:
             return
         if run != slot.run or slot.running:
             return  # dealt with already, or the wake-up of `add`
+        failed = slot.failure is not None
+        if not slot.child.restart.follows(failed=failed):
+            self._remove(slot)  # without a look at the other children
+            return
         now = trio.current_time()
         children = [(other.child.path, other.child.restart) for other in self._slots]
-        index = self._slots.index(slot)
-        failed = slot.failure is not None
+        index = list(self._slots).index(slot)
         match self._policy.on_exit(index, children, failed=failed, now=now):
-            case ChildDone():
-                self._remove(slot)
             case GiveUp(restarts):
                 raise RestartLimit(
                     f"{slot.child.path} ended after {restarts} restarts of children of "
@@ -207,8 +209,9 @@ class Supervisor:
 
     async def _plan_restart(self, decision: RestartChildren, now: float) -> None:
         """Stop the other affected children now; start them again when the backoff has passed."""
-        stopped = [self._slots[index] for index in decision.stop]
-        again = [self._slots[index] for index in decision.start]
+        slots = list(self._slots)
+        stopped = [slots[index] for index in decision.stop]
+        again = [slots[index] for index in decision.start]
         for slot in stopped:
             await self._stop(slot, final=False)
         for slot in again:
@@ -231,7 +234,7 @@ class Supervisor:
     def _remove(self, slot: Slot) -> None:
         """Remove a child that has ended; its name is free from now on."""
         if slot in self._slots:
-            self._slots.remove(slot)
+            del self._slots[slot]
             self._policy.forget(slot.child.path)
             slot.child.close()
             slot.gone.set()
@@ -279,7 +282,7 @@ class Supervisor:
         )
 
     async def _stop_all(self) -> None:
-        for slot in reversed(self._slots):
+        for slot in reversed(tuple(self._slots)):
             await self._stop(slot, final=self._final)
             if self._final:
                 slot.child.close()

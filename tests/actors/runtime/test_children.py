@@ -5,6 +5,7 @@ import pytest
 import trio
 
 from actors import Behaviour, ChildSpec, NameTaken, NoSuchActor, Restart, RestartLimits
+from actors._runtime.restart import RestartPolicy
 from actors.testing import running, virtual
 from tests.actors.kit.small_actors import QUICK, boom, child, group, system
 
@@ -223,3 +224,23 @@ async def test_a_system_runs_once():
         pass
     with pytest.raises(AssertionError, match="runs once"):
         await s.run()
+
+
+@virtual()
+async def test_children_that_end_together_cost_no_look_at_all_others(monkeypatch):
+    count, looked, on_exit = 200, [], RestartPolicy.on_exit
+
+    def counting(self, index, children, **more):
+        looked.append(len(children))
+        return on_exit(self, index, children, **more)
+
+    monkeypatch.setattr(RestartPolicy, "on_exit", counting)
+    async with running(system(parent([]))) as s:
+        for number in range(count):
+            s.ref("p").tell(("start", child(f"x{number}", restart=Restart.TEMPORARY)))
+        await trio.sleep(1)
+        for number in range(count):
+            s.ref(f"/n1/p/x{number}").tell(lambda _, ctx: ctx.stop())
+        await trio.sleep(1)
+        assert not s.introspect().children[0].children
+        assert sum(looked) <= count
