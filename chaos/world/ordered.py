@@ -12,7 +12,7 @@
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
-from itertools import cycle
+from itertools import cycle, product
 from typing import Any, Final
 
 import attrs
@@ -205,9 +205,10 @@ class Transacting(WorldBase):
         if not self._used or not await self.demand_transactions(within_s=timeout_s):
             return
         began_s = self.now_s()
-        for used in self._used.values():
+        # Backups come last: they keep unused pages, which may fill the room of another database.
+        for step, used in product((self._try_at_rest, self._back_up), self._used.values()):
             try:
-                await self._try_at_rest(used)
+                await step(used)
             except ClusterError as error:
                 self._does_not_work(used, f"at rest: {error}")
         self._healthy = began_s, self.now_s()
@@ -228,10 +229,14 @@ class Transacting(WorldBase):
             if wrong := await at_rest.serve_in_order(clients, f"in-order-{len(self.clients)}"):
                 self.found([Violation(QUEUES, f"{wrong}.", at_s=self.now_s())])
             await at_rest.read_everything(clients[-1])
-            ask = partial(self.ask, clients[0].link.node)
-            await backups.take_backup(used.keys, self._recorder, ask)
-            if not self.may_lose_commits:
-                await self._await_put_back(clients[-1])
+
+    async def _back_up(self, used: _Used) -> None:
+        ready = await self._ready()
+        await backups.take_backup(used.keys, self._recorder, partial(self.ask, ready[0]))
+        if not self.may_lose_commits:
+            async with self._ordered_client(used.keys) as client:
+                await client.connect(ready[-1])
+                await self._await_put_back(client)
 
     async def _await_put_back(self, client: OrderedClient) -> None:
         deadline_s = self.now_s() + PUT_BACK_S + self._clocks_s
