@@ -20,6 +20,9 @@ NodeId: TypeAlias = str
 BootId: TypeAlias = int
 """Id of one boot of a node: 48 bits of milliseconds above 16 random bits."""
 
+JOURNAL_BOOTS_MAX: Final = 400
+"""Boots that a journal names: the first one and the latest ones."""
+
 Stamp: TypeAlias = bytes
 """Order of a record among all writes: hybrid clock reading and boot id, 8 bytes big-endian each.
 Compared as bytes."""

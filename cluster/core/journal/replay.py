@@ -18,6 +18,7 @@ from cluster.core.storage.table import RecordTable
 from cluster.core.storage.unsaved import Portion
 from cluster.core.values import (
     COUNTER_BITS,
+    JOURNAL_BOOTS_MAX,
     BootId,
     CoreError,
     NodeId,
@@ -29,9 +30,6 @@ from cluster.core.values import (
 RESTORED_AT_ONCE: Final = 1_000
 """Records that are handed over before other tasks run, if no partition has more: about 1 ms of
 work."""
-
-BOOTS_MAX: Final = 400
-"""Boots that a journal names: the first one and the latest ones."""
 
 
 class InvalidEntryError(CoreError):
@@ -154,7 +152,7 @@ class Replay:
         """Begin a segment; the node has run since it was closed. An incomplete turn is void."""
         self._turn = []
         first, *others = sorted({*self.boots, *head.boots, head.boot})
-        self.boots = [first, *others[1 - BOOTS_MAX :]]
+        self.boots = [first, *others[1 - JOURNAL_BOOTS_MAX :]]
         self.is_strict = head.is_strict
         self.is_closed = self.is_closed and head.is_strict
 

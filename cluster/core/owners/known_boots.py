@@ -20,7 +20,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from cluster.core.ring.ring_spec import MEMBERS_MAX
-from cluster.core.values import COUNTER_BITS, BootId, NodeId, is_fence
+from cluster.core.values import COUNTER_BITS, JOURNAL_BOOTS_MAX, BootId, NodeId, is_fence
 
 BOOTS_KEPT: Final = 8
 """Boots that are kept of each node."""
@@ -105,12 +105,14 @@ class KnownBoots:
         """
         if not journal:
             return 0
+        # A full list has left out the boots between its first two: nothing follows for those.
+        named_from = journal[1] if len(journal) >= JOURNAL_BOOTS_MAX else journal[0]
         lacking = (
             known
             for known, compared_ms in self._boots.get(node, {}).items()
             if journal[0] <= known < boot
             and compared_ms != _UNPROVEN
-            and (known not in journal or compared_ms - end_ms > LAG_MS)
+            and ((known >= named_from and known not in journal) or compared_ms - end_ms > LAG_MS)
         )
         return max(lacking, default=0)
 

@@ -3,11 +3,16 @@
 import errno
 from unittest.mock import patch
 
+import attrs
 import pytest
 import trio
 
 from actors import Ref
 from actors.testing import virtual
+from cluster.core.journal.frames import START, framed
+from cluster.core.values import COUNTER_BITS, JOURNAL_BOOTS_MAX
+from cluster.services.journal.contents import packed_head
+from cluster.services.journal.loading import segment_of
 from cluster.services.messages.ring_keeper import RingChanged
 from tests.cluster.kit.memory_cluster import QUORUM
 from tests.cluster.kit.ring_changes import ring_of
@@ -181,4 +186,34 @@ async def test_a_node_starts_again_if_peers_have_only_heard_of_its_later_boot():
         await start(cluster, "n1", skew_ms=-60_000)
         await trio.sleep(15)
         assert cluster["n1"].node.boot > earlier
+        assert await read(cluster) == OLD
+
+
+async def fail_to_start(disk, times):
+    """Add what each start leaves that ends since its port is taken: a segment of a new boot."""
+    for _ in range(times):
+        number, size = (await disk.sizes())[-1]
+        last = segment_of(number, await disk.read(number)).head
+        boot, boots = last.boot + (1 << COUNTER_BITS), [*last.boots, last.boot]
+        head = attrs.evolve(last, number=number + 1, boot=boot, boots=boots, before_bytes=size)
+        await disk.create(head.number, START + framed(packed_head(head), 0))
+        await disk.sync(head.number)
+
+
+@pytest.mark.parametrize("times", [3, JOURNAL_BOOTS_MAX])
+@virtual(horizon_s=400)
+async def test_nodes_keep_their_journals_after_many_starts_that_met_nobody(times):
+    async with with_disks() as cluster:
+        await write(cluster, OLD)
+        for name in NAMES:  # the first boot of a journal is always named
+            await cluster.stop(name)
+        await back(cluster, *NAMES)
+        await trio.sleep(SAVED_S)
+        for name in NAMES:
+            await cluster.stop(name)
+            await fail_to_start(cluster.disks[name], times)
+        await trio.sleep(1)
+        await start(cluster, *NAMES)
+        await trio.sleep(15)
+        assert [name for name in NAMES if cluster.disks[name].aside] == []
         assert await read(cluster) == OLD
