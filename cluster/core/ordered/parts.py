@@ -18,6 +18,7 @@ from cluster.core.ordered.packing import (
     unpacked_numbers,
 )
 from cluster.core.ordered.transactions import (
+    PLACES_OF_A_LEADER,
     BatchCommitted,
     BatchUnderWay,
     Ending,
@@ -89,14 +90,17 @@ def _message_in(data: bytes) -> OrderedMessage:
 
 
 def _written_transaction(each: Transaction) -> bytes:
-    numbers = packed_numbers((each.kind, each.protocol, each.ticket, each.redelivers, each.keep_ms))
+    place = divmod(each.place, PLACES_OF_A_LEADER)
+    numbers = packed_numbers(
+        (each.kind, each.protocol, each.ticket, each.redelivers, each.keep_ms, *place)
+    )
     watched = packed([*chain.from_iterable(each.watched.items())])
     return packed([numbers, watched, packed(each.key_prefixes), *map(packed, each.commands)])
 
 
 def _transaction_in(data: bytes) -> Transaction:
     numbers, watched, key_prefixes, *commands = unpacked(data)
-    kind, protocol, ticket, redelivers, keep_ms, *_ = unpacked_numbers(numbers)
+    kind, protocol, ticket, redelivers, keep_ms, term, count, *_ = unpacked_numbers(numbers)
     pairs = unpacked(watched)
     return Transaction(
         [*map(unpacked, commands)],
@@ -107,6 +111,7 @@ def _transaction_in(data: bytes) -> Transaction:
         ticket,
         bool(redelivers),
         keep_ms,
+        term * PLACES_OF_A_LEADER + count,
     )
 
 

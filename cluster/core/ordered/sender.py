@@ -355,14 +355,16 @@ class DatabaseSender:
             if outcome.ending is Ending.LATER:
                 later.append(pending)
             elif outcome.ending is Ending.BLOCKED:
-                self._let_sleep(pending)
+                self._let_sleep(pending, int.from_bytes(b"".join(outcome.answers)))
             else:
                 self._end(pending, outcome)
         self._queue.extendleft(reversed(later))
         self._flows.nudge()
 
-    def _let_sleep(self, pending: PendingTransaction) -> None:
-        pending.transaction = attrs.evolve(pending.transaction, kind=TransactionKind.POP_AGAIN)
+    def _let_sleep(self, pending: PendingTransaction, place: int) -> None:
+        pending.transaction = attrs.evolve(
+            pending.transaction, kind=TransactionKind.POP_AGAIN, place=place
+        )
         pending.is_asleep = True
         self._ask_again_at = min(self._ask_again_at, self._flows.now + ASK_AGAIN_S)
         self._timeout_at = min(self._timeout_at, pending.blocks_until)

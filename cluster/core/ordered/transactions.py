@@ -13,6 +13,10 @@ Words: TypeAlias = Sequence[bytes]
 
 _BY_WORD: Final = {each.word: each for each in COMMANDS.values()}
 
+PLACES_OF_A_LEADER: Final = 1 << 64
+PLACE_BYTES: Final = 16
+"""The place of a pop is the reading in the stamp of its leader's takeover, and then a count."""
+
 
 class TransactionKind(enum.IntEnum):
     """How the commands of a transaction are executed; the number is part of the protocol."""
@@ -49,6 +53,7 @@ class Transaction:
         ticket: identifies a blocking pop among those of its node.
         redelivers: whether a popped element is put back, unless the node confirms the ticket.
         keep_ms: see `TransactionKind.KEEP_PAGES`.
+        place: of a pop in its queues, as a leader has told it; 0: none has.
     """
 
     commands: Sequence[Words]
@@ -59,6 +64,7 @@ class Transaction:
     ticket: int = 0
     redelivers: bool = False
     keep_ms: int = 0
+    place: int = 0
 
     @property
     def may_write(self) -> bool:
@@ -86,7 +92,8 @@ class Ending(enum.IntEnum):
     CHANGED = 3
     """Nothing was done, since a watched key has changed."""
     BLOCKED = 4
-    """Nothing was done: a pop waits, and the leader wakes it. For its client: that has left."""
+    """Nothing was done: a pop waits, and the leader wakes it; the only answer is its place. For its
+    client: that has left."""
     LATER = 5
     """Nothing was done, since its batch has had its share of a commit."""
     UNKNOWN = 6

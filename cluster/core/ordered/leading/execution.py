@@ -19,6 +19,8 @@ from cluster.core.ordered.leading.foresight import missing_pages
 from cluster.core.ordered.leading.waiters import STREAM, Waiters
 from cluster.core.ordered.rows import Rows, TooManyRowsError
 from cluster.core.ordered.transactions import (
+    PLACE_BYTES,
+    PLACES_OF_A_LEADER,
     POPS,
     Ending,
     Transaction,
@@ -29,7 +31,8 @@ from cluster.core.ordered.transactions import (
 from cluster.core.ordered.tree import MissingPagesError
 from cluster.core.redis.answers import NO_LIST, Problem, encoded
 from cluster.core.redis.table import COMMANDS
-from cluster.core.values import NodeId, hash_of
+from cluster.core.storage.clock import reading_of
+from cluster.core.values import NodeId, Stamp, hash_of
 
 T = TypeVar("T")
 
@@ -57,11 +60,11 @@ class Executor:
         has_changed: whether rows have changed since the caller has cleared this.
     """
 
-    def __init__(self, flows: Flows, database: int, rows: Rows) -> None:
+    def __init__(self, flows: Flows, database: int, rows: Rows, stamp: Stamp) -> None:
         self._flows: Final = flows
         self._database: Final = database
         self._rows: Final = rows
-        self.waiters: Final = Waiters()
+        self.waiters: Final = Waiters(int.from_bytes(reading_of(stamp)) * PLACES_OF_A_LEADER + 1)
         self._watched: Final = OrderedDict[int, tuple[bytes, bool]]()
         """By the hash of a key that is unchanged since WATCH: its token, and whether it exists."""
         self._tokens: Final = count(flows.rng.getrandbits(63) << 64)
@@ -200,8 +203,8 @@ class Executor:
         if self._has_turn(ticket, transaction, awaited, calls.database):
             answer = calls.call(words, is_full=is_full)
         if may_wait and (answer is None or answer is NO_LIST):
-            self.waiters.add(ticket, awaited, self._flows.now)
-            return TransactionOutcome(Ending.BLOCKED)
+            place = self.waiters.add(ticket, awaited, self._flows.now, transaction.place)
+            return TransactionOutcome(Ending.BLOCKED, [place.to_bytes(PLACE_BYTES)])
         written = calls.written(NO_LIST if answer is None else answer)  # also for BLMOVE
         outcome = TransactionOutcome(Ending.DONE, [written])
         if transaction.redelivers and type(answer) is list and command.name in redelivery.PUSHES:

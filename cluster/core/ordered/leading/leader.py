@@ -172,7 +172,7 @@ class _Term:
         self.last_of: Final = head.last_of
         self._tree: Final = Checkpoints(flows, store, space, head)
         self._rows: Final = self._tree.rows
-        self.executor: Final = Executor(flows, database, self._rows)
+        self.executor: Final = Executor(flows, database, self._rows, stamp)
         self._upkeep_at = flows.now + UPKEEP_S
         self.damage = ""
         self._suspicion = ""

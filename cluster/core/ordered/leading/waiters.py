@@ -3,10 +3,13 @@
 The leader hands no element to a pop that waits: its client may have left, or its node may be dead.
 It wakes the pop, whose node checks the client and asks again. Meanwhile the element is reserved.
 All of this is about order and speed only: nodes ask again every second anyway.
+
+Each pop gets a **place**, a number that rises from leader to leader. It names that when it asks
+again, so a new leader restores the order of the queues.
 """
 
 from collections.abc import Callable, Iterable, Sequence
-from itertools import islice, takewhile
+from itertools import count, islice, takewhile
 from math import inf
 from typing import Final, TypeAlias
 
@@ -33,12 +36,15 @@ _GROUPS: Final = ("list", "sorted-set", STREAM)
 class _Waiter:
     awaited: Sequence[Awaited]
     asked_at: float
+    place: int
 
 
 class Waiters:
-    """The queue of pops for each key."""
+    """The queue of pops for each key; `first_place` is above the places of earlier leaders."""
 
-    def __init__(self) -> None:
+    def __init__(self, first_place: int) -> None:
+        self._places: Final = count(first_place)
+        self._unsorted: Final = set[Awaited]()
         self._all: Final[dict[Ticket, _Waiter]] = {}
         """The one that has asked least recently first."""
         self._queues: Final[dict[Awaited, dict[Ticket, None]]] = {}
@@ -63,18 +69,29 @@ class Waiters:
 
     def may_take(self, ticket: Ticket, awaited: Awaited, length: int, *, is_new: bool) -> bool:
         """Whether a pop may take one of so many elements: it is its turn, or all others get one."""
-        queue = self._queues.get(awaited)
+        queue = self._in_order(awaited)
         return not queue or next(iter(queue)) == ticket or (is_new and length > len(queue))
 
-    def add(self, ticket: Ticket, awaited: Sequence[Awaited], now: float) -> None:
-        """Let a pop wait; one that waits already keeps its place."""
-        self._all.pop(ticket, None)
+    def _in_order(self, awaited: Awaited) -> dict[Ticket, None]:
+        if awaited in self._unsorted:
+            self._unsorted.remove(awaited)
+            tickets = sorted(self._queues[awaited], key=lambda each: self._all[each].place)
+            self._queues[awaited] = dict.fromkeys(tickets)
+        return self._queues.get(awaited, {})
+
+    def add(self, ticket: Ticket, awaited: Sequence[Awaited], now: float, place: int) -> int:
+        """Let a pop wait, at its earlier place unless that is 0; returns its place."""
+        known = self._all.pop(ticket, None)
+        if place and known is None:
+            self._unsorted.update(awaited)
+        place = known.place if known else place or next(self._places)
         self._woken.pop(ticket, None)
-        self._all[ticket] = _Waiter(awaited, now)
+        self._all[ticket] = _Waiter(awaited, now, place)
         for each in awaited:
             self._queues.setdefault(each, {})[ticket] = None
             if each[1] != STREAM:
                 self._stirred[each] = None
+        return place
 
     def remove(self, ticket: Ticket) -> None:
         """Forget a pop, if it waits."""
@@ -84,6 +101,7 @@ class Waiters:
             del self._queues[each][ticket]
             if not self._queues[each]:
                 del self._queues[each]
+                self._unsorted.discard(each)
             elif each[1] != STREAM:
                 self._stirred[each] = None
 
@@ -109,7 +127,7 @@ class Waiters:
         self._drop_late(now)
         tickets, self._dropped[:] = [*self._dropped], ()
         for awaited in self._stirred:
-            queue = self._queues.get(awaited, {})
+            queue = self._in_order(awaited)
             if awaited[1] == STREAM:
                 tickets += queue
             elif queue:

@@ -41,6 +41,21 @@ async def test_a_pop_wakes_at_once(pop, push, answer):
             assert await waiter.receive() == answer
 
 
+@virtual()
+async def test_pops_keep_their_order_when_another_node_takes_over():
+    """Seed 2000653 of the swarm with `only_ordered`."""
+    async with ordered() as (cluster, connect):
+        await say(await connect("n1"), "GET k")
+        nodes = ["n2", "n1", "n3", "n3", "n2", "n1"]
+        waiters = [await blocked(await connect(node), "BLPOP", "q", 0) for node in nodes]
+        behaviour_of(cluster["n3"], "ordered", OrderedActor)._core.on_down("n1")
+        await trio.sleep(1.5)
+        assert counted(cluster, "takeovers_total") == 2
+        waiters.append(await blocked(await connect("n1"), "BLPOP", "q", 0))
+        await say(await connect("n2"), "RPUSH q 0 1 2 3 4 5 6")
+        assert [(await each.receive())[1] for each in waiters] == [*"0123456"]
+
+
 @pytest.mark.parametrize("pushes", [["RPUSH q 0 1 2 3 4 5"], [f"RPUSH q {n}" for n in range(6)]])
 @virtual()
 async def test_pops_are_served_in_the_order_in_which_they_came(pushes):
