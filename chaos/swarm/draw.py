@@ -73,6 +73,11 @@ SITES: Final = (
 )
 """All buggify sites of the product: every name that `Environment.buggify` is called with."""
 
+NO_LINK_LASTS: Final = frozenset(
+    ("link_closes_after_frame", "link_redials_late", "ordered_small_pages")
+)
+"""Together these keep a majority out of reach: tiny pages take thousands of frames a second."""
+
 SITE_RATE: Final = 0.25
 KIND_RATE: Final = 0.35
 LIKELY: Final = {
@@ -204,7 +209,6 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Pla
     if rng.random() < OUTCAST_RATE and len(lost) < spare:
         node = rng.choice([name for name in names if name not in lost])
         outcast = Outcast(node=node, how=rng.choice(("isolate", "pause")))
-    sites = random_stream(seed, "plan/sites")
     loads = _ordinary_loads(seed, on, options, is_large=is_large) if ALONE.isdisjoint(on) else []
     if not WITH_ORDERED.isdisjoint(on):
         options["resp"] = RESP
@@ -224,9 +228,17 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Pla
         kinds=on,
         loads=_numbered(loads),
         steps=steps,
-        sites=tuple(site for site in SITES if sites.random() < likely.get(site, SITE_RATE)),
+        sites=_sites(seed, likely, is_ordered=not WITH_ORDERED.isdisjoint(on)),
         outcast=outcast,
     )
+
+
+def _sites(seed: int, likely: dict[str, float], *, is_ordered: bool) -> tuple[str, ...]:
+    rng = random_stream(seed, "plan/sites")
+    sites = [site for site in SITES if rng.random() < likely.get(site, SITE_RATE)]
+    if is_ordered and NO_LINK_LASTS.issubset(sites):
+        sites.remove("link_closes_after_frame")
+    return tuple(sites)
 
 
 def _ordinary_loads(

@@ -27,7 +27,7 @@ from chaos.clients.hypercache import Client
 from chaos.errors import NotPossible, UnknownName
 from chaos.history.violation import LIVENESS, Violation
 from chaos.runner.scenario import Scenario
-from chaos.swarm.ordered import ALONE, FULL_MEMORY, catches_up
+from chaos.swarm.ordered import ALONE, FULL_MEMORY, WITH_ORDERED, catches_up
 from chaos.swarm.outage import BACK_S, NEVER, Outage, play_outage, play_partial_cut, take_locks
 from chaos.swarm.plan import (
     DEMAND_S,
@@ -51,7 +51,8 @@ from cluster.errors import ClusterError, Unavailable
 DEMAND_TIMEOUT_S: Final = 1.0
 DEMAND_PAUSE_S: Final = 0.1
 RECOVERY_S: Final = 8.0
-"""Seconds after the last fault within which a node that came back empty must be ready."""
+"""Seconds after the last fault within which a node that came back empty must be ready.
+With disks, or the thousands of pages of ordered databases, it has `BACK_S`."""
 
 FREED_S: Final = 5.0
 """Seconds from a `DEL` in a full ordered database until it has room: the leader removes the rows,
@@ -325,7 +326,7 @@ class _Steps:
 async def _liveness(world: World, plan: Plan) -> None:
     """Check that every operation works in the core while the outcast is broken."""
     world.heal()
-    await _recovered(world)
+    await _recovered(world, has_pages=not WITH_ORDERED.isdisjoint(plan.kinds))
     _break(world, plan.outcast)
     world.event("phase", CORE_WORKS)
     await world.sleep(GRACE_S)
@@ -368,9 +369,9 @@ async def _end_changes(world: World) -> None:
     await world.changed(timeout=SETTLE_S)
 
 
-async def _recovered(world: World) -> None:
+async def _recovered(world: World, *, has_pages: bool) -> None:
     """Wait until no node is recovering, so that the outcast has no copy that another node needs."""
-    within_s = BACK_S if world.has_disks else RECOVERY_S
+    within_s = BACK_S if world.has_disks or has_pages else RECOVERY_S
     until_s = world.now_s() + within_s
     while recovering := await world.recovering():
         if world.now_s() >= until_s:
