@@ -202,6 +202,8 @@ class SimulatedCluster:
         self.clock: Final = clock
         self.lives: Final[dict[str, Life]] = {}
         self.past: Final[list[Life]] = []
+        self._stopping: Final[dict[str, tuple[Life, trio.CancelScope]]] = {}
+        """The nodes that are shutting down, each with the scope of its shutdown."""
         self.frames: Final[deque[Carried]] = deque(maxlen=FRAMES_KEPT if keep_frames else 0)
         self.disks: Final[dict[str, MemoryFiles]] = {}
         """The simulated disks, by node id, of nodes that were started with any `data_dir`."""
@@ -380,9 +382,11 @@ class SimulatedCluster:
 
     def kill(self, name: str) -> Life:
         """End a node as SIGKILL does: its network is cut first, so that no cleanup gets out."""
-        life = self.lives.pop(name)
-        life.is_wanted = False
-        self.past.append(life)
+        if name in self._stopping:
+            life, shutdown = self._stopping.pop(name)
+            shutdown.cancel("killed")
+        else:
+            life = self._move_to_past(name)
         life.fence()
         self.network.kill(life.host)
         if name in self.disks:
@@ -418,13 +422,21 @@ class SimulatedCluster:
         return end
 
     async def stop(self, name: str) -> Life:
-        """End a node as SIGTERM does, and wait until it has ended."""
+        """End a node as SIGTERM does, and wait until it has ended, or was killed meanwhile."""
+        life = self._move_to_past(name)
+        with trio.CancelScope() as shutdown:
+            self._stopping[name] = life, shutdown
+            await life.node.stop()
+            await life.ended.wait()
+        if not life.is_killed:
+            del self._stopping[name]
+            self.network.kill(life.host)
+        return life
+
+    def _move_to_past(self, name: str) -> Life:
         life = self.lives.pop(name)
         life.is_wanted = False
         self.past.append(life)
-        await life.node.stop()
-        await life.ended.wait()
-        self.network.kill(life.host)
         return life
 
     def bury(self, name: str) -> None:

@@ -454,7 +454,8 @@ class SimulatedWorld(World):
         await trio.lowlevel.checkpoint()
 
     async def _stop_node(self, node: str) -> None:
-        await self.cluster.stop(node)
+        if (await self.cluster.stop(node)).is_killed:
+            return
         if self.has_disks:
             self._forgetting.ended(node, self.now_s(), self._majority, is_clean=True)
         self._forget(node)

@@ -61,6 +61,8 @@ class World(Faults, Changes, Settling):
         """Take over running nodes; see `WorldBase`."""
         super().__init__(seed, nodes, nursery)
         self._down: Final[dict[str, int]] = {}
+        self._stopping: Final[set[str]] = set()
+        """Nodes that count as stopped, but still run until their shutdown has ended."""
         self._unseen_told = False
 
     # ------------------------------------------------------------------ time
@@ -76,13 +78,26 @@ class World(Faults, Changes, Settling):
 
     async def crash(self, node: str) -> None:
         """End a node as SIGKILL does: none of its code runs, and its memory is lost."""
+        if self.node(node) in self._stopping:
+            self._stopping.remove(node)
+            self._to_state(node, CRASHED)
+            self.event("node", f"crash {node} during its shutdown", node)
+            await self._crash(node)
+            return
         self.node(node, UP, PAUSED)
         await self._end(node, CRASHED, f"crash {node}", self._crash)
 
     async def stop_node(self, node: str) -> None:
         """Shut a node down cleanly: it finishes the requests that it has begun."""
         self.node(node, UP)
-        await self._end(node, STOPPED, f"stop {node}", self._stop_node)
+        await self._end(node, STOPPED, f"stop {node}", self._shut_down)
+
+    async def _shut_down(self, node: str) -> None:
+        self._stopping.add(node)
+        try:
+            await self._stop_node(node)
+        finally:
+            self._stopping.discard(node)
 
     async def _end(
         self, node: str, state: str, text: str, end: Callable[[str], Awaitable[None]]

@@ -343,6 +343,28 @@ def test_a_node_whose_clock_was_ahead_comes_back_as_the_real_one_does():
     assert not play(scenario).violations
 
 
+def test_a_power_cut_ends_a_node_that_is_still_shutting_down():
+    """Seed 2000777 of `+only_ordered`: the node ran on without power, and left seconds later."""
+
+    async def scenario(world):
+        hanging = world.hang_disk("n3")
+        world.spawn(world.stop_node, "n3")
+        await world.sleep(0.2)
+        life = world.cluster.past[-1]
+        assert not life.ended.is_set()
+        assert await world.power_cut() == ["n1", "n2", "n3"]
+        assert life.is_killed
+        assert world.states["n3"] == "crashed"
+        hanging.stop()
+        for node in world.nodes:
+            await world.restart(node)
+        await world.settle(idle_s=0)
+        world.check_all()
+
+    run = play(scenario, options={"data_dir": "disk"})
+    assert run.verdict is Verdict.HELD, run.violations
+
+
 def test_of_two_power_cuts_that_wait_for_evictions_only_one_ends_a_node():
     async def scenario(world):
         async def cut():
