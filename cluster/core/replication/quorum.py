@@ -508,6 +508,11 @@ class ReadRound(RequestRound):
             return []
         return [b"" if copy is None else version(copy) for copy in self.copies]
 
+    def counts(self, node: NodeId, uncounted: int) -> bool:
+        """See `Round.counts`. An answer in several parts counts only where all of them do."""
+        is_continued = not uncounted and self.covered(node) > 0
+        return is_continued or super().counts(node, uncounted)
+
     def may_answer(self, node: NodeId) -> bool:
         """Whether this owner can answer: it is not known to be recovering its copies."""
         return self.refused.get(node) != FailureCode.WARMING
