@@ -140,12 +140,23 @@ class Replica:
         refused = refused or self.no_room(keys, records, message.origin)
         if refused:
             return ReplicaWriteReply(message.round_id, self._boot, [], refused)
-        if message.left_out:
+        if message.left_out and self._brings_news(message):
             self._context.left_out.note(message.left_out, self._context.now)
         higher = self._merge(keys, records, message.origin, may_reread=message.may_reread)
         if len(keys) < len(message.keys):
             higher = [(fresh[at], newer) for at, newer in higher]
         return self._acknowledge(message.round_id, message.keys, higher)
+
+    def _brings_news(self, message: ReplicaWrite) -> bool:
+        """Whether a write is no write-back of records that are here already.
+
+        Such a write-back only repeats who was left out. Noting that would prolong it by the time
+        under way, and so cause the next write-back.
+        """
+        if message.origin != Origin.WRITE_BACK:
+            return True
+        pairs = zip(self._context.table.get_many(message.keys), message.records, strict=True)
+        return any(held is None or held < record for held, record in pairs)
 
     def _fresh(self, keys: Sequence[bytes], records: Sequence[bytes], sender: NodeId) -> list[int]:
         """The positions of hints that cannot restore a value whose delete was purged.

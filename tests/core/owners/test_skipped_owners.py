@@ -7,6 +7,7 @@ from cluster.core.replication.quorum import ReadRound
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import stamp
 from cluster.core.values import COUNTER_BITS
+from tests.core.replication.coordination import Cluster
 
 NOW_MS = 1_700_000_000_000
 
@@ -33,3 +34,20 @@ def test_the_copy_of_such_an_owner_does_not_count_for_young_records(age_ms, is_w
     outcome = round_.resolve()
     assert outcome.records == [record]
     assert outcome.write_back == ({("n1",): [0]} if is_written_back else {})
+
+
+def test_steady_reads_do_not_keep_an_owner_left_out():
+    """Each write-back passed the report on, and renewed it by its own time under way."""
+    cluster = Cluster(3, 1)
+    cluster.delay_s = (0.002, 0.005)
+    nodes, keys = cluster.nodes, [b"k%d" % number for number in range(20)]
+    nodes["n1"].coordinator.peer_down("n3")
+    cluster.write("n1", dict.fromkeys(keys, b"v"))
+    nodes["n1"].coordinator.peer_up("n3", nodes["n3"].boot)
+    cluster.pump(nodes["n1"])
+    until = cluster.now + 2 * LEFT_OUT_MS / 1000
+    while cluster.now < until:
+        cluster.read(cluster.rng.choice(list(nodes)), [cluster.rng.choice(keys)])
+        cluster.run(0.001)
+    assert any(node.coordinator.counters.write_backs for node in nodes.values())
+    assert not any(node.coordinator.context.left_out.told(cluster.now) for node in nodes.values())
