@@ -1,40 +1,88 @@
 """Resolves host names on trio: those of seeds, and those that are dialled.
 
 trio resolves names in threads, and a program has 40 of them for all blocking calls. A client that
-dials again every other second would soon occupy all of them while no name server answers. So names
-are first looked up by `dns_threads`, whose threads do not count towards the 40.
+dials again every other second would soon occupy all of them while no name server answers. So the
+names that are dialled are looked up by `dns_threads`, whose threads do not count towards the 40.
 """
 
 import contextlib
 import ipaddress
 import socket
+from typing import Final
 
 import trio
 
 from cluster.net.addresses import format_address, parse_address
-from cluster.net.tcp.dns_threads import LookupResult, find
+from cluster.net.tcp.dns_threads import LookupResult, SocketAddress, find
+
+HEAD_START_S: Final = 0.25
+"""How long one address of a name is tried alone, before the next one is tried, too."""
 
 
-async def wait_resolvable(host: str) -> None:
-    """Wait until the system has resolved a host name, so that the next lookup is answered at once.
+async def connect_to(address: str) -> trio.SocketStream:
+    """Connect to `host:port`, with one lookup of its name at most.
+
+    Raises:
+        OSError: the name has no address, no name server answers, or no address takes the call.
+        ValueError: it is no address.
+    """
+    host, port = parse_address(address)
+    if not is_name(address) or _has_own_resolver():
+        return await trio.open_tcp_stream(host, port)
+    return trio.SocketStream(await _first_to_answer(await look_up(host, port)))
+
+
+async def look_up(host: str, port: int) -> list[SocketAddress]:
+    """Return the addresses of a host.
 
     Raises:
         OSError: the name has no address, or no name server answers.
     """
-    if _has_own_resolver():
-        return
-    token, is_over, results = trio.lowlevel.current_trio_token(), trio.Event(), []
+    token, is_over = trio.lowlevel.current_trio_token(), trio.Event()
+    results: list[LookupResult] = []
 
     def take(result: LookupResult) -> None:
         results.append(result)
         with contextlib.suppress(trio.RunFinishedError):
             token.run_sync_soon(is_over.set)
 
-    find(host, 0, then=take)
-    if not results:  # it is no numeric address
-        await is_over.wait()
+    find(host, port, then=take)
+    await is_over.wait()
     if isinstance(results[0], OSError):
         raise results[0]
+    return results[0]
+
+
+async def _first_to_answer(places: list[SocketAddress]) -> trio.socket.SocketType:
+    """Connect to one of these addresses; `trio.open_tcp_stream` would look them up again."""
+    opened: list[trio.socket.SocketType] = []
+    connected: list[trio.socket.SocketType] = []
+    errors: list[OSError] = []
+
+    async def attempt(place: SocketAddress, has_failed: trio.Event) -> None:
+        try:
+            opened.append(sock := trio.socket.socket(place[0], socket.SOCK_STREAM))
+            await sock.connect(place[1])
+        except OSError as error:
+            errors.append(error)
+            has_failed.set()
+        else:
+            connected.append(sock)
+            nursery.cancel_scope.cancel()
+
+    try:
+        async with trio.open_nursery() as nursery:
+            for place in places:
+                nursery.start_soon(attempt, place, has_failed := trio.Event())
+                with trio.move_on_after(HEAD_START_S):
+                    await has_failed.wait()
+        if not connected:
+            raise OSError("no address takes the call") from ExceptionGroup("attempts", errors)
+        opened.remove(connected[0])
+        return connected[0]
+    finally:
+        for sock in opened:
+            sock.close()
 
 
 def _has_own_resolver() -> bool:

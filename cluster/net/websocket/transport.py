@@ -28,7 +28,7 @@ from cluster.net.interface import (
 )
 from cluster.net.nurseries import plain_nursery
 from cluster.net.tcp.bind import reason_of
-from cluster.net.tcp.dns import wait_resolvable
+from cluster.net.tcp.dns import connect_to
 from cluster.net.tcp.stream import TcpStream, take_over
 from cluster.net.websocket.connection import WebSocketConnection
 from cluster.net.websocket.dialled_opening import ClientWebSocket
@@ -179,18 +179,13 @@ class LinkTransport(WebSocketTransport):
 
 async def _open_stream(address: str) -> TcpStream:
     try:
-        return await take_over(_open_plain_stream(*parse_address(address)))
+        return await take_over(connect_to(address))
     except ValueError as error:
         raise ConnectionLost(f"cannot connect: {error}") from None
     except trio.ClosedResourceError as error:
         raise ConnectionLost(f"cannot connect to {address}: {error}") from None
     except OSError as error:
         raise ConnectionLost(f"cannot connect to {address}: {_why(error)}") from error
-
-
-async def _open_plain_stream(host: str, port: int) -> trio.SocketStream:
-    await wait_resolvable(host)
-    return await trio.open_tcp_stream(host, port)
 
 
 async def _encrypted(tcp: TcpStream, trust: "Trust", address: str) -> "ByteStream":

@@ -8,7 +8,7 @@ import trio
 
 from cluster.errors import ConnectionLost
 from cluster.net.tcp import dns_threads
-from cluster.net.tcp.dns import wait_resolvable
+from cluster.net.tcp.dns import connect_to, look_up
 from cluster.net.websocket.transport import WebSocketTransport
 
 GUARD_S = 60
@@ -47,14 +47,14 @@ async def test_dialling_names_for_ever_takes_no_threads_from_others(silent_names
 async def test_a_name_is_known_or_not(monkeypatch):
     with trio.fail_after(GUARD_S):
         for host in ("127.0.0.1", "::1", "localhost"):
-            await wait_resolvable(host)
+            await look_up(host, 1)
 
         def getaddrinfo(*_, **__):
             raise socket.gaierror(socket.EAI_NONAME, "no such name")
 
         monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
         with pytest.raises(OSError, match="no such name"):
-            await wait_resolvable("seed-1")
+            await look_up("seed-1", 1)
         with pytest.raises(ConnectionLost, match="cannot connect to seed-1:1: no such name"):
             async with WebSocketTransport().dial("seed-1:1", timeout_s=GUARD_S):
                 pytest.fail("connected to nothing")
@@ -62,7 +62,7 @@ async def test_a_name_is_known_or_not(monkeypatch):
 
 async def test_a_name_that_no_resolver_takes_has_no_address():
     with pytest.raises(OSError, match="no name of a host"):
-        await wait_resolvable("n" * 64 + ".example")
+        await look_up("n" * 64 + ".example", 1)
 
 
 async def test_a_lookup_that_has_no_thread_costs_one_dial(monkeypatch):
@@ -71,11 +71,35 @@ async def test_a_lookup_that_has_no_thread_costs_one_dial(monkeypatch):
 
     monkeypatch.setattr(threading.Thread, "start", start)
     with pytest.raises(OSError, match="can't start new thread"):
-        await wait_resolvable("seed-1.example")
+        await look_up("seed-1.example", 1)
 
 
 @pytest.mark.usefixtures("silent_names")
 async def test_one_lookup_too_many_fails_at_once(monkeypatch):
     monkeypatch.setattr(dns_threads, "LOOKUPS_MAX", 0)
     with trio.fail_after(GUARD_S), pytest.raises(OSError, match="too many host names"):
-        await wait_resolvable("one-too-many")
+        await look_up("one-too-many", 1)
+
+
+async def test_a_dial_looks_up_once_and_tries_all_addresses(monkeypatch):
+    """With a slow name server, two lookups do not fit into the time for a dial."""
+    real, asked = socket.getaddrinfo, []
+
+    def getaddrinfo(host, port, family=0, type=0, proto=0, flags=0):  # noqa: A002 - as the real one
+        if flags & socket.AI_NUMERICHOST:
+            return real(host, port, family, type, proto, flags)
+        asked.append(host)
+        return [each for sock in ends for each in real(*sock.getsockname(), type=type)]
+
+    with socket.socket() as refusing, socket.create_server(("127.0.0.1", 0)) as listening:
+        refusing.bind(("127.0.0.1", 0))
+        ends = [refusing, listening]
+        monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+        with trio.fail_after(GUARD_S):
+            async with await connect_to("node:1") as stream:
+                assert stream.socket.getpeername() == listening.getsockname()
+        assert asked == ["node"]
+        ends = [refusing, refusing]
+        with pytest.raises(ConnectionLost, match=r"to node:1: connection refused$"):
+            async with WebSocketTransport().dial("node:1", timeout_s=GUARD_S):
+                pytest.fail("connected to nothing")
