@@ -75,7 +75,7 @@ class MembershipOutput:
     """The actions that follow from an event, in this order.
 
     Attributes:
-        hang_up: addresses whose link is no longer needed.
+        hang_up: addresses whose link is no longer needed, or has to be made anew.
         dial: addresses to keep a link to from now on.
         down: (node, boot) of peers that have become unreachable.
         up: (node, boot, address of the link) of peers that have become reachable.
@@ -140,6 +140,8 @@ class PeerDirectory:
         self._peers: dict[NodeId, _Peer] = {}
         self._seed_of: dict[str, NodeId] = {}
         self._own_addresses: set[str] = {own.address}
+        self._answering: Final[dict[str, tuple[NodeId, BootId]]] = {}
+        """By address with an open link: the node and boot at its other end."""
         self._verdicts: dict[NodeId, tuple[BootId, str, int]] = {}
         self._forgotten: dict[NodeId, BootId] = {}
         self._changed: dict[NodeId, MemberEntry] = {}
@@ -205,6 +207,7 @@ class PeerDirectory:
         self._forgotten.pop(node, None)
         news = self._introduce(MemberEntry(node, address, boot, "", 1.0), first_hand=False)
         self._drop_links(address)
+        self._answering[address] = node, boot
         peer = self._peers.get(node)
         if peer is not None and (
             peer.link is None or peer.link[1] < boot or address == peer.entry.address
@@ -218,6 +221,7 @@ class PeerDirectory:
         return self._output()
 
     def _drop_links(self, address: str) -> None:
+        self._answering.pop(address, None)
         for peer in self._peers.values():
             if peer.link is not None and peer.link[0] == address:
                 peer.link = None
@@ -247,9 +251,31 @@ class PeerDirectory:
             entry = attrs.evolve(known.entry, address=address, boot=boot)
         news = self._introduce(entry, first_hand=True)
         peer = self._peers.get(node)
-        if peer is not None and (peer.session is None or peer.session <= boot):
-            peer.session = boot
-        return self._output(news=news)
+        if peer is None or (peer.session is not None and peer.session > boot):
+            return self._output(news=news)
+        peer.session = boot
+        return self._output(news=news, again=self._misleading([peer]))
+
+    def dial_misleading(self) -> MembershipOutput:
+        """Dial addresses again that did not lead to their members. Call this every minute or so."""
+        return self._output(again=self._misleading(self._peers.values()))
+
+    def _misleading(self, peers: Iterable[_Peer]) -> list[str]:
+        """Return the addresses that have led to other nodes or boots than these running peers.
+
+        A host name may have been out of date when it was dialled. The link then stays open, to
+        another member or to a machine that has vanished, or it has ended at this node itself.
+        """
+        found = []
+        for peer in peers:
+            node, address, boot = peer.entry.id, peer.entry.address, peer.session
+            if boot is None or (peer.link is not None and peer.link[1] >= boot):
+                continue
+            there, its_boot = self._answering.get(address, (node, boot))
+            is_own = address in self._own_addresses and address != self._own.address
+            if there != node or its_boot < boot or is_own:
+                found.append(address)
+        return found
 
     def session_ended(self, node: NodeId, boot: BootId) -> MembershipOutput:
         """Note that the connection from a peer is down."""
@@ -364,16 +390,18 @@ class PeerDirectory:
             wanted.pop(address, None)
         return wanted
 
-    def _output(self, *, news: bool = False) -> MembershipOutput:
+    def _output(self, *, news: bool = False, again: Collection[str] = ()) -> MembershipOutput:
+        """Return what follows from the state; the addresses in `again` get new links."""
+        self._own_addresses.difference_update(again)
         wanted = self._wanted()
-        hung_up = [address for address in self.dialled if address not in wanted]
+        hung_up = [each for each in self.dialled if each not in wanted or each in again]
         for address in hung_up:
             # The link ends with this output, so no peer counts as reachable by it any more.
             self._drop_links(address)
         if hung_up:
             wanted = self._wanted()
-        dial = tuple(address for address in wanted if address not in self.dialled)
-        hang_up = tuple(address for address in self.dialled if address not in wanted)
+        dial = tuple(each for each in wanted if each not in self.dialled or each in again)
+        hang_up = tuple(each for each in self.dialled if each not in wanted or each in again)
         self.dialled = wanted
         down: list[tuple[NodeId, BootId]] = []
         up: list[tuple[NodeId, BootId, str]] = []

@@ -54,7 +54,7 @@ forgotten by a ring keeper that crashed."""
 
 
 MINUTE_S: Final = 60.0
-"""How often to forget members that are long gone, and to log counts of repeated lines."""
+"""How often to forget gone members, dial misleading addresses, and log counts of repeated lines."""
 
 SUBSCRIBERS: Final = (
     *("replicator", "front_door", "rebalancer", "ring_keeper"),
@@ -73,7 +73,7 @@ class _IntroduceAgain:
 
 @attrs.frozen
 class _Minute:
-    """Time to forget members that are long gone, and to log counts of repeated lines."""
+    """Time for what is done every `MINUTE_S`."""
 
 
 class Peers(Behaviour[Any]):
@@ -195,6 +195,7 @@ class Peers(Behaviour[Any]):
         elif isinstance(message, _Minute):
             self._log_held()
             await self._forget_gone(ctx, members)
+            await self._do(ctx, members.dial_misleading())
         elif isinstance(message, MembersHeard):
             self._introduce(ctx, members, message)
             await self._hear(ctx, members, message.sender, message.members)

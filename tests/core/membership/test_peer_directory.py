@@ -124,6 +124,32 @@ def test_a_restart_is_told_as_down_in_the_old_boot_and_up_in_the_new():
     assert known.linked("h2:1", "n2", 300).up == (("n2", 300, "h2:1"),)
 
 
+@pytest.mark.parametrize("found", [("n3", 200), ("n2", 199)])
+def test_a_name_that_led_to_another_node_or_boot_is_dialled_anew_while_its_member_runs(found):
+    known = members("h2:1", "h3:1")
+    known.introduced("n3", [entry(2, boot=199), entry(3)], WALL_MS)
+    known.linked("h3:1", "n3", 200)
+    known.linked("h2:1", *found)
+    assert known.dial_misleading() == MembershipOutput()
+    output = known.accepted("n2", 200, "h2:1")
+    assert output.hang_up == output.dial == ("h2:1",)
+    assert known.dial_misleading() == MembershipOutput(), "that dial is still under way"
+    known.linked("h2:1", *found)
+    assert known.dial_misleading() == MembershipOutput(hang_up=("h2:1",), dial=("h2:1",))
+    assert known.linked("h2:1", "n2", 200).up == (("n2", 200, "h2:1"),)
+    assert known.dial_misleading() == MembershipOutput()
+
+
+def test_a_name_that_led_to_this_node_is_dialled_anew_while_its_member_runs():
+    known = members("h2:1")
+    known.note_own_address("h2:1")
+    assert known.accepted("n2", 200, "h2:1").dial == ("h2:1",)
+    known.note_own_address("h2:1")
+    assert known.dial_misleading().dial == ("h2:1",)
+    assert known.linked("h2:1", "n2", 200).up == (("n2", 200, "h2:1"),)
+    assert known.accepted("n3", 200, OWN.address).dial == ()
+
+
 def test_the_end_of_an_older_connection_means_nothing():
     known = members("h2:1")
     known.linked("h2:1", "n2", 300)
@@ -287,7 +313,7 @@ def random_event(rng, known):
     node, boot = f"n{rng.randrange(2, 6)}", rng.randrange(1, 5)
     address = f"h{rng.randrange(2, 9)}:1"
     dialled = list(known.dialled)
-    match rng.randrange(6):
+    match rng.randrange(7):
         case 0:
             return known.introduced(
                 f"n{rng.randrange(2, 6)}", [entry(node[1:], boot, address)], WALL_MS
@@ -300,6 +326,8 @@ def random_event(rng, known):
             return known.session_ended(node, boot)
         case 4 if rng.random() < 0.05 and dialled:
             return known.note_own_address(rng.choice(dialled))
+        case 5:
+            return known.dial_misleading()
         case _:
             return known.accepted(node, boot, address)
 
@@ -312,15 +340,15 @@ def test_outputs_stay_consistent_with_the_directory_under_random_events(seed):
     links, up = {"h2:1", "h3:1"}, {}
     for _ in range(400):
         output = random_event(rng, known)
-        assert not {*output.hang_up} & {*output.dial}
         assert {*output.hang_up} <= links
+        links -= {*output.hang_up}
         assert not {*output.dial} & links
-        links = (links - {*output.hang_up}) | {*output.dial}
         for node, boot in output.down:
             assert up.pop(node)[0] == boot
         for node, boot, address in output.up:
             assert node not in up
             up[node] = (boot, address)
-        assert links == {*known.dialled}
         assert {address for _, address in up.values()} <= links
+        links |= {*output.dial}
+        assert links == {*known.dialled}
         assert sorted(["n1", *up]) == reachable(known)
