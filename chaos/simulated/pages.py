@@ -47,6 +47,8 @@ async def held_pages(lives: list[Life], database: int) -> HeldPages:
             cache.load(page_id, data)
         loaded = map(cache.page, pages)
         level = [child for page in loaded if page.height for child in page.values]
+    if missing and (await _ask(lives[0], ReadHead(database))).root != head.root:
+        return await held_pages(lives, database)  # a checkpoint has freed them meanwhile
     prefix, size = page_prefix(database), len(head.root)
     unused = [
         f"{key.removeprefix(prefix).hex()} at {life.host}"
