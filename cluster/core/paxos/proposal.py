@@ -158,7 +158,7 @@ class Proposal:
         """
         self.owners, self._need, self.joint = owners, quorum, joint
         self.late: Collection[NodeId] = ()
-        """Owners whose answers count only among the target owners; see `joint_quorum`."""
+        """Owners whose kept answers count only among the target owners; see `joint_quorum`."""
 
     def may_have_happened(self, step: AtomicStep) -> bool:
         """Whether an owner may have accepted what a step writes."""
@@ -230,21 +230,25 @@ class Proposal:
 
     # ------------------------------------------------------------------ answers
 
-    def on_answer(self, node: NodeId, told: OwnerAnswer) -> None:
-        """Register an owner's answer to the look or the prepare."""
+    def on_answer(self, node: NodeId, told: OwnerAnswer, *, is_late: bool = False) -> None:
+        """Register an owner's answer to the look or the prepare; `is_late`: see `late`."""
         if self.ballot and told.promised > self.ballot:
             self.refuse(node, told.promised)
         else:
             self.told[node] = told
+            if is_late != (node in self.late):
+                self.late = {*self.late} ^ {node}
 
     def refuse(self, node: NodeId, against: Stamp) -> None:
         """Register that a higher ballot at an owner blocks this attempt."""
         self.refused.add(node)
         self.blocked_by = max(self.blocked_by, against)
 
-    def accept(self, node: NodeId, boot: BootId) -> None:
-        """Register that an owner has accepted the record."""
+    def accept(self, node: NodeId, boot: BootId, *, is_late: bool = False) -> None:
+        """Register that an owner has accepted the record; `is_late`: see `late`."""
         self.accepted[node] = boot
+        if is_late != (node in self.late):
+            self.late = {*self.late} ^ {node}
 
     def void(self, node: NodeId, boot: BootId) -> bool:
         """Drop the answer that a node gave before this boot; True if there was one."""

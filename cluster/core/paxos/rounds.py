@@ -282,7 +282,8 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         if round_.accepts and context.routes.confirmed and not may_abstain:
             self._accept_own(round_, keys, records)
             return
-        for proposal in round_.share(node, round_.proposals):
+        is_late = node in round_.late
+        for proposal in [round_.proposals[at] for at in round_.current(node)]:
             key, record = proposal.key, proposal.record
             if not context.votes_on(key):
                 if record:
@@ -299,7 +300,8 @@ class PaxosRounds(RoundHandler[PaxosRound]):
                     acceptor.ancestry_of(key, held),
                     context.table.retired_registers.of(key),
                 )
-                proposal.on_answer(node, OwnerAnswer(boot, promised, held, ancestry, given_up))
+                answer = OwnerAnswer(boot, promised, held, ancestry, given_up)
+                proposal.on_answer(node, answer, is_late=is_late)
             elif context.memory_limit is not None and not context.memory_limit.has_room_for(
                 [key], [record], Origin.CLIENT
             ):
@@ -307,7 +309,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             elif against := acceptor.accept(key, record, proposal.ancestry):
                 proposal.refuse(node, against)
             else:
-                proposal.accept(node, boot)
+                proposal.accept(node, boot, is_late=is_late)
         round_.answered.add(node)
 
     def _accept_own(self, round_: PaxosRound, keys: list[bytes], records: list[bytes]) -> None:
@@ -329,11 +331,12 @@ class PaxosRounds(RoundHandler[PaxosRound]):
     ) -> None:
         """Register that an owner has accepted all records but these."""
         round_.was_refused |= bool(against)
+        is_late = node in round_.late
         for at in round_.current(node):
             if at in against:
                 round_.proposals[at].refuse(node, against[at])
             else:
-                round_.proposals[at].accept(node, boot)
+                round_.proposals[at].accept(node, boot, is_late=is_late)
 
     def _go_on(self, round_: PaxosRound, *, is_all: bool = False) -> None:
         """Advance each proposal of a round as far as the answers allow."""
@@ -342,8 +345,6 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         waits, has_all = False, set(silent).isdisjoint
         for at in () if round_.is_over else round_.current():
             proposal = round_.proposals[at]
-            if round_.joint is not None:
-                proposal.late = round_.late
             if proposal.listens:
                 is_heard = is_all or has_all(round_.owners_at(at))
                 wanted = proposal.next(self._context.wall_ms, is_all=is_heard)
@@ -432,7 +433,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
                 told = OwnerAnswer(
                     reply.boot, reply.promised[index], records[index], reply.ancestries[index]
                 )
-                round_.proposals[at].on_answer(sender, told)
+                round_.proposals[at].on_answer(sender, told, is_late=sender in round_.late)
             elif at not in round_.asked_again:
                 round_.asked_again.add(at)
                 self.ask(round_.proposals[at])

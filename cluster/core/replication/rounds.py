@@ -258,6 +258,8 @@ class Rounds:
 
     def void(self, node: NodeId, boot: BootId) -> None:
         """Drop the answers of a node's older boots, since a newer one is known."""
+        for round_ in self.gathered:  # proposals bring the votes of earlier rounds along
+            self._context.counters.answers_void += round_.void(node, boot)
         for round_ in list(self._open.values()):
             if round_.void(node, boot):
                 self._context.counters.answers_void += 1

@@ -4,14 +4,13 @@ import pytest
 
 from cluster.core.messages.operations import FailureCode, Refused, ReplicaReadReply
 from cluster.core.owners.joint_quorum import JointQuorum
-from cluster.core.owners.voting_copies import VotingCopies
 from cluster.core.replication import rounds
 from cluster.core.replication.rounds import Rounds
-from cluster.core.requests.replica import Replica
 from cluster.core.ring import decisions
 from cluster.core.storage.record import value_of
 from cluster.core.values import Level
 from tests.core.replication.changing_ring import ChangingCluster, change_a_little
+from tests.core.replication.recovering import RecoveringOwner
 from tests.core.requests.kit.checked_requests import Checker, step, trouble
 
 STEPS = 200
@@ -93,7 +92,6 @@ def test_no_request_fails_because_of_a_change(rings):
 
 def test_a_recovering_owner_gets_no_vote_by_the_last_part_of_a_long_answer():
     cluster = ChangingCluster(4)
-    nodes, partition_of = cluster.nodes, cluster.view.partition_of
     large = [b"large-%d" % number for number in range(15)]
     cluster.write("n1", {b"key": b"old"} | dict.fromkeys(large, b"x" * 900))
     cluster.run(1)
@@ -102,18 +100,11 @@ def test_a_recovering_owner_gets_no_vote_by_the_last_part_of_a_long_answer():
     cluster.run(3)
     cluster.cut = set()
     cluster.begin(1, 2, 4)
-    for node in nodes.values():
+    for node in cluster.nodes.values():
         cluster.adopt(node, cluster.view)
 
-    restarted = cluster.start("n2", boot=9000)
-    cluster.meet(restarted)
-    voting = VotingCopies("n2", 256)
-    voting.enter_ring(cluster.view, 9000, {})
-    for key in large:
-        restarted.table.apply(key, nodes["n3"].table.get(key))
-        voting.set_votes(1 << partition_of(key), votes=True)
-    restarted.replica = Replica(restarted.coordinator.context, voting)
-    nodes["n4"].coordinator.set_warming("n4", 0)
+    RecoveringOwner(cluster, "n2").recover(*large)
+    cluster.nodes["n4"].coordinator.set_warming("n4", 0)
     cluster.lag_s["n3"] = 0.2
     read = cluster.read("n4", [b"key", *large])
     cluster.run(1)
