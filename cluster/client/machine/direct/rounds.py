@@ -33,10 +33,6 @@ from cluster.core.values import COUNTER_BITS, BootId, NodeId, Stamp, quorum
 
 _UNFIT: Final = "the answer does not fit the request"
 
-
-_NEVER_HAS_IT: Final = frozenset((FailureCode.WARMING, FailureCode.INVALID, FailureCode.CLOCK_SKEW))
-"""Refusals after which an owner does not accept the record from a reader either, or has no vote."""
-
 Piece: TypeAlias = tuple[BatchOperation, Sequence[int]]
 """Keys of an operation, by index."""
 
@@ -316,9 +312,9 @@ class DirectWrites(DirectRound):
             again = count.remove_keys(registers)
             count.ack(node, reply.boot, [at for at in higher if at not in registers])
         if count.is_refused and not count.done:
-            # Also an owner that it was not sent to yet: that gets the records of its whole share.
-            open_ = [n for n in count.owners if self.refused.get(n) not in _NEVER_HAS_IT]
-            again += count.decide([n for n in open_ if n not in count.taken], node)
+            # Only the refusal of a record rules an owner out. One that refuses the message may
+            # accept a write-back, and one that recovers may already vote for this key.
+            again += count.decide(count.owners, node)
         if again:
             findings.again, findings.above = self.among(again), self._above
         if count.done and not was_done and len(count.moved) < len(count.keys):
@@ -492,6 +488,7 @@ class DirectReads(DirectRound):
     ) -> AnswerFindings:
         seen = newest
         if apart or not rec.are_plain(newest):
+            apart = apart | {at for at, each in enumerate(newest) if _seems_expired(each, wall_ms)}
             seen = [_seen(record, wall_ms) for at, record in enumerate(newest) if at not in apart]
         shown = [seen] if len(self.pieces) == 1 else [[record] for record in seen]
         settled = list(zip(self.without(apart, len(newest)), shown, strict=False))
@@ -540,6 +537,16 @@ def _records_of(operation: BatchOperation, indices: Sequence[int], at: Stamp) ->
         return [rec.make(at, body, expiry_ms) for body in bodies]
     assert isinstance(operation, DeleteOperation), "no other one writes"
     return [rec.tombstone(at)] * len(indices)
+
+
+def _seems_expired(record: bytes | None, wall_ms: int) -> bool:
+    """Whether a value has expired by the clock of the client; then a coordinator decides.
+
+    That clock follows the stamps of the nodes, which stay ahead if their wall clocks are set back.
+    """
+    if record is None or not rec.flags_of(record) & rec.ENCODING_MASK:
+        return False
+    return rec.is_expired(record, wall_ms)
 
 
 def _seen(record: bytes | None, wall_ms: int) -> bytes | None:
