@@ -134,7 +134,8 @@ class Arguments:
 
     def as_scalars(self) -> dict[str, Any]:
         """The same arguments without lists and objects, which a connection cannot carry."""
-        return {name: _scalar(value) for name, value in self.given.items()}
+        given = self.given.items()
+        return {name: _scalar(value) for name, value in given if value not in ([], (), {})}
 
     def ids(self, name: str) -> tuple[int, ...]:
         """The possible values of a trace id, in any form that is displayed; likeliest first."""

@@ -22,6 +22,7 @@ from cluster.gateway.control.overview import (
     summary_of,
 )
 from cluster.gateway.control.sequence import steps_of
+from tests.cli.backups.test_ordered import call
 from tests.cli.commands.test_survey import RING
 from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.core.telemetry.test_history import sample
@@ -73,6 +74,39 @@ def with_history(monkeypatch):
     """Let simulated nodes keep samples, as real ones do."""
     absent = Wiring.absent.fget
     monkeypatch.setattr(Wiring, "absent", property(lambda wiring: absent(wiring) - {"history"}))
+
+
+@pytest.mark.usefixtures("with_history")
+@virtual()
+async def test_the_history_goes_on_after_all_clocks_were_set_back():
+    async with memory_cluster(3) as cluster:
+        for skew_ms in (3_600_000, 0):
+            for name in cluster.names:
+                cluster[name].node.environment.skew_ms = skew_ms
+            await trio.sleep(4 * STEP_S)
+            body = await cluster.ask("n1", "overview")
+            assert 0 <= body["at_ms"] - body["history"][-1]["at_ms"] <= 2 * STEP_S * 1000
+
+
+@virtual()
+async def test_many_ordered_databases_are_read_in_time_between_distant_nodes():
+    async with memory_cluster(3) as cluster:
+        for database in range(16, 32):
+            await call(cluster, ["set", "key", "x"], database=database)
+        cluster.network.faults.delay(cluster.names, cluster.names, 0.045, 0.045)
+        await trio.sleep(6)
+        rows = (await cluster.ask("n1", "overview"))["databases"]
+        assert [(each["database"], each["keys"]) for each in rows] == [
+            (database, 1) for database in range(16, 32)
+        ]
+
+
+@virtual()
+async def test_a_node_outside_the_ring_passes_on_a_change_with_empty_lists():
+    async with memory_cluster(3) as cluster:
+        await cluster.start("n4", seeds=("n1",))
+        await trio.sleep(5)
+        assert (await cluster.ask("n4", "change", join=["n4"], leave=[], weights={}))["committed"]
 
 
 @pytest.mark.usefixtures("with_history")

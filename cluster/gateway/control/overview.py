@@ -111,6 +111,7 @@ class Overview:
     async def _gather(self, timeout_s: float) -> dict[str, Any]:
         members = (await self._answer("members", {}, timeout_s))["members"]
         self._watched = {each["id"]: self._watched.get(each["id"], _Watched()) for each in members}
+        self._forget_the_future()
         answers: dict[str, Answer] = {}
         async with trio.open_nursery() as nursery:
             for each in members:
@@ -145,6 +146,13 @@ class Overview:
             "history": list(self._history.values()),
             "events": list(self._events),
         }
+
+    def _forget_the_future(self) -> None:
+        """Drop the samples from before the clock was set back: no newer one would follow them."""
+        latest = self._node.environment.wall_ms() // (STEP_S * 1000) + 1
+        for samples in (self._history, *(each.samples for each in self._watched.values())):
+            for number in [each for each in samples if each > latest]:
+                del samples[number]
 
     async def _ordered(self, statuses: Sequence[Answer]) -> Answer | None:
         """This node's answer to `databases`, if ordered ones are used."""

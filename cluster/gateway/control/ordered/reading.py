@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final, TypeVar
 
 import attrs
+import trio
 
 from cluster.core.identity.identity import Identity
 from cluster.core.ordered.names import DATABASES
@@ -88,11 +89,16 @@ class OrderedTopics:
         `expires` and `avg_ttl_ms` are there if it has few keys. One that cannot be read has only an
         `error`, and `is_damaged` if it has lost pages. With `check`, some pages are looked for.
         """
-        checks = given.flag("check")
-        rows = [
-            await self._database(x, timeout_s, checks=checks) for x in await self.used(timeout_s)
-        ]
-        return {"node": self._node.node_id, "databases": rows}
+        checks, used = given.flag("check"), await self.used(timeout_s)
+        rows: dict[int, dict[str, Any]] = {}
+
+        async def read(database: int) -> None:
+            rows[database] = await self._database(database, timeout_s, checks=checks)
+
+        async with trio.open_nursery() as nursery:
+            for database in used:
+                nursery.start_soon(read, database)
+        return {"node": self._node.node_id, "databases": [rows[each] for each in used]}
 
     async def _database(self, database: int, timeout_s: float, *, checks: bool) -> dict[str, Any]:
         def read(snapshot: Snapshot) -> Loading[dict[str, Any]]:
