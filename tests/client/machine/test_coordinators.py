@@ -17,7 +17,7 @@ from cluster.client.machine.coordinators import (
     TRACE_S,
     Coordinators,
 )
-from cluster.core.messages.operations import AtomicKind, Read, Write, WriteReply
+from cluster.core.messages.operations import Atomic, AtomicKind, Read, Write, WriteReply
 from cluster.core.values import SUCCESSOR_MAX_MS, Level
 from tests.client.kit.fakes import address_of, ring_of
 from tests.client.kit.world import World, cluster, key_of
@@ -272,3 +272,23 @@ def test_a_client_goes_back_to_one_coordinator_by_itself():
     world.get(*KEYS, level=STRICT)
     after = {name: len(sent) for name, sent in world.asked(Read).items()}
     assert sum(after[name] > before[name] for name in THREE) == 1
+
+
+def test_atomic_operations_meet_at_the_first_owner_also_while_another_node_is_late():
+    world = World(cluster("n1", "n2", "n3"), [address_of("n1")])
+    view, world.hold_replies = world.core.view, set(world.nodes)
+    world.get(b"timed out", timeout=0.01)
+    world.advance(0.02)
+    world.hold_replies = set()
+    world.release()
+    world.advance(600)
+    world.hold_replies = {address_of("n3")}
+    world.get(key_of(view, "n3"))
+    world.advance(0.06)
+    first = {b"k%d" % number: view.owners_of(b"k%d" % number)[0] for number in range(30)}
+    first = {key: name for key, name in first.items() if name != "n3"}
+    for key in first:
+        world.decide(AtomicKind.ADD, key, body=b"\x01a")
+    world.advance(0.001)
+    asked = world.asked(Atomic).items()
+    assert {each.keys[0]: name for name, messages in asked for each in messages} == first

@@ -158,13 +158,13 @@ class OperationsInFlight:
         if not self.watch(operation):
             return
         keys = operation.keys
+        if operation.meets_others:
+            self._router.coordinators.share(keys)
         is_doubtful = self.silent_since < inf or (self.has_late and self._failed_at > -inf)
         if is_doubtful and not self._links.all_away:
             self._doubted.append(operation)
             self.wake_by(0.0)  # `tick` knows the time
             return
-        if operation.meets_others:
-            self._router.coordinators.share(keys)
         if len(keys) == 1 and type(operation) is not ControlOperation:
             link = self._router.one(keys[0], operation.level)
             if link is not None and operation.tag <= link.request_tag_max:
@@ -276,7 +276,7 @@ class OperationsInFlight:
                 continue
             if part.sent:
                 part.operation.silent_node = link.node_id
-            self._replace(part, part.tried)
+            self._replace(part, part.tried if self._other(part.operation, part.tried) else ())
         other = self._links.up.get(link.node_id)
         if other is not None:
             self._resume(other, now)
@@ -328,7 +328,7 @@ class OperationsInFlight:
         doubted, self._doubted = self._doubted, []
         for operation in doubted:
             indices = range(len(operation.keys))
-            if self._is_vain(operation, now):
+            if self._vain(operation, indices, now):
                 if now >= self._signs_at:
                     self.awaits_signs = True
                     self._signs_at = now + SIGNS_EVERY_S
@@ -404,36 +404,38 @@ class OperationsInFlight:
         if not operation.done and not self._dispatch(operation, indices, tried):
             self._let_wait(operation, indices)
 
-    def _is_vain(self, operation: BatchOperation, now: float) -> bool:
-        """Whether too many nodes have been silent for about as long as the caller would wait.
+    def _vain(self, operation: BatchOperation, indices: Sequence[int], now: float) -> list[int]:
+        """Return the keys whose owners have been silent about as long as the caller would wait.
 
         A web page that reads several keys one after the other should wait for an unresponsive
         cluster only once, and not for each key.
         """
         waited_s = WAITED_RATIO * (operation.deadline - now)
-        return now - self._silent_since(operation) >= max(SILENT_MIN_S, waited_s)
+        least_s = max(SILENT_MIN_S, waited_s)
+        return [at for at in indices if now - self._silent_since(operation, at) >= least_s]
 
-    def _silent_since(self, operation: BatchOperation) -> float:
-        """Return since when too few owners of some key have answered; inf: enough have.
+    def _silent_since(self, operation: BatchOperation, index: int) -> float:
+        """Return since when too few owners of a key have answered; inf: enough have.
 
         If other nodes answer, this counts only if an operation has failed since then: those nodes
         may reach owners that this client cannot.
         """
         if self.silent_since < inf or type(operation) is ControlOperation:
             return self.silent_since
-        owners = {tuple(self._router.owners(key)) for key in operation.keys}
-        since = min(self._links.lacking_since(each, operation.level) for each in owners)
+        owners = self._router.owners(operation.keys[index])
+        since = self._links.lacking_since(owners, operation.level)
         return since if since < self._failed_at else inf
 
     def _place_unless_vain(
         self, operation: BatchOperation, indices: Sequence[int], now: float
     ) -> None:
         """Send keys to a node, or fail them if too many nodes are silent."""
-        if not self._is_vain(operation, now):
-            self._place(operation, indices)
-        elif not operation.done:
-            error = too_silent(operation, indices, now - self._silent_since(operation))
-            operation.set_same_outcome(indices, error)
+        vain = self._vain(operation, indices, now)
+        if left := sorted(set(indices).difference(vain)):
+            self._place(operation, left if vain else indices)
+        if vain and not operation.done:
+            error = too_silent(operation, vain, now - self._silent_since(operation, vain[0]))
+            operation.set_same_outcome(vain, error)
             self.concluded(operation)
 
     def _let_wait(self, operation: BatchOperation, indices: Sequence[int]) -> None:

@@ -480,3 +480,20 @@ def test_other_control_requests_stay_with_their_node(topic, node):
 def test_only_topics_that_change_nothing_count_as_questions():
     changing = {name for name, needs in TOPICS.items() if needs.changes or WRITE in needs.scopes}
     assert TOPICS.keys() - changing - {"publish", "ordered_export"} == QUESTIONS
+
+
+def test_a_read_returns_to_nodes_that_have_refused_it_if_the_last_one_dies():
+    world = World(cluster("n1", "n2", "n3"), [address_of("n1")])
+    world.set(b"k")
+    *refusing, last = map(address_of, world.core.view.owners_of(b"k"))
+    for address in refusing:
+        world.nodes[address].script = lambda message: Refused(
+            message.request_id, FailureCode.UNAVAILABLE, "too few"
+        )
+    world.hold_replies = {last}
+    read = world.get(b"k", timeout=10.0)
+    assert not read.done
+    for address in refusing:
+        world.nodes[address].script = None
+    world.cut(last)
+    assert isinstance(read.outcomes[0], bytes)
