@@ -295,7 +295,7 @@ class Proposal:
         for it, too.
         """
         is_given_up = any(told.given_up >= rec.stamp_of(newest) for told in self.told.values())
-        nothing = rec.version(newest) if newest and is_given_up else NOTHING
+        nothing = rec.version(newest) if newest and is_ballot(newest) and is_given_up else NOTHING
         votes: dict[bytes, dict[NodeId, bytes]] = {}
         for node, told in self.told.items():
             if not told.promised:
@@ -365,10 +365,14 @@ class Proposal:
 def _done_before(steps: Sequence[AtomicStep], newest: Stamp, ancestry: bytes) -> Results:
     """Results of steps that were done at another level before, or for which that is unknown."""
     found: list[tuple[AtomicStep, StepResult]] = []
+    continued = {stamp for step in steps if step.act in _REWRITING for stamp in step.tried}
     for step in steps:
         if not step.tried:
             continue
-        if step.act in _YIELDING and is_replaced(step.tried[-1], ancestry):
+        is_left_to_other_step = step.act is Act.ADOPT and step.tried[-1] in continued
+        if is_left_to_other_step or (
+            step.act in _YIELDING and is_replaced(step.tried[-1], ancestry)
+        ):
             found.append((step, StepResult(NOTHING, None)))
         elif step.act is not Act.TOUCH:  # a touch keeps the stamp, which thus proves nothing
             stamp = ordinary_of(step.tried, newest, ancestry)
@@ -376,6 +380,9 @@ def _done_before(steps: Sequence[AtomicStep], newest: Stamp, ancestry: bytes) ->
                 found.append((step, StepResult(stamp, None, is_unknown=not stamp)))
     return found
 
+
+_REWRITING: Final = frozenset((Act.SET, Act.DELETE))
+"""Steps that continue an ordinary write, so that it need not be adopted beside them."""
 
 _YIELDING: Final = ENDINGS | {Act.ADOPT}
 """Steps that change nothing if a newer ordinary write has replaced the value that they wrote."""

@@ -2,10 +2,11 @@
 
 import pytest
 
-from cluster.core.messages.operations import FailureCode
+from cluster.core.messages.operations import AtomicKind, FailureCode, Origin, ReplicaWrite, Write
 from cluster.core.messages.paxos import RegisterAccept, RegisterAccepted
 from cluster.core.replication import context
-from cluster.core.storage.record import value_of
+from cluster.core.storage.integers import body_of_integer, integer_of_body
+from cluster.core.storage.record import body_of, value_of
 from cluster.core.values import Level
 from tests.core.replication.changing_ring import ChangingCluster
 from tests.core.replication.coordination import Cluster
@@ -109,3 +110,52 @@ def test_a_second_prepare_does_not_accept_a_lock_above_the_ceiling(monkeypatch):
     cluster.pump(node)
     assert node.coordinator._registers.queues[b"k"].proposal.record.endswith(b"lock")
     assert node.table.get(b"k") is None
+
+
+def test_a_retired_register_is_no_vote_for_an_ordinary_record():
+    class SlowWrites(Cluster):
+        def send(self, source, target, message):
+            if isinstance(message, ReplicaWrite) and source.id == "n2":
+                self.at(self.now + 0.04, lambda: self.deliver(source, target, message))
+            else:
+                super().send(source, target, message)
+
+    cluster = SlowWrites(3)
+    cluster.write("n1", {b"k": b"old"}, LEVEL)
+    cluster.run(0.2)
+    cluster.delete("n1", [b"k"], LEVEL)
+    cluster.run(200)
+    for node in cluster.nodes.values():
+        node.coordinator.context.promises.retire_register(b"k")
+    cluster.nodes["n2"].table.retired_registers.forget(b"k")
+    cluster.write("n2", {b"k": b"new"})
+    found = []
+    for name in ("n1", "n3"):
+        read = cluster.read(name, [b"k"], LEVEL)
+        cluster.run(0.015)
+        found.append(bool(cluster.reply(read).records[0]))
+    assert found == sorted(found), "the second read has gone back"
+
+
+def test_a_write_that_is_adopted_and_continued_in_one_proposal_takes_effect_once():
+    cluster = Cluster(3)
+    node = cluster.nodes["n1"]
+    cluster.cut = {("n2", "n1")}
+    cluster.atomic("n2", AtomicKind.INCREMENT, [b"k"], [body_of_integer(5)])
+    cluster.run(20)
+    cluster.cut = set()
+    cluster.submit(
+        "n1", Write(900, Level.QUORUM, cluster.now + 2, [b"k"], [body_of_integer(100)], 0)
+    )
+    cluster.run(0.0005)
+    cluster.read("n1", [b"k"], LEVEL)
+    missed = [cluster.nodes["n2"].table.get(b"k")]
+    hint = ReplicaWrite(10**6, cluster.now + 2, [b"k"], missed, [], Origin.HINT)
+    node.replica.write(hint, same_ring=True, sender="n2")
+    cluster.pump(node)
+    increment = cluster.atomic("n1", AtomicKind.INCREMENT, [b"k"], [body_of_integer(1)])
+    cluster.run(3)
+    read = cluster.read("n3", [b"k"], LEVEL)
+    cluster.run(1)
+    told = [integer_of_body(body_of(cluster.reply(each).records[0])) for each in (increment, read)]
+    assert told in ([6, 100], [101, 101])
