@@ -10,6 +10,10 @@ either accept it, which its coordinator learns, or refuse it.
 
 After `DECIDES_S` the coordinator waits for the owners that it has left out, too, and after
 `LEFT_OUT_MS` their copies count for all readers.
+
+A coordinator does not wait for a recovering owner either, whose copy may get its vote at any
+moment. So such an owner reports itself as left out whenever it has stored a write. After
+`DECIDES_S` the coordinator asks again before it relies on that answer.
 """
 
 from collections.abc import Iterable

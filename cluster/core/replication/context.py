@@ -17,7 +17,7 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.messages.paxos import RegisterReply, RegisterRequest
 from cluster.core.owners.routes import Route, Routes
-from cluster.core.owners.skipped_owners import LeftOutOwners
+from cluster.core.owners.skipped_owners import LEFT_OUT_MS, LeftOutOwners
 from cluster.core.replication.request import PendingRequest
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.clock import HybridClock, hlc_of
@@ -325,6 +325,10 @@ class CoordinatorContext:
                 self.counters.locks_above_ceiling += 1
                 return True
         return False
+
+    def note_ack_without_vote(self) -> None:
+        """Note that a recovering copy of this node has stored a write: see `skipped_owners`."""
+        self.left_out.note([(self.settings.node_id, LEFT_OUT_MS)], self.now)
 
     def note_whole_since(self, request: PendingRequest, youngest: BootId) -> None:
         """Note that all owners lack a key of a read, and the latest boot among them."""

@@ -366,6 +366,17 @@ class WriteRound(RequestRound):
             return self.joint.is_partial
         return self.need < quorum(len(self.owners_at(0)))
 
+    @property
+    def current_owners(self) -> Collection[NodeId]:
+        """The owners without those that only the target of a ring change has."""
+        return self.owners if self.joint is None else self.joint.current
+
+    @property
+    def has_recovering_owner(self) -> bool:
+        """Whether a current owner has acked without a vote in the current table."""
+        without_vote = {*self.taken, *self.late.intersection(self.acked)}
+        return not without_vote.isdisjoint(self.current_owners)
+
     def ack_without_vote(self, node: NodeId, boot: BootId) -> None:
         """Note an ack that does not count: once the round is done, this owner needs no resend."""
         if node not in self.acked:

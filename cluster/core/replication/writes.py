@@ -328,8 +328,10 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         return higher and round_.located(own, higher)
 
     def _count_own(self, round_: WriteRound, higher: Sequence[tuple[int, Stamp]]) -> None:
-        settings = self._context.settings
-        self._count(round_, settings.node_id, settings.boot, higher, votes=round_.own_votes)
+        own, boot = self._context.settings.node_id, self._context.settings.boot
+        if (not round_.own_votes or own in round_.late) and own in round_.current_owners:
+            self._context.note_ack_without_vote()
+        self._count(round_, own, boot, higher, votes=round_.own_votes)
 
     def _hand_over_registers(self, round_: WriteRound, higher: Sequence[tuple[int, Stamp]]) -> bool:
         """Hand registers over to their own level before anything is sent.
@@ -362,6 +364,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             return False
         votes = True
         if reply.warming or round_.late:
+            if sender in round_.late and not (reply.warming or round_.done):
+                round_.acked.pop(sender, None)  # its first answer with a vote: refusals count
             votes = round_.counts(sender, reply.warming) or round_.counts_warming
         self._count(round_, sender, reply.boot, higher, votes=votes)
         return True
@@ -536,7 +540,11 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         Keys that wait for more answers must not delay the rest. They continue in another round
         under the same stamps, so that owners answer as before.
         """
-        self._write_lost(round_, round_.decide(self._waiting(round_), sender))
+        lost = round_.decide(self._waiting(round_), sender)
+        if lost and round_.has_recovering_owner and not (round_.fixed or self._is_soon(round_)):
+            self._continue(round_, lost)  # that owner may vote by now: see `skipped_owners`
+        else:
+            self._write_lost(round_, lost)
         undecided = round_.remove_undecided()
         if round_.fixed:
             self._write_lost(round_, undecided)
@@ -546,26 +554,25 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     def _continue(self, round_: WriteRound, positions: Sequence[int]) -> None:
         """Continue keys that have left a round in a new one, under the same stamps."""
         records = [round_.records[position] for position in positions]
-        is_soon = self._context.now <= round_.opened_at + DECIDES_S
-        self._open_round(round_, positions, records, sent=round_.sent if is_soon else round_.owners)
+        sent = round_.sent if self._is_soon(round_) else round_.owners
+        self._open_round(round_, positions, records, sent=sent)
+
+    def _is_soon(self, round_: WriteRound) -> bool:
+        return self._context.now <= round_.opened_at + DECIDES_S
 
     def _waiting(self, round_: WriteRound) -> list[NodeId]:
         """The owners that may still acknowledge a round: it was sent to them, or will be.
 
-        After `DECIDES_S` others may have sent it to them, too.
+        After `DECIDES_S` others may have sent it to them, too. One that has refused the whole
+        message may still take a resend, or the write-back of a reader.
         """
         context = self._context
-        is_soon = context.now <= round_.opened_at + DECIDES_S
-        others = context.routes.reached(round_.owners) if is_soon else round_.owners
+        others = context.routes.reached(round_.owners) if self._is_soon(round_) else round_.owners
         asked = {*round_.sent, *others, context.settings.node_id}
-        refused = (FailureCode.NOT_OWNER, None)  # until both have the same ring
         return [
             node
             for node in round_.owners
-            if node in asked
-            and node not in round_.acked
-            and node not in round_.taken
-            and round_.refused.get(node) in refused
+            if node in asked and node not in round_.acked and node not in round_.taken
         ]
 
     def _is_sure(self, key: bytes, record: bytes, node: NodeId, boot: BootId) -> bool:

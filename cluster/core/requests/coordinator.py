@@ -407,6 +407,8 @@ class Coordinator:
         self._context.routes.set_warming(node, bits)
         if node != self._context.settings.node_id:
             self._writes.recovered(node)
+        else:
+            self._context.table.overwritten.recovering = bits
 
     # ------------------------------------------------------------------ looking in
 

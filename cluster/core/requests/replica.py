@@ -218,6 +218,8 @@ class Replica:
             return ReplicaWriteReply(round_id, self._boot, higher)
         uncounted = voting.non_voting_in(keys)
         self.counters.replica_acks_warming += uncounted != 0
+        if uncounted and self._context.routes.warming_of(self._context.settings.node_id):
+            self._context.note_ack_without_vote()
         return ReplicaWriteReply(round_id, self._boot, higher, 0, uncounted)
 
     def merge_requested(self, keys: Sequence[bytes], records: Sequence[bytes]) -> int:

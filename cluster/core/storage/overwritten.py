@@ -36,7 +36,15 @@ _AWAITED: Final = frozenset((Origin.CLIENT, Origin.WRITE_BACK))
 class Overwritten:
     """Which records one owner has held, and which it has refused, in the last seconds."""
 
-    __slots__ = ("_before", "_refused", "_refused_before", "_turn_at", "marks", "oldest")
+    __slots__ = (
+        "_before",
+        "_refused",
+        "_refused_before",
+        "_turn_at",
+        "marks",
+        "oldest",
+        "recovering",
+    )
 
     def __init__(self) -> None:
         self.marks: dict[int, None] = {}
@@ -44,6 +52,9 @@ class Overwritten:
         The garbage collector skips a dict of numbers, but would take milliseconds for a set."""
         self.oldest: Stamp = stamp(0, 0)
         """Records below this stamp need not be remembered."""
+        self.recovering = 0
+        """Partitions without a vote, as a bitmap. Their records are not remembered: no client has
+        read them here, and they may be older than a complete write that is yet to be pulled."""
         self._before: dict[int, None] = {}
         self._refused: set[int] = set()
         self._refused_before: set[int] = set()

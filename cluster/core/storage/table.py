@@ -287,6 +287,7 @@ class RecordTable:
         added_bytes = 0
         forgotten, expiries = self.purge_cutoffs, self.purge_cutoffs.expiries
         overwritten, oldest = self.overwritten.marks, self.overwritten.oldest
+        recovering = self.overwritten.recovering
         hashes = map(hash_of, keys)
         for index, (key, record, hashed) in enumerate(zip(keys, records, hashes, strict=True)):
             partition = hashed >> shift
@@ -314,7 +315,9 @@ class RecordTable:
                         self.reserved += _is_reserved_value(key, record)
                         self.reserved -= _is_reserved_value(key, held)
                 added_bytes += len(record) - len(held)
-                if oldest < held < LOWEST_BALLOT:
+                if oldest < held < LOWEST_BALLOT and not (
+                    recovering and recovering >> partition & 1
+                ):
                     overwritten[hashed ^ hash(held[:STAMP_BYTES])] = None  # as in `mark_of`
             else:
                 stamp = held[:STAMP_BYTES]
@@ -351,6 +354,7 @@ class RecordTable:
         partitions, shift = self._partitions, self._shift
         sums, roots, leaf_shift = self.digests.open
         overwritten, oldest = self.overwritten.marks, self.overwritten.oldest
+        recovering = self.overwritten.recovering
         new, others, deleted = version(tombstone), list[int](), list[bytes]()
         changed = set[int]()
         freed_bytes = 0
@@ -366,7 +370,7 @@ class RecordTable:
             changed.add(partition)
             freed_bytes += len(held)
             old = held[:STAMP_BYTES]
-            if oldest < held < LOWEST_BALLOT:
+            if oldest < held < LOWEST_BALLOT and not (recovering and recovering >> partition & 1):
                 overwritten[hashed ^ hash(old)] = None  # as in `mark_of`
             if held[FLAGS_AT] >= EXPIRES:
                 self._count_out(held)

@@ -21,11 +21,11 @@ class RecoveringOwner:
         node.registers = PaxosReplica(context, node.coordinator.acceptor, node.replica)
         node.coordinator.set_warming(name, self._voting.recovering_bits)
 
-    def recover(self, *keys):
-        """Pull the partitions of these keys, or all, from the others, and let them vote."""
+    def recover(self, *keys, sources=()):
+        """Pull the partitions of these keys from the sources, and let them vote; none: all."""
         view = self._cluster.view
         for partition in map(view.partition_of, keys) if keys else range(view.virtual_nodes):
-            for other in self._cluster.nodes.values():
+            for other in map(self._cluster.nodes.get, sources or self._cluster.nodes):
                 for key, record in list(other.table.partition(partition).items()):
                     self.node.table.apply(key, record)
             self._voting.set_votes(1 << partition, votes=True)
