@@ -12,11 +12,12 @@ After `DECIDES_S` the coordinator waits for the owners that it has left out, too
 `LEFT_OUT_MS` their copies count for all readers.
 
 A coordinator does not wait for a recovering owner either, whose copy may get its vote at any
-moment. So such an owner reports itself as left out whenever it has stored a write. After
-`DECIDES_S` the coordinator asks again before it relies on that answer.
+moment. So such an owner reports itself as left out, in the partitions of the writes that it has
+stored. After `DECIDES_S` the coordinator asks again before it relies on that answer.
 """
 
 from collections.abc import Iterable
+from math import inf
 from typing import Final
 
 from cluster.core.values import NodeId
@@ -58,3 +59,27 @@ class LeftOutOwners:
             return []
         self._until = {node: until for node, until in self._until.items() if until > now}
         return [(node, 1 + int((until - now) * 1000)) for node, until in self._until.items()]
+
+
+class LeftOutPartitions:
+    """The partitions in which this node has stored writes without a vote, each until a time.
+
+    Attributes:
+        until: the latest of these times.
+    """
+
+    __slots__ = ("_until", "until")
+
+    def __init__(self) -> None:
+        self._until: dict[int, float] = {}
+        self.until = -inf
+
+    def note(self, partitions: Iterable[int], now: float) -> None:
+        """Remember the partitions of a write."""
+        self.until = now + LEFT_OUT_MS / 1000
+        self._until.update(dict.fromkeys(partitions, self.until))
+
+    def left_ms(self, partitions: Iterable[int], now: float) -> int:
+        """For how many milliseconds this node still counts as left out in any of these; or 0."""
+        until = max((self._until.get(each, now) for each in partitions), default=now)
+        return 1 + int((until - now) * 1000) if until > now else 0

@@ -17,7 +17,7 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.messages.paxos import RegisterReply, RegisterRequest
 from cluster.core.owners.routes import Route, Routes
-from cluster.core.owners.skipped_owners import LEFT_OUT_MS, LeftOutOwners
+from cluster.core.owners.skipped_owners import LeftOutOwners, LeftOutPartitions
 from cluster.core.replication.request import PendingRequest
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.clock import HybridClock, hlc_of
@@ -260,6 +260,7 @@ class CoordinatorContext:
         self.promises: Final = Promises(table)
         self.routes: Final = Routes(settings.node_id)
         self.left_out: Final = LeftOutOwners()
+        self._own_left_out: Final = LeftOutPartitions()
         self.new_id: Final = new_id
         self.registers: Registers
         self.counters: Final = Counters()
@@ -326,9 +327,25 @@ class CoordinatorContext:
                 return True
         return False
 
-    def note_ack_without_vote(self) -> None:
-        """Note that a recovering copy of this node has stored a write: see `skipped_owners`."""
-        self.left_out.note([(self.settings.node_id, LEFT_OUT_MS)], self.now)
+    def note_ack_without_vote(self, keys: Sequence[bytes]) -> None:
+        """Note that this node has stored a write while it recovers: see `skipped_owners`."""
+        self._own_left_out.note(self._partitions_of(keys), self.now)
+
+    def left_out_for(self, keys: Sequence[bytes]) -> list[tuple[NodeId, int]]:
+        """The owners to report as left out to a reader of these keys, each with milliseconds."""
+        told = self.left_out.told(self.now)
+        if self._own_left_out.until > self.now and (left_ms := self.own_left_out_ms(keys)):
+            told.append((self.settings.node_id, left_ms))
+        return told
+
+    def own_left_out_ms(self, keys: Sequence[bytes]) -> int:
+        """For how long this node still reports itself as left out for one of these keys; or 0."""
+        own = self._own_left_out
+        return own.left_ms(self._partitions_of(keys), self.now) if own.until > self.now else 0
+
+    def _partitions_of(self, keys: Sequence[bytes]) -> Iterable[int]:
+        assert self.routes.view is not None, "partitions are of a ring"
+        return map(self.routes.view.partition_of, keys)
 
     def note_whole_since(self, request: PendingRequest, youngest: BootId) -> None:
         """Note that all owners lack a key of a read, and the latest boot among them."""

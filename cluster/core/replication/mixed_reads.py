@@ -133,7 +133,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
         for position, copy in zip(read.asked[own], copies, strict=True):
             round_.copies[position] = copy
         promised = context.promises.with_open_promise(keys) if context.promises.open else ()
-        read.answer(own, copies, promised, context.left_out.told(context.now))
+        read.answer(own, copies, promised, context.left_out_for(keys))
         round_.boots[own] = context.settings.boot
 
     def _order(self, round_: MixedReadRound) -> Sequence[NodeId]:

@@ -219,6 +219,8 @@ class WriteRound(RequestRound):
     """The owners that will never hold the record at a position, since they had a newer one."""
     unsure: dict[int, set[NodeId]] = attrs.field(factory=dict)
     """The owners that refuse the record at a position, but may have held it earlier."""
+    refusals_without_vote: dict[NodeId, set[int]] = attrs.field(factory=dict, init=False)
+    """By recovering owner: the positions of the records that it will never hold."""
 
     def ack(
         self,
@@ -371,11 +373,12 @@ class WriteRound(RequestRound):
         """The owners without those that only the target of a ring change has."""
         return self.owners if self.joint is None else self.joint.current
 
-    @property
-    def has_recovering_owner(self) -> bool:
-        """Whether a current owner has acked without a vote in the current table."""
-        without_vote = {*self.taken, *self.late.intersection(self.acked)}
-        return not without_vote.isdisjoint(self.current_owners)
+    def may_get_majority(self, position: int, waiting: Collection[NodeId]) -> bool:
+        """Whether a majority may hold a lost record after all, once recovering owners vote."""
+        able = {*self.acked, *self.taken, *waiting}.difference(self.refusals.get(position, ()))
+        able -= {node for node, each in self.refusals_without_vote.items() if position in each}
+        owners = self.owners_at(position) if self.joint is None else self.joint.current
+        return len(able.intersection(owners)) >= quorum(len(owners))
 
     def ack_without_vote(self, node: NodeId, boot: BootId) -> None:
         """Note an ack that does not count: once the round is done, this owner needs no resend."""
@@ -391,6 +394,7 @@ class WriteRound(RequestRound):
 
     def void(self, node: NodeId, boot: BootId) -> bool:
         """Take back the ack of a boot older than `boot`; True if there was one."""
+        self.refusals_without_vote.pop(node, None)
         if self.taken.get(node, boot) < boot:
             del self.taken[node]
             return True

@@ -126,7 +126,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             round_.copies = context.table.get_many(round_.keys)
             if context.promises.open:
                 round_.own_promised = context.promises.with_open_promise(round_.keys)
-            if left_out := context.left_out.told(context.now):
+            if left_out := context.left_out_for(round_.keys):
                 round_.note_left_out(left_out, context.wall_ms)
         if round_.complete:
             self._finish(round_)

@@ -37,7 +37,7 @@ from cluster.core.replication.context import (
 )
 from cluster.core.replication.quorum import WriteRound, locate
 from cluster.core.replication.request import DELETE, DELIVER, SET, PendingRequest, RequestPart
-from cluster.core.replication.rounds import RequestHandler, Rounds, why_late
+from cluster.core.replication.rounds import RequestHandler, Rounds, refusals, why_late
 from cluster.core.replication.shares import TOGETHER_S
 from cluster.core.reserved_keys import ROOM_PREFIX, reserved_prefix
 from cluster.core.storage.clock import STAMP_BYTES, highest_reading, hlc_of, is_ballot, stamp
@@ -330,7 +330,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     def _count_own(self, round_: WriteRound, higher: Sequence[tuple[int, Stamp]]) -> None:
         own, boot = self._context.settings.node_id, self._context.settings.boot
         if (not round_.own_votes or own in round_.late) and own in round_.current_owners:
-            self._context.note_ack_without_vote()
+            self._context.note_ack_without_vote(round_.share(own, round_.keys))
         self._count(round_, own, boot, higher, votes=round_.own_votes)
 
     def _hand_over_registers(self, round_: WriteRound, higher: Sequence[tuple[int, Stamp]]) -> bool:
@@ -407,9 +407,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             return
         was_done = round_.done
         if not votes or node in round_.uncounted:
-            self._context.counters.acks_warming += not votes
-            if not (votes and higher):  # a refusal is heard when it counts
-                round_.ack_without_vote(node, boot)
+            self._count_without_vote(round_, node, boot, higher, votes=votes)
         elif higher:
             self._count_behind(round_, node, boot, higher)
         else:
@@ -420,6 +418,28 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._go_on_done(round_, was_done=was_done)
         elif round_.is_late:
             self._answer_complete(round_)
+
+    def _count_without_vote(
+        self,
+        round_: WriteRound,
+        node: NodeId,
+        boot: BootId,
+        higher: Sequence[tuple[int, bytes]],
+        *,
+        votes: bool,
+    ) -> None:
+        """Take the answer of an owner that recovers, or that `votes` but was left out."""
+        if votes and higher:  # a refusal is heard when it counts
+            return
+        self._context.counters.acks_warming += not votes
+        round_.ack_without_vote(node, boot)
+        if higher:
+            round_.refusals_without_vote[node] = {
+                at
+                for at, held in higher
+                if not is_ballot(held)
+                and self._is_sure(round_.keys[at], round_.records[at], node, boot)
+            }
 
     def _go_on_done(self, round_: WriteRound, *, was_done: bool) -> None:
         """Answer the requests of a round that is done, and end it once no straggler is left."""
@@ -540,11 +560,15 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         Keys that wait for more answers must not delay the rest. They continue in another round
         under the same stamps, so that owners answer as before.
         """
-        lost = round_.decide(self._waiting(round_), sender)
-        if lost and round_.has_recovering_owner and not (round_.fixed or self._is_soon(round_)):
-            self._continue(round_, lost)  # that owner may vote by now: see `skipped_owners`
-        else:
-            self._write_lost(round_, lost)
+        waiting = self._waiting(round_)
+        lost = round_.decide(waiting, sender)
+        if lost and (round_.taken or round_.late) and not (round_.fixed or self._is_soon(round_)):
+            # A recovering owner may vote by now: see `skipped_owners`.
+            doubtful = [at for at in lost if round_.may_get_majority(at, waiting)]
+            lost = sorted(set(lost).difference(doubtful))
+            if doubtful:
+                self._continue(round_, doubtful)
+        self._write_lost(round_, lost)
         undecided = round_.remove_undecided()
         if round_.fixed:
             self._write_lost(round_, undecided)
@@ -687,11 +711,13 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             return
         text = why_late(round_, request, late[0])
         if any(at in round_.refusals or at in round_.unsure for at in late):
-            silent = ", ".join(filter(round_.awaits, round_.owners_at(late[0])))
+            awaited = [node for node in round_.owners_at(late[0]) if round_.awaits(node)]
+            refused = {node: round_.refused[node] for node in awaited if node in round_.refused}
+            silent = ", ".join(node for node in awaited if node not in refused)
             text = (
                 f"{request.op} at {request.level_name}: another client wrote the key at the same "
                 "moment, and it is not known which write was first"
-                f"{f' ({silent} did not answer)' if silent else ''}"
+                f"{f' ({silent} did not answer)' if silent else ''}{refusals(refused)}"
             )
         text += "; it may or may not have taken effect: read it back or do it again"
         request.fail([part.indices[at - part.start] for at in late], FailureCode.TIMEOUT, text)

@@ -17,6 +17,7 @@ from cluster.core.messages.operations import (
     ReplicaReadReply,
     ReplicaWrite,
     ReplicaWriteReply,
+    Uncounted,
 )
 from cluster.core.owners.voting_copies import VotingCopies
 from cluster.core.replication.context import ITEM_BYTES, CoordinatorContext
@@ -145,7 +146,10 @@ class Replica:
         higher = self._merge(keys, records, message.origin, may_reread=message.may_reread)
         if len(keys) < len(message.keys):
             higher = [(fresh[at], newer) for at, newer in higher]
-        return self._acknowledge(message.round_id, message.keys, higher)
+        reply = self._acknowledge(message.round_id, message.keys, higher)
+        if message.origin == Origin.WRITE_BACK and self._context.own_left_out_ms(keys):
+            reply.warming |= Uncounted.CURRENT  # this reader may not have had the report
+        return reply
 
     def _brings_news(self, message: ReplicaWrite) -> bool:
         """Whether a write is no write-back of records that are here already.
@@ -219,7 +223,7 @@ class Replica:
         uncounted = voting.non_voting_in(keys)
         self.counters.replica_acks_warming += uncounted != 0
         if uncounted and self._context.routes.warming_of(self._context.settings.node_id):
-            self._context.note_ack_without_vote()
+            self._context.note_ack_without_vote(keys)
         return ReplicaWriteReply(round_id, self._boot, higher, 0, uncounted)
 
     def merge_requested(self, keys: Sequence[bytes], records: Sequence[bytes]) -> int:
@@ -312,7 +316,7 @@ class Replica:
         promised = (
             context.promises.with_open_promise(keys[:covered]) if context.promises.open else []
         )
-        left_out = context.left_out.told(context.now)
+        left_out = context.left_out_for(keys)
         return ReplicaReadReply(
             round_id, self._boot, covered, indices, records, 0, after, [], promised, uncounted,
             left_out,

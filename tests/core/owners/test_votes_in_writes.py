@@ -2,7 +2,8 @@
 
 import pytest
 
-from cluster.core.messages.operations import FailureCode, ReplicaWrite, ReplicaWriteReply
+from cluster.core.messages.operations import FailureCode, Origin, ReplicaWrite, ReplicaWriteReply
+from cluster.core.owners.skipped_owners import LEFT_OUT_MS
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.record import value_of
 from tests.core.replication.changing_ring import ChangingCluster
@@ -46,6 +47,12 @@ def test_a_write_is_not_acknowledged_below_a_record_that_an_owner_has_pulled_sin
     assert value_at(cluster, "n2", 0.5) == b"second"
 
 
+def fill(node):
+    node.table.apply(b"ballast", bytes(16) + b"\x01" + b"x" * 9000)
+    limit = MemoryLimit(node.table, node.table.held_bytes, evicts=False)
+    node.coordinator.context.memory_limit = limit
+
+
 class Troubled(Cluster):
     """n3 may refuse the next write of n1 as busy, or miss its writes."""
 
@@ -84,10 +91,7 @@ def test_a_value_that_was_read_and_deleted_is_not_written_again(trouble, lag_s):
         owner.recover(KEY)
         items[b"b"] = b"other"
     elif trouble == "full":
-        n3.table.apply(b"ballast", bytes(16) + b"\x01" + b"x" * 9000)
-        n3.coordinator.context.memory_limit = MemoryLimit(
-            n3.table, n3.table.held_bytes, evicts=False
-        )
+        fill(n3)
     elif trouble == "skew":
         n1.skew_ms, n2.skew_ms, n3.skew_ms = 300, 302, 295 - n3.clock.offset_max_ms
     cluster.is_busy = trouble == "overloaded"
@@ -109,3 +113,51 @@ def test_a_value_that_was_read_and_deleted_is_not_written_again(trouble, lag_s):
     cluster.run(3)
     assert not cluster.reply(write).failures
     assert not (was_read and value_at(cluster, "n3", 0.5))
+
+
+@pytest.mark.parametrize("slow", ["n2", "n3"])
+def test_writes_that_race_beside_a_recovering_owner_succeed_though_answers_are_slow(slow):
+    cluster = Cluster(3, 1)
+    RecoveringOwner(cluster, "n3").announce()
+    cluster.nodes["n2"].skew_ms, cluster.lag_s[slow] = 2, 0.25
+    writes = [cluster.write(name, {KEY: b"v"}) for name in ("n2", "n1")]
+    cluster.run(1)
+    assert [cluster.reply(each).failures for each in writes] == [[], []]
+
+
+def test_a_recovering_owner_counts_for_readers_of_its_other_partitions():
+    cluster = Cluster(3, 1)
+    owner = RecoveringOwner(cluster, "n3")
+    owner.recover(KEY)
+    owner.announce()
+    cluster.write("n1", {KEY: b"v"})
+    cluster.run(0.02)
+    cluster.write("n1", {b"b": b"v"})
+    cluster.run(0.02)
+    cluster.lag_s["n2"] = 1.0
+    assert value_at(cluster, "n3", 0.1) == b"v"
+
+
+def test_an_owner_that_has_just_got_its_vote_completes_no_majority_of_a_write_back():
+    cluster = Cluster(3)
+    owner = RecoveringOwner(cluster, "n3")
+    cluster.write("n1", {KEY: b"v"})
+    cluster.run(0.01)
+    owner.recover()
+    records = [owner.node.table.get(KEY)]
+    back = ReplicaWrite(10**6, cluster.now + 2, [KEY], records, [], Origin.WRITE_BACK)
+    assert owner.node.replica.write(back, same_ring=True).warming
+    cluster.run(LEFT_OUT_MS / 1000)
+    cluster.tell_time(owner.node)
+    assert not owner.node.replica.write(back, same_ring=True).warming
+
+
+def test_a_write_that_stays_undecided_beside_a_full_owner_names_it():
+    cluster = Cluster(3, 1)
+    fill(cluster.nodes["n3"])
+    cluster.nodes["n2"].skew_ms, cluster.lag_s["n2"] = 2, 0.001
+    _, write = (cluster.write(name, {KEY: b"v"}) for name in ("n2", "n1"))
+    cluster.run(3)
+    failure = cluster.reply(write)
+    assert failure.code == FailureCode.TIMEOUT
+    assert "was first (n3 refused: FULL)" in failure.message
