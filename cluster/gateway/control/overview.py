@@ -150,9 +150,9 @@ class Overview:
     def _forget_the_future(self) -> None:
         """Drop the samples from before the clock was set back: no newer one would follow them."""
         latest = self._node.environment.wall_ms() // (STEP_S * 1000) + 1
-        for samples in (self._history, *(each.samples for each in self._watched.values())):
-            for number in [each for each in samples if each > latest]:
-                del samples[number]
+        self._history = {at: each for at, each in self._history.items() if at <= latest}
+        for watched in self._watched.values():
+            watched.samples = {at: each for at, each in watched.samples.items() if at <= latest}
 
     async def _ordered(self, statuses: Sequence[Answer]) -> Answer | None:
         """This node's answer to `databases`, if ordered ones are used."""
