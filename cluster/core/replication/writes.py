@@ -128,6 +128,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
                 round_ = self._rounds.gathering(WriteRound, slot, size)
                 if round_ is None:
                     round_ = WriteRound(context.new_id(), route.owners, need, fixed, origin, True)
+                    # Owners must not note such a record as held if they have a newer one.
+                    round_.may_reread = origin == Origin.WRITE_BACK
                     if joint is not None:
                         round_.joint, round_.late = joint, frozenset(route.warming)
                     self._rounds.gather(slot, round_)
@@ -345,7 +347,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         if not registers:
             return False
         rest = [position for position in range(len(round_.keys)) if position not in registers]
-        self._leave_to_registers(round_, sorted(registers), was_sent=False)
+        self._leave_to_registers(round_, sorted(registers), was_sent=bool(round_.sent))
         self._open_round(
             round_, rest, [round_.records[position] for position in rest], sent=round_.sent
         )
@@ -688,6 +690,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             joint=round_.joint,
             late=round_.late,
             sent=sent,
+            may_reread=round_.may_reread,
         )
         owners = []
         for position, record in zip(positions, records, strict=True):
