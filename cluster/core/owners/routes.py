@@ -79,6 +79,8 @@ class Routes:
         self.view: RingView | None = None
         self._reachable: dict[NodeId, BootId] = {}
         self._known_boot: dict[NodeId, BootId] = {}
+        self.restart_readings: Final[dict[NodeId, int]] = {}
+        """By node: the own clock reading when its latest boot became known."""
         self.fences: Final[dict[NodeId, BootId]] = {}
         """The nodes whose latest known boot is a fence, with that fence."""
         self.known_boots = KnownBoots()

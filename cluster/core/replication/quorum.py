@@ -266,7 +266,7 @@ class WriteRound(RequestRound):
         for position in self._undecided(sender):
             refusing = self.refusals.get(position, ())
             hoped = [n for n in self.owners_at(position) if n in able and n not in refusing]
-            if not self._is_held(hoped):
+            if not self._is_held(hoped, waiting):
                 lost.append(position)
         self.moved.update(lost)
         is_done = self._is_enough(self.acked) and not self._undecided()
@@ -335,15 +335,16 @@ class WriteRound(RequestRound):
             self.joint is None or self.joint.is_met(nodes, self.late)
         )
 
-    def _is_held(self, nodes: Collection[NodeId]) -> bool:
+    def _is_held(self, nodes: Collection[NodeId], may_vote: Collection[NodeId] = ()) -> bool:
         """Whether a record that these owners of its key have held must not be written again.
 
         While the owners change, the current ones decide: a client may have read the record there
-        before the change began.
+        before the change began. Owners that `may_vote` count although they were marked as late.
         """
         if self.joint is None:
             return len(nodes) >= min(self.need, quorum(len(self.owners_at(0))))
-        current = [node for node in self.joint.current if node in nodes and node not in self.late]
+        late = self.late.difference(may_vote)
+        current = [node for node in self.joint.current if node in nodes and node not in late]
         return len(current) >= quorum(len(self.joint.current)) or self._is_enough(nodes)
 
     @property

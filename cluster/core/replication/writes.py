@@ -595,11 +595,22 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         context = self._context
         others = context.routes.reached(round_.owners) if self._is_soon(round_) else round_.owners
         asked = {*round_.sent, *others, context.settings.node_id}
-        return [
-            node
-            for node in round_.owners
-            if node in asked and node not in round_.acked and node not in round_.taken
-        ]
+        answered = round_.taken | round_.acked
+        if not round_.fixed:  # an earlier boot may have held the records, with a vote
+            oldest = min(round_.records)
+            answered = {
+                n: boot for n, boot in answered.items() if self._ran_before(n, boot, oldest)
+            }
+        return [node for node in round_.owners if node in asked and node not in answered]
+
+    def _ran_before(self, node: NodeId, boot: BootId, record: bytes) -> bool:
+        """Whether a boot began before a record was written, so that no earlier one has held it.
+
+        Clocks differ, so this node must also have known of the boot by then.
+        """
+        reading = hlc_of(record)
+        is_known = self._context.routes.restart_readings.get(node, 0) < reading
+        return is_known and boot >> COUNTER_BITS < reading >> COUNTER_BITS
 
     def _is_sure(self, key: bytes, record: bytes, node: NodeId, boot: BootId) -> bool:
         """Whether a refusing owner remembers all that it held since the record was written.
@@ -617,7 +628,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         written_ms = reading >> COUNTER_BITS
         return (
             context.wall_ms - written_ms < KEPT_S * 1000
-            and boot >> COUNTER_BITS < written_ms
+            and self._ran_before(node, boot, record)
             and context.routes.has_owned_since(node, key, reading)
         )
 
@@ -782,18 +793,15 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._apply_own(round_)
 
     def early(self, round_: WriteRound) -> None:
-        """Stop waiting: for all keys of a mixed round, or to count owners that were left out."""
-        round_.early_at, uncounted, round_.uncounted = inf, round_.uncounted, ()
+        """Stop waiting: for all keys of a mixed round, or to ask owners that were left out."""
+        round_.early_at, round_.uncounted = inf, ()
         if round_.shares is not None:
             round_.is_late = True
             if not round_.done:
                 self._answer_complete(round_)
             return
-        for node in uncounted:
-            if node in round_.taken and not round_.done:
-                self._count(round_, node, round_.taken[node], (), votes=True)
         if not round_.done:
-            self.repeat(round_)
+            self.repeat(round_)  # their earlier answers may have been without a vote
 
     def restart(self, round_: WriteRound) -> None:
         """Send unfinished writes to the owners in the new ring, with the same stamps.

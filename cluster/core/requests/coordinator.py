@@ -399,6 +399,7 @@ class Coordinator:
     def learn_boot(self, node: NodeId, boot: BootId) -> None:
         """Learn a boot of a node: answers of its older boots no longer count."""
         if self._context.routes.learn_boot(node, boot):
+            self._context.routes.restart_readings[node] = self._context.clock.last
             self._rounds.void(node, boot)
 
     def set_warming(self, node: NodeId, bits: int) -> None:

@@ -4,18 +4,16 @@ from cluster.core.owners.voting_copies import VotingCopies
 from cluster.core.requests.paxos_replica import PaxosReplica
 from cluster.core.requests.replica import Replica
 
-BOOT = 9000
-
 
 class RecoveringOwner:
     """Restarts a node of a `coordination.Cluster`; none of its copies votes."""
 
-    def __init__(self, cluster, name):
+    def __init__(self, cluster, name, boot=9000):
         self._cluster, self._name = cluster, name
-        self.node = node = cluster.start(name, boot=BOOT)
+        self.node = node = cluster.start(name, boot=boot)
         cluster.meet(node)
         self._voting = VotingCopies(name, cluster.view.virtual_nodes)
-        self._voting.enter_ring(cluster.view, BOOT, {})
+        self._voting.enter_ring(cluster.view, boot, {})
         context = node.coordinator.context
         node.replica = Replica(context, self._voting)
         node.registers = PaxosReplica(context, node.coordinator.acceptor, node.replica)

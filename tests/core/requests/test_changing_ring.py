@@ -183,7 +183,7 @@ def in_target_only(joint, nodes, late=()):
     ("owner", "name", "instead", "seed"),
     [
         (JointQuorum, "is_met", in_force_only, 39),
-        (JointQuorum, "is_met", in_target_only, 1),
+        (JointQuorum, "is_met", in_target_only, 9),
         (Rounds, "restart", lambda _: None, 38),
     ],
     ids=["in_force_only", "in_target_only", "no_restart"],

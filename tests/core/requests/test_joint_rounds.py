@@ -8,7 +8,7 @@ import pytest
 from cluster.core.replication.quorum import ReadRound, WriteRound
 from tests.core.requests.test_changing_ring import run
 
-SEEDS = {WriteRound: 0, ReadRound: 132}
+SEEDS = {WriteRound: 51, ReadRound: 132}
 """For each kind of round, a seed whose run goes wrong if the round ignores the target owners."""
 
 

@@ -245,8 +245,7 @@ def test_keys_keep_one_order(play, least):
     assert sum(map(play, (*range(12, 21), 28, 171, 1321))) > least, "too little succeeded"
 
 
-@pytest.mark.xfail(strict=True, reason="owners without a vote are counted wrongly in write rounds")
-@pytest.mark.parametrize("seed", [2, 21, 25])
+@pytest.mark.parametrize("seed", [2, 21, 25, 119, 243, 291, 318, 339])
 def test_keys_keep_one_order_in_seeds_that_have_found_bugs(seed):
     play_quorum(seed)
 

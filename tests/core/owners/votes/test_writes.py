@@ -6,6 +6,7 @@ from cluster.core.messages.operations import FailureCode, Origin, ReplicaWrite, 
 from cluster.core.owners.skipped_owners import LEFT_OUT_MS
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.record import value_of
+from cluster.core.values import COUNTER_BITS
 from tests.core.replication.changing_ring import ChangingCluster
 from tests.core.replication.coordination import Cluster
 from tests.core.replication.recovering import RecoveringOwner
@@ -161,3 +162,51 @@ def test_a_write_that_stays_undecided_beside_a_full_owner_names_it():
     failure = cluster.reply(write)
     assert failure.code == FailureCode.TIMEOUT
     assert "was first (n3 refused: FULL)" in failure.message
+
+
+def write_read_and_delete(cluster):
+    """n1 writes; n3 stores it, but n1 does not hear that; n2 has a rival and hears nothing yet."""
+    cluster.nodes["n2"].skew_ms = cluster.nodes["n1"].skew_ms + 2
+    cluster.cut = {(a, b) for a in cluster.nodes for b in cluster.nodes if "n2" in (a, b)}
+    cluster.write("n2", {KEY: b"rival"}, timeout_s=0.01)
+    cluster.cut.add(("n3", "n1"))
+    cluster.write("n1", {KEY: b"mine"})
+    cluster.run(0.02)
+    cluster.cut.discard(("n3", "n1"))
+    assert value_at(cluster, "n3", 0.07) == b"mine"
+    delete = cluster.delete("n3", [KEY])
+    cluster.run(0.005)
+    assert not cluster.reply(delete).failures
+
+
+@pytest.mark.parametrize(("votes", "ahead_ms"), [(False, 0), (True, 300)])
+def test_a_value_that_an_earlier_boot_may_have_held_is_not_written_again(votes, ahead_ms):
+    cluster = Cluster(3)
+    n1, n2, n3 = cluster.nodes.values()
+    n1.skew_ms = ahead_ms
+    write_read_and_delete(cluster)
+    owner = RecoveringOwner(cluster, "n3", boot=cluster.wall_ms(n3) << COUNTER_BITS)
+    if votes:
+        owner.recover()
+    cluster.run(0.01)
+    cluster.cut = set()
+    n1.coordinator.peer_up("n2", n2.boot)
+    cluster.pump(n1)
+    cluster.run(0.5)
+    owner.recover()
+    owner.announce()
+    cluster.run(3)
+    assert value_at(cluster, "n3", 0.5) in (b"", b"rival")
+
+
+def test_a_silent_owner_is_waited_for_though_it_was_last_known_to_recover():
+    cluster = ChangingCluster(4)
+    cluster.begin(1, 3, 4)
+    cluster.catch_up()
+    RecoveringOwner(cluster, "n3").recover()
+    write_read_and_delete(cluster)
+    cluster.cut = {("n3", "n1")}
+    cluster.run(0.5)
+    cluster.cut = set()
+    cluster.run(3)
+    assert value_at(cluster, "n3", 0.5) in (b"", b"rival")
