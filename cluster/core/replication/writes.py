@@ -40,7 +40,14 @@ from cluster.core.replication.request import DELETE, DELIVER, SET, PendingReques
 from cluster.core.replication.rounds import RequestHandler, Rounds, refusals, why_late
 from cluster.core.replication.shares import TOGETHER_S
 from cluster.core.reserved_keys import ROOM_PREFIX, reserved_prefix
-from cluster.core.storage.clock import STAMP_BYTES, highest_reading, hlc_of, is_ballot, stamp
+from cluster.core.storage.clock import (
+    STAMP_BYTES,
+    boot_of,
+    highest_reading,
+    hlc_of,
+    is_ballot,
+    stamp,
+)
 from cluster.core.storage.overwritten import KEPT_S
 from cluster.core.storage.record import stamp_of
 from cluster.core.values import COUNTER_BITS, BootId, NodeId, Stamp
@@ -608,9 +615,10 @@ class WriteCoordinator(RequestHandler[WriteRound]):
 
         Clocks differ, so this node must also have known of the boot by then.
         """
-        reading = hlc_of(record)
-        is_known = self._context.routes.restart_readings.get(node, 0) < reading
-        return is_known and boot >> COUNTER_BITS < reading >> COUNTER_BITS
+        reading, known_at = hlc_of(record), self._context.routes.restart_readings.get(node)
+        if known_at is not None and boot_of(record) == self._context.settings.boot:
+            return known_at < reading  # both are readings of this node's clock
+        return (known_at or 0) < reading and boot >> COUNTER_BITS < reading >> COUNTER_BITS
 
     def _is_sure(self, key: bytes, record: bytes, node: NodeId, boot: BootId) -> bool:
         """Whether a refusing owner remembers all that it held since the record was written.
@@ -801,7 +809,9 @@ class WriteCoordinator(RequestHandler[WriteRound]):
                 self._answer_complete(round_)
             return
         if not round_.done:
-            self.repeat(round_)  # their earlier answers may have been without a vote
+            self.repeat(round_)
+            # Their earlier answers may have been without a vote.
+            self._rounds.ask_again(round_, self._context.routes.reached(round_.taken))
 
     def restart(self, round_: WriteRound) -> None:
         """Send unfinished writes to the owners in the new ring, with the same stamps.

@@ -51,3 +51,17 @@ def test_steady_reads_do_not_keep_an_owner_left_out():
         cluster.run(0.001)
     assert any(node.coordinator.counters.write_backs for node in nodes.values())
     assert not any(node.coordinator.context.left_out.told(cluster.now) for node in nodes.values())
+
+
+def test_a_write_back_asks_an_owner_again_as_soon_as_it_is_no_longer_left_out():
+    cluster = Cluster(3, 1)
+    n1, _, n3 = cluster.nodes.values()
+    n1.coordinator.peer_down("n3")
+    cluster.write("n1", {b"k": b"v"})
+    cluster.run(LEFT_OUT_MS / 1000 - 0.01)
+    n1.coordinator.peer_up("n3", n3.boot)
+    n1.coordinator.peer_down("n2")
+    cluster.cut = {("n1", "n2"), ("n2", "n1")}
+    read = cluster.read("n1", [b"k"])
+    cluster.run(0.03)
+    assert rec.value_of(cluster.reply(read).records[0]) == b"v"

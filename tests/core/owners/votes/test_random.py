@@ -15,12 +15,10 @@ from chaos.checkers.linearizable.linear_search import SearchVerdict
 from cluster.core.messages.operations import FailureCode, ReadReply, Refused
 from cluster.core.owners.voting_copies import PulledFrom, VotingCopies, bits_of
 from cluster.core.paxos.rounds import PaxosRounds
-from cluster.core.replication.context import CoordinatorContext
 from cluster.core.replication.writes import WriteCoordinator
 from cluster.core.requests.paxos_replica import PaxosReplica
 from cluster.core.requests.replica import Replica
 from cluster.core.ring import decisions
-from cluster.core.storage.overwritten import Overwritten
 from cluster.core.transfer.recovery import Recovery
 from cluster.core.values import new_boot_id
 from tests.core.paxos.checked_registers import CHAINS, COUNTERS, Checker, check_sums, step
@@ -250,17 +248,10 @@ def test_keys_keep_one_order_in_seeds_that_have_found_bugs(seed):
     play_quorum(seed)
 
 
-def test_there_is_no_order_if_owners_that_may_still_vote_are_given_up(monkeypatch):
-    waiting = WriteCoordinator._waiting
-
-    def without_refusing(self, round_):
-        return [node for node in waiting(self, round_) if node not in round_.refused]
-
-    monkeypatch.setattr(WriteCoordinator, "_waiting", without_refusing)
-    monkeypatch.setattr(CoordinatorContext, "note_ack_without_vote", lambda *_: None)
-    monkeypatch.setattr(Overwritten, "recovering", property(lambda _: 0, lambda *_: None))
+def test_there_is_no_order_if_the_votes_of_earlier_boots_are_forgotten(monkeypatch):
+    monkeypatch.setattr(WriteCoordinator, "_ran_before", lambda *_: True)
     with pytest.raises(AssertionError, match="no order"):
-        play_quorum(171)
+        play_quorum(21)
 
 
 def test_an_increment_is_lost_if_the_round_says_which_answers_had_no_vote(monkeypatch):

@@ -210,3 +210,14 @@ def test_a_silent_owner_is_waited_for_though_it_was_last_known_to_recover():
     cluster.cut = set()
     cluster.run(3)
     assert value_at(cluster, "n3", 0.5) in (b"", b"rival")
+
+
+def test_writes_that_race_succeed_beside_a_recovering_owner_whose_boot_is_ahead():
+    cluster = Cluster(3, 1)
+    ahead_ms = cluster.wall_ms(cluster.nodes["n3"]) + 30_000
+    RecoveringOwner(cluster, "n3", boot=ahead_ms << COUNTER_BITS).announce()
+    cluster.run(0.01)
+    cluster.nodes["n2"].skew_ms = 2
+    writes = [cluster.write(name, {KEY: b"v"}) for name in ("n2", "n1")]
+    cluster.run(0.1)
+    assert [cluster.reply(each).failures for each in writes] == [[], []]
