@@ -17,6 +17,7 @@ from actors import (
     ActorSystem,
     AskError,
     CrashReport,
+    NoSuchActor,
     Request,
     RestartLimit,
     SlowHandler,
@@ -258,7 +259,7 @@ class Node:
         with trio.move_on_after(HINTS_TIMEOUT_S):
             try:
                 members = await self._wiring.actor("peers").ask(GetMembers())
-            except AskError as error:
+            except (AskError, NoSuchActor) as error:
                 self._log.warning("stopping with hints: {}", error)
                 return
             for each in members:
@@ -267,13 +268,13 @@ class Node:
 
     async def _asked(self, actor: str, request: Request[None], timeout_s: float) -> bool:
         """Ask an actor for one step of the shutdown. Returns whether it was completed."""
-        asked = self._wiring.actor(actor)
-        why = f"no answer from {asked.path} within {timeout_s:g} s"
         try:
+            asked = self._wiring.actor(actor)
+            why = f"no answer from {asked.path} within {timeout_s:g} s"
             async with move_on_after_running(timeout_s):
                 await asked.ask(request, timeout_s=math.inf)
                 return True
-        except AskError as error:
+        except (AskError, NoSuchActor) as error:  # the node may be ending by itself
             why = str(error)
         self._log.warning("stopping anyway: {}", why)
         return False

@@ -181,3 +181,15 @@ async def test_a_node_that_stops_holds_back_no_write_for_an_owner():
         replicator.tell(ClientBatch(7, node.system.ref("resp"), FrameHeader(0, 0, 0), [write], 2))
         await replicator.ask(WaitIdle())
         assert (context.counters.writes_held, context._held) == (held + 1, {})
+
+
+@virtual()
+async def test_a_node_that_is_ending_by_itself_can_be_told_to_stop():
+    """Seed 2200351 of `+only_ordered`: it was ending for its disk, and some actors were gone."""
+    async with memory_cluster(3, resp="0.0.0.0:6379") as cluster:
+        life = cluster["n1"]
+        life.is_wanted = False
+        life.node.system.stop()
+        await life.ended.wait()
+        await cluster.stop("n1")
+        assert cluster.logged("stopping anyway: there is no actor /n1/")
