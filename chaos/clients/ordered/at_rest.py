@@ -16,9 +16,10 @@ from chaos.clients.redis.client import PLAIN
 from chaos.history.transactions import RecordedTransaction
 from cluster.errors import Unavailable
 
-ROOM_S: Final = 3.0
+ROOM_S: Final = 8.0
 """A node near its limit is full while it still holds replaced pages. They are removed within two
-seconds, and the leader asks for room every second."""
+seconds, and the leader asks for room every second. Pages that a returning owner has brought back
+wait five seconds more, for a sweep."""
 
 
 def _demand(done: RecordedTransaction) -> RecordedTransaction:
@@ -88,7 +89,7 @@ async def serve_in_order(clients: Sequence[OrderedClient], queue: str) -> str:
     got: dict[str, tuple[str, ...] | None] = {each.name: None for each in waiters}
 
     async def wait(client: OrderedClient) -> None:
-        got[client.name] = (await client.pop(queue, 10 * WAKE_S)).steps[0].elements
+        got[client.name] = (await client.pop(queue, ROOM_S + 2 * WAKE_S)).steps[0].elements
 
     async with trio.open_nursery() as waiting:
         async with trio.open_nursery() as leaving:
