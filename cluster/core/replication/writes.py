@@ -27,6 +27,7 @@ from cluster.core.messages.operations import EarlyWriteReply, FailureCode, Origi
 from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.owners.routes import Route, mixed
 from cluster.core.owners.skipped_owners import DECIDES_S
+from cluster.core.rare_branches import Rare, reach
 from cluster.core.replication.admission import why_unavailable, with_room
 from cluster.core.replication.context import (
     HELD_S,
@@ -675,6 +676,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             above = stamp(context.clock.tick(context.wall_ms), context.settings.boot)
             if request.restamped is None:
                 request.restamped = {}
+            reach(Rare.GUESS_RESTAMPED)
             request.restamped[index] = above
             request.tried(index, stamp_of(record))
             moved.append(position)
