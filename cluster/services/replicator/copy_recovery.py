@@ -10,14 +10,12 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from actors import Context, Ref
+from cluster.core.dispatch import Dispatcher
 from cluster.core.journal.ledger import CEILING_MS, JournalLedger
 from cluster.core.journal.saved_state import SavedState
 from cluster.core.owners.availability import partitions_without_quorum
-from cluster.core.owners.voting_copies import VotingCopies
-from cluster.core.requests.coordinator import Coordinator
 from cluster.core.ring.ring import RingView
 from cluster.core.transfer.loaded_copies import MAJORITY_WAIT_S
-from cluster.core.transfer.recovery import Recovery
 from cluster.core.transfer.source import TransferRead, WarmBits
 from cluster.core.values import COUNTER_BITS
 from cluster.services.messages.journal import SaveNow
@@ -92,10 +90,9 @@ class CopyRecovery:
     def __init__(
         self,
         node: NodeContext,
-        coordinator: Coordinator,
+        dispatcher: Dispatcher,
         mail: PeerMail,
         *,
-        partitions: int,
         on_change: Callable[[], None],
         journal: JournalLedger | None = None,
     ) -> None:
@@ -103,15 +100,16 @@ class CopyRecovery:
 
         Args:
             node: the node whose copies these are.
-            coordinator: routes by which copies may vote.
+            dispatcher: has the cores of the node.
             mail: sends messages to peers.
-            partitions: number of partitions of the ring.
             on_change: called when the partitions that may vote have changed, here or at a peer.
             journal: saves the states of the copies; None: there is none.
         """
         self._journal: Final = journal
-        self.voting: Final = VotingCopies(coordinator.routes.node_id, partitions)
-        self.recovery: Final = Recovery(self.voting, coordinator, journal)
+        coordinator = dispatcher.coordinator
+        self._dispatcher: Final = dispatcher
+        self.voting: Final = dispatcher.voting
+        self.recovery: Final = dispatcher.recovery
         self._node: Final = node
         self._coordinator: Final = coordinator
         self._environment: Final = node.environment
@@ -297,9 +295,7 @@ class CopyRecovery:
     # ------------------------------------------------------------------ pages and verdicts
 
     def _on_merge(self, ctx: Context[Any], message: MergePage) -> None:
-        reason = self.recovery.merge(message.node_id, message.page, message.epoch)
-        if not reason:
-            self.recovery.accept_writes(message.node_id)
+        reason = self._dispatcher.merge_page(message.node_id, message.page, message.epoch)
         roots = () if reason else tuple(self.recovery.roots(message.partitions))
         sums = tuple(self.recovery.sums(roots))
         message.reply_to.tell_control(
@@ -369,14 +365,11 @@ class CopyRecovery:
         recovery, sender, boot = self.recovery, batch.sender, batch.boot
         if isinstance(message, TransferRead):
             self._save_soon()  # pages are given only after that
-            return [recovery.read(message, same_ring=same_ring)]
+        attempt = recovery.attempt
+        answers = self._dispatcher.serve_recovery(sender, boot, message, same_ring=same_ring)
         if isinstance(message, WarmBits):
             if same_ring and self._view is not None and self._view.founded:
                 ctx.tell(self._keeper, FrameObserved(sender, self._view.epoch, self._view.digest))
-            if message.epoch and self._view is not None and message.epoch == self._view.epoch:
-                recovery.accept_writes(sender)
-            attempt = recovery.attempt
-            heard = recovery.on_bits(sender, boot, message)
             if recovery.attempt != attempt:
                 self._on_discarded(ctx, sender)
             if message.epoch and recovery.is_latest(sender, boot, message):
@@ -384,9 +377,7 @@ class CopyRecovery:
                 is_saving = any(each.holds_up_change for each in message.disk)
                 self._note(TargetProgress(message.epoch, sender, boot, left, is_saving))
             self._on_change()
-            return [*heard]
-        recovery.on_heard(sender, boot, message)
-        return []
+        return answers
 
     def _on_discarded(self, ctx: Context[Any], peer: str) -> None:
         text = (

@@ -1,6 +1,6 @@
 """The replicator: owns the record table, coordinates client operations, serves replica operations.
 
-A shell: it passes mail to `core.requests.coordinator` and `core.requests.replica`, and sends their
+A shell: it passes mail to `core.requests.coordinator` and `core.dispatch`, and sends their
 output. All output of one drained batch of mail leaves together, as one `Outgoing` per peer and one
 `Replies` per client session (`settled`).
 
@@ -14,29 +14,23 @@ from typing import Any, Final
 import attrs
 
 from actors import Behaviour, Context, Reply
+from cluster.core.dispatch import Dispatcher
 from cluster.core.messages.operations import (
     UNANSWERED,
     ClientRequest,
     DirectMissed,
     DirectRequest,
-    ReplicaRead,
     ReplicaReadReply,
-    ReplicaWrite,
     ReplicaWriteReply,
     Settled,
     chain_of,
 )
 from cluster.core.messages.paxos import (
-    RegisterAccept,
     RegisterAccepted,
-    RegisterPrepare,
     RegisterPromise,
 )
 from cluster.core.replication.context import Effects, NodeReply, NodeRequest
 from cluster.core.requests.coordinator import Coordinator
-from cluster.core.requests.direct import DirectOwner
-from cluster.core.requests.paxos_replica import PaxosReplica
-from cluster.core.requests.replica import Replica
 from cluster.core.requests.reply_cache import without_values
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.clock import HybridClock
@@ -80,9 +74,6 @@ records expired later."""
 
 EXPIRE_SLICE: Final = 500
 """Records checked between two messages while the values of expired records are removed."""
-
-OTHER_RING_AGAIN_S: Final = 0.1
-"""Seconds between two reports to the ring keeper that a peer uses the same other ring."""
 
 BUGGIFIED_LATE_S: Final = 0.05
 """How late a timer fires, or how soon expired values are swept, when buggify chooses so."""
@@ -134,11 +125,13 @@ class Replicator(Behaviour[Any]):
         """Whether the context has the time of the current batch of mail."""
         self._mail: Final = PeerMail(self._context)
         self._memory: Final = MemoryManager(node, self._coordinator, self._table, memory_limit)
+        self._dispatcher: Final = Dispatcher(
+            self._coordinator, self._journal, tombstone_ttl_ms=options.tombstone_ttl_ms
+        )
         self._recovering: Final = CopyRecovery(
             node,
-            self._coordinator,
+            self._dispatcher,
             self._mail,
-            partitions=options.partitions,
             on_change=self._look_if_serving,
             journal=self._journal,
         )
@@ -146,13 +139,8 @@ class Replicator(Behaviour[Any]):
         voting = self._recovering.voting
         self._coordinator.boot_gossip.on_fenced = options.on_fenced
         self._digests: Final = DigestAnswers(node, self._context, self._mail, voting, options)
-        self._replica: Final = Replica(
-            self._context, voting, tombstone_ttl_ms=options.tombstone_ttl_ms
-        )
-        self._direct: Final = DirectOwner(self._context, self._replica)
-        self._registers: Final = PaxosReplica(
-            self._context, self._coordinator.acceptor, self._replica
-        )
+        self._replica: Final = self._dispatcher.replica
+        self._direct: Final = self._dispatcher.direct
         self._pushes: Final = Pushes(
             self._coordinator.pusher,
             node.new_id,
@@ -173,9 +161,6 @@ class Replicator(Behaviour[Any]):
         questions = RecordQueries(
             self._coordinator, self._replica, self._digests, self._recovery.counters, voting
         )
-        self._other_rings: Final[dict[str, tuple[tuple[int, int], float]]] = {}
-        """By peer: the digests of its last ring that differed from this node's, and of this node's
-        ring then; and when to report it again."""
         self._serving = False
         self._wake_at: float | None = None
         self._expire_is_set = False
@@ -292,7 +277,7 @@ class Replicator(Behaviour[Any]):
         context, session_id = self._context, batch.session_id
         if not self._reply_routes.heard(session_id, batch.connection, batch.reply_to):
             return  # the connection has ended: an answer would not arrive
-        is_sure = self._observe_client(batch.header.clock)
+        is_sure = self._dispatcher.hear_client(batch.header.clock)
         chains = [
             chain_of(session_id, request.request_id)
             for request in batch.requests
@@ -327,25 +312,15 @@ class Replicator(Behaviour[Any]):
             batch.session_id, requests, wants_early=batch.wants_early, is_ordered=batch.is_ordered
         )
 
-    def _observe_client(self, reading: int) -> bool:
-        """Take the clock reading of a client. Returns False if the own clock may be wrong."""
-        if not self._context.is_clock_sure:
-            return False
-        self._clock.observe_client(reading, self._context.wall_ms)
-        return True
-
     def _on_peer(self, ctx: Context[Any], batch: PeerBatch) -> None:
-        refused = self._clock.observe(batch.header.clock, self._context.wall_ms)
-        if refused is not None or self._clock.ahead:
-            self._weigh_clock(batch, is_refused=refused is not None)
-        coordinator = self._coordinator
-        coordinator.learn_boot(batch.sender, batch.boot)
-        # A fenced node may have writes that the other owners have gone on without.
-        messages = () if batch.sender in self._context.routes.fences else batch.messages
-        same_ring = batch.header.digest == self._mail.ring_digest
-        if not same_ring or batch.sender in self._other_rings:
-            self._on_other_ring(ctx, batch, same_ring=same_ring)
-        for message in messages:
+        coordinator, dispatcher, header = self._coordinator, self._dispatcher, batch.header
+        own_digest = self._mail.ring_digest
+        same_ring = header.digest == own_digest
+        counts = dispatcher.hear(batch.sender, batch.boot, header.clock, same_ring)
+        if not same_ring and dispatcher.note_other_ring(batch.sender, header.digest, own_digest):
+            observed = FrameObserved(batch.sender, header.epoch, header.digest)
+            ctx.tell(self._node.actor("ring_keeper"), observed)
+        for message in batch.messages if counts else ():
             if isinstance(message, _REPLIES):
                 ctx.note(type(message).__name__, cause=message.round_id, outcome=batch.sender)
                 coordinator.on_reply(batch.sender, message)
@@ -358,11 +333,9 @@ class Replicator(Behaviour[Any]):
                 for each in told:
                     self._mail.answer(batch.sender, each)
                 continue
-            answer = self._serve(batch.sender, message, same_ring=same_ring)
+            answer = dispatcher.serve(batch.sender, message, same_ring=same_ring)
             outcome = "expired"
             if answer is not None:
-                if batch.sender not in self._recovery.informed:
-                    answer.boots = self._recovery.unheard_boots(batch.sender)
                 outcome = "refused" if answer.refused else "ok"
                 self._answer(batch.sender, message, answer)
             self._note_served(ctx, batch.sender, message, outcome)
@@ -386,48 +359,6 @@ class Replicator(Behaviour[Any]):
         ctx.notes(name, message.chains, cause=message.round_id, outcome=outcome, bytes=keys)
         if self._spans is not None and message.traces:
             self._spans.served(message, sender, self._context.now, ctx.now(), outcome)
-
-    def _on_other_ring(self, ctx: Context[Any], batch: PeerBatch, *, same_ring: bool) -> None:
-        """Report a peer's other ring to the ring keeper, or resend if the rings agree again.
-
-        The ring keeper answers a report with a whole ring, so it does not get one for every frame.
-        A peer that now has this node's ring will accept the requests that it refused before.
-        """
-        if same_ring:
-            del self._other_rings[batch.sender]
-            self._coordinator.ring_matches(batch.sender)
-            return
-        header, now = batch.header, self._context.now
-        seen = header.digest, self._mail.ring_digest
-        before, again_at = self._other_rings.get(batch.sender, (None, 0.0))
-        if seen != before or now >= again_at:
-            self._other_rings[batch.sender] = seen, now + OTHER_RING_AGAIN_S
-            observed = FrameObserved(batch.sender, header.epoch, header.digest)
-            ctx.tell(self._node.actor("ring_keeper"), observed)
-
-    def _weigh_clock(self, batch: PeerBatch, *, is_refused: bool) -> None:
-        view = self._coordinator.view
-        if view is not None and view.member(batch.sender) is not None:
-            # While this node recovers copies, it has no vote about clocks either, and does not
-            # count as a member.
-            members = len(view.members) - bool(self._recovering.voting.recovering_bits)
-            self._clock.note_refusal(
-                batch.sender, batch.header.clock, members, is_refused=is_refused
-            )
-
-    def _serve(
-        self,
-        sender: str,
-        message: ReplicaWrite | ReplicaRead | RegisterPrepare | RegisterAccept,
-        *,
-        same_ring: bool,
-    ) -> NodeReply | None:
-        self._context.asked_at = self._context.now
-        if isinstance(message, ReplicaWrite):
-            return self._replica.write(message, same_ring=same_ring, sender=sender)
-        if isinstance(message, ReplicaRead):
-            return self._replica.read(message, same_ring=same_ring)
-        return self._registers.serve(message, same_ring=same_ring)
 
     def _send(
         self,
@@ -519,8 +450,7 @@ class Replicator(Behaviour[Any]):
 
     def _on_peer_up(self, _ctx: Context[Any], message: PeerUp) -> None:
         self._mail.links[message.node_id] = message.link
-        self._coordinator.peer_up(message.node_id, message.boot)
-        self._recovery.peer_up(message.node_id, message.boot)
+        self._dispatcher.peer_up(message.node_id, message.boot)
         self._look_if_serving()
 
     def _look_if_serving(self) -> None:
@@ -534,18 +464,14 @@ class Replicator(Behaviour[Any]):
             self._options.on_serving()
 
     def _on_peer_down(self, _ctx: Context[Any], message: PeerDown) -> None:
-        self._other_rings.pop(message.node_id, None)
         self._mail.links.pop(message.node_id, None)
-        self._recovery.peer_down(message.node_id)
-        self._coordinator.peer_down(message.node_id)
+        self._dispatcher.peer_down(message.node_id)
 
     def _on_peers_reset(self, _ctx: Context[Any], _: PeersReset) -> None:
         nodes = list(self._mail.links)
         self._mail.links.clear()
-        self._other_rings.clear()
         for node in nodes:
-            self._recovery.peer_down(node)
-            self._coordinator.peer_down(node)
+            self._dispatcher.peer_down(node)
 
     def _on_tell_again(self, ctx: Context[Any], message: Republish) -> None:
         """Send the current ring to the ring keeper, which has lost its own in a restart."""
