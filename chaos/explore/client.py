@@ -1,0 +1,91 @@
+"""The core of the Python client on the direct path, in a shell that stands for its driver."""
+
+import random
+from collections.abc import Mapping
+from math import inf
+from typing import Final
+
+from chaos.explore.calls import PARTITIONS, Call
+from chaos.explore.network import Frame, Network, Signal
+from chaos.explore.node import Node
+from cluster.client.machine.core import ClientCore
+from cluster.client.machine.operation import BatchOperation
+from cluster.wire.handshake import PROTOCOL_VERSION, REQUEST_TAG_MAX, Welcome
+
+_PORT: Final = ":7000"
+
+
+def address_of(name: str) -> str:
+    """Return the address of a node; nothing ever dials it."""
+    return name + _PORT
+
+
+class Client:
+    """One session. Client `c2` has session id 2, and first hears the clock of node `n2`."""
+
+    def __init__(self, network: Network, name: str, nodes: Mapping[str, Node]) -> None:
+        self.name, self.wake_at, self._network, self._nodes = name, inf, network, nodes
+        self.calls: dict[BatchOperation, Call] = {}
+        self._links: dict[str, Node] = {}
+        session = int(name[1:])
+        near = nodes.get(f"n{session}") or next(iter(nodes.values()))
+        seeds = [each.address for each in near.view.members]
+        rng = random.Random(session)  # noqa: S311 - jitter
+        self.core = ClientCore(seeds, rng, network.now, direct=True, session_id=session)
+        self.settle()
+        self.take(Frame(near, self, near.timed().header(), [], network.now))
+
+    def submit(self, call: Call) -> None:
+        """Begin a call."""
+        self.calls[call.batch] = call
+        self.core.submit(call.batch)
+
+    def take(self, frame: Frame) -> None:
+        """Handle a frame."""
+        address = address_of(frame.sender.name)
+        if self._links.get(address) is not frame.sender:
+            return
+        if frame.messages and frame.messages[0] is Signal.CLOSED:
+            self.cut(frame.sender.name)
+        elif self.core.received(address, frame.header, frame.messages, self._network.now):
+            self.core.send_now(address)
+
+    def cut(self, node: str) -> None:
+        """End the connection to a node, if there is one. Requests under way may still arrive."""
+        if self._links.pop(address_of(node), None):
+            self._network.queues.pop((node, self.name), None)
+            self.core.disconnected(address_of(node), "closed", self._network.now)
+
+    def tick(self) -> None:
+        """Do what is due."""
+        self.core.tick(self._network.now)
+
+    def settle(self) -> None:
+        """Carry out the actions of the core."""
+        core, network = self.core, self._network
+        while core.actions.dirty:
+            closes, dials, flushes, completed = core.actions.take()
+            for address, _ in closes:
+                self.cut(address.removesuffix(_PORT))
+            for address in dials:
+                self._dial(address)
+            for address in flushes:
+                while out := address in self._links and core.flush(address, network.now):
+                    network.post(self, self._links[address], out.header, out.messages)
+            for batch in completed:
+                call = self.calls.pop(batch)
+                for operation, outcome in zip(call.operations, batch.outcomes, strict=True):
+                    call.end(operation, outcome)
+        self.wake_at = core.actions.wake_at
+
+    def _dial(self, address: str) -> None:
+        node = self._nodes.get(address.removesuffix(_PORT))
+        if node is None:
+            self.core.disconnected(address, "refused", self._network.now)
+            return
+        self._links[address] = node
+        welcome = Welcome(
+            PROTOCOL_VERSION, "default", node.name, node.boot, PARTITIONS, 1000, 1 << 22,
+            list(node.view.as_wire()), request_tag_max=REQUEST_TAG_MAX, takes_any_keys=True,
+        )  # fmt: skip
+        self.core.connected(address, welcome, self._network.now)

@@ -1,0 +1,141 @@
+"""Invariants that are checked after each step, so that a fault shows without a lucky reader.
+
+They look at messages, tables and answers, and at no round.
+"""
+
+from typing import Final
+
+import attrs
+
+from chaos.explore.calls import KEYS, PARTITION_OF, value_in
+from chaos.explore.history import WRITES, Broken, Operation
+from chaos.explore.network import Frame
+from chaos.explore.node import Extension, Node
+from chaos.explore.world import Part, World
+from cluster.core.messages.operations import DirectWrite, ReplicaWrite
+from cluster.core.replication.context import Effects
+from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES
+from cluster.core.values import Stamp, quorum
+
+STAMPS_MAX: Final = {"n": 2, "c": 4}
+"""Most stamps of one write: at a node, and at a client that may hand it over to a node."""
+
+_NAMES: Final = {key: name for name, key in KEYS.items()}
+
+
+class Invariants(Part):
+    """The invariants of the quorum rules."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self.stamps: Final[dict[tuple[str, int | None], list[Stamp]]] = {}
+        """By key and value: the stamps with which it was sent."""
+        self.holders: Final[dict[tuple[str, Stamp], set[tuple[int, str]]]] = {}
+        """By key and stamp: the owners that have held it with a vote, each with its table."""
+        self.chosen: Final[set[tuple[str, Stamp]]] = set()
+        """The keys and stamps that a voting majority has held, or an answer has named."""
+        self.floors: Final[dict[str, Stamp]] = {}
+        """By key: the highest stamp that an answer has named."""
+        self._sent: Final[set[tuple[bytes, bytes]]] = set()
+        self._restamped: Final[list[Operation]] = []
+        self._checked_at = (0, 0)
+        world.network.on_post.append(self._note_stamps)
+
+    def started(self, node: Node) -> None:
+        """Watch the table of a node."""
+        node.extensions.append(_TableWatch(self, node))
+
+    def _note_stamps(self, frame: Frame) -> None:
+        for message in frame.messages:
+            kind = type(message)
+            if kind is DirectWrite or (kind is ReplicaWrite and not message.origin):
+                for item in zip(message.keys, message.records, strict=True):
+                    if item not in self._sent and item[0] in _NAMES:
+                        self._sent.add(item)
+                        self._note_stamp(_NAMES[item[0]], item[1])
+
+    def _note_stamp(self, key: str, record: bytes) -> None:
+        value = value_in(record)
+        stamps = self.stamps.setdefault((key, value), [])
+        if record[:STAMP_BYTES] not in stamps:
+            stamps.append(record[:STAMP_BYTES])
+        if len(stamps) > 1:
+            writes = [e for e in self.world.history if e.value == value and e.key == key]
+            if len(writes) == 1:  # else a script has written the same value twice
+                self._restamped.extend(writes)
+
+    def note_held(self, node: Node, key: str, stamp: Stamp) -> None:
+        """Note the stamp that a node holds now."""
+        partition, table = PARTITION_OF[key], node.view.table_number
+        owners = node.view.table.rows[partition]
+        if node.name in owners and not node.voting.is_non_voting(partition):
+            holders = self.holders.setdefault((key, stamp), set())
+            holders.add((table, node.name))
+            if len([each for each in holders if each[0] == table]) >= quorum(len(owners)):
+                self.chosen.add((key, stamp))
+
+    def floor_before(self, operation: Operation) -> Stamp:
+        """Return the highest stamp of its key that an answer had named before a call."""
+        key, began = operation.key, operation.began
+        earlier = [e for e in self.world.history if e.ended < began and e.key == key]
+        return max([each.stamp for each in earlier if each.is_certain], default=b"")
+
+    def ended(self, operation: Operation) -> None:
+        """Check that a write is above all that was complete before it began."""
+        key, stamp = operation.key, operation.stamp
+        if not (stamp and operation.is_certain):
+            return
+        self.chosen.add((key, stamp))
+        if stamp > self.floors.get(key, b""):
+            self.floors[key] = stamp
+        elif operation.kind in WRITES and stamp < self.floor_before(operation) < LOWEST_BALLOT:
+            raise Broken("a write is acknowledged below a complete one", operation)
+
+    def check(self) -> None:
+        """Check the stamps of writes, and that every voting quorum has the acknowledged records."""
+        world = self.world
+        if self._checked_at == (moment := (world.network.deliveries, len(world.history))):
+            return
+        self._checked_at = moment
+        for write in self._restamped:
+            stamps = self.stamps[write.key, write.value]
+            if len(stamps) > STAMPS_MAX[write.caller[0]]:
+                raise Broken("a write takes too many stamps", write)
+            if any((write.key, each) in self.chosen for each in stamps[:-1]):
+                raise Broken("a majority has held a guess that is restamped", write)
+        for key, floor in self.floors.items():
+            owners = world.view.table.rows[PARTITION_OF[key]]
+            behind = [name for name in owners if self._votes_without(name, key, floor)]
+            if len(behind) >= quorum(len(owners)):
+                raise Broken("a quorum votes without an acknowledged record", f"{key} at {behind}")
+
+    def _votes_without(self, name: str, key: str, floor: Stamp) -> bool:
+        world = self.world
+        node = world.nodes.get(name)
+        if node is None or (record := node.record(key)) >= floor:
+            return False
+        if node.view.table_number != world.view.table_number:
+            return False
+        if any(part.removes_records for part in world.parts) and (
+            not record or floor > LOWEST_BALLOT
+        ):
+            return False
+        return not node.voting.is_non_voting(PARTITION_OF[key])
+
+
+@attrs.define
+class _TableWatch(Extension):
+    invariants: Invariants
+    node: Node
+    seen: object = None
+
+    def settled(self, effects: Effects | None) -> bool:
+        del effects
+        node = self.node
+        records = node.table.get_many(list(_NAMES))
+        if self.seen != (state := (records, node.voting.non_voting_bits, node.view.epoch)):
+            self.seen = state
+            for key, record in zip(KEYS, records, strict=True):
+                if record:
+                    self.invariants.note_held(node, key, record[:STAMP_BYTES])
+        return False

@@ -1,0 +1,76 @@
+"""The trace of a replay: one line for each step, delivered message and outcome."""
+
+from collections.abc import Callable
+from typing import Any, Final
+
+import attrs
+
+from chaos.explore.calls import KEYS, value_in
+from chaos.explore.history import Operation
+from chaos.explore.network import START_S, Frame
+from chaos.explore.node import EPOCH_MS
+from chaos.explore.schedule import Step
+from chaos.explore.world import Part, World
+from cluster.core.messages.operations import FailureCode, Origin
+from cluster.core.ring.ring import RingView
+from cluster.core.storage.clock import STAMP_BYTES, boot_of, hlc_of, is_ballot
+from cluster.core.transfer.source import WarmBits, WarmBitsHeard
+from cluster.core.values import COUNTER_BITS
+
+_LEFT_OUT: Final = frozenset((
+    "ancestries", "answered", "asked", "bodies", "boot", "boots", "bytes_max", "chains", "covered",
+    "deadline", "heard", "is_idle", "may_withhold", "message", "roots", "versions", "view",
+))  # fmt: skip
+
+
+class Trace(Part):
+    """Writes the trace. A record reads `ms.counter/writer=value`, with a `B` before a ballot."""
+
+    def __init__(self, world: World, write: Callable[[str], object] = print) -> None:
+        super().__init__(world)
+        self._write: Final = write
+        world.network.on_delivery.append(self._delivered)
+
+    def _line(self, text: str) -> None:
+        self._write(f"{(self.world.network.now - START_S) * 1000:8.1f} ms  {text}")
+
+    def stepping(self, step: Step) -> None:
+        """Write a step."""
+        self._line(" ".join(step))
+
+    def ended(self, operation: Operation) -> None:
+        """Write an outcome."""
+        self._line(f"  = {operation}")
+
+    def _delivered(self, frame: Frame) -> None:
+        for message in frame.messages:
+            if not isinstance(message, WarmBits | WarmBitsHeard):
+                self._line(f"    {frame.sender.name} > {frame.receiver.name}  {_brief(message)}")
+
+
+def _brief(item: Any, field: str = "") -> str:
+    if isinstance(item, RingView):
+        return f"ring {item.epoch}: {_brief(item.owner_sets)}"
+    if isinstance(item, list | tuple):
+        return f"[{' '.join(_brief(each, field) for each in item)}]"
+    if isinstance(item, bytes):
+        return _brief_bytes(item, field)
+    if field in ("refused", "code", "origin") and isinstance(item, int):
+        return (Origin if field == "origin" else FailureCode)(item).name
+    if not attrs.has(type(item)):
+        return str(item)
+    fields = attrs.asdict(item, recurse=False).items()
+    told = [f"{k}={_brief(value, k)}" for k, value in fields if value and k not in _LEFT_OUT]
+    return " ".join([type(item).__name__, *told])
+
+
+def _brief_bytes(item: bytes, field: str) -> str:
+    if item in KEYS.values():
+        return chr(item[0])
+    if len(item) < STAMP_BYTES or field == "keys":
+        return repr(item)[1:]
+    ms, counter = divmod(hlc_of(item), 1 << COUNTER_BITS)
+    boot_ms, low = divmod(boot_of(item), 1 << COUNTER_BITS)
+    writer = f"n{low // 5000}" if boot_ms < 2 * EPOCH_MS else "c"
+    text = f"{'B' * is_ballot(item)}{ms - EPOCH_MS - int(START_S * 1000)}.{counter}/{writer}"
+    return f"{text}={value_in(item)}" if field == "records" else text

@@ -1,0 +1,394 @@
+"""The world: nodes and clients that play steps.
+
+A step is a call such as `set n1 x`, or names a `do_` method of the world, its network or a part.
+After each step, frames move until only held links have any, and the parts check their invariants.
+
+The steps stand in for membership, the consensus on rings, and the timers of pulls and repairs.
+"""
+
+import contextlib
+import functools
+import itertools
+import random
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from types import ModuleType
+from typing import Final
+
+from chaos.explore.calls import KEYS, PARTITION_OF, PARTITIONS, Call
+from chaos.explore.client import Client, address_of
+from chaos.explore.history import ATOMICS, READS, WRITES, Broken, Operation, judge
+from chaos.explore.network import Network, Signal
+from chaos.explore.node import EPOCH_MS, Node
+from chaos.explore.schedule import ScheduleError, Setup, Step, parse_steps
+from cluster.core.messages.operations import FailureCode, Origin
+from cluster.core.ring import decisions
+from cluster.core.ring.placement import limits
+from cluster.core.ring.ring import RingView
+from cluster.core.ring.ring_spec import RingMember
+from cluster.core.storage import overwritten
+from cluster.core.storage.memory.limit import MemoryLimit
+from cluster.core.transfer.source import WarmBitsHeard
+from cluster.core.values import COUNTER_BITS, quorum
+
+CALLS: Final = frozenset((*READS, *WRITES, *ATOMICS))
+
+
+class Part:
+    """A further subject or observer of a world. Its `do_` methods are steps."""
+
+    removes_records = False
+    """Whether an owner may rightly have no record of a key that was written."""
+
+    def __init__(self, world: "World") -> None:
+        self.world: Final = world
+
+    def started(self, node: Node) -> None:
+        """Give a new boot its extensions, handlers and sessions, before it has ring and peers."""
+
+    def stepping(self, step: Step) -> None:
+        """Note a step that is about to be played."""
+
+    def ended(self, operation: Operation) -> None:
+        """Note an operation that has its outcome."""
+
+    def check(self) -> None:
+        """Raise `Broken` unless the invariants hold; called after each step."""
+
+    def finish(self) -> None:
+        """Judge the whole schedule; called after the troubles have ended."""
+
+    def move(self, rng: random.Random) -> Iterable[Step]:  # noqa: ARG002 - for subclasses
+        """Draw the next few steps of a search; each is played before the next one is taken."""
+        return ()
+
+    def situations(self) -> Iterable[tuple[Hashable, int]]:
+        """Name the current state coarsely for the search, each time with a danger from 0 to 6."""
+        return ()
+
+
+class World:
+    """A cluster whose nodes have long known each other, and hold no records."""
+
+    def __init__(
+        self, setup: Setup | str = "", parts: Iterable[Callable[["World"], Part]] = ()
+    ) -> None:
+        self.setup = setup = Setup.parse(setup) if isinstance(setup, str) else setup
+        self.network: Final = Network(setup.order, batches=bool(setup.batches))
+        self.names: Final = [f"n{number + 1}" for number in range(setup.nodes)]
+        self.view = _first_view(setup.ring, setup.copies)
+        """The last ring that was decided."""
+        self.nodes: Final[dict[str, Node]] = {}
+        """The running nodes."""
+        self.clients: Final[dict[str, Client]] = {}
+        self.history: Final[list[Operation]] = []
+        self._killed: Final[dict[str, Node]] = {}
+        self._last_values: Final[dict[str, int | None]] = {}
+        self._is_gathering = False
+        self.parts: Final = [make(self) for make in parts]
+        skews = itertools.chain(setup.skew.split(","), itertools.repeat(""))
+        for name, skew in zip(self.names, skews, strict=False):
+            node = self._boot(name, EPOCH_MS, int(skew or 0), self.view)
+            node.voting.enter_ring(self.view, node.boot, {})
+            node.voting.set_votes(-1, votes=True)
+            node.context.wall_ms = EPOCH_MS
+            node.adopt(self.view, confirmed=True)
+        for node, peer in itertools.permutations(self.nodes.values(), 2):
+            node.peer_up(peer)
+        for node in self.nodes.values():
+            node.recovery.update_announcements()
+            for name, news in node.recovery.due():
+                node.recovery.on_heard(name, node.links[name].boot, WarmBitsHeard(news.version))
+
+    def _boot(self, name: str, boot_ms: int, skew_ms: int, view: RingView) -> Node:
+        boot = boot_ms << COUNTER_BITS | int(name[1]) * 5000
+        node = Node(self.network, self.setup, name, boot, skew_ms, view)
+        self.nodes[name] = self.network.hosts[name] = node
+        for part in self.parts:
+            part.started(node)
+        return node
+
+    def play(self, text: str) -> list[Operation]:
+        """Play steps in their text form. Returns the operations that they have begun."""
+        before = len(self.history)
+        for step in parse_steps(text):
+            self.step(step)
+        return self.history[before:]
+
+    def call(self, text: str) -> Operation:
+        """Play steps, and return the last operation that they have begun; it may still be open."""
+        return self.play(text)[-1]
+
+    def step(self, step: Step) -> None:
+        """Play one step."""
+        for part in self.parts:
+            part.stepping(step)
+        with _patched(limits, "VIRTUAL_NODES_MIN", PARTITIONS):
+            self.action(step[0])(*step[1:])
+            self.network.drain()
+        for part in self.parts:
+            part.check()
+
+    def action(self, name: str) -> Callable[..., object]:
+        """Find the method that plays steps of this name."""
+        if name in CALLS:
+            return functools.partial(self._call, name)
+        for each in (self.network, self, *self.parts):
+            method: Callable[..., object] | None = getattr(each, "do_" + name, None)
+            if method is not None:
+                return method
+        raise ScheduleError(f"there is no step {name!r}: see docs/chaos/explorer.md")
+
+    def awake(self, name: str) -> Node | None:
+        """Return a node with its time set; None if it is killed or paused."""
+        node = self.nodes.get(name)
+        return node.timed() if node and name not in self.network.paused else None
+
+    # ------------------------------------------------------------------ calls
+
+    def _call(self, kind: str, caller: str, keys: str, level: str = "Q", value: str = "") -> None:
+        """Begin a call. Each has another value; a condition names the last one that was seen."""
+        network = self.network
+        if caller[0] == "c":
+            self.do_connect(caller)
+        host = self.clients.get(caller) or self.nodes.get(caller)
+        if host is None or caller in network.paused:
+            return
+        unit = {"set": 1000, "add": 1000, "replace": 1000, "incr": 1}.get(kind, 0)
+        number = int(value or unit * (len(self.history) + 1))
+        level, began = "L" if kind in ATOMICS else level, network.new_id()
+        known = self._last_values if kind in ("replace", "remove") else {}
+        some = [Operation(caller, kind, key, level, began, number, known.get(key)) for key in keys]
+        self.history.extend(some)
+        deadline = network.now + self.setup.timeout_ms / 1000
+        host.submit(Call(some, deadline, self.setup.ttl_ms, self._on_end))
+        if self._is_gathering:
+            self._is_gathering, host.wake_at = False, network.now
+        else:
+            host.settle()
+
+    def _on_end(self, operation: Operation) -> None:
+        operation.ended = self.network.new_id()
+        is_told = operation.kind in ("get", "incr")
+        self._last_values[operation.key] = operation.result if is_told else operation.value or None
+        for part in self.parts:
+            part.ended(operation)
+
+    def do_gather(self) -> None:
+        """Let the next call share its batch of mail with the following event at its caller."""
+        self._is_gathering = True
+
+    def do_connect(self, name: str) -> None:
+        """Start a client; its first call does so, too."""
+        if name not in self.clients:
+            self.clients[name] = self.network.hosts[name] = Client(self.network, name, self.nodes)
+
+    # ------------------------------------------------------------------ troubles
+
+    def do_cut(self, name: str, node: str) -> None:
+        """Break the connection of a client to a node."""
+        if client := self.clients.get(name):
+            client.cut(node)
+            client.settle()
+
+    def do_suspect(self, name: str, peer: str) -> None:
+        """Let a node take a peer for unreachable."""
+        if node := self.awake(name):
+            node.peer_down(peer)
+            node.settle()
+
+    def do_trust(self, name: str, peer: str) -> None:
+        """Let a node take a running peer for reachable."""
+        node, other = self.awake(name), self.nodes.get(peer)
+        if node and other and node.links.get(peer) is not other:
+            node.peer_up(other)
+            node.settle()
+
+    def do_refuse(self, name: str, code: str = "") -> None:
+        """Let a node refuse records as `FULL`, or requests as `OVERLOADED`; no code: end that."""
+        if node := self.nodes.get(name):
+            node.refusal = FailureCode[code] if code else None
+            vars(node.dispatcher.replica).pop("refusal", None)
+            if node.refusal is FailureCode.OVERLOADED:
+                vars(node.dispatcher.replica)["refusal"] = lambda **_: FailureCode.OVERLOADED
+            if not node.context.settings.memory_max:
+                limit = _NoRoom(node.table, 1, evicts=False) if code == "FULL" else None
+                vars(node.context)["memory_limit"] = limit
+
+    def do_clock(self, name: str, ms: str) -> None:
+        """Let the wall clock of a node jump, so that it is this far ahead of the true time."""
+        if node := self.nodes.get(name):
+            node.skew_ms = int(ms)
+
+    def do_forget(self, name: str) -> None:
+        """Let an owner end a period of its marks of overwritten records, as if it had too many."""
+        if node := self.awake(name):
+            with _patched(overwritten, "MARKS_MAX", -1):
+                node.settle()
+
+    def do_kill(self, name: str) -> None:
+        """End a node, unless a majority of some owners would then have lost their memory."""
+        for partition, owners in enumerate(self.view.table.rows):
+            others = [
+                self.nodes[each].voting for each in owners if each in self.nodes.keys() - {name}
+            ]
+            whole = sum(
+                each.confirmed and not each.recovering_bits >> partition & 1 for each in others
+            )
+            if len(owners) - whole >= quorum(len(owners)):
+                return
+        if node := self.nodes.pop(name, None):
+            self._killed[name] = node
+            del self.network.hosts[name]
+            self.network.paused.discard(name)
+            for host in self.network.hosts.values():
+                node.send(host, [Signal.CLOSED])
+
+    def do_start(self, name: str, ring_of: str = "") -> None:
+        """Restart a killed node, empty. With a peer, it has the ring of that peer, unconfirmed."""
+        if before := self._killed.pop(name, None):
+            self.network.do_wait("2")
+            boot_ms = max(before.timed().context.wall_ms, (before.boot >> COUNTER_BITS) + 1)
+            peers, view = list(self.nodes.values()), self.nodes.get(ring_of, self).view
+            node = self._boot(name, boot_ms, before.skew_ms, view).timed()
+            node.adopt(view, confirmed=not ring_of)
+            for peer in peers:
+                node.send(peer, [Signal.OPENED])
+                peer.send(node, [Signal.OPENED])
+
+    def do_pull(self, name: str, keys: str = "xy", sources: str = "123456789") -> None:
+        """Let a node confirm the ring, and pull the partitions of keys from nodes, by digits."""
+        if (node := self.awake(name)) and node.is_lacking:
+            if not node.voting.confirmed:
+                node.adopt(self.view, confirmed=True)
+            node.pull([PARTITION_OF[key] for key in keys], ["n" + each for each in sources])
+            node.settle()
+
+    def do_repair(self, name: str, peer: str, key: str, origin: str = "REPAIR") -> None:
+        """Let an owner send its record to another one, as a `REPAIR` or a `HINT`."""
+        node, network = self.awake(name), self.network
+        if node and {name, peer} <= set(node.view.rows[PARTITION_OF[key]]):
+            deliver = node.coordinator.pusher.deliver
+            deliver(network.new_id(), peer, [KEYS[key]], None, Origin[origin], network.now + 2)
+            node.settle()
+
+    def do_ring(self, driver: str, decision: str) -> None:
+        """Decide the next ring: `finish`, `cancel`, or begin a change to members, by digits.
+
+        Killed members that leave are removed as dead.
+        """
+        view, node = self.view, self.awake(driver)
+        ready = {
+            n: e for n, e in self.nodes.items() if e.view.epoch == view.epoch and e.voting.confirmed
+        }
+        has_votes = sum(each.id in ready for each in view.members) >= quorum(len(view.members))
+        if not (node and driver in ready and has_votes) or decision.isdigit() == view.is_changing:
+            return
+        is_synced = all(e.id in ready and not ready[e.id].voting.unsynced for e in view.target)
+        if decision != "finish" or is_synced:
+            self.view = _next_view(view, decision, frozenset(self._killed))
+            for peer in node.links.values():
+                node.send(peer, [self.view])
+            node.adopt(self.view, confirmed=True)
+            node.settle()
+
+    # ------------------------------------------------------------------ the end
+
+    def do_heal(self) -> None:
+        """End pauses, refusals and suspicions, and deliver all frames."""
+        network, self._is_gathering = self.network, False
+        network.held.clear()
+        network.paused.clear()
+        for name, node in self.nodes.items():
+            if node.refusal:
+                self.do_refuse(name)
+        network.drain()
+        for link in list(network.parked):
+            network.do_unpark(*link)
+            network.drain()
+        for name, node in self.nodes.items():
+            for peer in sorted(self.nodes.keys() - node.links.keys() - {name}):
+                self.do_trust(name, peer)
+
+    def restore(self) -> None:
+        """Bring all nodes back, with the last ring, equal clocks and all their copies."""
+        for name in list(self._killed):
+            self.step(("start", name))
+        latest_ms = max(node.timed().header().clock for node in self.nodes.values()) >> COUNTER_BITS
+        for node in self.nodes.values():
+            node.skew_ms += latest_ms - node.context.wall_ms
+            node.send(node, [self.view])
+        for _ in range(3):
+            self._pull_and_wait("1000")
+
+    def _pull_and_wait(self, ms: str) -> None:
+        for name, node in self.nodes.items():
+            if node.is_lacking:
+                self.step(("pull", name))
+        self.step(("wait", ms))
+
+    def _await_calls(self) -> None:
+        for ms in ("60", "200", "450"):
+            is_open = any(node.coordinator.pending for node in self.nodes.values())
+            if is_open or any(client.calls for client in self.clients.values()):
+                self._pull_and_wait(ms)
+
+    def _succeeds(self, text: str) -> bool:
+        operations = self.play(text)
+        if any(each.outcome == "open" for each in operations):
+            self._await_calls()
+        return all(each.outcome == "ok" for each in operations)
+
+    def finish(self) -> None:
+        """End the troubles, read and write the keys again, and judge; raises `Broken`."""
+        self.step(("heal",))
+        self._await_calls()
+        keys = "".join(sorted(KEYS.keys() & {each.key for each in self.history}))
+        caller = list(self.nodes)[len(self.history) % len(self.nodes)]
+        for text in (f"get {caller} {keys}", f"set {caller} {keys}") if keys else ():
+            if not self._succeeds(text):
+                self.restore()
+                if not self._succeeds(text):
+                    raise Broken("a call fails after the troubles", self.history[-1])
+        for part in self.parts:
+            part.finish()
+        judge(self.history)
+
+
+class _NoRoom(MemoryLimit):
+    """The limit of a full node at which every record would be larger than the one it replaces."""
+
+    def has_room_for(self, keys: Sequence[bytes], records: Sequence[bytes], origin: int) -> bool:
+        del origin
+        held = self._table.get_many(keys)
+        return all(record <= (copy or b"") for record, copy in zip(records, held, strict=True))
+
+
+@contextlib.contextmanager
+def _patched(module: ModuleType, name: str, value: int) -> Iterator[None]:
+    before = getattr(module, name)
+    setattr(module, name, value)
+    try:
+        yield
+    finally:
+        setattr(module, name, before)
+
+
+def _members(digits: str) -> tuple[RingMember, ...]:
+    return tuple(RingMember("n" + each, address_of("n" + each)) for each in digits)
+
+
+@functools.cache
+def _first_view(digits: str, copies: int) -> RingView:
+    with _patched(limits, "VIRTUAL_NODES_MIN", PARTITIONS):
+        return RingView(1, _members(digits), PARTITIONS, copies)
+
+
+@functools.lru_cache(maxsize=4096)
+def _next_view(view: RingView, decision: str, killed: frozenset[str]) -> RingView:
+    if not decision.isdigit():
+        decide = {"finish": decisions.finish, "cancel": decisions.cancel}[decision]
+        return RingView.of(decide(view.spec))
+    if _members(decision) == view.members:
+        return view
+    removed = [each.id for each in view.members if each.id in killed and each.id[1] not in decision]
+    return RingView.of(decisions.begin(view.spec, _members(decision), removed=removed))
