@@ -1,4 +1,4 @@
-"""`python -m chaos`: play a scenario, or a swarm of random ones.
+"""`python -m chaos`: play a scenario or a swarm of random ones, or explore schedules.
 
 Exit codes: 0 every property held; 1 a property was violated; 2 usage, or a file could not be
 written; 3 not live; 5 the scenario or the product crashed; 130 interrupted; 141 the reader of the
@@ -50,6 +50,7 @@ def _act(arguments: Sequence[str] | None) -> int:
     # These imports take half a second. In here, an interrupt during them is handled like any other.
     from loguru import logger  # noqa: PLC0415 - see above
 
+    from chaos.explore.command import add_explore_parser  # noqa: PLC0415 - see above
     from chaos.runner.command import add_run_parser  # noqa: PLC0415 - see above
     from chaos.swarm.command import add_parser  # noqa: PLC0415 - see above
 
@@ -59,6 +60,7 @@ def _act(arguments: Sequence[str] | None) -> int:
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
     add_run_parser(commands)
     add_parser(commands)
+    add_explore_parser(commands)
     options = parser.parse_args(arguments)
     logger.remove()  # the logs of nodes are kept with their run
     code: int = options.act(options)

@@ -109,6 +109,18 @@ class Invariants(Part):
             if len(behind) >= quorum(len(owners)):
                 raise Broken("a quorum votes without an acknowledged record", f"{key} at {behind}")
 
+    def finish(self) -> None:
+        """Check that no call is open long after its deadline."""
+        world = self.world
+        calls = [call for node in world.nodes.values() for call in node.calls.values()]
+        for call in (
+            *calls,
+            *(e for client in world.clients.values() for e in client.calls.values()),
+        ):
+            is_late = call.batch.deadline + 1 < world.network.now
+            if is_late and any(each.outcome == "open" for each in call.operations):
+                raise Broken("a call outlasts its deadline", call.operations[0])
+
     def _votes_without(self, name: str, key: str, floor: Stamp) -> bool:
         world = self.world
         node = world.nodes.get(name)

@@ -1,7 +1,7 @@
 """Plays a whole schedule, and shrinks one that fails."""
 
 import traceback
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 import attrs
 
@@ -9,7 +9,7 @@ from chaos.explore.history import Broken
 from chaos.explore.invariants import Invariants
 from chaos.explore.parts import PARTS
 from chaos.explore.schedule import Schedule, ScheduleError, Setup, Step
-from chaos.explore.world import Part, World
+from chaos.explore.world import PROBES, Part, World
 
 
 def make_world(setup: Setup | str = "", *more: Callable[[World], Part]) -> World:
@@ -21,12 +21,12 @@ def make_world(setup: Setup | str = "", *more: Callable[[World], Part]) -> World
     return World(setup, [Invariants, *(PARTS[name] for name in names), *more])
 
 
-def play_out(world: World, steps: Iterable[Step]) -> Broken | None:
+def play_out(world: World, steps: Iterable[Step], probes: Sequence[str] = PROBES) -> Broken | None:
     """Play steps and finish. Returns the broken promise; any error of a core is one."""
     try:
         for step in steps:
             world.step(step)
-        world.finish()
+        world.finish(probes)
     except Broken as broken:
         return broken
     except ScheduleError:

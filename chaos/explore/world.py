@@ -31,6 +31,8 @@ from cluster.core.transfer.source import WarmBitsHeard
 from cluster.core.values import COUNTER_BITS, quorum
 
 CALLS: Final = frozenset((*READS, *WRITES, *ATOMICS))
+PROBES: Final = ("get", "set")
+"""The calls that have to succeed after the troubles."""
 
 
 class Part:
@@ -84,7 +86,9 @@ class World:
         self._killed: Final[dict[str, Node]] = {}
         self._last_values: Final[dict[str, int | None]] = {}
         self._is_gathering = False
-        self.parts: Final = [make(self) for make in parts]
+        self.parts: Final[list[Part]] = []
+        for make in parts:  # a part may look for earlier ones
+            self.parts.append(make(self))
         skews = itertools.chain(setup.skew.split(","), itertools.repeat(""))
         for name, skew in zip(self.names, skews, strict=False):
             node = self._boot(name, EPOCH_MS, int(skew or 0), self.view)
@@ -338,14 +342,14 @@ class World:
             self._await_calls()
         return all(each.outcome == "ok" for each in operations)
 
-    def finish(self) -> None:
-        """End the troubles, read and write the keys again, and judge; raises `Broken`."""
+    def finish(self, probes: Sequence[str] = PROBES) -> None:
+        """End the troubles, make calls of these kinds for each key, and judge; raises `Broken`."""
         self.step(("heal",))
         self._await_calls()
-        keys = "".join(sorted(KEYS.keys() & {each.key for each in self.history}))
+        keys = sorted(KEYS.keys() & {each.key for each in self.history})
         caller = list(self.nodes)[len(self.history) % len(self.nodes)]
-        for text in (f"get {caller} {keys}", f"set {caller} {keys}") if keys else ():
-            if not self._succeeds(text):
+        for kind, key in itertools.product(probes, keys):
+            if not self._succeeds(text := f"{kind} {caller} {key}"):
                 self.restore()
                 if not self._succeeds(text):
                     raise Broken("a call fails after the troubles", self.history[-1])

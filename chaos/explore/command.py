@@ -1,0 +1,116 @@
+"""`python -m chaos explore`: search schedules, or replay one."""
+
+import argparse
+import functools
+import gc
+import inspect
+import multiprocessing
+import shlex
+import signal
+import sys
+import time
+from collections import Counter
+from collections.abc import Sequence
+from typing import Any, Final
+
+import attrs
+
+from chaos.explore.replay import make_world, play_out, shrink
+from chaos.explore.schedule import Schedule, ScheduleError
+from chaos.explore.search import SCHEDULES_PER_SEED, THEMES, search
+from chaos.explore.trace import Trace
+from cluster.core.rare_branches import REACHED, Rare
+
+SHOWN_MAX: Final = 3
+"""Failures of one seed and rule that are shrunk and shown; each has another setup."""
+
+
+@attrs.frozen
+class _Summary:
+    failures: Counter[str]
+    reached: Counter[Rare]
+    cpu_s: float
+
+
+def add_explore_parser(subparsers: Any) -> None:
+    """Add the command; `act` of its namespace takes the namespace and returns an exit code."""
+    parser: argparse.ArgumentParser = subparsers.add_parser(
+        "explore",
+        help="search short schedules of the cores for races",
+        description="Plays hostile orders of messages on the cores of nodes and clients, shrinks "
+        "what fails, and prints the command that replays it.",
+        epilog=f"Themes: {', '.join(THEMES)}. Exit codes: 0 all held, 1 one failed, 2 usage.",
+    )
+    add = parser.add_argument
+    add("--schedules", type=_above_0, default=10_000, metavar="N", help="how many (%(default)s)")
+    seeds = f"the first seed (%(default)s); each plays {SCHEDULES_PER_SEED} schedules"
+    add("--from", dest="first", type=int, default=0, metavar="SEED", help=seeds)
+    add("--jobs", type=_above_0, default=1, metavar="N", help="seeds at once (%(default)s)")
+    add("--themes", nargs="+", choices=THEMES, metavar="NAME", help="only these (default: all)")
+    add("--replay", metavar="SCHEDULE", help="play this schedule, and show every message")
+    parser.set_defaults(
+        act=lambda got: _explore(got) if got.replay is None else _replay(got.replay)
+    )
+
+
+def _above_0(text: str) -> int:
+    if not text.isdecimal() or not int(text):
+        raise argparse.ArgumentTypeError(f"{text!r} is no whole number above 0")
+    return int(text)
+
+
+def _say(text: str) -> None:
+    print(text, flush=True)  # noqa: T201 - the output of the command
+
+
+def _replay(text: str) -> int:
+    try:
+        schedule = Schedule.parse(text)
+        world = make_world(schedule.setup, Trace)
+        for name, *arguments in schedule.steps:
+            inspect.signature(world.action(name)).bind(*arguments)
+        broken = play_out(world, schedule.steps)
+    except (ScheduleError, TypeError) as error:
+        sys.stderr.write(f"chaos: the schedule cannot be played: {error}\n")
+        return 2
+    _say(f"FAILED {broken}" if broken else "the schedule holds")
+    return int(broken is not None)
+
+
+def _explore(options: argparse.Namespace) -> int:
+    left = range(options.schedules, 0, -SCHEDULES_PER_SEED)
+    work = list(enumerate((min(each, SCHEDULES_PER_SEED) for each in left), options.first))
+    play = functools.partial(_search_seed, options.themes or list(THEMES))
+    if options.jobs == 1:
+        summaries = [play(*each) for each in work]
+    else:
+        jobs, ignored = min(options.jobs, len(work)), (signal.SIGINT, signal.SIG_IGN)
+        with multiprocessing.get_context("spawn").Pool(jobs, signal.signal, ignored) as pool:
+            summaries = pool.starmap(play, work, chunksize=1)
+    failures = sum((each.failures for each in summaries), Counter[str]())
+    for branch in Rare:
+        if not any(each.reached[branch] for each in summaries):
+            _say(f"never reached: {branch.name} ({branch.value})")
+    for rule, count in failures.most_common():
+        _say(f"{count} times: {rule}")
+    cpu_s = sum(each.cpu_s for each in summaries)
+    _say(f"{options.schedules} schedules, {failures.total()} failed, {cpu_s:.1f} CPU seconds")
+    return int(bool(failures))
+
+
+def _search_seed(themes: Sequence[str], seed: int, count: int) -> _Summary:
+    began, before, thresholds = time.process_time(), REACHED.copy(), gc.get_threshold()
+    failures, shown = Counter[str](), dict[str, set[str]]()
+    gc.set_threshold(20_000)  # each world is garbage with cycles: collect many at once
+    for number, (schedule, broken) in enumerate(search(seed, count, themes), 1):
+        if broken is not None:
+            failures[broken.rule] += 1
+            setups = shown.setdefault(broken.rule, set())
+            if len(setups) < SHOWN_MAX and str(schedule.setup) not in setups:
+                setups.add(str(schedule.setup))
+                text = shlex.quote(str(shrink(schedule, broken.rule)))
+                head = f"FAILED seed {seed}, schedule {number}: {broken.rule}"
+                _say(f"{head}\n  python -m chaos explore --replay {text}")
+    gc.set_threshold(*thresholds)
+    _say(f"seed {seed}: {count} schedules, {failures.total()} failed")
+    return _Summary(failures, REACHED - before, time.process_time() - began)

@@ -1,0 +1,143 @@
+"""The guided search. Most schedules repeat the shortest known way to a situation, and go on.
+
+Each theme has a search of its own: one search with all troubles gets lost among its situations.
+"""
+
+import itertools
+import random
+from collections import Counter
+from collections.abc import Hashable, Iterable, Iterator, Sequence
+from typing import Final, TypeAlias
+
+import attrs
+
+from chaos.explore import parts
+from chaos.explore.history import Broken
+from chaos.explore.moves import Adversary, draw_setup
+from chaos.explore.replay import make_world, play_out
+from chaos.explore.schedule import Schedule, Step
+from chaos.explore.situations import Situations
+from chaos.explore.world import PROBES, World
+
+THEMES: Final = {
+    "late": ("", "reorder repair pause touch"),
+    "restarts": ("", "restart reorder"),
+    "rings": ("", "ring reorder"),
+    "few": ("", "few ring reorder registers restart"),
+    "five": ("", "five reorder restart suspect refuse"),
+    "registers": ("", "registers reorder restart suspect"),
+    "levels": ("", "registers reorder one touch repair"),
+    "batches": ("", "batch reorder registers suspect refuse"),
+    "direct": ("", "direct restart refuse batch"),
+    "direct-rings": ("", "direct ring batch registers pause suspect"),
+    "refusals": ("", "refuse reorder suspect touch one batch"),
+    "forgetting": ("", "forget reorder long clocks direct"),
+    "clocks": ("", "clocks reorder restart registers direct"),
+    "moving": ("", "ring restart batch registers reorder refuse"),
+    **parts.THEMES,
+}
+"""By name: words for each setup, and troubles. Later troubles than the first two may be off."""
+
+SCHEDULES_PER_SEED: Final = 25_000
+STEPS_MAX: Final = 70
+"""Longest way to a situation that is kept."""
+
+Result: TypeAlias = tuple[Schedule, Broken | None]
+
+
+@attrs.define
+class _Way:
+    schedule: Schedule
+    troubles: Sequence[str]
+    tries: int = 0
+
+
+class _Archive:
+    """The shortest known way to each situation."""
+
+    def __init__(self) -> None:
+        self.ways: Final[dict[Hashable, _Way]] = {}
+        self._groups: Final[dict[tuple[Hashable, int], list[_Way]]] = {}
+        self._tries: Final = Counter[Hashable]()
+
+    def note(self, situation: Hashable, danger: int, way: _Way, length: int) -> None:
+        known = self.ways.get(situation)
+        if known is None:
+            known = self.ways[situation] = attrs.evolve(way)
+            kind = situation[0] if isinstance(situation, tuple) else ""
+            self._groups.setdefault((kind, danger), []).append(known)
+        if length <= len(known.schedule.steps):
+            known.schedule = Schedule(way.schedule.setup, way.schedule.steps[:length])
+            known.troubles = way.troubles
+
+    def choose(self, rng: random.Random) -> _Way:
+        """Draw a kind and danger; of a few such ways, take a short one that was rarely tried."""
+        weights = [
+            2 ** group[1] / (1 + self._tries[group] / 20 / len(ways) ** 0.5)
+            for group, ways in self._groups.items()
+        ]
+        (group,) = rng.choices(list(self._groups), weights)
+        some = rng.choices(self._groups[group], k=3)
+        way = min(some, key=lambda each: (3 + each.tries) * (5 + len(each.schedule.steps)) ** 2)
+        self._tries[group] += 1
+        way.tries += 1
+        return way
+
+
+class _ThemeSearch:
+    def __init__(self, seed: int, theme: str) -> None:
+        self._rng: Final = random.Random(f"{seed} {theme}")  # noqa: S311 - it has to repeat
+        self._words, self._troubles = THEMES[theme]
+        self._archive: Final = _Archive()
+
+    def play_next(self) -> Result:
+        rng, archive = self._rng, self._archive
+        if rng.random() < min(0.8, len(archive.ways) / 60):
+            way = archive.choose(rng)
+        else:
+            named = enumerate(self._troubles.split())
+            on = [name for at, name in named if at <= 1 or name == "quiet" or rng.randrange(3)]
+            way = _Way(Schedule(draw_setup(rng, on, self._words)), on)
+        world = make_world(way.schedule.setup, Situations)
+        played: list[Step] = []
+        seen: dict[Hashable, tuple[int, int]] = {}
+
+        def watched(steps: Iterable[Step]) -> Iterator[Step]:
+            for step in steps:
+                played.append(step)
+                before = world.network.deliveries
+                yield step
+                is_idle = world.network.deliveries == before and step[0] in ("hold", "park", "lose")
+                for part in () if is_idle or len(played) > STEPS_MAX else world.parts:
+                    for situation, danger in part.situations():
+                        seen.setdefault(situation, (danger, len(played)))
+
+        # Probes take time, and the invariants see all but the values of registers without them.
+        is_quick = rng.randrange(6) and not world.setup.parts
+        probes = PROBES[: "registers" in way.troubles] if is_quick else PROBES
+        broken = play_out(world, watched(self._vary(way, world)), probes)
+        way = _Way(Schedule(world.setup, tuple(played)), way.troubles)
+        for situation, (danger, length) in () if broken else seen.items():
+            archive.note(situation, danger, way, length)
+        return way.schedule, broken
+
+    def _vary(self, way: _Way, world: World) -> Iterator[Step]:
+        """Follow a way, perhaps with fewer steps or another move within it, and then go on."""
+        rng, steps = self._rng, way.schedule.steps
+        adversary = Adversary(rng, way.troubles, world)
+        if not steps:
+            yield from adversary.opening()
+            yield from adversary.steps(2)
+        elif not rng.randrange(4):
+            steps = tuple(step for step in steps if rng.random() > 2 / len(steps))
+        cut = len(steps) if rng.randrange(4) else rng.randint(0, len(steps))
+        yield from steps[:cut]
+        yield from Adversary(rng, way.troubles, world).steps(1)
+        yield from steps[cut:]
+        yield from Adversary(rng, way.troubles, world).steps(rng.randint(0, 5))
+
+
+def search(seed: int, count: int, themes: Iterable[str] = THEMES) -> Iterator[Result]:
+    """Play so many schedules, of each theme in turn. The same arguments give the same schedules."""
+    searches = [_ThemeSearch(seed, theme) for theme in themes]
+    return (each.play_next() for each in itertools.islice(itertools.cycle(searches), count))

@@ -1,0 +1,121 @@
+"""Names the situation of a world coarsely, so that the search can go on from rare ones.
+
+A situation is a tuple that begins with its kind. Its danger estimates how near it is to a wrong
+answer. Nothing here is a verdict.
+"""
+
+from collections.abc import Hashable, Iterator, Mapping
+from typing import Final, TypeAlias, get_args
+
+from chaos.explore.calls import KEYS, PARTITION_OF
+from chaos.explore.history import READS, Operation
+from chaos.explore.invariants import Invariants
+from chaos.explore.network import Frame
+from chaos.explore.node import Node
+from chaos.explore.world import Part, World
+from cluster.core.rare_branches import REACHED
+from cluster.core.replication.context import NodeReply
+from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES
+from cluster.core.values import Stamp
+
+_REPLIES: Final = frozenset(get_args(NodeReply))
+_Found: TypeAlias = Iterator[tuple[Hashable, int]]
+
+
+class Situations(Part):
+    """The situations of the quorum rules: of answers, rare branches, copies and open writes."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._facts: Final = next(each for each in world.parts if isinstance(each, Invariants))
+        self._reached = dict(REACHED)
+        self._answers: Final[dict[tuple[str, int], set[tuple[int, ...]]]] = {}
+        """By asking host and round: the kinds of unusual answers that it has had."""
+        self._news: Final[list[tuple[Hashable, int]]] = []
+        self._beginnings: Final[dict[Operation, tuple[int, list[Node], Stamp]]] = {}
+        """By write: the epoch, the running nodes and the highest complete stamp when it began."""
+        world.network.on_delivery.append(self._note_answers)
+
+    def _note_answers(self, frame: Frame) -> None:
+        world, asker = self.world, frame.receiver.name
+        for reply in frame.messages:
+            if type(reply) in _REPLIES:
+                is_void = world.nodes.get(frame.sender.name) is not frame.sender
+                higher = [1 + (e[1] > LOWEST_BALLOT) for e in getattr(reply, "higher", ())]
+                after = bool(getattr(reply, "after", 0))
+                if any(kind := (reply.refused, reply.warming, is_void, after, *higher[:2])):
+                    kinds = self._answers.setdefault((asker, reply.round_id), set())
+                    kinds.add(kind)
+                    marks = type(reply).__name__, asker[0], world.view.is_changing, frozenset(kinds)
+                    self._news.append((("answers", marks), min(2, len(kinds))))
+
+    def situations(self) -> _Found:
+        """Name what has happened since the last call, and the state of each key."""
+        world = self.world
+        yield from self._news
+        self._news.clear()
+        if self._reached != REACHED:
+            before, self._reached = self._reached, dict(REACHED)
+            for name in sorted(e.name for e, count in REACHED.items() if count != before.get(e)):
+                yield ("rare", name, world.view.is_changing, world.setup.nodes), 2
+        for key in KEYS:
+            if operations := [each for each in world.history if each.key == key]:
+                yield from self._of_key(
+                    key, [each for each in operations if each.outcome == "open"]
+                )
+
+    def _of_key(self, key: str, pending: list[Operation]) -> _Found:
+        world, partition = self.world, PARTITION_OF[key]
+        owners = [world.nodes[n] for n in world.view.rows[partition] if n in world.nodes]
+        copies = {node: node.record(key)[:STAMP_BYTES] for node in owners}
+        mute = {node for node in owners if node.voting.is_non_voting(partition)}
+        for each in pending:
+            if each.kind == "set" and (key, each.value) in self._facts.stamps:
+                yield from self._of_write(each, pending, copies, mute)
+        floor, newest = self._facts.floors.get(key, b""), max(copies.values(), default=b"")
+        if min(copies.values(), default=b"") == newest:
+            return
+        states = sorted(
+            (copy < floor, copy == newest, node in mute, bool(node.context.promises.open))
+            for node, copy in copies.items()
+        )
+        recovers = max(node.voting.recovering_count for node in owners)
+        marks = world.view.is_changing, recovers, "reply_bytes_max" in world.setup.options
+        if pending and newest > max(floor, LOWEST_BALLOT):
+            yield ("proposed", *states, marks, len(pending) > 1), 1 + bool(recovers)
+        elif behind := {node for node in owners if copies[node] < floor}:
+            danger = bool(behind - mute) * (1 + bool(recovers) * (1 + world.view.is_changing))
+            yield ("behind", *states, marks, floor > LOWEST_BALLOT), danger
+
+    def _of_write(
+        self,
+        write: Operation,
+        pending: list[Operation],
+        copies: Mapping[Node, Stamp],
+        mute: set[Node],
+    ) -> _Found:
+        world, facts = self.world, self._facts
+        if write not in self._beginnings:
+            floor = facts.floor_before(write)
+            self._beginnings[write] = world.view.epoch, list(world.nodes.values()), floor
+        epoch, running, floor = self._beginnings[write]
+        if write.caller not in world.clients and world.nodes.get(write.caller) not in running:
+            return
+        guess, *later = facts.stamps[write.key, write.value]
+        holders = {name for _, name in facts.holders.get((write.key, guess), ())}
+        newer = {node for node, copy in copies.items() if copy > guess}
+        having = sum(copy == guess for copy in copies.values())
+        has_reader = any(each.kind in READS and each.began < write.began for each in pending)
+        is_shaken = world.view.epoch > epoch or any(e not in running or e.refusal for e in copies)
+        if later:  # the guess must never get a majority
+            kind, danger = "restamped", 5 * (2 * len(newer) < len(copies) and having > 0)
+        elif (write.key, guess) in facts.chosen:  # it must never be restamped
+            kind, danger = "chosen", min(2, len(newer)) + bool(newer) * (1 + is_shaken)
+        elif guess < floor:  # it must never be acknowledged
+            kind, danger = "below", 1 + bool(holders) * (1 + has_reader + is_shaken)
+        else:
+            kind, danger = "open", bool(newer) * (1 + bool(having) + is_shaken)
+        states = sorted((e.name in holders, e in newer, e in mute, e in running) for e in copies)
+        is_register = max(copies.values(), default=b"") > LOWEST_BALLOT
+        marks = write.caller[0], world.nodes.get(write.caller) in copies, has_reader, is_register
+        yield (kind, *states, marks, min(2, world.view.epoch - epoch), is_shaken), danger
