@@ -14,7 +14,24 @@ from typing import Final
 class Rare(Enum):
     """A rare branch; the value says what has happened there."""
 
+    ASKED_FIRST = "a write asks for the stamps of a quorum, since its owners are not calm"
+    ASKED_AFTER_REFUSAL = "a write asks first only because an owner has lately refused messages"
     GUESS_RESTAMPED = "a coordinator gives a refused guess a new stamp"
+    GUESS_UNDECIDED = "a quorum has answered a guess without a decision, so its key is read"
+    GUESS_OVERTAKEN = "an undecided guess is done, since a later write has replaced it"
+    DONE_DESPITE_REFUSAL = "a record is done although an owner has refused it"
+    FINAL_BEHIND = "an owner with a newer record acknowledges a final stamp"
+    OWNER_REMEMBERS = "an owner acknowledges a guess that it held until a newer record came"
+    OWNER_FORGOT = "an owner answers that it may have forgotten a guess"
+    READ_AGAIN = "a read begins again instead of returning the record that it has written back"
+    REGISTER_MET = "a record that was sent meets a register, and continues there"
+    REGISTER_MET_LATE = "a write at ONE meets a register after its answer"
+    ACK_WITHOUT_VOTE = "a copy without a vote acknowledges a write"
+    ACK_VOID = "an owner has restarted, so its answer to an open write no longer counts"
+    SHARE_REFUSED = "an owner refuses its share of a mixed round, whose keys continue apart"
+    WRITE_IN_NEW_RING = "the ring changes during a write, which begins again"
+    CLIENT_RESTAMPED = "a client gives a refused guess a new stamp"
+    CLIENT_HANDED_OVER = "a coordinator continues a write under the stamp of its client"
 
 
 REACHED: Final = Counter[Rare]()

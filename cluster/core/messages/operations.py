@@ -423,9 +423,12 @@ class ReplicaWrite:
     is not traced. The list is empty if none of them is."""
     left_out: list[tuple[str, int]] = attrs.field(factory=list)
     """Owners that the records were not sent to, as the coordinator could not reach them, each with
-    the milliseconds for which that matters to readers: see `core.owners.skipped_owners`."""
+    the milliseconds for which that matters to readers: see `core.owners.release_0_2`."""
     may_reread: bool = False
-    """For WRITE_BACK: whether the read begins again if the records are refused."""
+    """For WRITE_BACK: whether the read begins again if the records are refused. Only owners of
+    release 0.2.0 look at it."""
+    is_strict: bool = False
+    """Whether the sender restamps only after sure refusals; False from release 0.2.0."""
 
 
 @attrs.define
@@ -445,6 +448,9 @@ class ReplicaWriteReply:
     """Where this ack does not count, although the records are merged: a set of `Uncounted`."""
     boots: list[tuple[str, int]] = attrs.field(factory=list)
     """Boots of nodes that the receiver may not know: answers from older boots no longer count."""
+    forgotten: bytes = b""
+    """With `higher`: the replica may have held refused records up to this stamp, and has forgotten
+    it. Empty from release 0.2.0, which does not know."""
 
 
 @attrs.define
@@ -465,6 +471,9 @@ class ReplicaRead:
     """How many keys of the round come before these; repeated in the answer."""
     traces: list[bytes] = attrs.field(factory=list)
     """The span of each of the chains; see `ReplicaWrite`."""
+    stamps_only: bool = False
+    """Whether a write asks, to make its stamp. Then one tombstone with the highest clock reading of
+    all the copies is enough as an answer."""
 
 
 @attrs.define

@@ -17,7 +17,6 @@ believed to be recovering until it reports which ones are.
 (`Route.joints`). A read at level ONE uses the current table alone (`Route.current_only`).
 """
 
-from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
@@ -26,15 +25,11 @@ import attrs
 from cluster.core.messages.operations import sum_of
 from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.owners.known_boots import KnownBoots
-from cluster.core.owners.skipped_owners import LEFT_OUT_MS
 from cluster.core.owners.voting_copies import bits_of
 from cluster.core.ring.ring import RingView
 from cluster.core.values import BootId, Level, NodeId, hash_of, is_fence, quorum
 
 _ONLY_GROUP_ONE_KEY: Final[Mapping[int, Sequence[int]]] = {0: (0,)}
-
-EARLIER_MAX: Final = 4
-"""Earlier tables that are remembered; more changes do not fit into the life of a write."""
 
 
 @attrs.frozen
@@ -79,8 +74,6 @@ class Routes:
         self.view: RingView | None = None
         self._reachable: dict[NodeId, BootId] = {}
         self._known_boot: dict[NodeId, BootId] = {}
-        self.restart_readings: Final[dict[NodeId, int]] = {}
-        """By node: the own clock reading when its latest boot became known."""
         self.fences: Final[dict[NodeId, BootId]] = {}
         """The nodes whose latest known boot is a fence, with that fence."""
         self.known_boots = KnownBoots()
@@ -109,9 +102,6 @@ class Routes:
         self.lost_ms = 0
         """When this node saw the removal of a member that may have been the only one with some
         record, in milliseconds on the wall clock; 0: never."""
-        self._ring_since = 0
-        self._earlier: Final[deque[tuple[int, RingView]]] = deque(maxlen=EARLIER_MAX)
-        """Earlier rings, each with the clock reading until which only its owners were asked."""
         self.closed = 0
         """Partitions, as a bitmap, that this node will own and for which it takes no writes yet."""
 
@@ -119,17 +109,6 @@ class Routes:
         """Route by this ring from now on."""
         self.view, self._boots, self._boots_sum = view, None, None
         self._regroup()
-
-    def note_change(self, known: RingView, view: RingView, reading: int) -> None:
-        """Note the clock reading at which this node has gone from one ring to a later one."""
-        if view.table_number != known.table_number:
-            was_target = known.is_changing and view.table_number == known.epoch
-            self._earlier.append((self._ring_since if was_target else reading, known))
-        self._ring_since = reading
-
-    def has_owned_since(self, node: NodeId, key: bytes, reading: int) -> bool:
-        """Whether an owner of a key was one in every table that was used alone since then."""
-        return all(node in view.owners_of(key) for until, view in self._earlier if until >= reading)
 
     def peer_up(self, node: NodeId, boot: BootId) -> None:
         """Add a peer that can be reached, in this boot."""
@@ -217,6 +196,10 @@ class Routes:
     def is_warming(self, node: NodeId, partition: int) -> bool:
         """Whether a node is believed to be recovering a partition."""
         return bool(self._warming.get(node, 0) >> partition & 1)
+
+    def any_warming(self, keys: Sequence[bytes]) -> bool:
+        """Whether an owner of one of these keys is believed to be recovering its copy."""
+        return bool(self._warming) and any(self.route(at).warming for at in self.groups_of(keys))
 
     def set_warming(self, node: NodeId, bits: int) -> None:
         """Note which partitions of the ring a node is recovering, and no others.
@@ -324,10 +307,6 @@ class Routes:
     def reached(self, nodes: Iterable[NodeId]) -> list[NodeId]:
         """Those of these nodes that are peers to which a message can be sent now."""
         return [node for node in nodes if node in self._reachable and node != self.node_id]
-
-    def left_out(self, owners: Iterable[NodeId]) -> list[tuple[NodeId, int]]:
-        """The owners that cannot be reached, as writes name them: see `skipped_owners`."""
-        return [(n, LEFT_OUT_MS) for n in owners if n not in self._reachable and n != self.node_id]
 
     def route(self, group: int) -> Route:
         """The route to the owners of a group of partitions (see `groups`)."""

@@ -24,12 +24,12 @@ from typing import Final
 
 from cluster.core.storage.clock import (
     EVICTED_ABOVE,
-    READING_BYTES,
     STAMP_BYTES,
     ballot,
     boot_of,
     hlc_of,
     is_ballot,
+    is_final,
 )
 from cluster.core.values import COUNTER_BITS, Stamp
 
@@ -115,7 +115,8 @@ def ordinary_of(tried: Collection[Stamp], newest: Stamp, ancestry: bytes) -> Sta
     Ordinary records have no ancestry. So a write may have been read and then replaced by another
     ordinary write, from which the register was made: it must not be written again. If the same boot
     stamped that other write later, both were under way together, and the write counts as done just
-    before it. Stamps of two boots do not tell which write began first.
+    before it. So does a write with a final stamp, which is above all that were complete before.
+    Other stamps of two boots do not tell which write began first.
 
     Args:
         tried: the ordinary stamps under which the write was tried; one at least.
@@ -154,16 +155,20 @@ def _ordinary_in(ancestry: bytes) -> list[Stamp]:
     return [each for each in stamps if not is_ballot(each)]
 
 
-def _is_followed(stamp: Stamp, ancestry: bytes) -> bool:
-    """Whether an ordinary ancestor has a later stamp of the same boot."""
-    boot = stamp[READING_BYTES:]
+def _is_followed(written: Stamp, ancestry: bytes) -> bool:
+    """Whether a newer ordinary ancestor was certainly not complete when a write began."""
+    if is_final(written):
+        return is_replaced(written, ancestry)
     return any(
-        hlc_of(each) > hlc_of(stamp) and is_of(each, each[:READING_BYTES] + boot)
+        hlc_of(each) > hlc_of(written) and _is_renewal(boot_of(each) - boot_of(written))
         for each in _ordinary_in(ancestry)
     )
 
 
 def is_of(stamp: Stamp, written: Stamp) -> bool:
     """Whether an ordinary stamp is that of a write, or of the same write with another expiry."""
-    above = int.from_bytes(stamp, "big") - int.from_bytes(written, "big")
+    return _is_renewal(int.from_bytes(stamp, "big") - int.from_bytes(written, "big"))
+
+
+def _is_renewal(above: int) -> bool:
     return 0 <= above < 2 * EVICTED_ABOVE and above % EVICTED_ABOVE <= RENEWALS_MAX

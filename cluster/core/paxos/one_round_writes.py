@@ -19,6 +19,7 @@ from cluster.core.key_limits import ROUND_KEYS_MAX
 from cluster.core.messages.operations import Delete, Origin, Write
 from cluster.core.messages.paxos import RegisterAccept, RegisterAccepted
 from cluster.core.owners.routes import Route
+from cluster.core.owners.tally import Answer, Tally
 from cluster.core.paxos.acceptor import STRIDE, Acceptor, drop_oldest
 from cluster.core.paxos.ancestry import ancestry_after
 from cluster.core.paxos.late_accepts import LateAccepts
@@ -45,7 +46,7 @@ class OneRoundWrite(Round):
     quorum: int
     records: list[bytes]
     ancestries: list[bytes]
-    accepted: dict[NodeId, BootId] = attrs.field(factory=dict, init=False)
+    accepted: Tally[None] = attrs.field(factory=Tally, init=False)
     """Owners that have accepted all records."""
     behind: dict[NodeId, Sequence[int]] = attrs.field(factory=dict, init=False)
     """Owners that answered after the records were chosen, with the positions that they refused."""
@@ -65,15 +66,12 @@ class OneRoundWrite(Round):
     def has_quorum(self) -> bool:
         """Whether a quorum of the owners of each key has accepted."""
         if self.shares is None:
-            return len(self.accepted) >= self.quorum
-        return self.shares.is_covered(self.accepted, self.quorum)
+            return self.accepted.is_quorum(self.quorum, None)
+        return self.shares.is_covered(self.accepted.counted(), self.quorum)
 
     def void(self, node: NodeId, boot: BootId) -> bool:
         """Drop the answer that a node gave before this boot; True if there was one."""
-        if self.accepted.get(node, boot) >= boot:
-            return False
-        del self.accepted[node]
-        return True
+        return self.accepted.void(node, boot)
 
 
 class OneRoundWrites(RoundHandler[OneRoundWrite]):
@@ -198,7 +196,7 @@ class OneRoundWrites(RoundHandler[OneRoundWrite]):
         context.clock.advance_to(hlc_of(max(records)))
         context.counters.register_successors += len(keys)
         self._acceptor.store_accepted(keys, records, ancestries)
-        round_.accepted[context.settings.node_id] = context.settings.boot
+        round_.accepted.add(Answer(context.settings.node_id, context.settings.boot, 0, None))
         self._rounds.gather(round_.round_id, round_)
         return taken
 
@@ -244,7 +242,8 @@ class OneRoundWrites(RoundHandler[OneRoundWrite]):
             round_.behind[sender] = refused
             self._end_if_told(round_)
         else:
-            self._count(round_, sender, reply.boot)
+            round_.accepted.add(Answer(sender, reply.boot, reply.warming, None))
+            self._look(round_)
         return True
 
     def refused(self, round_: OneRoundWrite) -> None:
@@ -253,10 +252,6 @@ class OneRoundWrites(RoundHandler[OneRoundWrite]):
             self._end_if_told(round_)
         else:
             self._part(round_)
-
-    def _count(self, round_: OneRoundWrite, node: NodeId, boot: BootId) -> None:
-        round_.accepted[node] = boot
-        self._look(round_)
 
     def _look(self, round_: OneRoundWrite) -> None:
         if not round_.is_chosen and round_.has_quorum:

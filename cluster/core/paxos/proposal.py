@@ -33,6 +33,7 @@ from typing import Final, TypeAlias
 import attrs
 
 from cluster.core.owners.joint_quorum import JointQuorum
+from cluster.core.owners.tally import Answer, Tally
 from cluster.core.paxos.acceptor import STRIDE
 from cluster.core.paxos.ancestry import (
     adopting,
@@ -74,7 +75,6 @@ class Next(enum.Enum):
 class OwnerAnswer:
     """One owner's answer about the key; see `paxos.RegisterPromise`."""
 
-    boot: BootId
     promised: Stamp
     record: bytes
     ancestry: bytes
@@ -100,7 +100,6 @@ class Proposal:
         "is_contended",
         "joint",
         "key",
-        "late",
         "listens",
         "owners",
         "record",
@@ -129,8 +128,8 @@ class Proposal:
         self.ancestry: bytes = NOTHING
         """The ancestry of `record`."""
         self.results: Results = ()
-        self.told: dict[NodeId, OwnerAnswer] = {}
-        self.accepted: dict[NodeId, BootId] = {}
+        self.told: Tally[OwnerAnswer] = Tally()
+        self.accepted: Tally[None] = Tally()
         self.refused: set[NodeId] = set()
         self.is_contended = False
         """Whether another coordinator wrote the key so recently that it could do so again without a
@@ -157,8 +156,6 @@ class Proposal:
                 change.
         """
         self.owners, self._need, self.joint = owners, quorum, joint
-        self.late: Collection[NodeId] = ()
-        """Owners whose kept answers count only among the target owners; see `joint_quorum`."""
 
     def may_have_happened(self, step: AtomicStep) -> bool:
         """Whether an owner may have accepted what a step writes."""
@@ -172,14 +169,16 @@ class Proposal:
     @property
     def is_chosen(self) -> bool:
         """Whether a quorum has accepted the record."""
-        return len(self.accepted) >= self._need and (
-            self.joint is None or self.joint.is_met(self.accepted, self.late)
-        )
+        return self.accepted.is_quorum(self._need, self.joint)
+
+    @property
+    def held(self) -> dict[NodeId, OwnerAnswer]:
+        """The contents of the answers to the look or the prepare."""
+        return {node: answer.content for node, answer in self.told.items()}
 
     def _is_enough(self, nodes: Collection[NodeId]) -> bool:
-        if self.joint is not None:
-            return self.joint.is_met(nodes, self.late)
-        return len(nodes) >= self._need
+        answers = self.accepted if self.record else self.told
+        return answers.is_quorum(self._need, self.joint, nodes)
 
     def would_write(self, held: bytes, wall_ms: int) -> bool:
         """Whether the steps would write anything if this was the newest record."""
@@ -198,7 +197,7 @@ class Proposal:
         self._ask()
 
     def _ask(self) -> None:
-        self.told, self.accepted, self.refused = {}, {}, set()
+        self.told, self.accepted, self.refused = Tally(), Tally(), set()
         self.listens = True
 
     def propose(self, ballot: Stamp, held: bytes, ancestry: bytes, wall_ms: int) -> bool:
@@ -230,36 +229,21 @@ class Proposal:
 
     # ------------------------------------------------------------------ answers
 
-    def on_answer(self, node: NodeId, told: OwnerAnswer, *, is_late: bool = False) -> None:
-        """Register an owner's answer to the look or the prepare; `is_late`: see `late`."""
-        if self.ballot and told.promised > self.ballot:
-            self.refuse(node, told.promised)
+    def on_answer(self, answer: Answer[OwnerAnswer]) -> None:
+        """Register an owner's answer to the look or the prepare."""
+        if self.ballot and answer.content.promised > self.ballot:
+            self.refuse(answer.node, answer.content.promised)
         else:
-            self.told[node] = told
-            if is_late != (node in self.late):
-                self.late = {*self.late} ^ {node}
+            self.told.add(answer)
 
     def refuse(self, node: NodeId, against: Stamp) -> None:
         """Register that a higher ballot at an owner blocks this attempt."""
         self.refused.add(node)
         self.blocked_by = max(self.blocked_by, against)
 
-    def accept(self, node: NodeId, boot: BootId, *, is_late: bool = False) -> None:
-        """Register that an owner has accepted the record; `is_late`: see `late`."""
-        self.accepted[node] = boot
-        if is_late != (node in self.late):
-            self.late = {*self.late} ^ {node}
-
     def void(self, node: NodeId, boot: BootId) -> bool:
         """Drop the answer that a node gave before this boot; True if there was one."""
-        told = self.told.get(node)
-        was_told = told is not None and told.boot < boot
-        if was_told:
-            del self.told[node]
-        had_accepted = self.accepted.get(node, boot) < boot
-        if had_accepted:
-            del self.accepted[node]
-        return was_told or had_accepted
+        return self.told.void(node, boot) | self.accepted.void(node, boot)
 
     def next(self, wall_ms: int, *, is_all: bool) -> Next:
         """Decide what the proposal needs next.
@@ -271,13 +255,13 @@ class Proposal:
         if not self.listens:
             return Next.WAIT
         answers = self.accepted if self.record else self.told
-        if len(answers) < self._need or (self.joint is not None and not self._is_enough(answers)):
+        if len(answers) < self._need or not answers.is_quorum(self._need, self.joint):
             others = () if is_all else {*self.owners} - self.refused
             is_lost = bool(self.refused) and not self._is_enough(others)
             return Next.AGAIN if is_lost else Next.WAIT
         if self.record:
             return Next.DONE
-        newest = max(told.record for told in self.told.values())
+        newest = max(told.content.record for told in self.told.values())
         if not self.ballot:
             return self._looked(newest, wall_ms, is_all=is_all)
         return self._prepared(newest, wall_ms)
@@ -294,10 +278,11 @@ class Proposal:
         record or nothing, and it has expired or is a tombstone. So an owner without a record votes
         for it, too.
         """
-        is_given_up = any(told.given_up >= rec.stamp_of(newest) for told in self.told.values())
+        answers = self.held
+        is_given_up = any(told.given_up >= rec.stamp_of(newest) for told in answers.values())
         nothing = rec.version(newest) if newest and is_ballot(newest) and is_given_up else NOTHING
         votes: dict[bytes, dict[NodeId, bytes]] = {}
-        for node, told in self.told.items():
+        for node, told in answers.items():
             if not told.promised:
                 same = rec.version(told.record) if told.record else nothing
                 votes.setdefault(same, {})[node] = told.record
@@ -312,7 +297,7 @@ class Proposal:
             return Next.WAIT
         if any(step.act is not Act.GET for step in self.steps):
             return Next.PREPARE
-        if any(told.promised for told in self.told.values()) or (newest and is_ballot(newest)):
+        if any(told.promised for told in self.held.values()) or (newest and is_ballot(newest)):
             return Next.LOOK if self._looks < LOOKS_MAX else Next.PREPARE
         return Next.READ
 
@@ -323,7 +308,7 @@ class Proposal:
         if newest and is_ballot(newest) and boot_of(stamp) != boot_of(self.ballot):
             self.is_contended = wall_ms - (hlc_of(stamp) >> COUNTER_BITS) <= SUCCESSOR_MAX_MS
         # An owner that got the record as a copy does not know its ancestry; another one may.
-        known = max(t.ancestry for t in self.told.values() if rec.stamp_of(t.record) == stamp)
+        known = max(t.ancestry for t in self.held.values() if rec.stamp_of(t.record) == stamp)
         ancestry = ancestry_after(stamp, known)
         if self._tried:
             happened = latest_of(self._tried, ancestry)

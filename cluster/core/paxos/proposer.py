@@ -514,10 +514,9 @@ class Proposer:
             [proposal.record],
             step.request.deadline,
             need=joint.need if joint else len(proposal.owners),
-            acked=proposal.accepted,
+            acked=proposal.accepted.values(),
             parts=[RequestPart(step.request, 0, (step.index,))],
             joint=joint,
-            late=frozenset(proposal.late),
         )
 
     def _fail(

@@ -32,6 +32,7 @@ from cluster.core.messages.paxos import (
     RegisterPromise,
     RegisterRequest,
 )
+from cluster.core.owners.tally import Answer, Tally, counts
 from cluster.core.paxos.acceptor import Acceptor
 from cluster.core.paxos.atomic import Act
 from cluster.core.paxos.late_accepts import LateAccepts
@@ -80,9 +81,8 @@ class PaxosRound(Round):
     ancestries: list[bytes] = attrs.field(factory=list)
     held: list[bytes] = attrs.field(factory=list)
     """The record that this node holds for each key; owners with the same record do not send it."""
-    answered: set[NodeId] = attrs.field(factory=set)
-    warming: set[NodeId] = attrs.field(factory=set)
-    """Owners that have stored the records, but whose copies are recovering and have no vote yet."""
+    answered: Tally[None] = attrs.field(factory=Tally)
+    """The owners that have answered, with or without a vote; proposals keep the contents."""
     not_asked: Sequence[NodeId] = ()
     """Owners that are asked only if the others are not enough."""
     is_over: bool = False
@@ -129,7 +129,7 @@ class PaxosRound(Round):
 
     def awaits(self, node: NodeId) -> bool:
         """Whether an answer of this owner would still matter."""
-        return node not in self.answered or node in self.warming or node in self.late
+        return not self.answered.has_vote(node)
 
     def message(self, node: NodeId = "") -> RegisterRequest:
         """The message with the keys that an owner gets."""
@@ -150,7 +150,7 @@ class PaxosRound(Round):
         """Drop the answers that a node gave before this boot; True if there were any."""
         voided = [at for at in self.current() if self.proposals[at].void(node, boot)]
         if voided:
-            self.answered.discard(node)
+            self.answered.pop(node, None)
         return bool(voided)
 
 
@@ -215,8 +215,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             round_ = PaxosRound(
                 self._context.new_id(), owners, bool(record), is_thrifty, deadline=0.0
             )
-            if joint is not None:
-                round_.joint, round_.late = joint, frozenset(route.warming)
+            round_.joint = joint
             self._rounds.gather(slot, round_)
         round_.is_mixed |= owners != round_.owners
         round_.join(proposal, size)
@@ -276,16 +275,15 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         is_closed = context.routes.closed and context.routes.is_closed(keys)
         if is_closed or context.is_above_ceiling(records):
             return
-        may_abstain = context.routes.warming_of(node) or (
-            context.is_disk_stuck and not all(map(context.votes_on, keys))
-        )
-        if round_.accepts and context.routes.confirmed and not may_abstain:
-            self._accept_own(round_, keys, records)
+        own = Answer(node, boot, context.own_uncounted(keys), None)
+        round_.answered.add(own)
+        if round_.accepts and not own.uncounted:
+            self._accept_own(round_, own, keys, records)
             return
-        is_late = node in round_.late
         for proposal in [round_.proposals[at] for at in round_.current(node)]:
             key, record = proposal.key, proposal.record
-            if not context.votes_on(key):
+            uncounted = own.uncounted and context.own_uncounted((key,))
+            if not counts(node, uncounted, round_.joint):
                 if record:
                     context.table.apply(key, record)
             elif not record:
@@ -300,8 +298,8 @@ class PaxosRounds(RoundHandler[PaxosRound]):
                     acceptor.ancestry_of(key, held),
                     context.table.retired_registers.of(key),
                 )
-                answer = OwnerAnswer(boot, promised, held, ancestry, given_up)
-                proposal.on_answer(node, answer, is_late=is_late)
+                answer = OwnerAnswer(promised, held, ancestry, given_up)
+                proposal.on_answer(Answer(node, boot, uncounted, answer))
             elif context.memory_limit is not None and not context.memory_limit.has_room_for(
                 [key], [record], Origin.CLIENT
             ):
@@ -309,10 +307,11 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             elif against := acceptor.accept(key, record, proposal.ancestry):
                 proposal.refuse(node, against)
             else:
-                proposal.accept(node, boot, is_late=is_late)
-        round_.answered.add(node)
+                proposal.accepted.add(Answer(node, boot, uncounted, None))
 
-    def _accept_own(self, round_: PaxosRound, keys: list[bytes], records: list[bytes]) -> None:
+    def _accept_own(
+        self, round_: PaxosRound, own: Answer[None], keys: list[bytes], records: list[bytes]
+    ) -> None:
         context, node = self._context, self._context.settings.node_id
         memory_limit = context.memory_limit
         if memory_limit is not None and not memory_limit.has_room_for(keys, records, Origin.CLIENT):
@@ -323,20 +322,19 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             )
             positions = round_.positions_of(node)
             against = {positions[index]: ballot for index, ballot in higher}
-            self._count(round_, node, context.settings.boot, against)
-        round_.answered.add(node)
+            self._count(round_, own, against)
 
     def _count(
-        self, round_: PaxosRound, node: NodeId, boot: BootId, against: Mapping[int, Stamp]
+        self, round_: PaxosRound, answer: Answer[None], against: Mapping[int, Stamp]
     ) -> None:
         """Register that an owner has accepted all records but these."""
         round_.was_refused |= bool(against)
-        is_late = node in round_.late
+        node = answer.node
         for at in round_.current(node):
             if at in against:
                 round_.proposals[at].refuse(node, against[at])
             else:
-                round_.proposals[at].accept(node, boot, is_late=is_late)
+                round_.proposals[at].accepted.add(answer)
 
     def _go_on(self, round_: PaxosRound, *, is_all: bool = False) -> None:
         """Advance each proposal of a round as far as the answers allow."""
@@ -363,7 +361,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
 
     def _note_evicted(self, proposal: Proposal, table: EvictingTable) -> None:
         """Log an eviction if a proposal ignores an owner's record only because of it."""
-        held = [told.record for told in proposal.told.values() if told.record]
+        held = [told.record for told in proposal.held.values() if told.record]
         if (
             len(held) > 1
             and is_watermark(newest := max(held))
@@ -404,19 +402,16 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         higher = reply.higher and round_.located(sender, reply.higher)
         if higher is None:
             return False
-        against = dict(higher)
-        round_.answered.add(sender)
-        if (reply.warming or round_.late) and not round_.counts(sender, reply.warming):
+        answer = Answer(sender, reply.boot, reply.warming, None)
+        round_.answered.add(answer)
+        if not counts(sender, reply.warming, round_.joint):
             self._context.counters.acks_warming += 1
-            round_.warming.add(sender)
-            return True
-        round_.warming.discard(sender)
-        if against or not round_.is_over:
-            self._count(round_, sender, reply.boot, against)
+        elif higher or not round_.is_over:
+            self._count(round_, answer, dict(higher))
         return True
 
     def _take_promise(self, round_: PaxosRound, sender: NodeId, reply: RegisterPromise) -> bool:
-        if (reply.warming or round_.late) and not round_.counts(sender, reply.warming):
+        if not counts(sender, reply.warming, round_.joint):
             round_.refused[sender] = FailureCode.WARMING
             return True
         covered, positions = len(reply.records), round_.positions_of(sender)
@@ -426,14 +421,12 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         records = [held if record is None else record for record, held in pairs]
         if not self._believes([record for record in records if record]):
             return True
-        round_.answered.add(sender)
+        round_.answered.add(Answer(sender, reply.boot, reply.warming, None))
         for at in round_.current(sender):
             index = bisect_left(positions, at)
             if index < covered:
-                told = OwnerAnswer(
-                    reply.boot, reply.promised[index], records[index], reply.ancestries[index]
-                )
-                round_.proposals[at].on_answer(sender, told, is_late=sender in round_.late)
+                told = OwnerAnswer(reply.promised[index], records[index], reply.ancestries[index])
+                round_.proposals[at].on_answer(Answer(sender, reply.boot, reply.warming, told))
             elif at not in round_.asked_again:
                 round_.asked_again.add(at)
                 self.ask(round_.proposals[at])
@@ -470,7 +463,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         round_.not_asked, round_.early_at = (), inf
         super().repeat(round_)
         own = self._context.settings.node_id
-        if own in round_.owners and own not in round_.answered:
+        if own in round_.owners and round_.awaits(own):
             self._ask_self(round_)
         self._go_on(round_, is_all=True)
 

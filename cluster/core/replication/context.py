@@ -14,10 +14,12 @@ from cluster.core.messages.operations import (
     ClientReply,
     ReplicaReply,
     ReplicaRequest,
+    Uncounted,
 )
 from cluster.core.messages.paxos import RegisterReply, RegisterRequest
+from cluster.core.owners.calm import Calm
+from cluster.core.owners.release_0_2 import OldPeers
 from cluster.core.owners.routes import Route, Routes
-from cluster.core.owners.skipped_owners import LeftOutOwners, LeftOutPartitions
 from cluster.core.replication.request import PendingRequest
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.clock import HybridClock, hlc_of
@@ -105,6 +107,9 @@ class Counters:
         requests_refused: requests that did not begin, since their arguments were invalid.
         rounds: rounds started.
         restamps: keys written again with a higher stamp.
+        writes_asked_first: keys whose write began by asking owners for their stamps, since an owner
+            was away, recovering, refusing or being replaced.
+        rereads: keys that were read again, since newer writes had replaced the record found.
         resends: messages sent again.
         writes_held: messages of small writes that waited for others to the same owner.
         write_backs: keys that a read wrote to a majority before it answered.
@@ -163,6 +168,8 @@ class Counters:
     requests_refused: int = 0
     rounds: int = 0
     restamps: int = 0
+    writes_asked_first: int = 0
+    rereads: int = 0
     resends: int = 0
     writes_held: int = 0
     write_backs: int = 0
@@ -259,8 +266,7 @@ class CoordinatorContext:
         self.table: Final = table
         self.promises: Final = Promises(table)
         self.routes: Final = Routes(settings.node_id)
-        self.left_out: Final = LeftOutOwners()
-        self._own_left_out: Final = LeftOutPartitions()
+        self.old_peers: Final = OldPeers(settings.node_id, table)
         self.new_id: Final = new_id
         self.registers: Registers
         self.counters: Final = Counters()
@@ -289,6 +295,7 @@ class CoordinatorContext:
         one."""
         self.early_sessions: Final[set[int]] = set()
         """The sessions that want an `EarlyWriteReply` if some keys of a write take longer."""
+        self.calm: Final = Calm()
         self.unresponsive: Final[dict[NodeId, None]] = {}
         """Nodes that needed a resend, until `Coordinator.take_unresponsive` is called."""
 
@@ -316,6 +323,15 @@ class CoordinatorContext:
         """Whether the local copy of a key votes, if this node is an owner."""
         return self.route_for(key, self.routes.of_key(key)).votes
 
+    def own_uncounted(self, keys: Sequence[bytes]) -> int:
+        """Where an answer of the local copies would not count now: a set of `Uncounted`."""
+        routes, own = self.routes, self.settings.node_id
+        if routes.confirmed and not (routes.warming_of(own) or self.is_disk_stuck):
+            return 0
+        if not all(map(self.votes_on, keys)):
+            return Uncounted.CURRENT | Uncounted.TARGET
+        return Uncounted.CURRENT if any(own in routes.of_key(key).warming for key in keys) else 0
+
     def is_above_ceiling(self, records: Iterable[bytes]) -> bool:
         """Whether one of these records is a lock whose token could be forgotten in a power cut."""
         ceiling = self.ceiling
@@ -326,26 +342,6 @@ class CoordinatorContext:
                 self.counters.locks_above_ceiling += 1
                 return True
         return False
-
-    def note_ack_without_vote(self, keys: Sequence[bytes]) -> None:
-        """Note that this node has stored a write while it recovers: see `skipped_owners`."""
-        self._own_left_out.note(self._partitions_of(keys), self.now)
-
-    def left_out_for(self, keys: Sequence[bytes]) -> list[tuple[NodeId, int]]:
-        """The owners to report as left out to a reader of these keys, each with milliseconds."""
-        told = self.left_out.told(self.now)
-        if self._own_left_out.until > self.now and (left_ms := self.own_left_out_ms(keys)):
-            told.append((self.settings.node_id, left_ms))
-        return told
-
-    def own_left_out_ms(self, keys: Sequence[bytes]) -> int:
-        """For how long this node still reports itself as left out for one of these keys; or 0."""
-        own = self._own_left_out
-        return own.left_ms(self._partitions_of(keys), self.now) if own.until > self.now else 0
-
-    def _partitions_of(self, keys: Sequence[bytes]) -> Iterable[int]:
-        assert self.routes.view is not None, "partitions are of a ring"
-        return map(self.routes.view.partition_of, keys)
 
     def note_whole_since(self, request: PendingRequest, youngest: BootId) -> None:
         """Note that all owners lack a key of a read, and the latest boot among them."""

@@ -32,6 +32,8 @@ class MixedReadRound(RequestRound):
     read: MixedRead
     copies: list[bytes | None]
     """The local copies; None also for keys that this node does not own."""
+    stamps_only: bool
+    """See `ReadRound`."""
     waits: dict[NodeId, float] = attrs.field(factory=dict)
     """Nodes whose answer is missing, each with the time of the question."""
     boots: dict[NodeId, BootId] = attrs.field(factory=dict)
@@ -58,8 +60,9 @@ class MixedReadRound(RequestRound):
         versions = [version(copy) if (copy := copies[at]) else b"" for at in positions]
         after = self.read.covered.get(node, 0)
         return ReplicaRead(
-            self.round_id, self.deadline, keys, versions, self.chains(positions), after
-        )
+            self.round_id, self.deadline, keys, versions, self.chains(positions), after, [],
+            self.stamps_only,
+        )  # fmt: skip
 
     def void(self, node: NodeId, boot: BootId) -> bool:  # noqa: ARG002 - see the docstring
         """Nothing: answers are merged as they arrive, and `MixedReads` checks the boots."""
@@ -74,6 +77,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
         rounds: of the node.
         hedging: shared with the other reads.
         read_apart: reads keys of a request again, in rounds of their own owners.
+        write_final: continues the keys of a write that asked first.
         settled: called with every request whose last part is closed.
     """
 
@@ -83,6 +87,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
         rounds: Rounds,
         hedging: Hedging,
         read_apart: Callable[[PendingRequest, Sequence[int]], None],
+        write_final: Callable[[PendingRequest, Sequence[int]], None],
         settled: Callable[[PendingRequest], None],
     ) -> None:
         super().__init__(context, rounds, settled)
@@ -90,6 +95,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
         self._latency: Final = rounds.peer_latency
         self._hedging: Final = hedging
         self._read_apart: Final = read_apart
+        self._write_final: Final = write_final
         self._turn = 0
 
     def begin(self, gathered: ReadRound) -> None:
@@ -98,7 +104,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
         read = MixedRead(self._context.routes.owners_of(keys), gathered.need)
         round_ = MixedReadRound(
             gathered.round_id, read.shares.nodes, gathered.need, read, [None] * len(keys),
-            keys=keys, parts=gathered.parts, deadline=gathered.deadline,
+            gathered.stamps_only, keys=keys, parts=gathered.parts, deadline=gathered.deadline,
         )  # fmt: skip
         round_.shares = read.shares
         self.start(round_)
@@ -127,13 +133,15 @@ class MixedReads(RequestHandler[MixedReadRound]):
 
     def _read_own(self, round_: MixedReadRound) -> None:
         context, read, own = self._context, round_.read, self._context.settings.node_id
-        read.choose((own,))
         keys = round_.share(own, round_.keys)
+        if context.own_uncounted(keys):  # the ring has changed since the round was gathered
+            return
+        read.choose((own,))
         copies = context.table.get_many(keys)
         for position, copy in zip(read.asked[own], copies, strict=True):
             round_.copies[position] = copy
         promised = context.promises.with_open_promise(keys) if context.promises.open else ()
-        read.answer(own, copies, promised, context.left_out_for(keys))
+        read.answer(own, copies, promised, context.old_peers.left_out(keys, context.now))
         round_.boots[own] = context.settings.boot
 
     def _order(self, round_: MixedReadRound) -> Sequence[NodeId]:
@@ -204,17 +212,22 @@ class MixedReads(RequestHandler[MixedReadRound]):
         stay, found = waiting | round_.left, round_.read.found
         asks_everyone = round_.need == len(round_.owners_at(0))
         for part in round_.parts:
-            request, again = part.request, []
+            request, again, asked = part.request, [], []
             for position, index in enumerate(part.indices, part.start) if part.open else ():
                 if position in stay:
                     continue
                 if position in unsettled:
                     again.append(index)
                     continue
+                if round_.stamps_only:
+                    asked.append(index)
+                    continue
                 request.records[index] = found[position]
                 if asks_everyone and found[position] is None:
                     boot = max(round_.boots[node] for node in round_.owners_at(position))
                     self._context.note_whole_since(request, boot)
+            if asked:
+                self._write_final(request, asked)
             if again:
                 self._context.counters.reads_apart += len(again)
                 self._read_apart(request, again)
@@ -226,7 +239,8 @@ class MixedReads(RequestHandler[MixedReadRound]):
 
     def _unsettled(self, round_: MixedReadRound) -> set[int]:
         """The keys without an outcome, among them those of nodes that have restarted since."""
-        unsettled, is_current = round_.read.unsettled(), self._context.routes.is_current
+        read, is_current = round_.read, self._context.routes.is_current
+        unsettled = read.unanswered() if round_.stamps_only else read.unsettled()
         for node, boot in round_.boots.items():
             if not is_current(node, boot):
                 self._context.counters.answers_void += 1

@@ -1,7 +1,7 @@
 """The pusher: sends existing records to one peer in the background.
 
 Hints, comparisons of copies and reads find that a peer lacks records, and leave the delivery to
-this module. It uses a fixed write round to that peer alone, which is resent until the peer has
+this module. It uses a write round to that peer alone, which is resent until the peer has
 acked or the deadline has passed. If the peer holds a newer record, that one stays, and the delivery
 counts as acked.
 """

@@ -5,48 +5,43 @@ answers. If the keys have different owners, the round is *mixed*: each node gets
 (`shares`), and the rules below hold for each key among its own owners. This module keeps no time
 and sends nothing: `rounds` does.
 
-**Writes.** Acks count per stamp. An owner acks a record that it has held, even if a newer one has
-replaced it since. It refuses a record that it has never held, as it had a newer one before
-(`storage.overwritten`). Once enough owners have acked one stamp, the key is done. Once so many have
-refused it that no majority will ever hold it, no read at `QUORUM` has returned it or ever will.
-Then the key leaves the round (`moved`) and is written again above the newer stamps, in a new round
-without any acks.
-
-Without that second round, this write could be lost although it began after the newer record was
-complete: the clock behind that one may be ahead. If the second round began any earlier, the value
-could come back after others had read and deleted it. A *fixed* round (write-back, repair, touch)
-carries records that keep their stamps. There, a newer record at an owner is as good as an ack,
-unless a read waits for the round.
+**Writes.** Enough acks and no refusal complete a round. For each key that an owner refuses,
+`verdict` decides. Keys that continue in another round have `moved`.
 
 **Reads.** A coordinator that is an owner sends the versions it holds, and the other owners answer
 only what differs. If all agree, the answer stands and nothing is written. If not, the newest record
 is answered only after it is at a write quorum. `resolve` says which keys need a write-back, and
 which owners hold their newest records already.
 
-**Boots.** An answer counts only while no newer boot of its node is known (`void`).
-
-**While owners change** a round needs two quorums (`joint_quorum`). An owner that is `late` counts
-for one of them only.
+`owners.tally` says where an answer counts, also after restarts and while the owners change.
 """
 
 from abc import ABC, abstractmethod
 from bisect import bisect_right
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from math import inf
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 import attrs
 
-from cluster.core.messages.operations import FailureCode, ReplicaRead, ReplicaWrite, Uncounted
+from cluster.core.messages.operations import (
+    FailureCode,
+    ReplicaRead,
+    ReplicaReadReply,
+    ReplicaWrite,
+)
 from cluster.core.owners.joint_quorum import JointQuorum
-from cluster.core.owners.skipped_owners import YOUNG_MS
+from cluster.core.owners.release_0_2 import LeftOut
+from cluster.core.owners.tally import Answer, Tally, counts
+from cluster.core.rare_branches import Rare, reach
 from cluster.core.replication.request import PendingRequest, RequestPart
 from cluster.core.replication.shares import Owners, Shares
-from cluster.core.storage.clock import is_ballot, stamp
+from cluster.core.replication.verdict import Kind, Said, Verdict, verdict
+from cluster.core.storage.clock import hlc_of, is_ballot, is_final
 from cluster.core.storage.memory.watermarks import is_watermark
-from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT, are_plain, version
-from cluster.core.values import COUNTER_BITS, BootId, Level, NodeId, quorum
+from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT, are_plain, stamp_of, version
+from cluster.core.values import BootId, Level, NodeId, Stamp, quorum
 
 if TYPE_CHECKING:  # clients count answers, too, and load no coordinator for it
     from cluster.core.replication.context import NodeRequest
@@ -67,8 +62,6 @@ class Round(ABC):
     """When to end the round, or to check whether it ends, in seconds on the node's clock."""
     joint: JointQuorum | None = attrs.field(default=None, kw_only=True)
     """The joint quorum that is needed while the owners change; None at other times."""
-    late: frozenset[NodeId] = attrs.field(default=frozenset(), kw_only=True)
-    """Owners whose copies are incomplete while the owners change: they count in the target only."""
     refused: dict[NodeId, int] = attrs.field(factory=dict, init=False)
     """The last `FailureCode` of each owner that refused."""
     turned_away: tuple[NodeId, ...] = attrs.field(default=(), init=False)
@@ -118,21 +111,6 @@ class Round(ABC):
             return None
         return items if self.shares is None else [(positions[at], each) for at, each in items]
 
-    def counts(self, node: NodeId, uncounted: int) -> bool:
-        """Whether an answer counts in the current or the target table; updates `late`.
-
-        Args:
-            node: the owner that answered.
-            uncounted: where its answer does not count: a set of `Uncounted`.
-        """
-        if not uncounted:
-            self.late -= {node}
-            return True
-        if self.joint is None or uncounted & Uncounted.TARGET or node not in self.joint.target:
-            return False
-        self.late |= {node}
-        return True
-
     @abstractmethod
     def awaits(self, node: NodeId) -> bool:
         """Whether this owner still has to answer."""
@@ -179,173 +157,138 @@ class RequestRound(Round):
         return [part.request.chain for part in parts]
 
 
+class Refusals(NamedTuple):
+    """The records of a round that one owner refuses; see `ReplicaWriteReply`.
+
+    Attributes:
+        higher: the stamp or ballot that blocks each of them, by position.
+        forgotten: the stamp up to which the owner may have held them all the same.
+    """
+
+    higher: Mapping[int, Stamp]
+    forgotten: Stamp
+
+    def about(self, position: int, record: bytes) -> Said:
+        """The owner's answer about one record of its share."""
+        if position not in self.higher:
+            return Said.HELD
+        if is_ballot(self.higher[position]):
+            return Said.REGISTER
+        return Said.REFUSED if stamp_of(record) > self.forgotten else Said.UNSURE
+
+
+ACK: Final = Refusals({}, b"")
+
+
 @attrs.define(eq=False)
 class WriteRound(RequestRound):
-    """Records on their way to all owners; the round is done after `need` acks for each."""
+    """Records on their way to all owners; the round is done once each has its verdict."""
 
-    fixed: bool
+    kind: Kind
     origin: int = 0
     tells_missed: bool = False
     """Whether to report owners that never ack; False if they are found in another way."""
     records: list[bytes] = attrs.field(factory=list)
-    acked: dict[NodeId, BootId] = attrs.field(factory=dict)
-    taken: dict[NodeId, BootId] = attrs.field(factory=dict)
-    """Owners that have merged the records into a copy that they are recovering, with their boots:
-    these acks do not count."""
-    own_votes: bool = True
-    """Whether the local copy votes."""
-    counts_warming: bool = False
-    """Whether the ack of a recovering copy counts."""
-    moved: set[int] = attrs.field(factory=set)
-    """Positions that were restamped into another round, or that belong to a register."""
+    answers: Tally[Refusals] = attrs.field(factory=Tally)
     done: bool = False
-    """Whether enough owners have acked. It stays True while the stragglers get the records."""
+    """Whether no key waits any more. It stays True while the stragglers get the records."""
+    left_out: Mapping[NodeId, int] | None = None
+    """For a write-back: the owners that do not count until `early_at`; see `release_0_2`."""
+    contested: set[int] = attrs.field(factory=set, init=False)
+    """Positions that an owner has refused, and whose verdict is to wait."""
+    moved: set[int] = attrs.field(factory=set, init=False)
+    """Positions whose keys continue elsewhere."""
     completed: set[int] = attrs.field(factory=set, init=False)
-    """Positions of a mixed round that are done although others are not: see `complete_some`."""
-    skewed: tuple[NodeId, ...] = attrs.field(default=(), init=False)
-    """Owners whose answer did not count, since it named a stamp that is too far ahead."""
+    """Positions that are known to be done although others are not."""
     is_late: bool = attrs.field(default=False, init=False)
-    """Whether the requests of a mixed round no longer wait for each other."""
-    sent: tuple[NodeId, ...] = ()
-    """The owners that the records were sent to, in this round or an earlier one. While one of them
-    is silent, it may hold them, and others may read them there."""
-    left_out: Sequence[tuple[NodeId, int]] = ()
-    """The owners that the records were not sent to, as `skipped_owners` describes."""
-    uncounted: Collection[NodeId] = ()
-    """Owners whose acks do not count, since a write has left them out."""
-    may_reread: bool = False
-    """Whether the read begins again if the records of its write-back are refused."""
-    refusals: dict[int, set[NodeId]] = attrs.field(factory=dict)
-    """The owners that will never hold the record at a position, since they had a newer one."""
-    unsure: dict[int, set[NodeId]] = attrs.field(factory=dict)
-    """The owners that refuse the record at a position, but may have held it earlier."""
-    refusals_without_vote: dict[NodeId, set[int]] = attrs.field(factory=dict, init=False)
-    """By recovering owner: the positions of the records that it will never hold."""
+    """Whether its requests no longer wait for each other."""
 
-    def ack(
-        self,
-        node: NodeId,
-        boot: BootId,
-        refused: Sequence[int] = (),
-        unsure: Sequence[int] = (),
-    ) -> None:
-        """Count the answer of an owner. After refusals, `decide` tells whether the round is done.
-
-        Args:
-            node: the owner.
-            boot: the boot in which it answered.
-            refused: positions of the records that it has never held.
-            unsure: positions of the records that it refuses, but may have held.
-        """
-        if not self.done and node not in self.acked:
-            for position in refused:
-                self.refusals.setdefault(position, set()).add(node)
-            for position in unsure:
-                self.unsure.setdefault(position, set()).add(node)
-        self.acked[node] = boot
-        self.taken.pop(node, None)
-        if not (self.done or self.refusals or self.unsure):
-            self.done = self._is_enough(self.acked) or len(self.moved) == len(self.keys)
-
-    @property
-    def is_refused(self) -> bool:
-        """Whether an owner has refused any record."""
-        return bool(self.refusals or self.unsure)
-
-    def decide(self, waiting: Collection[NodeId], sender: NodeId | None = None) -> list[int]:
-        """Find out whether the round is done, and which records no majority will ever hold.
-
-        Args:
-            waiting: the owners that may still ack.
-            sender: the owner whose answer is new: only its keys can be lost now. None: any can.
-
-        Returns:
-            The positions of those records: they leave the round and have to be written again.
-        """
-        lost, able = list[int](), {*self.acked, *waiting}
-        for position in self._undecided(sender):
-            refusing = self.refusals.get(position, ())
-            hoped = [n for n in self.owners_at(position) if n in able and n not in refusing]
-            if not self._is_held(hoped, waiting):
-                lost.append(position)
-        self.moved.update(lost)
-        is_done = self._is_enough(self.acked) and not self._undecided()
-        self.done = is_done or len(self.moved) == len(self.keys)
-        return lost
-
-    def remove_keys(self, positions: Iterable[int]) -> list[int]:
-        """Take keys out of the round unless it is done; returns those that were still in it."""
-        leaving = [] if self.done else sorted(set(positions) - self.moved - self.completed)
-        self.moved.update(leaving)
+    def take(self, answer: Answer[Refusals]) -> dict[Verdict, list[int]]:
+        """Count the answer of an owner; returns the positions that move now, by their verdict."""
+        self.answers.add(answer)
+        leaving: dict[Verdict, list[int]] = {}
+        if self.done:
+            return leaving
+        if answer.content.higher or self.contested:
+            self.contested.update(filter(self.is_open_at, answer.content.higher))
+            for position in sorted(self.contested.intersection(self.positions_of(answer.node))):
+                found = self.verdict_at(position, self.need, self.joint)
+                if found is Verdict.DONE:
+                    reach(Rare.DONE_DESPITE_REFUSAL)
+                    self.contested.remove(position)
+                    self.completed.add(position)
+                elif found is not Verdict.WAIT:
+                    leaving.setdefault(found, []).append(position)
+            for positions in leaving.values():
+                self.move(positions)
+        if not self.contested and self._is_answered():
+            self.done = True
         return leaving
 
-    def remove_undecided(self) -> list[int]:
-        """Take out the keys that wait for more answers while those of all others are enough."""
-        waiting = self._undecided() if self._is_enough(self.acked) else []
-        if not waiting or len(waiting) + len(self.moved) == len(self.keys):
-            return []
-        self.moved.update(waiting)
-        self.done = True
-        return waiting
+    def move(self, positions: Collection[int]) -> None:
+        """Take open keys out of the round."""
+        assert all(map(self.is_open_at, positions)), "a key has one outcome"
+        self.moved.update(positions)
+        self.contested.difference_update(positions)
+        self.done = len(self.moved) + len(self.completed) == len(self.keys)
+
+    def verdict_at(self, position: int, need: int, joint: JointQuorum | None) -> Verdict:
+        """The verdict on one record, at the level with these quorums."""
+        record, owners, said = self.records[position], self.owners_at(position), Tally[Said]()
+        for node, boot, uncounted, refusals in self.answers.values():
+            if node in owners:
+                said.add(Answer(node, boot, uncounted, refusals.about(position, record)))
+        assert not (self.kind is Kind.GUESS and is_final(record)), "a final stamp never changes"
+        kind = Kind.FINAL if self.kind is Kind.READ and is_final(record) else self.kind
+        return verdict(kind, owners, need, joint, said)
+
+    def kind_at(self, position: int) -> Kind:
+        """The kind of a record in its next round: a guess that is done at `QUORUM` is final."""
+        if self.kind is not Kind.GUESS:
+            return self.kind
+        joint = self.joint and self.joint.at_level(Level.QUORUM)
+        need = joint.need if joint else quorum(len(self.owners_at(position)))
+        return Kind.FINAL if self.verdict_at(position, need, joint) is Verdict.DONE else Kind.GUESS
+
+    def undecided_readings(self) -> dict[int, int]:
+        """The guesses at `QUORUM` that wait despite enough answers, with their highest readings."""
+        current = self.joint.current if self.joint else self.owners_at(0)
+        if self.kind is not Kind.GUESS or self.is_partial or self.need > quorum(len(current)):
+            return {}
+        told = [each.content.higher for each in self.answers.values()]
+        return {
+            at: max(hlc_of(higher.get(at, self.records[at])) for higher in told)
+            for at in sorted(self.contested.difference(self._lacking()))
+        }
+
+    def _is_answered(self) -> bool:
+        if self.shares is None:
+            return self.answers.is_quorum(self.need, self.joint)
+        return not any(map(self.is_open_at, self._lacking()))
+
+    def _lacking(self) -> Iterable[int]:
+        """The positions with fewer answers than the level needs."""
+        if self.shares is not None:
+            return self.shares.lacking(self.answers.counted(), self.need)
+        return () if self.answers.is_quorum(self.need, self.joint) else range(len(self.keys))
 
     def complete_some(self) -> set[int]:
-        """Declare the keys of a mixed round done that have enough acks; returns the open ones."""
-        assert self.shares is not None, "keys with the same owners have equally many acks"
-        waiting = {*self.shares.lacking(self.acked, self.need), *self._undecided()}
-        waiting -= self.moved | self.completed
+        """Declare the keys done that have enough acks and no refusal; returns the open ones."""
+        waiting = set(filter(self.is_open_at, (*self._lacking(), *self.contested)))
         self.completed = set(range(len(self.keys))) - waiting - self.moved
         return waiting
 
+    def is_open_at(self, position: int) -> bool:
+        """Whether a key still waits for this round."""
+        return not (self.done or position in self.moved or position in self.completed)
+
     def is_done_at(self, position: int) -> bool:
-        """Whether enough owners have acked the record at a position, unless it has moved."""
-        return self.done or position in self.completed
+        """Whether the record at a position was completed by this round."""
+        return position not in self.moved and (self.done or position in self.completed)
 
-    def _undecided(self, node: NodeId | None = None) -> list[int]:
-        """The positions of refused records of which it is not known that a majority held them.
-
-        Once a majority has, an owner that refuses a record holds a newer one. That is as good as
-        its ack, also for `ALL`.
-
-        Args:
-            node: only those in the share of this owner; None: all.
-        """
-        if node is None or self.shares is None:
-            refused = {*self.refusals, *self.unsure}
-        else:
-            refused = {
-                at for at in self.positions_of(node) if at in self.refusals or at in self.unsure
-            }
-        refused = refused - self.moved - self.completed
-        return [at for at in sorted(refused) if not self.was_held(at)]
-
-    def was_held(self, position: int) -> bool:
-        """Whether so many owners have held the record at a position that it keeps its stamp."""
-        refused = (*self.refusals.get(position, ()), *self.unsure.get(position, ()))
-        owners = self.owners_at(position)
-        return self._is_held([n for n in owners if n in self.acked and n not in refused])
-
-    def _is_enough(self, nodes: Collection[NodeId]) -> bool:
-        """Whether the acks of these owners complete the round."""
-        if self.shares is not None:
-            for position in self.shares.lacking(nodes, self.need):
-                if position not in self.moved and position not in self.completed:
-                    return False
-            return True
-        return len(nodes) >= self.need and (
-            self.joint is None or self.joint.is_met(nodes, self.late)
-        )
-
-    def _is_held(self, nodes: Collection[NodeId], may_vote: Collection[NodeId] = ()) -> bool:
-        """Whether a record that these owners of its key have held must not be written again.
-
-        While the owners change, the current ones decide: a client may have read the record there
-        before the change began. Owners that `may_vote` count although they were marked as late.
-        """
-        if self.joint is None:
-            return len(nodes) >= min(self.need, quorum(len(self.owners_at(0))))
-        late = self.late.difference(may_vote)
-        current = [node for node in self.joint.current if node in nodes and node not in late]
-        return len(current) >= quorum(len(self.joint.current)) or self._is_enough(nodes)
+    def done_at(self, node: NodeId) -> list[int]:
+        """The positions in an owner's share that this round has completed."""
+        return list(filter(self.is_done_at, self.positions_of(node)))
 
     @property
     def is_full(self) -> bool:
@@ -357,10 +300,8 @@ class WriteRound(RequestRound):
         if self.done or not self.attempt or self.shares is not None:
             return False
         full = {node for node, code in self.refused.items() if code == FailureCode.FULL}
-        others = [node for node in self.owners if node not in full or node in self.acked]
-        return len(others) < self.need or (
-            self.joint is not None and not self.joint.is_met(others, self.late)
-        )
+        others = [node for node in self.owners if node not in full or node in self.answers]
+        return not (self.joint.is_met(others) if self.joint else len(others) >= self.need)
 
     @property
     def is_partial(self) -> bool:
@@ -369,105 +310,53 @@ class WriteRound(RequestRound):
             return self.joint.is_partial
         return self.need < quorum(len(self.owners_at(0)))
 
-    @property
-    def current_owners(self) -> Collection[NodeId]:
-        """The owners without those that only the target of a ring change has."""
-        return self.owners if self.joint is None else self.joint.current
-
-    def may_get_majority(self, position: int, waiting: Collection[NodeId]) -> bool:
-        """Whether a majority may hold a lost record after all, once recovering owners vote."""
-        able = {*self.acked, *self.taken, *waiting}.difference(self.refusals.get(position, ()))
-        able -= {node for node, each in self.refusals_without_vote.items() if position in each}
-        owners = self.owners_at(position) if self.joint is None else self.joint.current
-        return len(able.intersection(owners)) >= quorum(len(owners))
-
-    def ack_without_vote(self, node: NodeId, boot: BootId) -> None:
-        """Note an ack that does not count: once the round is done, this owner needs no resend."""
-        if node not in self.acked:
-            self.taken[node] = boot
-
-    def is_held_by_all(self, nodes: Iterable[NodeId]) -> bool:
-        """Whether all of these owners have the records, so that nothing more is sent to them."""
-        for node in nodes:  # noqa: SIM110 - a generator costs a call for each node
-            if node not in self.acked and node not in self.taken:
-                return False
-        return True
-
     def void(self, node: NodeId, boot: BootId) -> bool:
-        """Take back the ack of a boot older than `boot`; True if there was one."""
-        self.refusals_without_vote.pop(node, None)
-        if self.taken.get(node, boot) < boot:
-            del self.taken[node]
-            return True
-        acked = self.acked.get(node)
-        if self.done or acked is None or acked >= boot:
+        """Take back the answer of a boot older than `boot`; True if there was one."""
+        if self.done or not self.answers.void(node, boot):
             return False
-        del self.acked[node]
-        for nodes in (*self.refusals.values(), *self.unsure.values()):
-            nodes.discard(node)
+        reach(Rare.ACK_VOID)
         return True
 
     @property
-    def delivered(self) -> bool:
-        """Whether every owner has the records, so that nothing is left to do."""
-        return len(self.acked) + len(self.taken) >= len(self.owners)
+    def is_over(self) -> bool:
+        """Whether the round is done, and no straggler needs its records."""
+        is_delivered = len(self.answers) >= len(self.owners)
+        return self.done and (is_delivered or len(self.moved) == len(self.keys))
 
     def answered_at(self, position: int) -> int:
-        """How many owners of a key have acked with a vote."""
-        if self.shares is None:
-            return len(self.acked)
-        return len(self.acked.keys() & self.shares.owners[position])
+        """How many owners of a key have given an answer that counts."""
+        count, owners = 0, self.owners_at(position)
+        for node, _, uncounted, _ in self.answers.values():
+            count += node in owners and (not uncounted or counts(node, uncounted, self.joint))
+        return count
 
     def awaits(self, node: NodeId) -> bool:
-        """Whether an ack of this owner would still matter.
-
-        An owner whose ack did not count may vote by now: the news of that can arrive before the
-        ack.
-        """
-        return node not in self.acked and not (self.done and node in self.taken)
-
-    def question(self, node: NodeId, _now: float) -> ReplicaWrite:
-        """The message for an owner that it was not sent to, or that has not answered."""
-        if node not in self.sent:
-            self.sent = (*self.sent, node)
-        return self.message(node)
+        """Whether an answer of this owner would still matter: it may have got its vote since."""
+        return node not in self.answers if self.done else not self.answers.has_vote(node)
 
     def message(self, node: NodeId = "") -> ReplicaWrite:
         """The message with the records that an owner gets."""
         keys, records = self.share(node, self.keys), self.share(node, self.records)
         chains = self.chains(None if self.shares is None else self.shares.positions[node])
-        message = ReplicaWrite(self.round_id, self.deadline, keys, records, chains, self.origin)
-        if self.left_out:
-            message.left_out = list(self.left_out)
-        message.may_reread = self.may_reread
-        return message
-
-    def done_at(self, node: NodeId) -> list[int]:
-        """The positions in an owner's share that enough owners have acked in this round."""
-        positions = self.positions_of(node)
-        return [at for at in positions if at not in self.moved and self.is_done_at(at)]
-
-    def records_of(self, part: RequestPart) -> dict[int, bytes]:
-        """Records of a request that still wait for acks in this round, by index of the key."""
-        return {
-            index: self.records[position]
-            for position, index in enumerate(part.indices, part.start)
-            if position not in self.moved and position not in self.completed
-        }
+        left_out = list(self.left_out.items()) if self.left_out else []
+        return ReplicaWrite(
+            self.round_id, self.deadline, keys, records, chains, self.origin, [], left_out,
+            may_reread=True, is_strict=True,
+        )  # fmt: skip
 
 
-@attrs.define(eq=False)
-class _Answer:
-    """The answers of one owner so far: to the keys at positions below `covered`.
+class _Copies(NamedTuple):
+    """The answer of one owner to a read.
 
-    Of these, `differing` has the records that differ from the versions sent.
+    Attributes:
+        covered: how many of the keys it has answered.
+        differing: the records that differ from the versions sent, by position.
+        promised: the positions at which its copy does not vote, because of a promise.
     """
 
-    boot: BootId
-    covered: int = 0
-    differing: dict[int, bytes | None] = attrs.field(factory=dict)
-    promised: set[int] = attrs.field(factory=set)
-    """Positions at which its copy does not vote, because of a promise."""
+    covered: int
+    differing: Mapping[int, bytes | None]
+    promised: Collection[int]
 
 
 @attrs.frozen
@@ -497,37 +386,21 @@ class ReadRound(RequestRound):
     """
 
     write_quorum: int
-    own: NodeId | None
-    """This node, if it is an owner and its copies vote; None otherwise."""
+    stamps_only: bool = False
+    """Whether writes wait for the round, which need only the highest stamp."""
     copies: list[bytes | None] = attrs.field(factory=list)
-    """The local copies of the keys, if `own` is set."""
-    own_promised: Collection[int] = ()
-    """Positions at which the local copy does not vote, because of a promise."""
+    """The local copies of the keys; empty if this node has not answered."""
     asked: dict[NodeId, float] = attrs.field(factory=dict)
     """The owners that were asked, each with the time of that in seconds on the node's clock."""
     hedges: list[NodeId] = attrs.field(factory=list)
     """Those of the asked owners that were added because others took long."""
-    answers: dict[NodeId, _Answer] = attrs.field(factory=dict)
+    answers: Tally[_Copies] = attrs.field(factory=Tally)
+    """The whole answers that count, that of this node included."""
+    begun: Tally[_Copies] = attrs.field(factory=Tally)
+    """The first parts of answers that are too large for one reply."""
     found: list[bytes | None] = attrs.field(factory=list)
     """The newest record of each key, once enough owners have answered."""
-    left_out: dict[NodeId, int] = attrs.field(factory=dict)
-    """Owners that recent writes have left out, as the answers report them."""
-    young: bytes = b""
-    """Records below this stamp are so old that `skipped_owners` does not matter for them."""
-
-    def versions(self) -> list[bytes]:
-        """The versions of the local copies, with empty bytes for absent keys.
-
-        The list is empty if `own` is None.
-        """
-        if self.own is None:
-            return []
-        return [b"" if copy is None else version(copy) for copy in self.copies]
-
-    def counts(self, node: NodeId, uncounted: int) -> bool:
-        """See `Round.counts`. An answer in several parts counts only where all of them do."""
-        is_continued = not uncounted and self.covered(node) > 0
-        return is_continued or super().counts(node, uncounted)
+    left_out: LeftOut = attrs.field(factory=LeftOut)
 
     def may_answer(self, node: NodeId) -> bool:
         """Whether this owner can answer: it is not known to be recovering its copies."""
@@ -535,7 +408,7 @@ class ReadRound(RequestRound):
 
     def awaits(self, node: NodeId) -> bool:
         """Whether this owner has keys left to answer."""
-        return self.covered(node) < len(self.keys)
+        return node not in self.answers
 
     def question(self, node: NodeId, now: float) -> ReplicaRead:
         """The message for this owner now: the keys that it has not answered."""
@@ -544,89 +417,58 @@ class ReadRound(RequestRound):
 
     def message(self, node: NodeId = "") -> ReplicaRead:
         """The message with the keys that an owner has not answered."""
-        keys, versions, after = self.keys, self.versions(), self.covered(node)
+        keys, after = self.keys, self.covered(node)
+        versions = [b"" if copy is None else version(copy) for copy in self.copies]
         if after:
             keys, versions = keys[after:], versions[after:]
-        return ReplicaRead(self.round_id, self.deadline, keys, versions, self.chains(), after)
+        return ReplicaRead(
+            self.round_id, self.deadline, keys, versions, self.chains(), after, [], self.stamps_only
+        )
 
-    def answer(
-        self,
-        node: NodeId,
-        boot: BootId,
-        covered: int,
-        indices: Sequence[int],
-        records: Sequence[bytes | None],
-        promised: Sequence[int] = (),
-    ) -> bool:
-        """Take a reply that covers the next `covered` keys.
+    def answer_own(
+        self, node: NodeId, boot: BootId, uncounted: int, promised: Collection[int]
+    ) -> None:
+        """Count `copies` as the answer of this node."""
+        self.answers.add(Answer(node, boot, uncounted, _Copies(len(self.keys), {}, promised)))
 
-        Returns:
-            False if this owner has to be asked for more keys.
-        """
-        answer = self.answers.get(node)
-        if answer is None or answer.boot != boot:
-            answer = self.answers[node] = _Answer(boot)
-        if answer.covered:
-            indices = [answer.covered + index for index in indices]
-        if indices or records:
-            answer.differing.update(zip(indices, records, strict=True))
-        if promised:
-            answer.promised.update(answer.covered + index for index in promised)
-        answer.covered += covered
-        return answer.covered >= len(self.keys)
+    def answer(self, node: NodeId, reply: ReplicaReadReply, wall_ms: int) -> bool:
+        """Take a reply about the next keys; False if this owner has to be asked for more."""
+        if reply.left_out:
+            self.left_out.note(reply.left_out, wall_ms)
+        differing = dict(zip(reply.indices, reply.records, strict=True)) if reply.indices else {}
+        told, uncounted = _Copies(reply.covered, differing, reply.promised), reply.warming
+        if first := self.begun.pop(node, None):
+            assert first.boot == reply.boot, "a newer boot voids the parts of an older one"
+            after, before, promised = first.content
+            told = _Copies(
+                after + reply.covered,
+                {**before, **{after + at: record for at, record in differing.items()}},
+                [*promised, *(after + at for at in reply.promised)],
+            )
+            uncounted |= first.uncounted  # it counts only where all its parts do
+        is_whole = told.covered >= len(self.keys)
+        (self.answers if is_whole else self.begun).add(Answer(node, reply.boot, uncounted, told))
+        return is_whole
 
     def covered(self, node: NodeId) -> int:
-        """How many keys this owner has answered."""
-        answer = self.answers.get(node)
-        return 0 if answer is None else answer.covered
+        """How many keys an owner has answered that is still awaited."""
+        return self.begun[node].content.covered if node in self.begun else 0
 
     def void(self, node: NodeId, boot: BootId) -> bool:
         """Drop the answer of a boot older than `boot`; True if there was one."""
-        answer = self.answers.get(node)
-        if answer is None or answer.boot >= boot:
+        if not (self.answers.void(node, boot) or self.begun.void(node, boot)):
             return False
-        del self.answers[node]
         self.asked.pop(node, None)  # it is timed from the next message on
         return True
 
-    def note_left_out(self, owners: Iterable[tuple[NodeId, int]], wall_ms: int) -> None:
-        """Take a report of owners that recent writes have left out: see `skipped_owners`."""
-        for node, left_ms in owners:
-            self.left_out[node] = max(left_ms, self.left_out.get(node, 0))
-        self.young = stamp(max(0, wall_ms - YOUNG_MS) << COUNTER_BITS, 0)
-
-    @property
-    def _uncounted(self) -> list[NodeId]:
-        """The owners that have answered, although a recent write has left them out."""
-        return [node for node in self.left_out if node == self.own or node in self.answers]
-
-    @property
-    def answered(self) -> int:
-        """How many owners, this node included, have answered all keys."""
-        count, total = int(self.own is not None), len(self.keys)
-        for answer in self.answers.values():  # a generator would cost three times as much
-            count += answer.covered >= total
-        return count
-
     def answered_at(self, _position: int) -> int:
-        """The same for every key: see `answered`."""
-        return self.answered
+        """How many owners, this node included, have answered all keys."""
+        return len(self.answers)
 
     @property
     def complete(self) -> bool:
         """Whether enough owners have answered."""
-        return self.answered >= self.need and (self.joint is None or self.can_be_done(()))
-
-    def can_be_done(self, others: Collection[NodeId]) -> bool:
-        """Whether the round is complete once these owners have answered, too."""
-        able = self.answering(others)
-        if self.joint is not None:
-            return self.joint.is_met(able, self.late)
-        return len(able) >= self.need
-
-    def answering(self, others: Collection[NodeId]) -> list[NodeId]:
-        """The owners that have answered, this node included, and these."""
-        return [n for n in self.owners if n == self.own or n in others or not self.awaits(n)]
+        return len(self.answers) >= self.need and self.answers.is_quorum(self.need, self.joint)
 
     @property
     def asks_everyone(self) -> bool:
@@ -637,62 +479,44 @@ class ReadRound(RequestRound):
 
     def _is_at_quorum(self, nodes: Collection[NodeId]) -> bool:
         """Whether every later read at `QUORUM` meets one of these owners."""
-        if self.joint is not None:
-            return self.joint.at_level(Level.QUORUM).is_met(nodes, self.late)
-        return len(nodes) >= self.write_quorum
-
-    def youngest(self, boot: BootId) -> BootId:
-        """The latest boot among the owners that have answered; `boot` is that of this node."""
-        total = len(self.keys)
-        boots = [answer.boot for answer in self.answers.values() if answer.covered >= total]
-        return max([*boots, boot] if self.own is not None else boots)
+        joint = self.joint and self.joint.at_level(Level.QUORUM)
+        return self.answers.is_quorum(self.write_quorum, joint, nodes)
 
     @property
     def confirms_copies(self) -> bool:
         """Whether all owners agree with the local copies, so that there is nothing to `resolve`."""
         for answer in self.answers.values():
-            if answer.differing or answer.promised:
+            if answer.content.differing or answer.content.promised:
                 return False
-        return self.own is not None and not (self.own_promised or self.left_out)
+        return bool(self.copies) and not self.left_out
 
     def resolve(self) -> ReadOutcome:
         """Compare the answers: find the newest record of each key and the owners that lack it."""
-        total = len(self.keys)
-        whole = {n: a for n, a in self.answers.items() if a.covered >= total}
-        answers = {n: a.differing for n, a in whole.items()}
-        outcome = ReadOutcome(list(self.copies) if self.own else [None] * total, {}, {}, [])
-        promised = {n: a.promised for n, a in whole.items() if a.promised}
-        uncounted = self.left_out and self._uncounted
-        if uncounted:
-            for position in range(total):
-                void = {node for node, positions in promised.items() if position in positions}
-                self._resolve_key(position, answers, void, outcome, uncounted)
-            return outcome
-        if self.own is not None:
-            if self.own_promised:
-                promised[self.own] = set(self.own_promised)
-        elif not promised and self.joint is None:
+        assert self.complete, "fewer answers may miss a complete write"
+        total, told = len(self.keys), {node: each.content for node, each in self.answers.items()}
+        answers = {node: each.differing for node, each in told.items()}
+        promised = {node: set(each.promised) for node, each in told.items() if each.promised}
+        outcome = ReadOutcome(list(self.copies) or [None] * total, {}, {}, [])
+        if not (self.copies or promised or self.joint or self.left_out):
             first, *others = answers.values()
             if all(each == first for each in others) and are_plain(first.values()):
                 outcome.records[:] = map(first.get, range(total))
                 return outcome
-        for position in sorted(set().union(*answers.values(), *promised.values())):
+        doubted = set[int]().union(*answers.values(), *promised.values())
+        for position in range(total) if self.left_out else sorted(doubted):
             void = {node for node, positions in promised.items() if position in positions}
-            self._resolve_key(position, answers, void, outcome)
+            own = self.copies[position] if self.copies else None
+            copies = {node: differing.get(position, own) for node, differing in answers.items()}
+            self._resolve_key(position, copies, void, outcome)
         return outcome
 
     def _resolve_key(
         self,
         position: int,
-        answers: dict[NodeId, dict[int, bytes | None]],
+        copies: Mapping[NodeId, bytes | None],
         void: Collection[NodeId],
         outcome: ReadOutcome,
-        uncounted: Collection[NodeId] = (),
     ) -> None:
-        own = self.copies[position] if self.own is not None else None
-        copies = {node: differing.get(position, own) for node, differing in answers.items()}
-        if self.own is not None:
-            copies[self.own] = own
         newest = max(copy or b"" for copy in copies.values())
         if self.need >= self.write_quorum and (void or (newest and is_ballot(newest))):
             outcome.records[position] = newest or None
@@ -713,9 +537,7 @@ class ReadRound(RequestRound):
             return
         wanted = version(newest)
         holders = tuple(n for n, copy in copies.items() if copy and version(copy) == wanted)
-        counted = holders
-        if uncounted and newest > self.young and not is_ballot(newest):
-            counted = tuple(node for node in holders if node not in uncounted)
+        counted = self.left_out.counted(holders, newest) if self.left_out else holders
         if not self._is_at_quorum(counted):
             outcome.write_back.setdefault(counted, []).append(position)
         elif len(holders) < len(copies):

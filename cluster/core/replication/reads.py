@@ -17,6 +17,7 @@ import attrs
 
 from cluster.core.messages.operations import FailureCode, ReplicaReadReply
 from cluster.core.owners.routes import Route, mixed
+from cluster.core.owners.tally import counts
 from cluster.core.replication.admission import why_unavailable
 from cluster.core.replication.context import CoordinatorContext, NodeReply, pieces
 from cluster.core.replication.hedging import Hedging
@@ -40,16 +41,21 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         context: CoordinatorContext,
         rounds: Rounds,
         write_back: WriteBack,
+        write_final: Callable[[PendingRequest, Sequence[int]], None],
         settled: Callable[[PendingRequest], None],
     ) -> None:
+        """Start without rounds; `write_final` continues the keys of a write that asked first."""
         super().__init__(context, rounds, settled)
         rounds.handle(ReadRound, self)
         self._quickness: Final = rounds.peer_latency
         self._write_back: Final = write_back
+        self._write_final: Final = write_final
         self._turns: Final = Turns()
         settings = context.settings
         self._hedging: Final = Hedging(settings.hedge_max_s, enabled=settings.hedging)
-        self._mixed: Final = MixedReads(context, rounds, self._hedging, self._read_apart, settled)
+        self._mixed: Final = MixedReads(
+            context, rounds, self._hedging, self._read_apart, write_final, settled
+        )
 
     # ------------------------------------------------------------------ requests
 
@@ -88,20 +94,25 @@ class ReadCoordinator(RequestHandler[ReadRound]):
                 need,
                 joint,
                 reserved,
+                not request.unsent,
             )
             for some, size in pieces(indices, request.keys, None, context.settings.round_bytes_max):
                 round_ = self._rounds.gathering(ReadRound, slot, size)
                 if round_ is None:
-                    round_ = self._rounds.gather(slot, self._new_round(route, request.level))
+                    round_ = self._rounds.gather(slot, self._new_round(route, request))
                 round_.is_mixed |= is_mixed or route.owners != round_.owners
                 round_.join(request, some, size)
 
-    def _new_round(self, route: Route, level: int) -> ReadRound:
-        context, joint = self._context, route.joints[level]
-        own = context.settings.node_id if route.local and route.votes else None
-        round_ = ReadRound(context.new_id(), route.owners, route.needed[level], route.quorum, own)
-        if joint is not None:
-            round_.joint, round_.late = joint, frozenset(route.warming)
+    def _new_round(self, route: Route, request: PendingRequest) -> ReadRound:
+        need, joint = route.needed[request.level], route.joints[request.level]
+        round_ = ReadRound(
+            self._context.new_id(),
+            route.owners,
+            need,
+            route.quorum,
+            bool(request.unsent),
+            joint=joint,
+        )
         for node in route.warming:
             if joint is None or node not in joint.target:
                 round_.refused[node] = FailureCode.WARMING
@@ -122,19 +133,17 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         if round_.is_mixed:
             self._mixed.begin(round_)
             return
-        if round_.own is not None:
-            round_.copies = context.table.get_many(round_.keys)
-            if context.promises.open:
-                round_.own_promised = context.promises.with_open_promise(round_.keys)
-            if left_out := context.left_out_for(round_.keys):
-                round_.note_left_out(left_out, context.wall_ms)
+        own = context.settings.node_id
+        if own in round_.owners:
+            self._read_own(round_, own)
         if round_.complete:
             self._finish(round_)
             return
         others = self.in_turn(self._others(round_))
-        wanted = round_.need - (round_.own is not None)
+        wanted = round_.need - len(round_.answers)
         if round_.joint is not None:
-            first = round_.joint.choose(others, round_.own, round_.late)
+            recovering = context.routes.of_key(round_.keys[0]).warming
+            first = round_.joint.choose(others, own if round_.answers else None, recovering)
             others, wanted = sorted(others, key=lambda node: node not in first), len(first)
         for node in others[:wanted]:
             self._ask(round_, node)
@@ -144,6 +153,17 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             if self._quickness.any_slow:
                 self._time_slow(round_, others[wanted:])
         self._rounds.open(round_)
+
+    def _read_own(self, round_: ReadRound, own: NodeId) -> None:
+        context, keys = self._context, round_.keys
+        uncounted = context.own_uncounted(keys)
+        if uncounted and not counts(own, uncounted, round_.joint):
+            return
+        round_.copies = context.table.get_many(keys)
+        promised = context.promises.with_open_promise(keys) if context.promises.open else ()
+        round_.answer_own(own, context.settings.boot, uncounted, promised)
+        if left_out := context.old_peers.left_out(keys, context.now):
+            round_.left_out.note(left_out, context.wall_ms)
 
     def in_turn(self, others: Sequence[NodeId]) -> Sequence[NodeId]:
         """These owners, in the order in which the next read asks them."""
@@ -194,7 +214,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             return True
         if not reply.fits(len(round_.keys) - reply.after):
             return False
-        if (reply.warming or round_.late) and not round_.counts(sender, reply.warming):
+        if reply.warming and not counts(sender, reply.warming, round_.joint):
             round_.refused[sender] = FailureCode.WARMING
             self.refused(round_)
             return True
@@ -206,7 +226,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             took_s = self._context.now - round_.asked[sender]
             self._quickness.answered(sender, took_s)
             self._hedging.answered(took_s)
-        if not self._answer(round_, sender, reply):
+        if not round_.answer(sender, reply, self._context.wall_ms):
             self._ask(round_, sender)
         elif round_.complete:
             self._rounds.close(round_)
@@ -216,17 +236,12 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             self._end_hopeless(round_)
         return True
 
-    def _answer(self, round_: ReadRound, sender: NodeId, reply: ReplicaReadReply) -> bool:
-        """Add an answer to a round; False if this owner has to be asked for more keys."""
-        if reply.left_out:
-            round_.note_left_out(reply.left_out, self._context.wall_ms)
-        return round_.answer(
-            sender, reply.boot, reply.covered, reply.indices, reply.records, reply.promised
-        )
-
     def _finish(self, round_: ReadRound) -> None:
-        if len(round_.asked) > len(round_.answers):
+        if not round_.asked.keys() <= round_.answers.keys():
             self._note_missing(round_)
+        if round_.stamps_only:
+            self._settle(round_, lambda _, part: self._write_final(part.request, part.indices))
+            return
         if round_.confirms_copies:  # as nearly always
             round_.found = list(round_.copies)
         else:
@@ -242,7 +257,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         """Give a request the records of its keys."""
         request, found = part.request, round_.found
         if round_.asks_everyone and None in found:
-            self._context.note_whole_since(request, round_.youngest(self._context.settings.boot))
+            self._context.note_whole_since(request, max(a.boot for a in round_.answers.values()))
         if len(part.indices) == len(found) == len(request.keys):
             request.records = found
         else:
@@ -251,7 +266,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
 
     def _compare(self, round_: ReadRound) -> ReadOutcome:
         """Compare the answers, and send the newest records to owners that lack them."""
-        differs = any(answer.differing for answer in round_.answers.values())
+        differs = any(answer.content.differing for answer in round_.answers.values())
         if differs:
             fill_in_markers(self._context, round_)
         outcome = round_.resolve()
@@ -265,7 +280,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         """Record how long the missing owners have taken, and count a hedge that answered."""
         now = self._context.now
         for node, asked_at in round_.asked.items():
-            if node not in round_.answers:
+            if node not in round_.answers and node not in round_.begun:
                 self._quickness.note_unanswered(node, round_.round_id, asked_at, now)
         if not all(map(round_.awaits, round_.hedges)):
             self._context.counters.read_hedges_won += 1
@@ -293,7 +308,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
 
     def _note_missed(self, round_: ReadRound) -> None:
         for node, asked_at in round_.asked.items():
-            if node not in round_.answers:
+            if node not in round_.answers and node not in round_.begun:
                 self._quickness.missed(node, self._context.now - asked_at)
 
     def restart(self, round_: ReadRound) -> None:
@@ -332,12 +347,12 @@ class ReadCoordinator(RequestHandler[ReadRound]):
 
     def _end_hopeless(self, round_: ReadRound) -> None:
         """Fail a round if too few owners have answered or can still answer."""
-        others = self._others(round_)
-        if round_.can_be_done(others):
+        able = {*round_.answers, *self._others(round_)}
+        if round_.answers.is_quorum(round_.need, round_.joint, able):
             return
         route = attrs.evolve(
             self._context.routes.to(round_.owners),
-            reachable=len(round_.answering(others)),
+            reachable=len(able),
             warming=tuple(node for node in round_.refused if not round_.may_answer(node)),
             joints=(round_.joint,) * (1 + len(Level)),
         )
@@ -357,11 +372,11 @@ def fill_in_markers(context: CoordinatorContext, round_: ReadRound) -> None:
     answers with that marker, and the coordinator does the same for its own copy.
     """
     table = context.table
-    if round_.own is None or not isinstance(table, EvictingTable) or not table.watermarks.highest:
+    if not round_.copies or not isinstance(table, EvictingTable) or not table.watermarks.highest:
         return
     newest: dict[int, bytes] = {}
     for answer in round_.answers.values():
-        for position, record in answer.differing.items():
+        for position, record in answer.content.differing.items():
             if record is not None and round_.copies[position] is None:
                 newest[position] = max(record, newest.get(position, b""))
     for position, record in newest.items():

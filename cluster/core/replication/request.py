@@ -69,8 +69,8 @@ class PendingRequest:
     answered: int = 0
     writing: bool = False
     """For touch and expire: whether the second stage, writing the new expiry, has begun."""
-    rereads: int = 0
-    """How many of its keys were read again, since owners refused what the read wrote back."""
+    unsent: Sequence[bytes] = ()
+    """For a set or delete that asks owners first: its records by index, to be stamped then."""
     took_s: float = 0.0
     """From reading the request to answering it; set when it is answered."""
     whole_since_ms: int = 0
@@ -114,6 +114,13 @@ class PendingRequest:
         if self.earlier is None:
             self.earlier = {}
         self.earlier.setdefault(index, []).append(stamp)
+
+    def restamp(self, indices: Sequence[int], stamp: bytes) -> None:
+        """Report another stamp for these keys."""
+        self.restamped = self.restamped or {}
+        self.restamped.update(dict.fromkeys(indices, stamp))
+        if len(indices) == len(self.keys):
+            self.stamp = stamp
 
     @property
     def outcome(self) -> str:

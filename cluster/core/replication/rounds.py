@@ -172,7 +172,9 @@ class Rounds:
             self._handlers[type(round_)].refused(round_)
             if reply.refused == FailureCode.NOT_OWNER:
                 self._resend_soon(round_)
-            elif reply.refused == FailureCode.OVERLOADED:
+            else:
+                context.calm.note_refusal(sender, context.now)
+            if reply.refused == FailureCode.OVERLOADED:
                 round_.turned_away += (sender,)
         elif not context.routes.is_current(sender, reply.boot):
             counters.answers_void += 1

@@ -151,7 +151,7 @@ class MixedRead:
             node: the owner.
             records: its copies; None or an eviction marker where it has none.
             promised: the indices of those that do not vote, because of a promise.
-            left_out: the owners that it reports as left out: see `skipped_owners`.
+            left_out: the owners that it reports as left out: see `release_0_2`.
         """
         positions, found, votes, need = self.rest(node), self.found, self.votes, self._need
         self.covered[node] = self.covered.get(node, 0) + len(records)

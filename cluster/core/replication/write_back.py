@@ -19,14 +19,6 @@ REPAIR_DEADLINE_S: Final = 2.0
 """How long a background repair is resent; a later read finds the owners that it did not reach."""
 
 
-STALE_S: Final = 0.05
-"""A read that took longer may have an answer from before a write that is complete by now. So it
-reads again if an owner has a newer record than it has found."""
-
-REREADS_MAX: Final = 2
-"""How often it does that: others may write the key all the time."""
-
-
 class WriteBack:
     """The writes that reads of one node cause."""
 
@@ -43,13 +35,9 @@ class WriteBack:
         Other owners that lack a record are noted for repair.
         """
         context = self._context
-        boots = {node: answer.boot for node, answer in read.answers.items()}
-        boots[context.settings.node_id] = context.settings.boot
         records = [record or b"" for record in outcome.records]  # only found ones are written
-        left_out = list(read.left_out.items())
-        is_stale = context.now > read.opened_at + STALE_S
         for holders, positions in outcome.write_back.items():
-            acked = {node: boots[node] for node in holders}
+            acked = [read.answers[node] for node in holders]
             for some, _ in pieces(positions, read.keys, records, context.settings.round_bytes_max):
                 parts = []
                 for at, position in enumerate(some):
@@ -65,13 +53,9 @@ class WriteBack:
                     need=read.write_quorum,
                     origin=Origin.WRITE_BACK,
                     acked=acked,
-                    own_votes=read.own is not None,
                     parts=parts,
                     joint=None if read.joint is None else read.joint.at_level(Level.QUORUM),
-                    late=read.late,
-                    left_out=left_out,
-                    may_reread=is_stale
-                    and all(part.request.rereads < REREADS_MAX for part in parts),
+                    left_out=read.left_out,
                 )
         for behind, positions in outcome.repair.items():
             for position in positions:

@@ -35,6 +35,7 @@ from cluster.core.messages.operations import (
     Write,
 )
 from cluster.core.replication.context import CoordinatorContext
+from cluster.core.replication.request import PendingRequest
 from cluster.core.requests.reply_cache import SessionReplies
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.memory.limit import MemoryLimit
@@ -106,6 +107,9 @@ class Backlog:
         self._bytes = 0
         self._begun = 0
         """Most bytes that the writes take that were begun and are not in the table yet."""
+        self._asking: dict[PendingRequest, int] = {}
+        """Sets that ask their owners first, with the bytes that stay reserved for each."""
+        self._asking_bytes = 0
         self.delayed = 0
         """Writes that had to wait, since the start."""
 
@@ -173,9 +177,21 @@ class Backlog:
         if passed:
             self._queues = passed | self._queues
 
+    def reserve(self, pending: PendingRequest, request: Write) -> None:
+        """Keep the memory for a set that reaches the table only after a round trip."""
+        if self._context.memory_limit is not None and self._context.memory_limit.evicts:
+            self._asking[pending] = grows = max(0, self._growth(request))
+            self._asking_bytes += grows
+
+    def release(self, pending: PendingRequest) -> None:
+        """Give back the memory that was kept for a write, if there was any."""
+        grows = self._asking.pop(pending, 0)
+        self._asking_bytes -= grows
+        self._begun = max(0, self._begun - grows)
+
     def started(self) -> None:
-        """Note that the writes that were begun are in the table."""
-        self._begun = 0
+        """Note that the writes that were begun are in the table, unless they ask first."""
+        self._begun = self._asking_bytes
 
     @property
     def wake_at(self) -> float | None:

@@ -10,7 +10,7 @@ count, `reply_cache` for retries of a client, and `admission` for what is refuse
 """
 
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from math import inf
 from typing import Final
 
@@ -22,6 +22,7 @@ from cluster.core.messages.operations import (
     Delete,
     Expire,
     FailureCode,
+    Origin,
     Read,
     Refused,
     Settled,
@@ -34,6 +35,7 @@ from cluster.core.paxos.acceptor import Acceptor
 from cluster.core.paxos.one_round_writes import OneRoundWrite
 from cluster.core.paxos.proposer import Proposer
 from cluster.core.paxos.rounds import PaxosRound
+from cluster.core.rare_branches import Rare, reach
 from cluster.core.replication.admission import RETRY_AFTER_MS, refusal
 from cluster.core.replication.context import (
     CoordinatorContext,
@@ -57,12 +59,14 @@ from cluster.core.replication.request import (
     PendingRequest,
 )
 from cluster.core.replication.rounds import Rounds
+from cluster.core.replication.verdict import Kind
 from cluster.core.replication.write_back import WriteBack
 from cluster.core.replication.writes import WriteCoordinator
 from cluster.core.requests.backlog import Backlog
 from cluster.core.requests.boot_gossip import BootGossip
-from cluster.core.requests.direct import stamp_to_continue
+from cluster.core.requests.direct import may_continue
 from cluster.core.requests.reply_cache import ReplyCache, SessionReplies
+from cluster.core.requests.undecided_guesses import UndecidedGuesses
 from cluster.core.ring.ring import RingView
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import HybridClock, hlc_of, is_ballot, stamp, stamps_in
@@ -98,8 +102,12 @@ class Coordinator:
         settled = self._on_settled
         self._writes: Final = WriteCoordinator(self._context, self._rounds, settled)
         self._write_back: Final = WriteBack(self._context, self._rounds, self._writes)
-        self._reads: Final = ReadCoordinator(self._context, self._rounds, self._write_back, settled)
+        self._reads: Final = ReadCoordinator(
+            self._context, self._rounds, self._write_back, self._writes.write_final, settled
+        )
         self._writes.read_again = self._reads.add
+        self._undecided: Final = UndecidedGuesses(self._context, self._reads, self._writes)
+        self._writes.on_undecided = self._undecided.read
         self.acceptor: Final = Acceptor(table, self._context.promises)
         self._registers: Final = Proposer(
             self._context, self._rounds, self.acceptor, self._reads, self._writes, settled
@@ -165,7 +173,7 @@ class Coordinator:
             that, while the other owners work on them, too.
         """
         context = self._context
-        context.table.overwritten.forget(context.now, context.wall_ms)
+        context.table.overwritten.forget(context.now, context.clock.last)
         has_limit = context.memory_limit is not None
         if has_limit:
             self._backlog.flush()
@@ -234,8 +242,7 @@ class Coordinator:
                 pending.kind = AtomicKind(request.kind)
             self._registers.submit(pending, groups, request)
         elif isinstance(request, (Write, Delete)):
-            records = self._records(pending, request)
-            self._writes.submit(pending, groups, records, begun=bool(request.tried))
+            (self._take_over if request.tried else self._write)(pending, groups, request)
         else:
             if not isinstance(request, Read) and request.ttl_ms:
                 pending.expiry_ms = context.wall_ms + request.ttl_ms
@@ -266,35 +273,53 @@ class Coordinator:
         refused = Refused(request.request_id, FailureCode.OVERLOADED, text, RETRY_AFTER_MS)
         context.answer(session.session_id, refused)
 
-    def _records(self, pending: PendingRequest, request: Write | Delete) -> list[bytes]:
-        context, wall_ms = self._context, self._context.wall_ms
-        at = self._begun(pending, request.tried) if request.tried else None
-        if at is None:
-            at = stamp(context.clock.tick(wall_ms), context.settings.boot)
-        else:
-            wall_ms = hlc_of(at) >> COUNTER_BITS  # the time at which the client stamped it
-        pending.stamp = at
-        if isinstance(request, Delete):
-            records = [rec.tombstone(at)] * len(request.keys)
-        elif request.ttl_ms:
-            expiry_ms = wall_ms + request.ttl_ms
-            records = [rec.make(at, body, expiry_ms) for body in request.bodies]
-        else:
-            records = [at + body for body in request.bodies]
-        return records
+    def _write(
+        self, pending: PendingRequest, groups: Mapping[int, Sequence[int]], request: Write | Delete
+    ) -> None:
+        """Begin a write: guess the stamp of keys whose owners are calm, and else ask them first."""
+        context = self._context
+        pending.stamp = stamp(context.clock.tick(context.wall_ms), context.settings.boot)
+        records = _records_of(request, pending.stamp, context.wall_ms)
+        asking = {group: each for group, each in groups.items() if self._must_ask(group, pending)}
+        if asking:
+            reach(Rare.ASKED_FIRST)
+            context.counters.writes_asked_first += sum(map(len, asking.values()))
+            pending.unsent = records
+            if isinstance(request, Write):
+                self._backlog.reserve(pending, request)
+            self._reads.submit(pending, asking)
+            groups = {group: each for group, each in groups.items() if group not in asking}
+        self._writes.submit(pending, groups, records)
 
-    def _begun(self, pending: PendingRequest, tried: bytes) -> Stamp | None:
-        """Take over a write that its client has begun.
+    def _must_ask(self, group: int, pending: PendingRequest) -> bool:
+        """Whether an owner is away, recovers, is being replaced or has lately refused messages."""
+        context, route = self._context, self._context.routes.route(group)
+        if context.is_disk_stuck:
+            route = context.route_for(pending.keys[0], route)
+        if not route.mixes or route.reachable < len(route.owners):
+            return route.serves[pending.level]  # else the write fails at once
+        if context.calm.holds_among(route.owners, context.now):
+            return False
+        reach(Rare.ASKED_AFTER_REFUSAL)
+        return True
 
-        Returns:
-            The stamp to continue it with; None: it needs a new one.
-        """
+    def _take_over(
+        self, pending: PendingRequest, groups: Mapping[int, Sequence[int]], request: Write | Delete
+    ) -> None:
+        """Continue a write that its client has begun, under the last stamp that it has tried."""
         self._context.counters.direct_taken_over += 1
-        stamps = stamps_in(tried)
-        for index in range(len(pending.keys)):
-            for each in stamps:
-                pending.tried(index, each)
-        return stamp_to_continue(self._context, pending.session_id, stamps)
+        stamps, indices = stamps_in(request.tried), range(len(pending.keys))
+        if not may_continue(self._context, pending.session_id, stamps[-1]):
+            text = (
+                f"{pending.op} at {pending.level_name}: the client's stamp does not fit the clock "
+                "of this node; it may or may not have taken effect: read it back or do it again"
+            )
+            pending.fail(indices, FailureCode.TIMEOUT, text)
+            return
+        reach(Rare.CLIENT_HANDED_OVER)
+        pending.stamp, pending.earlier = stamps[-1], {index: [*stamps] for index in indices}
+        records = _records_of(request, pending.stamp, hlc_of(pending.stamp) >> COUNTER_BITS)
+        self._writes.submit(pending, groups, records, begun=True)
 
     # ------------------------------------------------------------------ answers
 
@@ -315,6 +340,11 @@ class Coordinator:
             return
         if request.op == UPKEEP:
             return
+        if request in self._undecided.reading:
+            self._undecided.on_read(request)
+            return
+        if request.unsent:
+            self._backlog.release(request)
         is_read = request.op in (TOUCH, EXPIRE) and request.level != Level.LINEARIZABLE
         if is_read and not request.writing and write_expiries(context, self._writes, request):
             return
@@ -369,7 +399,8 @@ class Coordinator:
         if known is not None and known.digest != view.digest:
             if known.removed and view.table_number == known.epoch:
                 context.routes.lost_ms = context.wall_ms
-            context.routes.note_change(known, view, context.clock.read(context.wall_ms))
+            if view.table_number != known.table_number:
+                context.old_peers.changed_at = context.clock.read(context.wall_ms) + 1
             context.send_held()
             context.effects.sends.clear()  # they would be sent as if made for the new ring
             self._rounds.restart()
@@ -399,17 +430,15 @@ class Coordinator:
     def learn_boot(self, node: NodeId, boot: BootId) -> None:
         """Learn a boot of a node: answers of its older boots no longer count."""
         if self._context.routes.learn_boot(node, boot):
-            self._context.routes.restart_readings[node] = self._context.clock.last
+            self._context.old_peers.changed_at = self._context.clock.last + 1
             self._rounds.void(node, boot)
 
     def set_warming(self, node: NodeId, bits: int) -> None:
         """Note which partitions a node, this one or a peer, is recovering, as a bitmap."""
-        self.flush()
+        # No flush: after a ring change, rounds must not start before the local copies are marked.
         self._context.routes.set_warming(node, bits)
         if node != self._context.settings.node_id:
             self._writes.recovered(node)
-        else:
-            self._context.table.overwritten.recovering = bits
 
     # ------------------------------------------------------------------ looking in
 
@@ -478,6 +507,15 @@ class Coordinator:
         }
 
 
+def _records_of(request: Write | Delete, at: Stamp, wall_ms: int) -> list[bytes]:
+    """The records of a write with this stamp, whose time to live begins at `wall_ms`."""
+    if isinstance(request, Delete):
+        return [rec.tombstone(at)] * len(request.keys)
+    if request.ttl_ms:
+        return [rec.make(at, body, wall_ms + request.ttl_ms) for body in request.bodies]
+    return [at + body for body in request.bodies]
+
+
 def touch_registers(context: CoordinatorContext, request: PendingRequest) -> bool:
     """Touch the keys as registers if all local copies are registers; returns False otherwise."""
     copies = [context.table.get(key) for key in request.keys]
@@ -518,5 +556,5 @@ def write_expiries(
         if present:
             groups[group] = present
     if groups:
-        writes.submit(request, groups, request.records, fixed=True)
+        writes.submit(request, groups, request.records, Kind.FINAL, Origin.WRITE_BACK)
     return request.open_parts > 0

@@ -11,9 +11,10 @@ serves peers serves it, too (`replica`). These checks are added for clients:
   whose delete was purged since. Or the clock of the client stood still.
 * Where clients have to wait for memory, the write is refused. The node that the client then asks to
   coordinate lets it wait.
+* While any owner of a key recovers, the write is refused, too: its stamp should not be guessed.
 
 A client that cannot complete a write hands it over to a coordinator, with the stamps that it has
-tried. The coordinator continues with the latest of them (`stamp_to_continue`), so that it stays one
+tried. The coordinator continues with the latest of them (`may_continue`), so that it stays one
 and the same write for every node that has seen it.
 """
 
@@ -108,7 +109,7 @@ class DirectOwner:
             replica.counters.replica_expired += 1
             return None
         refused = refused or self._bad_records(session_id, keys, records)
-        if not refused and replica.is_write_refused(keys):
+        if not refused and (replica.is_write_refused(keys) or context.routes.any_warming(keys)):
             refused = FailureCode.WARMING
         if refused:
             return ReplicaWriteReply(message.request_id, context.settings.boot, [], refused)
@@ -191,29 +192,16 @@ def _stamps_of(records: Sequence[bytes], lowest: bytes, highest: bytes) -> set[S
     return {stamp} if is_shared else set(map(rec.stamp_of, records))
 
 
-def stamp_to_continue(
-    context: CoordinatorContext, session_id: int, tried: Sequence[Stamp]
-) -> Stamp | None:
-    """The stamp with which to continue a write that its client has begun.
+def may_continue(context: CoordinatorContext, session_id: int, tried: Stamp) -> bool:
+    """Whether a coordinator can continue a write under the last stamp that its client has tried.
 
-    A new stamp could be lower than the one that an owner has taken, if the clock of that owner is
-    ahead of this node's. Writes of other clients in between would then be lost. So a write gets a
-    new stamp only if no owner can have taken those that its client has tried.
-
-    Args:
-        context: the context of the coordinator that continues the write.
-        session_id: the client's session.
-        tried: the stamps that the client has tried, latest last.
-
-    Returns:
-        The stamp; None: the write needs a new one.
+    If not, the outcome is unknown. An owner with another clock may have taken that stamp, so a new
+    one could make the write take effect twice.
     """
-    if not tried or boot_of(tried[-1]) != client_boot(session_id):
-        return None
-    reading = hlc_of(tried[-1])
+    reading, offset_max_ms = hlc_of(tried), context.clock.offset_max_ms
     ahead_ms = (reading >> COUNTER_BITS) - context.wall_ms
-    offset_max_ms = context.clock.offset_max_ms
-    if not -BEGUN_MAX_MS <= ahead_ms <= offset_max_ms + offset_max_ms // 2:
-        return None
+    is_recent = -BEGUN_MAX_MS <= ahead_ms <= offset_max_ms + offset_max_ms // 2
+    if boot_of(tried) != client_boot(session_id) or not is_recent:
+        return False
     context.clock.observe_client(reading, context.wall_ms)
-    return tried[-1]
+    return True

@@ -17,7 +17,6 @@ from cluster.core.messages.operations import (
     ReplicaReadReply,
     ReplicaWrite,
     ReplicaWriteReply,
-    Uncounted,
 )
 from cluster.core.owners.voting_copies import VotingCopies
 from cluster.core.replication.context import ITEM_BYTES, CoordinatorContext
@@ -27,15 +26,17 @@ from cluster.core.storage.clock import (
     highest_reading,
     hlc_of,
     is_ballot,
+    stamp,
 )
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.limit import NoRoomError
-from cluster.core.storage.record import InvalidRecordError, check_many, version
+from cluster.core.storage.promises import AWAITED
+from cluster.core.storage.record import InvalidRecordError, check_many, tombstone, version
+from cluster.core.storage.table import RecordTable
 from cluster.core.values import (
     COUNTER_BITS,
     CoreError,
     NodeId,
-    Stamp,
     check_key,
 )
 
@@ -141,26 +142,15 @@ class Replica:
         refused = refused or self.no_room(keys, records, message.origin)
         if refused:
             return ReplicaWriteReply(message.round_id, self._boot, [], refused)
-        if message.left_out and self._brings_news(message):
-            self._context.left_out.note(message.left_out, self._context.now)
-        higher = self._merge(keys, records, message.origin, may_reread=message.may_reread)
+        context = self._context
+        if message.left_out:
+            context.old_peers.note_write(message, context.now)
+        reply = self._merge(message.round_id, keys, records, message.origin)
         if len(keys) < len(message.keys):
-            higher = [(fresh[at], newer) for at, newer in higher]
-        reply = self._acknowledge(message.round_id, message.keys, higher)
-        if message.origin == Origin.WRITE_BACK and self._context.own_left_out_ms(keys):
-            reply.warming |= Uncounted.CURRENT  # this reader may not have had the report
+            reply.higher = [(fresh[at], newer) for at, newer in reply.higher]
+        if reply.warming or message.origin:
+            context.old_peers.note_ack(message, reply, context.now)
         return reply
-
-    def _brings_news(self, message: ReplicaWrite) -> bool:
-        """Whether a write is no write-back of records that are here already.
-
-        Such a write-back only repeats who was left out. Noting that would prolong it by the time
-        under way, and so cause the next write-back.
-        """
-        if message.origin != Origin.WRITE_BACK:
-            return True
-        pairs = zip(self._context.table.get_many(message.keys), message.records, strict=True)
-        return any(held is None or held < record for held, record in pairs)
 
     def _fresh(self, keys: Sequence[bytes], records: Sequence[bytes], sender: NodeId) -> list[int]:
         """The positions of hints that cannot restore a value whose delete was purged.
@@ -186,22 +176,12 @@ class Replica:
         refused = self.no_room(keys, records, Origin.CLIENT)
         if refused:
             return ReplicaWriteReply(request_id, self._boot, [], refused)
-        return self._acknowledge(request_id, keys, self._merge(keys, records, Origin.CLIENT))
+        return self._merge(request_id, keys, records, Origin.CLIENT)
 
     def _merge(
-        self,
-        keys: Sequence[bytes],
-        records: Sequence[bytes],
-        origin: int,
-        *,
-        may_reread: bool = False,
-    ) -> list[tuple[int, Stamp]]:
-        """Merge records that have passed the checks.
-
-        Returns:
-            The positions that something higher blocks, each with its stamp; without records that
-            were held before, if a client waits for the answer.
-        """
+        self, round_id: int, keys: Sequence[bytes], records: Sequence[bytes], origin: int
+    ) -> ReplicaWriteReply:
+        """Merge records that have passed the checks, and make the reply."""
         context, counters = self._context, self.counters
         if origin != Origin.CLIENT:
             context.registers.check_replaced(keys, records)
@@ -210,21 +190,12 @@ class Replica:
             context.table.queue_markers(keys, records, higher)
         counters.replica_records_merged += len(keys) - len(higher)
         counters.replica_records_behind += len(higher)
-        return context.table.overwritten.refused_among(
-            keys, records, higher, origin, may_reread=may_reread
-        )
-
-    def _acknowledge(
-        self, round_id: int, keys: Sequence[bytes], higher: list[tuple[int, Stamp]]
-    ) -> ReplicaWriteReply:
-        voting = self._voting
-        if voting is None or not voting.non_voting_bits:
-            return ReplicaWriteReply(round_id, self._boot, higher)
-        uncounted = voting.non_voting_in(keys)
-        self.counters.replica_acks_warming += uncounted != 0
-        if uncounted and self._context.routes.warming_of(self._context.settings.node_id):
-            self._context.note_ack_without_vote(keys)
-        return ReplicaWriteReply(round_id, self._boot, higher, 0, uncounted)
+        forgotten = b""
+        if higher and origin in AWAITED:
+            higher, forgotten = context.table.overwritten.refused_among(keys, records, higher)
+        uncounted = self.non_voting_in(keys)
+        counters.replica_acks_warming += uncounted != 0
+        return ReplicaWriteReply(round_id, self._boot, higher, 0, uncounted, [], forgotten)
 
     def merge_requested(self, keys: Sequence[bytes], records: Sequence[bytes]) -> int:
         """Merge records that an owner has sent on request.
@@ -276,8 +247,9 @@ class Replica:
             self.counters.replica_refused_invalid += 1
             refused = FailureCode.INVALID
         return self.look_up(
-            message.round_id, message.deadline, keys, refused, versions, message.after
-        )
+            message.round_id, message.deadline, keys, refused, versions, message.after,
+            stamps_only=message.stamps_only,
+        )  # fmt: skip
 
     def look_up(
         self,
@@ -287,6 +259,8 @@ class Replica:
         refused: int,
         versions: Sequence[bytes] = (),
         after: int = 0,
+        *,
+        stamps_only: bool = False,
     ) -> ReplicaReadReply | None:
         """Answer with the local records that differ from these versions, as far as they fit.
 
@@ -297,6 +271,7 @@ class Replica:
             refused: the `FailureCode` with which to refuse instead, or 0.
             versions: one for each key, or none at all if the asking node or client has none.
             after: how many keys of the round come before these; repeated in the reply.
+            stamps_only: see `ReplicaRead`.
 
         Returns:
             The reply; None if the deadline has passed.
@@ -312,15 +287,25 @@ class Replica:
             refused = FailureCode.WARMING
         if refused:
             return ReplicaReadReply(round_id, self._boot, 0, [], [], refused, after)
-        covered, indices, records = self._unlike(keys, versions)
+        covered, indices, records = (
+            self._highest(keys) if stamps_only else self._unlike(keys, versions)
+        )
         promised = (
             context.promises.with_open_promise(keys[:covered]) if context.promises.open else []
         )
-        left_out = context.left_out_for(keys)
+        left_out = context.old_peers.left_out(keys, context.now)
         return ReplicaReadReply(
             round_id, self._boot, covered, indices, records, 0, after, [], promised, uncounted,
             left_out,
         )  # fmt: skip
+
+    def _highest(self, keys: Sequence[bytes]) -> tuple[int, list[int], list[bytes | None]]:
+        """Answer for all keys with their highest clock reading, in the form of `_unlike`."""
+        copies = zip(keys, RecordTable.get_many(self._context.table, keys), strict=True)
+        held = [record for key, copy in copies if (record := copy or self._evicted(key, None))]
+        if not held:
+            return len(keys), [], []
+        return len(keys), [0], [tombstone(stamp(highest_reading(held), self._boot))]
 
     def _unlike(
         self, keys: Sequence[bytes], versions: Sequence[bytes]

@@ -51,6 +51,7 @@ LOWEST_BALLOT: Final = bytes((_BALLOT_BYTE,))
 """A value below all stamps of level LINEARIZABLE, and above all others."""
 _CLIENT_BIT: Final = 1 << 62
 _CLIENT_SHIFT: Final = 2
+_FINAL_BIT: Final = 1 << 61
 
 
 @attrs.frozen
@@ -172,6 +173,19 @@ def stamp(hlc: int, boot: BootId) -> Stamp:
     return _STAMP.pack(hlc, boot)
 
 
+def final_stamp(hlc: int, boot: BootId) -> Stamp:
+    """Packs a stamp that a node has made after asking a quorum, and that will never change.
+
+    Its boot half begins with the bits 001, which no boot id of a node or client does.
+    """
+    return _STAMP.pack(hlc, boot | _FINAL_BIT)
+
+
+def is_final(stamp: bytes) -> bool:
+    """Whether a stamp, or the stamp that a record begins with, comes from `final_stamp`."""
+    return stamp[READING_BYTES] >> 5 == 1
+
+
 def ballot(hlc: int, boot: BootId) -> Stamp:
     """Packs a stamp of level LINEARIZABLE: above every ordinary one, else in the same order."""
     return _STAMP.pack(hlc | _BALLOT_BIT, boot)
@@ -237,4 +251,5 @@ def highest_reading(stamps: Collection[bytes]) -> int:
 
 def boot_of(stamp: Stamp) -> BootId:
     """The boot id of a stamp, or of the stamp that a record begins with."""
-    return int.from_bytes(stamp[8:16], "big")
+    boot = int.from_bytes(stamp[8:16], "big")
+    return boot - _FINAL_BIT if boot // _FINAL_BIT == 1 else boot

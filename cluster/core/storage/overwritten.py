@@ -1,120 +1,119 @@
-"""Overwritten records: what an owner has held until a moment ago.
+"""Overwritten records: which guessed stamps an owner has held, and which it may have forgotten.
 
-A coordinator asks an owner again if its acknowledgement is late or was lost. By then a newer record
-may have taken the place of the one that was written. The owner has to acknowledge it all the same:
-others may have read it, so it must not be written a second time. It refuses a record only if it has
-never held it (`refused_among`), and then sticks to that.
+A record may reach an owner again after a newer one has replaced it: as a resend, or from a reader.
+The owner acknowledges it, since a client may have read it there. It refuses a record that it has
+never held. `replication.verdict` decides by these answers.
 
-With these answers a coordinator can tell whether a majority has ever held a record, or never will:
-see `core.replication.quorum`.
+Records are remembered as 64-bit marks, a hash of key and stamp. Registers are left out, since they
+know their ancestors (`paxos.ancestry`).
 
-Records are remembered for `KEPT_S` at least, as 64-bit marks: a hash of key and stamp. Registers
-are left out, since they know their ancestors (`paxos.ancestry`).
+Invariant: above the **horizon** of its partition, a replaced record has a mark if and only if this
+copy held it while it voted among the present owners. Up to the horizon the owner answers that it
+may have forgotten. A higher horizon is always safe, so time only decides how much memory is used.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
-from cluster.core.messages.operations import Origin
-from cluster.core.storage.clock import STAMP_BYTES, is_ballot, stamp
-from cluster.core.values import COUNTER_BITS, Stamp, hash_of
+from cluster.core.rare_branches import Rare, reach
+from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES, is_ballot, is_final, stamp
+from cluster.core.values import Stamp, hash_of
 
 KEPT_S: Final = 5.0
 """How long an overwritten record is remembered at least, unless there are too many."""
 
-AGE_MAX_MS: Final = 7_000
-"""Records that are older when they are overwritten are not remembered. A coordinator relies on no
-refusal of a write that is older than `KEPT_S`, and clocks differ by less than the rest."""
-
 MARKS_MAX: Final = 1 << 18
 """Most records that are remembered of one period of `KEPT_S`: about 75 bytes each."""
 
-
-_AWAITED: Final = frozenset((Origin.CLIENT, Origin.WRITE_BACK))
+_LOWEST: Final = stamp(0, 0)
 
 
 class Overwritten:
-    """Which records one owner has held, and which it has refused, in the last seconds."""
+    """The records that one owner has held in the last seconds.
 
-    __slots__ = (
-        "_before",
-        "_refused",
-        "_refused_before",
-        "_turn_at",
-        "marks",
-        "oldest",
-        "recovering",
-    )
+    Args:
+        shift: turns the hash of a key into its partition.
+    """
 
-    def __init__(self) -> None:
+    def __init__(self, shift: int) -> None:
         self.marks: dict[int, None] = {}
         """Marks of the overwritten records of this period; `RecordTable.apply_many` adds them.
         The garbage collector skips a dict of numbers, but would take milliseconds for a set."""
-        self.oldest: Stamp = stamp(0, 0)
-        """Records below this stamp need not be remembered."""
-        self.recovering = 0
-        """Partitions without a vote, as a bitmap. Their records are not remembered: no client has
-        read them here, and they may be older than a complete write that is yet to be pulled."""
+        self.highest: Stamp = _LOWEST
+        """No record with a mark has a higher stamp."""
+        self.horizon: Stamp = _LOWEST
+        """The lowest horizon of any partition."""
+        self.non_voting = 0
+        """Partitions without a vote, as a bitmap; their marks mean nothing."""
+        self._shift: Final = shift
+        self._horizons: dict[int, Stamp] = {}
+        """The horizons of partitions that got their vote or other owners."""
         self._before: dict[int, None] = {}
-        self._refused: set[int] = set()
-        self._refused_before: set[int] = set()
-        self._turn_at = 0.0
+        self._highest_before: Stamp = _LOWEST
+        self._period_ends = 0.0
 
-    def forget(self, now: float, wall_ms: int) -> None:
-        """Forget records that were overwritten more than `KEPT_S` ago; call it often."""
-        if now >= self._turn_at or len(self.marks) > MARKS_MAX:
-            self._turn_at = now + KEPT_S
-            self.oldest = stamp(max(0, wall_ms - AGE_MAX_MS) << COUNTER_BITS, 0)
+    def note(self, key_hash: int, record: bytes) -> None:
+        """Remember a record that leaves the table; the loops of `RecordTable` do this inline."""
+        if self.horizon < record < LOWEST_BALLOT:
+            self.marks[_mark_of(key_hash, record)] = None
+            self.highest = max(self.highest, record[:STAMP_BYTES])
+
+    def forget(self, now: float, reading: int) -> None:
+        """Drop the older marks if they are due, given the last clock reading; call it often."""
+        if now >= self._period_ends or len(self.marks) > MARKS_MAX:
+            self._period_ends = now + KEPT_S
+            self.horizon, self._highest_before = self._highest_before, self._above_all(reading)
             self._before, self.marks = self.marks, {}
-            self._refused_before, self._refused = self._refused, set()
 
-    def refused_among(
-        self,
-        keys: Sequence[bytes],
-        records: Sequence[bytes],
-        higher: list[tuple[int, Stamp]],
-        origin: int,
-        *,
-        may_reread: bool = False,
-    ) -> list[tuple[int, Stamp]]:
-        """Return which of the records that were not merged this owner refuses.
-
-        A record that a read writes back may have been returned to its client as soon as enough
-        owners acknowledge it. So it counts as held from then on, unless it was refused before: it
-        might as well have arrived just before the newer record. That would be wrong if the newer
-        record had been complete before the other one was written. So a read whose answers are old
-        is refused instead, and reads again.
+    def begin_again(self, partitions: Iterable[int], reading: int) -> None:
+        """Forget the past of copies that get their vote, or vote among other owners from now on.
 
         Args:
-            keys: the keys that were written.
+            partitions: of the copies.
+            reading: the last clock reading. It is at least that of every pulled record, and so of
+                every guess that a client has read at an earlier boot or at earlier owners.
+        """
+        self._horizons.update(dict.fromkeys(partitions, self._above_all(reading)))
+
+    def _above_all(self, reading: int) -> Stamp:
+        return max(self.highest, stamp(reading + 1, 0))
+
+    def refused_among(
+        self, keys: Sequence[bytes], records: Sequence[bytes], higher: list[tuple[int, Stamp]]
+    ) -> tuple[list[tuple[int, Stamp]], Stamp]:
+        """Find the records that this owner does not acknowledge.
+
+        Args:
+            keys: the keys that were written for a client.
             records: one for each key.
             higher: positions of the records that were not merged, with the stamps that block them.
-            origin: why they were written, an `Origin`.
-            may_reread: whether they are written back by a read that can begin again.
 
         Returns:
-            The part of `higher` whose records this owner has never held. Those that a register
-            blocks are always included, and so are all that no client waits for.
+            The part of `higher` that it refuses, and the stamp up to which it may have held such a
+            record all the same.
         """
-        if not higher or origin not in _AWAITED:
-            return higher
-        refused: list[tuple[int, Stamp]] = []
+        refused, forgotten = list[tuple[int, Stamp]](), _LOWEST
         for at, held in higher:
-            mark = mark_of(hash_of(keys[at]), records[at])
-            if is_ballot(held):
-                refused.append((at, held))
-            elif mark in self.marks or mark in self._before:
-                continue
-            elif origin == Origin.CLIENT or mark in self._refused or mark in self._refused_before:
-                self._refused.add(mark)
-                refused.append((at, held))
-            elif may_reread:
-                refused.append((at, held))
-            else:
-                self.marks[mark] = None
-        return refused
+            if not is_ballot(held):
+                written, key_hash = records[at][:STAMP_BYTES], hash_of(keys[at])
+                if is_final(written):
+                    reach(Rare.FINAL_BEHIND)
+                    continue
+                mark = _mark_of(key_hash, written)
+                if not self._knows(key_hash >> self._shift, written):
+                    reach(Rare.OWNER_FORGOT)
+                    forgotten = max(forgotten, written)
+                elif mark in self.marks or mark in self._before:
+                    reach(Rare.OWNER_REMEMBERS)
+                    continue
+            refused.append((at, held))
+        return refused, forgotten if refused else b""
+
+    def _knows(self, partition: int, written: Stamp) -> bool:
+        if self.non_voting >> partition & 1:
+            return False
+        return written > max(self.horizon, self._horizons.get(partition, _LOWEST))
 
 
-def mark_of(key_hash: int, record: bytes) -> int:
-    """The mark of a record, from the hash of its key and its stamp."""
+def _mark_of(key_hash: int, record: bytes) -> int:
     return key_hash ^ hash(record[:STAMP_BYTES])

@@ -186,7 +186,7 @@ class RecordTable:
         self.retired_registers: Final = RetiredRegisters(self._shift)
         """Retired registers, whose records are no longer visible here."""
         self.dropped: Final = DroppedRecords()
-        self.overwritten: Final = Overwritten()
+        self.overwritten: Final = Overwritten(self._shift)
         """Records that were held until a moment ago."""
         self.changes: KeyChanges[Any] | None = None
         """Collects changed keys while any client follows them; None if none does."""
@@ -286,8 +286,7 @@ class RecordTable:
         refused: list[tuple[int, Stamp]] = []
         added_bytes = 0
         forgotten, expiries = self.purge_cutoffs, self.purge_cutoffs.expiries
-        overwritten, oldest = self.overwritten.marks, self.overwritten.oldest
-        recovering = self.overwritten.recovering
+        overwritten, horizon = self.overwritten, self.overwritten.horizon
         hashes = map(hash_of, keys)
         for index, (key, record, hashed) in enumerate(zip(keys, records, hashes, strict=True)):
             partition = hashed >> shift
@@ -315,10 +314,11 @@ class RecordTable:
                         self.reserved += _is_reserved_value(key, record)
                         self.reserved -= _is_reserved_value(key, held)
                 added_bytes += len(record) - len(held)
-                if oldest < held < LOWEST_BALLOT and not (
-                    recovering and recovering >> partition & 1
-                ):
-                    overwritten[hashed ^ hash(held[:STAMP_BYTES])] = None  # as in `mark_of`
+                if horizon < held < LOWEST_BALLOT:  # `Overwritten.note`
+                    stamp = held[:STAMP_BYTES]
+                    overwritten.marks[hashed ^ hash(stamp)] = None
+                    if stamp > overwritten.highest:  # noqa: PLR1730 - max() costs three times this
+                        overwritten.highest = stamp
             else:
                 stamp = held[:STAMP_BYTES]
                 if stamp != record[:STAMP_BYTES]:
@@ -353,10 +353,9 @@ class RecordTable:
         """
         partitions, shift = self._partitions, self._shift
         sums, roots, leaf_shift = self.digests.open
-        overwritten, oldest = self.overwritten.marks, self.overwritten.oldest
-        recovering = self.overwritten.recovering
+        overwritten, horizon = self.overwritten, self.overwritten.horizon
         new, others, deleted = version(tombstone), list[int](), list[bytes]()
-        changed = set[int]()
+        changed, marked = set[int](), [overwritten.highest]
         freed_bytes = 0
         for index, (key, hashed) in enumerate(zip(keys, map(hash_of, keys), strict=True)):
             partition = hashed >> shift
@@ -370,8 +369,9 @@ class RecordTable:
             changed.add(partition)
             freed_bytes += len(held)
             old = held[:STAMP_BYTES]
-            if oldest < held < LOWEST_BALLOT and not (recovering and recovering >> partition & 1):
-                overwritten[hashed ^ hash(old)] = None  # as in `mark_of`
+            if horizon < held < LOWEST_BALLOT:  # `Overwritten.note`
+                overwritten.marks[hashed ^ hash(old)] = None
+                marked.append(old)
             if held[FLAGS_AT] >= EXPIRES:
                 self._count_out(held)
                 old = version(held)
@@ -383,6 +383,7 @@ class RecordTable:
             self.digests.note_marker(partition, tombstone)
             if marks is not None:
                 marks[partition] = True
+        overwritten.highest = max(marked)
         self.tombstones += len(deleted)
         self._bytes += len(deleted) * len(tombstone) - freed_bytes
         if self.changes is not None:
@@ -427,6 +428,7 @@ class RecordTable:
         self._count_out(held)
         self.reserved -= _is_reserved_value(key, held)
         self.digests.removed(hashed, held)
+        self.overwritten.note(hashed, held)
         if self.unsaved is not None:
             self.unsaved.note((key,))
 

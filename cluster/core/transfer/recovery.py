@@ -169,6 +169,9 @@ class Recovery:
         self._epoch, self._target = view.epoch, view.epoch if view.is_changing else 0
         boot, node = self._context.settings.boot, self._context.settings.node_id
         was_founder, self._is_founder = self._is_founder, founding.get(node) == boot
+        if self._view is not None and view.table_number != self._view.table_number:
+            moved = bits_of(self._voting.copies.moving)
+            self._table.overwritten.begin_again(moved, self._context.clock.last)
         dropped = self._voting.enter_ring(view, boot, founding, confirmed=confirmed)
         astray: list[tuple[bytes, bytes]] = []
         if was_founder and not self._is_founder:
@@ -465,6 +468,9 @@ class Recovery:
 
     def _tell_routes(self) -> None:
         self._change()
+        overwritten, non_voting = self._table.overwritten, self._voting.non_voting_bits
+        new_votes, overwritten.non_voting = overwritten.non_voting & ~non_voting, non_voting
+        overwritten.begin_again(bits_of(new_votes), self._context.clock.last)
         self._coordinator.set_warming(self._routes.node_id, self._voting.recovering_bits)
         self._routes.confirmed, self._routes.closed = (
             self._voting.confirmed,

@@ -38,7 +38,19 @@ _DIRECT: Final = (
     ),
     "access",
 )
+_SECOND_ROUNDS: Final = (
+    "second_rounds",
+    (
+        "Keys for which this coordinator needed another round trip: a write asked for stamps "
+        "first, since an owner was away or in trouble (asked_first); a write met a newer one and "
+        "got a new stamp (restamped); or a read met newer writes and began again (reread)."
+    ),
+    "reason",
+)
 _COUNTERS: Final = {
+    "writes_asked_first": (*_SECOND_ROUNDS, "asked_first"),
+    "restamps": (*_SECOND_ROUNDS, "restamped"),
+    "rereads": (*_SECOND_ROUNDS, "reread"),
     "read_hedges": (*_HEDGES, "sent"),
     "read_hedges_won": (*_HEDGES, "won"),
     "read_hedges_refused": (*_HEDGES, "refused"),

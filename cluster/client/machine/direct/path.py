@@ -5,7 +5,7 @@ A round (`rounds`) is one message to each node, with the keys that it owns. Sing
 the same moment share one, and a batch has one for each thousand keys.
 
 The client handles the frequent, simple cases: a write that enough owners accept, with a new stamp
-if one of them has a newer record; and a read for which all answers agree. It hands everything else
+if a majority refuses the first; and a read for which all answers agree. It hands everything else
 over to a coordinator, through `in_flight.operations`: if an owner cannot be reached, recovers its
 copies, is late or refuses, if answers differ, for registers, and after a change of the ring. A
 write that is handed over includes the stamps with which it was tried (`BatchOperation.tried`),
@@ -43,6 +43,8 @@ from cluster.core.messages.operations import (
     ReplicaWriteReply,
     sum_of,
 )
+from cluster.core.owners.calm import Calm
+from cluster.core.rare_branches import Rare, reach
 from cluster.core.replication.shares import TOGETHER_S
 from cluster.core.storage.clock import STAMP_BYTES, client_boot, hlc_of, is_ballot, stamp
 from cluster.core.values import BootId, Level, NodeId, hash_of
@@ -65,9 +67,6 @@ BODY_BYTES_MAX: Final = 16 * 1024
 BATCH_BYTES_MAX: Final = 256 * 1024
 """A batch with more bytes of keys and values is sent to a coordinator, too."""
 
-STAMPS_MAX: Final = 3
-"""Stamps with which a write is tried before a coordinator continues with it."""
-
 DELIVERY_S: Final = 0.5
 """Seconds after which an owner counts as having missed a completed write that it has not
 acknowledged.
@@ -82,11 +81,16 @@ uses the direct path. The number doubles each time, and halves after each operat
 _LEVELS: Final = frozenset((Level.QUORUM, Level.ALL))
 """At ONE a single owner is enough, and at LINEARIZABLE a coordinator has to order the requests."""
 
+_LASTING: Final = frozenset(
+    (FailureCode.FULL, FailureCode.OVERLOADED, FailureCode.WARMING, FailureCode.CLOCK_SKEW)
+)
+"""Refusals that the next write would probably meet, too."""
+
 _KINDS: Final = frozenset((ReadOperation, WriteOperation, DeleteOperation))
 
 _Way: TypeAlias = tuple[ClientLink, ...]
 """All owners of a group of partitions if each of them can be asked; otherwise empty."""
-_Slot: TypeAlias = tuple[type[BatchOperation], Level]
+_Slot: TypeAlias = tuple[type[BatchOperation], Level, bool]
 
 
 class DirectQuorums:
@@ -141,6 +145,9 @@ class DirectQuorums:
         """For each group of owners and level: the ids of the owners, how many have to answer, and
         how many single keys may share a round.
         """
+        self._calm: Final = Calm()
+        self._heard_at = 0.0
+        """When the last message of any node arrived."""
         self._turn = 0
         self._rest = 0
         """Operations that still go to coordinators before the direct path is tried again."""
@@ -184,8 +191,11 @@ class DirectQuorums:
         return 1.0 if ring is None else max(1.0, len(ring.members) / ring.replication_factor)
 
     def _suits(self, operation: BatchOperation) -> bool:
-        """Whether an operation is of a kind and size for the direct path."""
+        """Whether an operation is of a kind and size for the direct path, and may guess."""
         if type(operation) not in _KINDS or operation.level not in _LEVELS:
+            return False
+        is_write = type(operation) is not ReadOperation
+        if is_write and not self._calm.holds_among(self._fit, self._heard_at):
             return False
         if len(operation.keys) == 1:
             return _body_bytes(operation) <= BODY_BYTES_MAX
@@ -217,7 +227,7 @@ class DirectQuorums:
 
     def _ask(self, operation: BatchOperation, indices: Sequence[int], ways: Sequence[_Way]) -> None:
         """Add keys with these owners to a round; single keys share one."""
-        slot, way = (type(operation), operation.level), ways[0]
+        slot, way = (type(operation), operation.level, indices[0] in operation.tried), ways[0]
         if len(operation.keys) > 1:
             round_ = self._new_round(slot, way)
             round_.pieces.append((operation, indices))
@@ -241,7 +251,7 @@ class DirectQuorums:
             DirectWrites,
         )
 
-        kind, level = slot
+        kind, level, _ = slot
         known = self._needed.get((way, level))
         if known is None:
             keys_max = min(
@@ -317,7 +327,7 @@ class DirectQuorums:
 
     def take(self, link: ClientLink, reply: Any, now: float) -> bool:
         """Handle the answer of an owner; returns False if it does not belong to a round."""
-        kind = type(reply)
+        kind, self._heard_at = type(reply), now
         if kind not in _REPLIES:
             return False
         if kind is Refused:
@@ -331,7 +341,7 @@ class DirectQuorums:
         if round_ is not None:
             self._has_answered(round_, node)
             if reply.refused:
-                round_.refused[node] = reply.refused
+                self._note_refusal(round_, node, reply.refused, now)
             elif not self._count(round_, node, reply, now):
                 return True
             self._go_on(round_, now)
@@ -370,9 +380,14 @@ class DirectQuorums:
         if round_ is None:
             return False
         self._has_answered(round_, link.node_id)
-        round_.refused[link.node_id] = reply.code
+        self._note_refusal(round_, link.node_id, reply.code, now)
         self._go_on(round_, now)
         return True
+
+    def _note_refusal(self, round_: "DirectRound", node: NodeId, code: int, now: float) -> None:
+        round_.refused[node] = code
+        if code in _LASTING:
+            self._calm.note_refusal(node, now)
 
     def learn_boot(self, node: NodeId, boot: BootId) -> None:
         """Note the boot of a node: answers of older ones do not count any more."""
@@ -421,8 +436,9 @@ class DirectQuorums:
         """Restamp keys for which an owner has a newer record, in a new round."""
         operation, indices = piece
         ways = () if is_ballot(held) else self._ways_of(rows(operation.keys, indices))
-        has_failed = len(operation.tried[indices[0]]) >= STAMPS_MAX * STAMP_BYTES
-        if ways and not has_failed and self.clock.reach(hlc_of(held), now):
+        assert len(operation.tried[indices[0]]) == STAMP_BYTES, "the second stamp is final"
+        if ways and self.clock.reach(hlc_of(held), now):
+            reach(Rare.CLIENT_RESTAMPED)
             self._ask(operation, indices, ways)
         else:
             self._pass_on([piece])

@@ -2,7 +2,7 @@
 
 A round is one request to each node, with those of its keys that the node owns. The keys belong to
 operations of one key each, or all to one operation. Answers are counted by the same rules as in a
-coordinator: `core.replication.quorum` and `core.replication.shares`. The module `path` decides
+coordinator: `core.replication.verdict` and `core.replication.shares`. The module `path` decides
 which keys join a round, and what happens to it.
 """
 
@@ -24,10 +24,12 @@ from cluster.core.messages.operations import (
     ReplicaReadReply,
     ReplicaWriteReply,
 )
-from cluster.core.replication.quorum import ReadRound, WriteRound
+from cluster.core.owners.tally import Answer
+from cluster.core.replication.quorum import ACK, ReadRound, Refusals, WriteRound
 from cluster.core.replication.shares import MixedRead, Owners
+from cluster.core.replication.verdict import Kind, Verdict
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import hlc_of, is_ballot
+from cluster.core.storage.clock import hlc_of
 from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.values import COUNTER_BITS, BootId, NodeId, Stamp, quorum
 
@@ -66,7 +68,8 @@ class DirectRound(ABC):
     asked: dict[ClientLink, None]
     """Links to the nodes that are asked; for writes all owners."""
     slot: Any
-    """Type and level, which all operations of the round have in common."""
+    """Type, level and whether they are restamped: all operations of the round have these in common.
+    """
     keys_max: int
     """Most operations that may join."""
     is_mixed: bool = False
@@ -245,8 +248,10 @@ class DirectWrites(DirectRound):
             records += _records_of(operation, indices, at)
             operation.try_with(at, indices)
         keys = self.column()
+        # A second stamp follows the refusals of a majority, and is above their records.
+        kind = Kind.FINAL if self.slot[2] else Kind.GUESS
         self.count = WriteRound(
-            request_id, self.owners, self.need, fixed=False, keys=keys, records=records
+            request_id, self.owners, self.need, kind, keys=keys, records=records
         )
 
     def spread(self, owners: Sequence[Owners]) -> None:
@@ -267,8 +272,7 @@ class DirectWrites(DirectRound):
     @property
     def is_over(self) -> bool:
         """Whether there is no answer left to wait for."""
-        count = self.count  # recovering owners store it, but have no vote
-        return count.done and (count.delivered or len(count.moved) == len(count.keys))
+        return self.count.is_over
 
     def message(self, link: ClientLink) -> DirectWrite:
         """Return the request for an owner.
@@ -292,41 +296,31 @@ class DirectWrites(DirectRound):
         count = self.count
         if type(reply) is not ReplicaWriteReply:
             raise ValueError(_UNFIT)
-        if not (reply.higher or reply.warming or count.refusals or count.unsure or count.moved):
-            was_done = count.done
-            count.ack(node, reply.boot)
-            if was_done or not count.done:
-                return None
-            stamp = rec.stamp_of(count.records[0])
-            return AnswerFindings([(piece, stamp) for piece in self.pieces])
-        located = count.located(node, reply.higher)
-        if located is None:
-            raise ValueError(_UNFIT)
-        higher, was_done, findings = dict(located), count.done, AnswerFindings()
-        self._above = max(self._above, *higher.values(), b"")
-        again: list[int] = []
-        if reply.warming:
-            count.ack_without_vote(node, reply.boot)
-        else:
-            registers = {at for at, held in higher.items() if is_ballot(held)}
-            again = count.remove_keys(registers)
-            count.ack(node, reply.boot, [at for at in higher if at not in registers])
-        if count.is_refused and not count.done:
-            # Only the refusal of a record rules an owner out. One that refuses the message may
-            # accept a write-back, and one that recovers may already vote for this key.
-            again += count.decide(count.owners, node)
-        if again:
-            findings.again, findings.above = self.among(again), self._above
-        if count.done and not was_done and len(count.moved) < len(count.keys):
+        refused, was_done = ACK, count.done
+        if reply.higher:
+            higher = count.located(node, reply.higher)
+            if higher is None:
+                raise ValueError(_UNFIT)
+            refused = Refusals(dict(higher), reply.forgotten)
+            self._above = max(self._above, *refused.higher.values())
+        leaving = count.take(Answer(node, reply.boot, reply.warming, refused))
+        if count.done == was_done and not leaving:
+            return None
+        findings = AnswerFindings()
+        if leaving:
+            findings.again = self.among(leaving.get(Verdict.RESTAMP, ()))
+            findings.apart = self.among(leaving.get(Verdict.REGISTER, ()))
+            findings.above = self._above
+        if count.done:
             stamp = rec.stamp_of(count.records[0])
             done = self.without(count.moved, len(count.keys))
             findings.settled = [(piece, stamp) for piece in done]
         return findings
 
     def written(self) -> list[tuple[Piece, Stamp]]:
-        """Return the keys of an open mixed round that have enough acknowledgements."""
+        """Return the keys of an open round that have enough acknowledgements."""
         count = self.count
-        if count.shares is None or count.done:
+        if count.done:
             return []
         count.complete_some()
         stamp = rec.stamp_of(count.records[0])
@@ -339,8 +333,7 @@ class DirectWrites(DirectRound):
             return None
         settled = self.written()
         waiting = sorted(count.complete_some())
-        count.moved.update(waiting)
-        count.done = True
+        count.move(waiting)
         refusing = {node for node, code in self.refused.items() if code != FailureCode.INTERNAL}
         unstored = dict.fromkeys(at for at in waiting if refusing.issuperset(count.owners_at(at)))
         apart = self.among(unstored)
@@ -370,7 +363,7 @@ class DirectWrites(DirectRound):
     def missed(self) -> tuple[list[ClientLink], dict[ClientLink, list[bytes]]]:
         """Return which owners can keep hints for which others; see `DirectRound`."""
         count = self.count
-        having = [each for each in self.asked if count.is_held_by_all((each.node_id,))]
+        having = [each for each in self.asked if each.node_id in count.answers]
         behind = [each for each in self.asked if each not in having]
         missed = {at for each in behind for at in count.done_at(each.node_id)}
         keys_by_keeper = {}
@@ -507,13 +500,9 @@ class DirectReads(DirectRound):
     def _compare(self, wall_ms: int) -> tuple[list[bytes | None], set[int]]:
         """Return the newest record of each key, and the positions that need a coordinator."""
         majority = quorum(len(self.owners))
-        count = ReadRound(
-            self.request_id, self.owners, self.need, majority, None, keys=self._column
-        )
+        count = ReadRound(self.request_id, self.owners, self.need, majority, keys=self._column)
         for node, each in self.answers.items():
-            count.answer(node, each.boot, each.covered, each.indices, each.records, each.promised)
-            if each.left_out:
-                count.note_left_out(each.left_out, wall_ms)
+            count.answer(node, each, wall_ms)
         outcome = count.resolve()
         differing = chain(*outcome.write_back.values(), *outcome.repair.values())
         return outcome.records, {*outcome.unsettled, *differing}

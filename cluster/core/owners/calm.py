@@ -1,0 +1,31 @@
+"""Calm: which owners have lately refused writes, so that a stamp should not be guessed.
+
+If two owners disagree about a guess, the third decides. So a write guesses only while all owners
+can be expected to answer. A wrong expectation costs time, never a wrong result.
+"""
+
+from collections.abc import Iterable
+from typing import Final
+
+from cluster.core.values import NodeId
+
+CALM_AFTER_S: Final = 1.0
+"""How long after its last refusal an owner is expected to take writes again."""
+
+
+class Calm:
+    """The refusals that one coordinator or client has seen. Times are seconds on its clock."""
+
+    def __init__(self) -> None:
+        self._refused_at: dict[NodeId, float] = {}
+
+    def note_refusal(self, node: NodeId, now: float) -> None:
+        """Note that an owner has refused a whole message."""
+        self._refused_at[node] = now
+
+    def holds_among(self, owners: Iterable[NodeId], now: float) -> bool:
+        """Whether none of these owners has refused lately."""
+        if not self._refused_at:
+            return True
+        self._refused_at = {n: at for n, at in self._refused_at.items() if now < at + CALM_AFTER_S}
+        return self._refused_at.keys().isdisjoint(owners)

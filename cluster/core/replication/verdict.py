@@ -1,0 +1,94 @@
+"""The verdict on the record of one key: what follows from the answers of its owners.
+
+Coordinators and clients decide by this function alone. It knows neither the time nor which owners
+are reachable. docs/protocol/quorum-rules.md has the rules, and the argument why they hold.
+"""
+
+from collections.abc import Sequence
+from enum import Enum, auto
+
+from cluster.core.owners.joint_quorum import JointQuorum
+from cluster.core.owners.tally import Tally
+from cluster.core.values import NodeId, quorum
+
+
+class Kind(Enum):
+    """The kind of a record that is sent to owners."""
+
+    GUESS = auto()
+    """A write that was stamped without asking: a complete write may have a higher stamp."""
+    FINAL = auto()
+    """A write that keeps its stamp. A newer record at an owner is as good as an ack."""
+    READ = auto()
+    """The write-back of a record that may be a guess; a read waits to return it."""
+    COPY = auto()
+    """A record that owners pass on, and that even a register may replace."""
+
+    __hash__ = object.__hash__  # that of `Enum` runs in Python, for each request
+
+
+class Said(Enum):
+    """The answer of one owner about one record."""
+
+    HELD = auto()
+    """It holds the record, or has held it until a newer one came."""
+    REFUSED = auto()
+    """It has a newer record, and is sure that it never held this one."""
+    UNSURE = auto()
+    """It has a newer record, and may have forgotten that it held this one."""
+    REGISTER = auto()
+    """It holds a register, or has promised one."""
+
+
+class Verdict(Enum):
+    """The next step for one key."""
+
+    DONE = auto()
+    WAIT = auto()
+    RESTAMP = auto()
+    """No read has returned the guess or ever will: write it under a final stamp."""
+    REREAD = auto()
+    """The read must not return its record, which may be restamped: read the key again."""
+    REGISTER = auto()
+    """Continue at level LINEARIZABLE."""
+
+
+def verdict(
+    kind: Kind,
+    owners: Sequence[NodeId],
+    need: int,
+    joint: JointQuorum | None,
+    answers: Tally[Said],
+) -> Verdict:
+    """Decide about one record.
+
+    Args:
+        kind: of the record.
+        owners: all owners of its key.
+        need: how many of the current owners the level waits for.
+        joint: the quorums of the level while the owners change; None at other times.
+        answers: of these owners so far.
+    """
+    assert all(node in owners for node in answers), "only the owners of a key decide about it"
+    said = {node: answers[node].content for node in answers.counted(joint)}
+    if kind is not Kind.COPY and Said.REGISTER in said.values():
+        return Verdict.REGISTER
+    current = owners if joint is None else joint.current
+    majority = quorum(len(current))
+    votes = [said[node] for node in current if answers.has_vote(node)]
+    is_answered = answers.is_quorum(need, joint)
+    if kind is not Kind.GUESS:
+        if not is_answered:
+            return Verdict.WAIT
+        is_doubtful = kind is Kind.READ and votes.count(Said.HELD) < majority
+        return Verdict.REREAD if is_doubtful else Verdict.DONE
+    # So many owners meet every majority: one of them would have had a higher complete write.
+    if is_answered and votes.count(Said.HELD) >= min(need, len(current) - majority + 1):
+        return Verdict.DONE
+    if votes.count(Said.REFUSED) < majority:
+        return Verdict.WAIT
+    if joint is not None:  # else the guess could be read once the target owners have taken over
+        newer = sum(said.get(node, Said.HELD) is not Said.HELD for node in joint.target)
+        if newer < quorum(len(joint.target)):
+            return Verdict.WAIT
+    return Verdict.RESTAMP
