@@ -2,10 +2,23 @@
 
 from typing import Final
 
+from chaos.explore.parts.eviction import Eviction
+from chaos.explore.parts.ordered import Ordered
+from chaos.explore.parts.purging import Purging
 from chaos.explore.world import Part
 
-PARTS: Final[dict[str, type[Part]]] = {}
+PARTS: Final[dict[str, type[Part]]] = {"eviction": Eviction, "purging": Purging, "ordered": Ordered}
 """The parts by their names in `Setup.parts`."""
 
-THEMES: Final[dict[str, tuple[str, str]]] = {}
+THEMES: Final[dict[str, tuple[str, str]]] = {
+    "eviction": (
+        "parts=eviction memory_max=100000",
+        "reorder repair restart registers ring direct touch",
+    ),
+    "purging": (
+        "parts=purging tombstone_ttl_ms=60000 ttl_ms=0",
+        "reorder repair registers restart ring",
+    ),
+    "ordered": ("parts=ordered", "quiet reorder suspect restart ring pause refuse"),
+}
 """Their searches by name: words to add to each setup, and the troubles to play beside them."""

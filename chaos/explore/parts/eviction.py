@@ -1,0 +1,122 @@
+"""Eviction of records and registers, and watermarks. Steps decide when memory is short.
+
+To the judge, an eviction is a delete that takes effect once or never. So a value may vanish, but
+neither it nor an older one may come back. The setup needs a `memory_max` that is never reached.
+"""
+
+import random
+from collections.abc import Hashable, Iterable, Iterator
+from typing import Final
+
+from chaos.explore.calls import KEYS, PARTITION_OF, PARTITIONS, value_in
+from chaos.explore.history import Operation
+from chaos.explore.node import Extension, Node
+from chaos.explore.schedule import ScheduleError, Step
+from chaos.explore.world import Part, World
+from cluster.core.replication.context import Effects
+from cluster.core.storage.clock import LOWEST_BALLOT
+from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.storage.memory.limit import MemoryLimit
+from cluster.core.storage.memory.watermarks import Watermarks
+
+
+class Eviction(Part):
+    """Gives each node an `Evictor`."""
+
+    removes_records = True
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._memories: Final[dict[str, _Memory]] = {}
+
+    def started(self, node: Node) -> None:
+        """Add the evictor of a new boot."""
+        self._memories[node.name] = memory = _Memory(node)
+        node.extensions.append(memory)
+
+    def do_evict(self, name: str) -> None:
+        """Let a node evict one record of its choice."""
+        if node := self.world.awake(name):
+            self._may_vanish(name, [key for key in KEYS if value_in(node.record(key))])
+            self._memories[name].evict()
+            node.settle()
+
+    def do_drop(self, name: str) -> None:
+        """Let a node drop its eviction markers. Their watermarks may evict other keys, too."""
+        if node := self.world.awake(name):
+            held = [key for key in KEYS if node.record(key)]
+            self._memories[name].drop_markers()
+            raised = {PARTITION_OF[key] for key in held if not node.record(key)}
+            self._may_vanish(name, [key for key in KEYS if PARTITION_OF[key] in raised])
+            node.settle()
+
+    def _may_vanish(self, name: str, keys: Iterable[str]) -> None:
+        began = self.world.network.new_id()
+        self.world.history.extend(
+            Operation(name, "delete", key, "Q", began, outcome="unknown", error="(eviction)")
+            for key in keys
+        )
+
+    def move(self, rng: random.Random) -> Iterator[Step]:
+        """Drop markers, or evict while some peers miss that."""
+        nodes = self.world.nodes
+        marked = [name for name in nodes if self._memories[name].table.ended]
+        if marked and rng.randrange(4):
+            yield from [("drop", name) for name in marked if rng.randrange(4)]
+            return
+        holders = [name for name, node in nodes.items() if value_in(node.record("x"))]
+        name = rng.choice(holders or list(nodes))
+        if not holders or not rng.randrange(4):
+            yield "set", name, rng.choice("xz")
+        late = [peer for peer in nodes if peer != name and not rng.randrange(3)]
+        yield from [("hold", name, peer) for peer in late]
+        yield "evict", name
+        yield from [(rng.choice(("park", "lose")), name, peer) for peer in late]
+
+    def situations(self) -> Iterator[tuple[Hashable, int]]:
+        """Name the copies of `x`. A value beside watermarks is dangerous."""
+        world, states = self.world, []
+        for name in world.view.rows[PARTITION_OF["x"]]:
+            if node := world.nodes.get(name):
+                record, marks = node.record("x"), self._memories[name].table.watermarks
+                absent = "marker" if record else "watermark" if marks.highest else ""
+                state = "value" if value_in(record) else absent
+                states.append((state, record > LOWEST_BALLOT, node.is_lacking))
+        kinds = [each[0] for each in states]
+        if "watermark" in kinds or "marker" in kinds:
+            yield (
+                ("evicted", *sorted(states)),
+                min(3, kinds.count("watermark")) + 3 * ("value" in kinds),
+            )
+
+
+class _Pressure(MemoryLimit):
+    """A limit that is reached while bytes are `wanted`."""
+
+    @property
+    def held_bytes(self) -> int:
+        return self.begins_max if self.wanted else 0
+
+
+class _Memory(Extension):
+    def __init__(self, node: Node) -> None:
+        if not isinstance(node.table, EvictingTable):
+            raise ScheduleError("eviction needs a limit: add `memory_max=100000` to the setup")
+        self.table: Final[EvictingTable] = node.table
+        Watermarks.__init__(self.table.watermarks, PARTITIONS, 1)  # `x` and `z` share one
+        self.table.watermarks.lacking = node.voting.recovering_bits
+        self._limit: Final = _Pressure(self.table, node.context.settings.memory_max, evicts=True)
+        rng, uses = random.Random(node.boot), self.table.popularity  # noqa: S311 - it has to repeat
+        self._evictor: Final = node.coordinator.evictor(self._limit, uses, rng)
+        no_room = _Pressure(self.table, 1, evicts=True)
+        self.drop_markers: Final = node.coordinator.evictor(no_room, uses, rng).free_markers
+
+    def evict(self) -> None:
+        self._limit.wanted = 1
+        self._evictor.is_due()  # it reserves room for the markers of registers
+        self._evictor.step()
+        self._limit.wanted = 0
+
+    def settled(self, effects: Effects | None) -> bool:
+        del effects
+        return bool(self.table.queued_markers and self._evictor.step())

@@ -1,0 +1,186 @@
+"""An ordered database: real senders and leaders, on the register and pages of the real store.
+
+Each transaction adds to two counters, or reads both. They must be equal, and the judge takes them
+for one key. Tail and cache are tiny, so that leaders write, load and remove pages.
+"""
+
+import random
+from collections.abc import Hashable, Iterator
+from functools import partial
+from typing import Any, Final
+
+from chaos.explore.calls import PARTITIONS
+from chaos.explore.history import Broken, Operation
+from chaos.explore.network import Frame
+from chaos.explore.node import Extension, Node
+from chaos.explore.schedule import Step
+from chaos.explore.world import Part, World
+from cluster.core.messages.ordered import OrderedPart
+from cluster.core.ordered.databases import OrderedDatabases
+from cluster.core.ordered.flows import Flows, KeysListed, ListKeys, OrderedCounts, OrderedLimits
+from cluster.core.ordered.sender import PendingTransaction
+from cluster.core.ordered.transactions import Ending, Transaction, TransactionOutcome
+from cluster.core.redis.answers import decoded
+from cluster.core.replication.context import Effects
+from cluster.core.storage.record import value_of
+
+DATABASE: Final = 16
+SESSION: Final = 100
+
+_COUNTERS: Final = (b"a", b"b")
+_TAIL_BYTES: Final = 400
+
+
+class Ordered(Part):
+    """Gives each node `OrderedDatabases`."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self.counts: Final = OrderedCounts()
+        self._databases: Final[dict[str, _Databases]] = {}
+
+    def started(self, node: Node) -> None:
+        """Add the databases of a new boot."""
+        self._databases[node.name] = databases = _Databases(self.world, node, self.counts)
+        node.extensions.append(databases)
+
+    def do_transact(self, name: str, kind: str = "incr") -> None:
+        """Begin a transaction: `get`, `incr`, or `large`, an increment that causes a checkpoint."""
+        world = self.world
+        if node := world.awake(name):
+            amount = 0 if kind == "get" else 1 << len(world.history) % 50
+            began = world.network.new_id()
+            operation = Operation(name, "incr" if amount else "get", "ordered", "L", began, amount)
+            world.history.append(operation)
+            commands = [
+                [b"incrby", key, b"%d" % amount] if amount else [b"get", key] for key in _COUNTERS
+            ]
+            commands += [[b"set", b"ab", bytes(_TAIL_BYTES)]] * (kind == "large")
+            pending = PendingTransaction(Transaction(commands), partial(self._end, operation))
+            self._databases[name].timed().sender(DATABASE).submit(pending)
+            node.settle()
+
+    def do_lead(self, name: str, leader: str) -> None:
+        """Let a node take over if the register names this leader, as when that has asked it to."""
+        if node := self.world.awake(name):
+            self._databases[name].timed().sender(DATABASE).lead_instead(leader)
+            node.settle()
+
+    def _end(self, operation: Operation, outcome: TransactionOutcome) -> None:
+        operation.ended = self.world.network.new_id()
+        if outcome.ending is Ending.DONE:
+            answers: list[Any] = [decoded(each) for each in outcome.answers]
+            if answers[0] != answers[1]:
+                raise Broken("a transaction is torn", answers)
+            operation.outcome, operation.result = "ok", answers[0] and int(answers[0])
+        elif outcome.ending is Ending.REFUSED and not outcome.answers[0].startswith(b"-OOM"):
+            raise Broken("an ordered database is damaged", outcome.answers)
+        else:
+            operation.outcome = "unknown" if outcome.ending is Ending.UNKNOWN else "failed"
+            operation.error = outcome.ending.name
+
+    def finish(self) -> None:
+        """Read the counters. That must succeed once all nodes are back."""
+        world = self.world
+        for waits in (("60", "300"), ("1000", "8000")):
+            read = world.call(f"transact {min(world.nodes)} get")
+            for ms in waits:
+                if read.outcome == "open":
+                    world.step(("wait", ms))
+            if read.outcome == "ok":
+                return
+            world.restore()
+        raise Broken("a transaction fails after the troubles", read)
+
+    def _leaders(self) -> list[str]:
+        senders = {name: self._databases[name].core.used.get(DATABASE) for name in self.world.nodes}
+        return [name for name, e in senders.items() if e and e.leader and not e.leader.has_ended]
+
+    def move(self, rng: random.Random) -> Iterator[Step]:
+        """Begin a transaction or a takeover while links of a leader are held, or wait for it."""
+        names, leaders = list(self.world.nodes), self._leaders()
+        name = rng.choice(names)
+        leader = rng.choice(leaders or [name])
+        if self.counts.checkpoints and not rng.randrange(5):  # pages are removed, and swept
+            yield "wait", "1100" if self.world.network.held else rng.choice(("1100", "11100"))
+            return
+        share = rng.choice((0, 0, 0.5, 1))
+        for peer in names:
+            if peer != leader and rng.random() < share:
+                yield "hold", *rng.sample((leader, peer), 2), rng.choice("00123")
+        if name != leader and not rng.randrange(3):
+            yield "lead", name, leader
+            yield "wait", "55"
+        else:
+            yield "transact", name, rng.choice(("incr", "incr", "large", "get"))
+
+    def situations(self) -> Iterator[tuple[Hashable, int]]:
+        """Name leaders and pages. Rivals and open transactions are dangerous."""
+        counts, leaders = self.counts, min(2, len(self._leaders()))
+        is_open = any(each.outcome != "ok" and each.value for each in self.world.history)
+        pages = min(2, counts.checkpoints), bool(counts.pages_removed)
+        is_lacking = any(node.is_lacking for node in self.world.nodes.values())
+        state = leaders, min(2, counts.takeovers), is_open, pages, is_lacking
+        yield ("ordered", *state), leaders + is_open
+
+
+class _Databases(Extension):
+    """Stands for the actor of the ordered databases."""
+
+    def __init__(self, world: World, node: Node, counts: OrderedCounts) -> None:
+        self._world, self._node = world, node
+        limits = OrderedLimits(
+            value_max=4096, timeout_s=world.setup.timeout_ms / 1000, page_bytes=_TAIL_BYTES,
+            checkpoint_bytes=_TAIL_BYTES, cache_bytes=4096, hand_over_commits=3,
+        )  # fmt: skip
+        rng = random.Random(node.boot)  # noqa: S311 - it has to repeat
+        flows = Flows(node.name, limits, rng, lambda *_: None, node.links, counts)
+        flows.owners_of = lambda key: () if node.view.is_changing else node.view.owners_of(key)
+        self.core: Final = OrderedDatabases(flows)
+        self._has_news = False
+        node.handlers[OrderedPart] = self._on_part
+        node.sessions[SESSION] = self._on_replies
+
+    def timed(self) -> OrderedDatabases:
+        """Return the core with its time set. It runs when the node settles."""
+        flows, context, self._has_news = self.core.flows, self._node.context, True
+        flows.now, flows.wall_ms = context.now, context.wall_ms
+        return self.core
+
+    def _on_part(self, frame: Frame, part: OrderedPart) -> None:
+        self.timed().on_part(frame.sender.name, part)
+
+    def _on_replies(self, replies: list[Any]) -> None:
+        for reply in replies:
+            self.timed().flows.on_reply(reply)
+
+    def peer_changed(self, name: str) -> None:
+        if name not in self._node.links:
+            self.core.flows.peer_lost_at = self._node.context.now
+            self.timed().on_down(name)
+
+    def tick(self) -> None:
+        self.timed()
+
+    def settled(self, effects: Effects | None) -> bool:
+        del effects
+        if not self._has_news:
+            return False
+        node, flows, self._has_news = self._node, self.core.flows, False
+        for peer, parts in self.core.run().items():
+            if peer in node.links:
+                node.send(node.links[peer], parts)
+        requests, flows.requests, self.wake_at = flows.requests, [], flows.wake_at
+        for request in requests:
+            if isinstance(request, ListKeys):
+                self._on_replies([KeysListed(request.request_id, self._keys(request.prefix))])
+            else:
+                node.coordinator.submit(SESSION, [request], is_ordered=True)
+        return bool(requests)
+
+    def _keys(self, prefix: bytes) -> list[bytes]:
+        tables = [node.table for node in self._world.nodes.values()]
+        items = [
+            e for table in tables for p in range(PARTITIONS) for e in table.partition(p).items()
+        ]
+        return sorted({key for key, record in items if key.startswith(prefix) and value_of(record)})

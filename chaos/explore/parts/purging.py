@@ -1,0 +1,212 @@
+"""Comparisons of copies, and the purging of tombstones and registers that they allow.
+
+Users must notice neither, so the judge knows nothing of them. Steps stand in for the timers.
+"""
+
+import itertools
+import random
+from collections.abc import Hashable, Iterator
+from math import inf
+from typing import Final
+
+from chaos.explore.calls import KEYS, PARTITION_OF, PARTITIONS, value_in
+from chaos.explore.network import Frame, Signal
+from chaos.explore.node import Extension, Node
+from chaos.explore.schedule import Step
+from chaos.explore.world import Part, World
+from cluster.core.anti_entropy import digest_queries as queries
+from cluster.core.anti_entropy.compared import is_plausible
+from cluster.core.anti_entropy.differences import PurgeAges
+from cluster.core.anti_entropy.digest_responder import DigestResponder
+from cluster.core.anti_entropy.repair_session import RepairSession
+from cluster.core.anti_entropy.tombstone_gc import MESSAGE_LIFETIME_MS, TombstoneGc
+from cluster.core.messages import digests
+from cluster.core.messages.operations import Origin
+from cluster.core.replication.context import Effects
+from cluster.core.storage.clock import LOWEST_BALLOT
+from cluster.core.values import CoreError
+
+AGE_MS: Final = MESSAGE_LIFETIME_MS + 2000
+"""Enough time between two comparisons, although clocks differ."""
+
+_WORK_MAX: Final = 10_000
+
+
+class Purging(Part):
+    """Gives each node repair sessions and a `TombstoneGc`."""
+
+    removes_records = True
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._owners: Final[dict[str, _Owner]] = {}
+        self._ages = 0
+
+    def started(self, node: Node) -> None:
+        """Add the anti-entropy of a new boot."""
+        self._owners[node.name] = owner = _Owner(node)
+        node.extensions.append(owner)
+
+    def do_age(self) -> None:
+        """Wait for longer than a message lives: frames that are under way are lost."""
+        network = self.world.network
+        network.parked.clear()
+        network.held.clear()
+        for link, frames in list(network.queues.items()):
+            frames[:] = [each for each in frames if type(each.messages[0]) is Signal]
+            if not frames:
+                del network.queues[link]
+        network.paused.clear()
+        network.drain()
+        network.do_wait(str(AGE_MS))
+        self._ages += 1
+
+    def do_compare(self, digits: str) -> None:
+        """Let each of these nodes begin a repair session with each later one."""
+        for first, second in itertools.combinations(digits, 2):
+            if (node := self.world.awake("n" + first)) and (peer := node.links.get("n" + second)):
+                self._owners[node.name].compare(peer)
+                node.settle()
+
+    def do_purge(self, digits: str) -> None:
+        """Let these nodes purge and retire all that their comparisons allow."""
+        for digit in digits:
+            if node := self.world.awake("n" + digit):
+                self._owners[node.name].gc.work(node.context.wall_ms, _WORK_MAX)
+                node.settle()
+
+    def move(self, rng: random.Random) -> Iterator[Step]:
+        """Delete `x` while an owner may miss that, or get nearer to purging it."""
+        owners = self.world.view.rows[PARTITION_OF["x"]]
+
+        def some() -> str:
+            count = max(1, len(owners) - rng.choice((0, 0, 0, 1)))
+            return "".join(name[1] for name in rng.sample(owners, count))
+
+        if all(self._owners[name].gc.idle for name in owners):
+            name, peer = rng.sample(self.world.names, 2)
+            yield "suspect", name, peer
+            yield "delete", name, "x", rng.choice("QQL")
+            yield "trust", name, peer
+        for _ in range(rng.choice((1, 2))):
+            yield from [("age",)] * rng.choice((0, 1, 1, 1))
+            yield "compare", some()
+        yield "purge", some()
+
+    def situations(self) -> Iterator[tuple[Hashable, int]]:
+        """Name the copies of `x`. It is dangerous if only some owners have purged it."""
+        world, states, has_purged = self.world, [], False
+        for name in world.view.rows[PARTITION_OF["x"]] if self._ages else ():
+            if node := world.nodes.get(name):
+                record, retired = node.record("x"), node.table.retired_registers.of(KEYS["x"])
+                states.append(
+                    (bool(record), not value_in(record), record > LOWEST_BALLOT, not retired)
+                )
+                has_purged |= bool(self._owners[name].gc.counters.tombstones_purged)
+        if states:
+            danger = 2 + 2 * has_purged + 2 * (len(set(states)) > 1)
+            yield ("aged", has_purged, *sorted(states)), danger
+
+
+class _Owner(Extension):
+    """Stands for the anti-entropy actor, and for the replicator's answers to it."""
+
+    def __init__(self, node: Node) -> None:
+        self._node: Final = node
+        context, ttl_ms = node.context, 2 * node.dispatcher.replica.age_max_ms
+        self._ages: Final = PurgeAges(ttl_ms, context.clock.offset_max_ms)
+        self.gc: Final = TombstoneGc(
+            node.name, node.table, context.promises, tombstone_ttl_ms=ttl_ms,
+            offset_ms=self._ages.offset_ms, is_current=context.routes.is_current,
+        )  # fmt: skip
+        self._responder: Final = DigestResponder(
+            node.name, node.boot, node.table, warming=lambda: node.voting.incomplete
+        )
+        self._sessions: Final[dict[str, RepairSession]] = {}
+        node.handlers |= {
+            digests.DigestRequest: self._on_question,
+            digests.RecordsRequest: self._on_question,
+            digests.DigestReply: self._on_answer,
+            digests.RecordsReply: self._on_answer,
+            digests.Compared: self._on_compared,
+        }
+
+    def adopted(self) -> None:
+        self._responder.view = self._node.view
+        self.gc.set_view(self._node.view, self._node.context.wall_ms)
+        self._sessions.clear()
+
+    def peer_changed(self, name: str) -> None:
+        self._sessions.pop(name, None)
+
+    def compare(self, peer: Node) -> None:
+        node = self._node
+        if shared := self._responder.shared(peer.name):
+            self._sessions[peer.name] = session = RepairSession(
+                peer.name, peer.boot, queries.Geometry(shared, node.view.shift, node.view.digest),
+                node.network.new_id, now=node.context.now, wall_ms=node.context.wall_ms,
+                ages=self._ages,
+            )  # fmt: skip
+            self._carry_out(session, session.start())
+
+    def tick(self) -> None:
+        for session in list(self._sessions.values()):
+            self._carry_out(session, session.tick(self._node.context.now))
+
+    def settled(self, effects: Effects | None) -> bool:
+        self.gc.note_new_markers(self._node.context.wall_ms)
+        delivered = effects.delivered if effects else ()
+        for done in delivered:
+            for session in list(self._sessions.values()):
+                reason = "failed" if done.failures else ""
+                self._carry_out(session, session.on_pushed(done.request_id, 0, 0, reason))
+        self.wake_at = min([inf] + [each.wake_at for each in self._sessions.values()])
+        return bool(delivered)
+
+    def _answer(self, peer: str, question: digests.Question, ring: int | None) -> digests.Answer:
+        refused = self._responder.judge(peer, question, same_ring=ring == self._node.view.digest)
+        self._node.table.digests.refresh(iter(range(PARTITIONS)), _WORK_MAX)
+        return self._responder.answer(peer, question, refused)
+
+    def _on_question(self, frame: Frame, question: digests.Question) -> None:
+        peer = frame.sender.name
+        self._node.tell(peer, self._answer(peer, question, frame.header.digest))
+
+    def _on_answer(self, frame: Frame, answer: digests.Answer) -> None:
+        if session := self._sessions.get(frame.sender.name):
+            self._carry_out(session, session.on_peer(answer, self._node.context.now))
+
+    def _on_compared(self, frame: Frame, told: digests.Compared) -> None:
+        peer, wall_ms = frame.sender, self._node.context.wall_ms
+        shared = frozenset(self._responder.shared(peer.name))
+        if isinstance(peer, Node) and is_plausible(told, shared, wall_ms, self._ages.offset_ms):
+            self._note(peer.name, peer.boot, told)
+
+    def _note(self, peer: str, boot: int, told: digests.Compared) -> None:
+        wall_ms = self._node.context.wall_ms
+        self.gc.note_new_markers(wall_ms)
+        found = min(told.at_ms, wall_ms), told.partitions, told.except_leaves
+        self.gc.compared(peer, *found, wall_ms, boot, told.lacking_leaves)
+
+    def _carry_out(self, session: RepairSession, actions: list[queries.Action]) -> None:
+        node, peer, result = self._node, session.peer, session.result
+        while actions and not session.has_ended:
+            match actions.pop(0):
+                case queries.AskPeer(request):
+                    node.tell(peer, request)
+                case queries.AskOwn(request):
+                    actions += session.on_own(self._answer(peer, request, session.ring))
+                case queries.PushThere(number, keys):
+                    until = node.context.now + 5
+                    node.coordinator.pusher.deliver(number, peer, keys, None, Origin.REPAIR, until)
+                case queries.MergeHere(number, keys, records):
+                    try:
+                        news = node.dispatcher.replica.merge_requested(keys, records)
+                        actions += session.on_merged(number, news)
+                    except CoreError as error:
+                        session.end("refused", str(error))
+        if session.has_ended and self._sessions.pop(peer) and result.compared and result.equal:
+            leaves = result.except_leaves, result.lacking_leaves
+            told = digests.Compared(result.at_ms, result.equal, *leaves)
+            self._note(peer, session.boot, told)
+            node.tell(peer, told)
