@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from math import inf
 from typing import Final
 
-from chaos.explore.calls import PARTITIONS, Call
+from chaos.explore.calls import Call
 from chaos.explore.network import Frame, Network, Signal
 from chaos.explore.node import Node
 from cluster.client.machine.core import ClientCore
@@ -85,7 +85,8 @@ class Client:
             return
         self._links[address] = node
         welcome = Welcome(
-            PROTOCOL_VERSION, "default", node.name, node.boot, PARTITIONS, 1000, 1 << 22,
-            list(node.view.as_wire()), request_tag_max=REQUEST_TAG_MAX, takes_any_keys=True,
+            PROTOCOL_VERSION, "default", node.name, node.boot, node.view.virtual_nodes, 1000,
+            1 << 22, list(node.view.as_wire()), request_tag_max=REQUEST_TAG_MAX,
+            takes_any_keys=True,
         )  # fmt: skip
         self.core.connected(address, welcome, self._network.now)

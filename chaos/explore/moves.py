@@ -51,11 +51,12 @@ class Adversary:
         self._registers = pick((0.2, 0.5, 1.0)) * ("registers" in troubles)
         self._weights: dict[Callable[[], Iterable[Step]], float] = {
             self._release: pick((2, 5)),
-            self._hold: 0.3,
+            self._hold: 0.5,
             self._wait: pick((0.3, 1.5)),
         }
         if "quiet" not in troubles:
-            self._weights[self._write] = pick((1, 3)) if world.history else 4
+            self._weights[self._write] = pick((1, 2.5))
+            self._weights[self._contest] = 0.3
             self._weights[self._read] = pick((1, 3))
         for name in troubles:
             if move := getattr(self, "_make_" + name, None):
@@ -71,8 +72,9 @@ class Adversary:
         if "direct" in self._troubles:
             for name in self._rng.sample(("c1", "c2", "c3"), self._pick((1, 1, 2))):
                 yield "connect", name
-        for _ in range(self._pick((0, 1, 2, 2)) * ("quiet" not in self._troubles)):
-            yield from self._write()
+        if "quiet" not in self._troubles:
+            yield from self.steps(self._pick((0, 0, 0, 1, 2)))
+            yield from self._pick((self._contest, self._contest, self._write))()
 
     def steps(self, moves: int) -> Iterator[Step]:
         """Draw so many moves; each step has to be played before the next one is taken."""
@@ -108,25 +110,41 @@ class Adversary:
         if self._chance(self._registers):
             level = "L"
             kind = self._pick(("set", "incr", "incr", *ATOMICS)) if kind == "set" else kind
-        if self._world.clients and self._chance(0.15 if level == "L" else 0.55):
-            caller = self._pick(list(self._world.clients))
         keys = ("x", "x", "y", "xy", "xy", "yx", "xyz") if "batch" in self._troubles else ("x",)
         if self._chance(0.2, "batch"):
             yield ("gather",)
             yield kind, caller, self._pick(keys), level
         yield from self._hindered(caller, (kind, caller, self._pick(keys), level), chance)
 
-    def _write(self) -> Iterator[Step]:
-        """Write; often with a high stamp and then with a low one, so that owners refuse."""
-        world, caller = self._world, self._node()
-        if self._chance(0.7):
-            extreme = min if world.history and self._chance(0.75) else max
-            caller = extreme(world.nodes.values(), key=lambda e: e.timed().header().clock).name
-        return self._call("delete" if self._chance(0.1) else "set", caller, self._holds)
+    def _caller(self) -> str:
+        clients = list(self._world.clients)
+        return self._pick(clients) if clients and self._chance(0.5) else self._node()
+
+    def _write(self, caller: str = "") -> Iterator[Step]:
+        kind = "delete" if self._chance(0.1) else "set"
+        return self._call(kind, caller or self._caller(), self._holds)
+
+    def _contest(self) -> Iterator[Step]:
+        """Let two hosts write, so that the lower stamp meets the higher one at some owners."""
+        high = max(self._world.nodes.values(), key=lambda each: each.skew_ms).name
+        low = self._caller()
+        low = self._caller() if low == high else low
+        if self._chance(0.5):
+            yield from self._call("set", low, 0.8)
+            yield "wait", "1"
+            yield from self._write(high)
+            return
+        if self._chance(0.3):
+            yield from self._call(self._read_kind(), self._caller(), 1.0)
+        yield "hold", high, low
+        yield from self._call("set", high, self._pick((0, 0, self._holds)))
+        yield from self._call("set", low, 0.8)
+
+    def _read_kind(self) -> str:
+        return self._pick(("touch", "touch", "expire")) if self._chance(0.6, "touch") else "get"
 
     def _read(self) -> Iterator[Step]:
-        kind = self._pick(("touch", "touch", "expire")) if self._chance(0.6, "touch") else "get"
-        return self._call(kind, self._node(), self._pick((0, self._holds)))
+        return self._call(self._read_kind(), self._caller(), self._pick((0, self._holds)))
 
     def _release(self) -> Iterable[Step]:
         network = self._world.network
@@ -138,7 +156,7 @@ class Adversary:
         return self._rng.sample(steps, min(len(steps), self._pick((1, 1, 2))))
 
     def _hold(self) -> Iterator[Step]:
-        yield "hold", *self._pair(), self._pick("0012")
+        yield self._pick((("overtake",), ("hold", *self._pair(), self._pick("0012"))))
 
     def _wait(self) -> Iterator[Step]:
         yield "wait", self._pick(LONG_WAITS_MS if self._chance(0.5, "long") else WAITS_MS)
@@ -147,10 +165,6 @@ class Adversary:
         keys = self._pick("xy") if self._chance(0.5, "batch") else "xy"
         sources = [self._node()[1]] * self._chance(0.3)
         return self._hindered(name, ("pull", name, keys, *sources), self._pick((0, 0, 0.4)))
-
-    def _clear(self, name: str) -> Iterator[Step]:
-        """Open the links of a node, so that it gets on. Waiting frames stay behind if they can."""
-        return (("park", *link) for link in list(self._world.network.held) if name in link)
 
     def _make_restart(self) -> Iterator[Step]:
         world = self._world
@@ -161,7 +175,7 @@ class Adversary:
             return
         name = killed[0] if killed and not self._chance(0.3, "five") else self._node()
         if self._chance(0.6):
-            yield from self._clear(name)
+            yield ("overtake",)
         yield "kill", name
         if self._chance(0.85):
             yield "start", name, *[self._node()] * self._chance(0.3, "ring")
@@ -171,8 +185,7 @@ class Adversary:
     def _make_ring(self) -> Iterator[Step]:
         world, driver = self._world, self._node()
         if self._chance(0.6):
-            spared = self._pick(("", *world.names))
-            yield from [("park", *link) for link in world.network.held if spared not in link]
+            yield "overtake", *[self._node()] * self._chance(0.5)
         if not world.view.is_changing:
             size = self._pick((0, 0, 0, 1)) + world.setup.copies
             size = self._pick((1, 2, 3)) if "few" in self._troubles else min(size, len(world.names))
@@ -213,6 +226,9 @@ class Adversary:
         yield "repair", *self._pair(), "x", self._pick(("REPAIR", "HINT"))
 
     def _make_clocks(self) -> Iterator[Step]:
+        if "restart" not in self._troubles and self._chance(0.3):
+            yield "rewind", "4000000"  # further than the time to live
+            return
         yield (
             "clock",
             self._node(),

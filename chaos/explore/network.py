@@ -63,6 +63,7 @@ class Network:
 
     def __init__(self, order: int, *, batches: bool) -> None:
         self.now = START_S
+        self.rewound_ms = 0
         self.new_id: Final = itertools.count(1).__next__
         self.hosts: Final[dict[str, Host]] = {}
         self.queues: Final[dict[Link, list[Frame]]] = {}
@@ -137,6 +138,12 @@ class Network:
         if frames := self.do_lose(sender, receiver):
             self.parked.setdefault((sender, receiver), []).extend(frames)
 
+    def do_overtake(self, spared: str = "") -> None:
+        """Park the frames of all held links between nodes, except for the links of one node."""
+        for link in list(self.held):
+            if spared not in link and link[0][0] == link[1][0]:
+                self.do_park(*link)
+
     def do_repeat(self, sender: str, receiver: str) -> None:
         """Free a link. Between nodes, copies of the frames that wait there are parked."""
         if frames := self.do_lose(sender, receiver):
@@ -155,6 +162,10 @@ class Network:
     def do_resume(self, name: str) -> None:
         """End a pause."""
         self.paused.discard(name)
+
+    def do_rewind(self, ms: str) -> None:
+        """Set all wall clocks back."""
+        self.rewound_ms += int(ms)
 
     def do_wait(self, ms: str) -> None:
         """Let time pass, and timers fire."""

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 import attrs
 
-from chaos.explore.calls import KEYS, PARTITIONS, Call
+from chaos.explore.calls import KEYS, Call
 from chaos.explore.network import Frame, Host, Network, Signal
 from chaos.explore.schedule import Setup
 from cluster.core.dispatch import Dispatcher
@@ -72,7 +72,7 @@ class Node:
         self.view, self.wake_at, self._options = view, inf, setup.options
         told: dict[str, Any] = {k: value for k, value in setup.options.items() if k in _SETTINGS}
         settings = Settings(name, boot, **told)
-        self.table = make_table(PARTITIONS, settings.memory_max, evicts=settings.evicts)
+        self.table = make_table(view.virtual_nodes, settings.memory_max, evicts=settings.evicts)
         limit = make_memory_limit(self.table, settings.memory_max, evicts=settings.evicts)
         clock = HybridClock(setup.options.get("offset_max_ms", OFFSET_MAX_MS_DEFAULT))
         self.coordinator = Coordinator(settings, clock, self.table, network.new_id, limit)
@@ -97,7 +97,7 @@ class Node:
     def timed(self) -> "Node":
         """Give the cores the current time."""
         self.context.now = now = self.network.now
-        self.context.wall_ms = EPOCH_MS + int(now * 1000) + self.skew_ms
+        self.context.wall_ms = EPOCH_MS + int(now * 1000) + self.skew_ms - self.network.rewound_ms
         return self
 
     def record(self, key: str) -> bytes:

@@ -28,7 +28,7 @@ class Setup:
         timeout_ms: time until the deadline of each operation.
         parts: names of further parts that play, with commas.
         options: fields of the coordinator's `Settings`, `page_bytes`, `tombstone_ttl_ms`,
-            `offset_max_ms`, and numbers for parts.
+            `offset_max_ms`, `partitions` (for tests with keys of their own), and numbers for parts.
     """
 
     nodes: int = attrs.field(default=3, converter=int, validator=attrs.validators.in_(range(1, 10)))

@@ -77,7 +77,9 @@ class World:
         self.setup = setup = Setup.parse(setup) if isinstance(setup, str) else setup
         self.network: Final = Network(setup.order, batches=bool(setup.batches))
         self.names: Final = [f"n{number + 1}" for number in range(setup.nodes)]
-        self.view = _first_view(setup.ring, setup.copies)
+        self.view = _first_view(
+            setup.ring, setup.copies, setup.options.get("partitions", PARTITIONS)
+        )
         """The last ring that was decided."""
         self.nodes: Final[dict[str, Node]] = {}
         """The running nodes."""
@@ -319,7 +321,7 @@ class World:
             self.step(("start", name))
         latest_ms = max(node.timed().header().clock for node in self.nodes.values()) >> COUNTER_BITS
         for node in self.nodes.values():
-            node.skew_ms += latest_ms - node.context.wall_ms
+            node.skew_ms += latest_ms - node.context.wall_ms - self.network.rewound_ms
             node.send(node, [self.view])
         for _ in range(3):
             self._pull_and_wait("1000")
@@ -382,9 +384,9 @@ def _members(digits: str) -> tuple[RingMember, ...]:
 
 
 @functools.cache
-def _first_view(digits: str, copies: int) -> RingView:
+def _first_view(digits: str, copies: int, partitions: int) -> RingView:
     with _patched(limits, "VIRTUAL_NODES_MIN", PARTITIONS):
-        return RingView(1, _members(digits), PARTITIONS, copies)
+        return RingView(1, _members(digits), partitions, copies)
 
 
 @functools.lru_cache(maxsize=4096)
