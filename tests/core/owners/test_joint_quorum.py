@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from cluster.core.messages.operations import Uncounted
 from cluster.core.owners.joint_quorum import JointQuorum
-from cluster.core.replication.quorum import ReadRound, WriteRound
+from cluster.core.owners.tally import Answer, Tally
 from cluster.core.values import Level, quorum
 
 NODES = tuple("abcdefg")
@@ -23,30 +23,14 @@ def joint_of(current, target, level=Level.QUORUM):
     return JointQuorum.of(tuple(current), tuple(target), level)
 
 
-def write(current, target, acks):
-    """Return the owners that have a completed write; None if these acks are too few."""
-    joint = joint_of(current, target) if current != target else None
-    every = tuple(dict.fromkeys((*current, *target)))
-    round_ = WriteRound(1, every, quorum(len(current)), False, keys=[b"k"], joint=joint)
+def first_quorum(current, target, acks):
+    """Return the first owners that are enough, and those without a vote; None: all are too few."""
+    joint, tally = joint_of(current, target) if current != target else None, Tally()
     for node, uncounted in acks:
-        if node in every and round_.counts(node, uncounted):
-            round_.ack(node, 1, ())
-            if round_.done:
-                return set(round_.acked), round_.late
-    return None
-
-
-def read(current, target, acks):
-    """Return the owners that answered a complete read; None if these answers are too few."""
-    joint = joint_of(current, target) if current != target else None
-    every = tuple(dict.fromkeys((*current, *target)))
-    need = quorum(len(current))
-    round_ = ReadRound(1, every, need, need, None, keys=[b"k"], joint=joint)
-    for node, uncounted in acks:
-        if node in every and round_.counts(node, uncounted):
-            round_.answer(node, 1, 1, [0], [None])
-            if round_.complete:
-                return set(round_.answers), round_.late
+        if node in (*current, *target):
+            tally.add(Answer(node, 1, uncounted, None))
+            if tally.is_quorum(quorum(len(current)), joint):
+                return set(tally.counted(joint)), {n for n in tally if not tally.has_vote(n)}
     return None
 
 
@@ -56,9 +40,9 @@ def test_a_read_meets_every_write_of_its_epoch_and_of_the_ones_beside_it(
 ):
     """A completed write and a later read share an owner whose answer has a vote in the table."""
     tables = {"before": (current, current), "while": (current, target), "after": (target, target)}
-    done = write(*tables[written], acks)
+    done = first_quorum(*tables[written], acks)
     for reading in tables if written == "while" else ("while", written):
-        complete = read(*tables[reading], answers)
+        complete = first_quorum(*tables[reading], answers)
         if done is None or complete is None:
             continue
         (holders, late), (asked, also_late) = done, complete

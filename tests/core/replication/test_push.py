@@ -152,7 +152,7 @@ def test_an_owner_that_does_not_answer_has_missed_it_at_the_deadline():
     assert [(node, keys) for node, keys, _ in cluster.missed] == [("n3", [b"k"])]
 
 
-def test_a_restamped_key_is_missed_with_its_last_stamp_only():
+def test_a_write_that_asked_first_is_missed_with_its_final_stamp():
     cluster = Cluster(3)
     newer = make(stamp((START_MS + 100_100 << 16) + 1, 9), b"\x01old")
     cluster.nodes["n2"].table.apply(b"k", newer)
@@ -166,7 +166,8 @@ def test_a_restamped_key_is_missed_with_its_last_stamp_only():
         for _, keys, found in cluster.missed
         for key, each in zip(keys, found, strict=True)
     }
-    assert told == {b"k": reply.restamped[0][1], b"l": reply.stamp}
+    assert told == {b"k": reply.stamp, b"l": reply.stamp}
+    assert reply.stamp > newer
 
 
 def test_a_touch_is_missed_like_a_write_and_a_repair_is_not():

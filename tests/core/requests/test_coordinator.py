@@ -221,6 +221,7 @@ def test_acks_of_the_older_stamp_are_void_after_a_restamp():
     for other in ("n2", "n3"):
         higher = cluster.nodes[other].replica.write(first, same_ring=True)
         node.coordinator.on_reply(other, higher)
+    node.coordinator.flush()
     again = node.coordinator.context.take_output().sends["n3"][0]
     assert again.round_id != first.round_id
     late = ReplicaWriteReply(first.round_id, cluster.nodes["n3"].boot, [])
@@ -345,6 +346,7 @@ def test_with_one_owner_down_quorum_goes_on_and_all_refuses():
         down(cluster, node, "n3")
     cluster.cut = {("n1", "n3"), ("n2", "n3")}
     written, refused = cluster.write("n1", {b"k": b"v"}), cluster.write("n1", {b"k": b"w"}, 3)
+    cluster.run(0.1)
     read = cluster.read("n2", [b"k"])
     cluster.run()
     assert isinstance(cluster.reply(written), WriteReply)

@@ -15,7 +15,7 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.requests.direct import AGE_MAX_MS, DirectOwner
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import ballot, boot_of, client_boot, stamp
+from cluster.core.storage.clock import ballot, client_boot, stamp
 from cluster.core.storage.memory.limit import MemoryLimit
 from tests.core.replication.coordination import CLIENT, START_MS, Cluster
 
@@ -166,16 +166,18 @@ def test_a_coordinator_whose_clock_is_behind_does_not_write_below_what_an_owner_
 
 
 @pytest.mark.parametrize("ms", [-70_000, 1_000])
-def test_a_stamp_that_nobody_would_believe_is_replaced(ms):
+def test_a_stamp_far_from_the_clock_is_neither_continued_nor_replaced(ms):
     cluster = Cluster(3)
     answer = go_on(cluster, at(cluster, ms))
-    assert boot_of(answer.stamp) == cluster.nodes["n2"].boot
+    assert answer.code is FailureCode.TIMEOUT
+    assert set(cluster.held(KEY).values()) == {None}
 
 
 def test_the_stamp_of_another_client_is_not_taken_over():
     cluster = Cluster(3)
     answer = go_on(cluster, at(cluster, boot=client_boot(CLIENT + 4)))
-    assert boot_of(answer.stamp) == cluster.nodes["n2"].boot
+    assert answer.code is FailureCode.TIMEOUT
+    assert set(cluster.held(KEY).values()) == {None}
 
 
 def test_a_batch_goes_on_as_one_though_owners_hold_something_newer_of_a_key():
@@ -210,3 +212,10 @@ def test_a_write_that_may_have_been_taken_does_not_fail_as_if_nothing_was_done()
     assert answer is None, "others may come back"
     cluster.run(3.0)
     assert cluster.reply(9).code is FailureCode.TIMEOUT
+
+
+def test_an_owner_refuses_the_guess_of_a_client_while_another_owner_recovers():
+    cluster = Cluster(3)
+    cluster.nodes["n1"].coordinator.set_warming("n3", (1 << 256) - 1)
+    assert write(cluster, rec.make(at(cluster), BODY)).refused == FailureCode.WARMING
+    assert set(cluster.held(KEY).values()) == {None}

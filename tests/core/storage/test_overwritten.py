@@ -1,78 +1,101 @@
 """Writes that an owner acknowledges although it holds a newer record, and those that it refuses."""
 
-from cluster.core.messages.operations import Origin
+from hypothesis import given
+from hypothesis import strategies as st
+
+from cluster.core.replication.quorum import Refusals
+from cluster.core.replication.verdict import Said
+from cluster.core.storage import overwritten
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import ballot, stamp
-from cluster.core.storage.overwritten import AGE_MAX_MS, KEPT_S
-from cluster.core.storage.table import RecordTable
-from cluster.core.values import COUNTER_BITS
+from cluster.core.storage.clock import ballot, final_stamp, stamp
+from cluster.core.storage.overwritten import KEPT_S
+from cluster.core.storage.table import DELETED_TOGETHER_MIN, RecordTable
 
-KEY, NOW_MS = b"k", 1_700_000_000_000
+KEY, PARTITIONS = b"k", 256
 
 
-def value(ms, boot=1):
-    return rec.make(stamp((NOW_MS + ms) << COUNTER_BITS, boot), b"\x01v")
+def value(reading, pack=stamp):
+    return rec.make(pack(reading, 1), b"\x01v")
 
 
 def table_with(*records):
-    table = RecordTable()
-    table.overwritten.forget(0.0, NOW_MS)
+    table = RecordTable(PARTITIONS)
+    table.overwritten.forget(0.0, 0)
     for record in records:
         table.apply(KEY, record)
     return table
 
 
-def refuses(table, record, origin=Origin.CLIENT, **options):
+def said(table, record):
     higher = table.apply_many([KEY], [record])
-    return bool(table.overwritten.refused_among([KEY], [record], higher, origin, **options))
+    refused, forgotten = table.overwritten.refused_among([KEY], [record], higher)
+    return Refusals(dict(refused), forgotten).about(0, record)
 
 
-def test_a_record_that_was_held_is_acknowledged_after_newer_ones_replaced_it():
-    table = table_with(value(1), value(2), value(3))
-    assert not refuses(table, value(1))
-    assert not refuses(table, value(2))
-    assert not refuses(table, value(3))
-
-
-def test_a_record_that_was_never_held_is_refused():
+def test_an_owner_acknowledges_the_records_that_it_held_and_always_refuses_the_others():
     table = table_with(value(1), value(3))
-    assert refuses(table, value(2))
-    assert refuses(table, value(1, boot=0))
+    answers = [said(table, value(reading)) for reading in (1, 2, 2, 3)]
+    assert answers == [Said.HELD, Said.REFUSED, Said.REFUSED, Said.HELD]
 
 
-def test_a_read_may_write_back_what_was_not_refused_before():
-    table = table_with(value(3))
-    assert not refuses(table, value(2), Origin.WRITE_BACK)
-    assert not refuses(table, value(2)), "a read may have returned it"
-    assert refuses(table, value(1))
-    assert refuses(table, value(1), Origin.WRITE_BACK), "it may be written a second time"
-
-
-def test_a_read_that_can_begin_again_is_refused_and_the_write_is_not():
-    table = table_with(value(3))
-    assert refuses(table, value(2), Origin.WRITE_BACK, may_reread=True)
-    assert not refuses(table, value(2), Origin.WRITE_BACK)
-
-
-def test_a_repair_write_of_an_overwritten_record_is_refused():
-    table = table_with(value(1), value(3))
-    assert refuses(table, value(1), Origin.REPAIR)
+def test_a_final_stamp_is_refused_only_by_a_register():
+    assert said(table_with(value(3)), value(2, final_stamp)) is Said.HELD
+    assert said(table_with(value(3, ballot)), value(2, final_stamp)) is Said.REGISTER
 
 
 def test_a_write_that_a_register_replaced_is_refused():
-    table = table_with(value(1), rec.make(ballot(NOW_MS << COUNTER_BITS, 1), b"\x01v"))
-    assert refuses(table, value(1))
+    assert said(table_with(value(1), value(2, ballot)), value(1)) is Said.REGISTER
 
 
-def test_records_are_remembered_long_enough_and_not_for_ever():
+def test_records_are_remembered_long_enough_and_then_take_no_memory():
     table = table_with(value(1), value(2))
-    table.overwritten.forget(KEPT_S, NOW_MS)
-    table.overwritten.forget(2 * KEPT_S - 0.1, NOW_MS)
-    assert not refuses(table, value(1))
-    table.overwritten.forget(2 * KEPT_S, NOW_MS)
-    assert refuses(table, value(1))
+    table.overwritten.forget(KEPT_S, 2)
+    table.overwritten.forget(2 * KEPT_S - 0.1, 2)
+    assert said(table, value(1)) is Said.HELD
+    table.overwritten.forget(2 * KEPT_S, 2)
+    assert said(table, value(1)) is Said.UNSURE
+    table.apply(KEY, value(9))
+    assert not table.overwritten.marks
 
 
-def test_records_that_were_old_when_they_were_overwritten_take_no_memory():
-    table = table_with(value(-AGE_MAX_MS - 1), value(1), value(2))
-    assert len(table.overwritten.marks) == 1
+def test_an_owner_that_forgets_early_says_so(monkeypatch):
+    monkeypatch.setattr(overwritten, "MARKS_MAX", 0)
+    table = table_with(value(1))
+    for reading in (2, 3):
+        table.apply(KEY, value(reading))
+        table.overwritten.forget(0.0, 0)
+    assert [said(table, value(reading)) for reading in (1, 2)] == [Said.UNSURE, Said.HELD]
+
+
+def test_records_from_before_the_vote_are_neither_acknowledged_nor_surely_refused():
+    table = table_with(value(1), value(3))
+    table.overwritten.non_voting = -1
+    assert said(table, value(1)) is Said.UNSURE
+    table.overwritten.non_voting = 0
+    table.overwritten.begin_again(range(PARTITIONS), 3)
+    table.apply(KEY, value(5))
+    answers = [said(table, value(reading)) for reading in (1, 2, 3, 4)]
+    assert answers == [Said.UNSURE] * 3 + [Said.REFUSED]
+
+
+ACTS = st.sampled_from(["write", "write", "delete many", "remove", "forget"])
+
+
+@given(st.lists(st.tuples(ACTS, st.integers(1, 8))))
+def test_sure_answers_are_true_whatever_the_clocks_show(steps):
+    table, held = table_with(), set()
+    many = [KEY, *(b"%d" % number for number in range(DELETED_TOGETHER_MIN))]
+    for at, (act, reading) in enumerate(steps):
+        if act == "write":
+            table.apply(KEY, value(reading))
+        elif act == "delete many":
+            table.apply_many(many, [rec.tombstone(stamp(reading, 1))] * len(many))
+        elif act == "forget":
+            table.overwritten.forget(at * KEPT_S, reading - 1)
+        elif table.get(KEY):
+            table.remove(KEY)
+        held.add(rec.stamp_of(table.get(KEY) or b""))
+    table.apply(KEY, value(9))
+    for reading in range(1, 9):
+        truth = Said.HELD if stamp(reading, 1) in held else Said.REFUSED
+        assert said(table, value(reading)) in (truth, Said.UNSURE)

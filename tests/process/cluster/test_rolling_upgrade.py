@@ -26,6 +26,7 @@ pytestmark = pytest.mark.process
 ROOT = Path(__file__).parents[3]
 FIRST_RELEASE = "a095549"
 RELEASE_WITH_DISKS = "35fed48b"
+LAST_RELEASE = "2d5185de"
 CALLERS = 6
 
 
@@ -165,8 +166,9 @@ async def assert_all_replicas_answer_with(cluster, expected):
     assert numbers == {key: value for key, value in expected.items() if value is not None}
 
 
-async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_path):
-    lay_out(tmp_path, RELEASE_WITH_DISKS)
+@pytest.mark.parametrize("release", [RELEASE_WITH_DISKS, LAST_RELEASE])
+async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_path, release):
+    lay_out(tmp_path, release)
     earlier, backup = python_with(tmp_path / "earlier"), tmp_path / "backup"
     command = (*python_with(tmp_path / "{node}"), "-m", "cluster.node")
     disk = ("--data-dir", str(tmp_path / "{node}-data"), "--fsync-interval", "0")
@@ -192,7 +194,7 @@ async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_
                 install_this_release(tmp_path, node)
                 await node.restart()
                 assert re.search(r" [1-9][\d,]* records loaded", node.log_path.read_text())
-                if node is first:
+                if node is first and release == RELEASE_WITH_DISKS:
                     with redis_at(node, 16) as client, pytest.raises(redis.ResponseError) as early:
                         client.rpush("jobs", "too early")
                     early.match("upgrade all nodes first")

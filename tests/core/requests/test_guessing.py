@@ -1,0 +1,135 @@
+"""When a write guesses its stamp, when it asks first, and how an undecided guess ends."""
+
+import pytest
+
+from cluster.core.messages.operations import (
+    Expire,
+    FailureCode,
+    ReplicaReadReply,
+    ReplicaWrite,
+    WriteReply,
+)
+from cluster.core.owners.calm import CALM_AFTER_S
+from cluster.core.storage import record as rec
+from cluster.core.storage.clock import boot_of, is_final, stamp
+from cluster.core.values import COUNTER_BITS, Level
+from tests.core.replication.coordination import Cluster
+
+KEY = b"k"
+
+
+def hold_newer(cluster, *names, value=b"newer"):
+    """Let owners hold a record from a clock that is ahead."""
+    reading = cluster.wall_ms(cluster.nodes["n1"]) + 100 << COUNTER_BITS
+    record = rec.make(stamp(reading, 9), b"\x01" + value)
+    for name in names:
+        cluster.nodes[name].table.apply(KEY, record)
+    return record
+
+
+def silence(cluster, *names):
+    cluster.cut = {(other, name) for other in cluster.nodes for name in names}
+
+
+def written(cluster, node="n1", level=Level.QUORUM):
+    request = cluster.write(node, {KEY: b"v"}, level)
+    cluster.run(0.05)
+    return cluster.reply(request)
+
+
+def test_a_calm_write_takes_one_round_trip():
+    cluster = Cluster(3)
+    assert not is_final(written(cluster).stamp)
+    assert [type(each) for source, _, each in cluster.sent if source == "n1"] == [ReplicaWrite] * 2
+
+
+@pytest.mark.parametrize("trouble", ["away", "recovering"])
+def test_a_write_asks_first_and_gets_no_values(trouble):
+    cluster = Cluster(3)
+    newer, n1 = hold_newer(cluster, "n2", "n3", value=bytes(900)), cluster.nodes["n1"]
+    if trouble == "away":
+        n1.coordinator.peer_down("n3")
+    else:
+        n1.coordinator.set_warming("n3", (1 << 256) - 1)
+    found = written(cluster).stamp
+    assert (found > newer, is_final(found), boot_of(found)) == (True, True, n1.boot)
+    assert (n1.coordinator.counters.writes_asked_first, n1.coordinator.counters.restamps) == (1, 0)
+    [answer] = [each for _, _, each in cluster.sent if isinstance(each, ReplicaReadReply)]
+    assert list(map(len, answer.records)) == [rec.HEADER_BYTES]
+
+
+def test_a_write_at_one_asks_no_quorum_and_so_gets_no_final_stamp():
+    cluster = Cluster(3)
+    for other in ("n2", "n3"):
+        cluster.nodes["n1"].coordinator.peer_down(other)
+    assert not is_final(written(cluster, level=Level.ONE).stamp)
+
+
+def test_writes_ask_first_for_a_while_after_a_refusal(monkeypatch):
+    cluster = Cluster(3)
+    monkeypatch.setattr(cluster.nodes["n3"].replica, "no_room", lambda *_: FailureCode.FULL)
+    assert not is_final(written(cluster).stamp)
+    monkeypatch.undo()
+    assert is_final(written(cluster).stamp)
+    cluster.run(CALM_AFTER_S)
+    assert not is_final(written(cluster).stamp)
+
+
+def test_silent_owners_fail_only_their_keys_of_a_batch_that_asks_first():
+    cluster, keys = Cluster(7), [b"k%d" % number for number in range(60)]
+    cluster.nodes["n1"].coordinator.peer_down("n2")
+    silence(cluster, "n2", "n3")
+    request = cluster.write("n1", dict.fromkeys(keys, b"v"))
+    cluster.run()
+    reply = cluster.reply(request)
+    doomed = {at for at, key in enumerate(keys) if {"n2", "n3"} <= {*cluster.view.owners_of(key)}}
+    assert {each.index for each in reply.failures} == doomed != set()
+    for at in set(range(len(keys))) - doomed:
+        record = dict(reply.restamped).get(at, reply.stamp) + b"\x01v"
+        assert list(cluster.held(keys[at]).values()).count(record) >= 2
+
+
+def undecided():
+    """Begin a guess that n1 holds, n2 refuses and n3 never answers."""
+    cluster = Cluster(3)
+    newer = hold_newer(cluster, "n2")
+    silence(cluster, "n3")
+    request = cluster.write("n1", {KEY: b"guess"})
+    cluster.run(0.3)
+    assert cluster.reply(request) is None
+    return cluster, request, newer
+
+
+def test_an_undecided_guess_is_done_once_a_later_write_has_overtaken_it():
+    cluster, request, newer = undecided()
+    later = written(cluster, "n2")
+    cluster.run(0.5)
+    reply = cluster.reply(request)
+    assert isinstance(reply, WriteReply)
+    assert newer < reply.stamp < later.stamp
+    assert rec.value_of(cluster.held(KEY)["n1"]) == b"v"
+
+
+def test_a_new_expiry_of_the_refusing_record_overtakes_nothing():
+    cluster, request, _ = undecided()
+    cluster.submit("n2", Expire(99, Level.QUORUM, cluster.now + 1, [KEY], 60_000))
+    cluster.run()
+    assert cluster.reply(request).code is FailureCode.TIMEOUT
+    assert "n3 did not answer" in cluster.reply(request).message
+
+
+@pytest.mark.parametrize("writers", [("n1", "n2", "n3"), ("n1", "n2")])
+def test_readers_do_not_starve_while_owners_write_faster_than_messages_travel(writers):
+    """Every record then meets a newer one at all other owners."""
+    cluster = Cluster(3, 1)
+    cluster.delay_s = (0.004, 0.006)
+    for name in writers if len(writers) == 2 else ():
+        cluster.nodes[name].coordinator.peer_down("n3")
+    reads = []
+    for step in range(400):
+        for name in writers:
+            cluster.write(name, {KEY: b"v"})
+        if 30 < step < 70:
+            reads.append(cluster.read(writers[step % 2], [KEY], timeout_s=0.3))
+        cluster.run(0.001)
+    assert all(getattr(cluster.reply(each), "records", None) for each in reads)
