@@ -15,7 +15,7 @@ from chaos.explore.node import Node
 from chaos.explore.world import Part, World
 from cluster.core.rare_branches import REACHED
 from cluster.core.replication.context import NodeReply
-from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES
+from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES, is_final
 from cluster.core.values import Stamp
 
 _REPLIES: Final = frozenset(get_args(NodeReply))
@@ -42,7 +42,7 @@ class Situations(Part):
             if type(reply) in _REPLIES:
                 is_void = world.nodes.get(frame.sender.name) is not frame.sender
                 higher = [1 + (e[1] > LOWEST_BALLOT) for e in getattr(reply, "higher", ())]
-                after = bool(getattr(reply, "after", 0))
+                after = bool(getattr(reply, "after", 0) or any(getattr(reply, "forgotten", ())))
                 if any(kind := (reply.refused, reply.warming, is_void, after, *higher[:2])):
                     kinds = self._answers.setdefault((asker, reply.round_id), set())
                     kinds.add(kind)
@@ -107,7 +107,9 @@ class Situations(Part):
         having = sum(copy == guess for copy in copies.values())
         has_reader = any(each.kind in READS and each.began < write.began for each in pending)
         is_shaken = world.view.epoch > epoch or any(e not in running or e.refusal for e in copies)
-        if later:  # the guess must never get a majority
+        if is_final(guess):
+            kind, danger = "final", int(is_shaken)
+        elif later:  # the guess must never get a majority
             kind, danger = "restamped", 5 * (2 * len(newer) < len(copies) and having > 0)
         elif (write.key, guess) in facts.chosen:  # it must never be restamped
             kind, danger = "chosen", min(2, len(newer)) + bool(newer) * (1 + is_shaken)
