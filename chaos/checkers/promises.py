@@ -4,8 +4,13 @@
 |---|---|
 | all | no invented value; failed never happens; applied once; no value is read after its expiry |
 | `ONE` | session guarantees; and what follows from the levels where ONE meets ALL |
-| `QUORUM`, `ALL` | durability, no resurrection, regular reads, reads never go back |
-| `LINEARIZABLE` | as QUORUM; linearizable; fencing; WATCH sees every change |
+| `QUORUM`, `ALL` | linearizable |
+| `LINEARIZABLE` | linearizable; fencing; WATCH sees every change |
+
+Every key needs one order by values and the times of calls (`linearizable`). The checkers in
+`reads_and_writes` add what that order leaves open: level ONE, the moment of expiry, which value an
+eviction removes, and that the versions which clients get agree with the order. A version can only
+add a violation; it never excuses one.
 
 Reads that a client may have served from its own memory have promises of their own (`near`).
 
@@ -20,6 +25,7 @@ import attrs
 
 from chaos.checkers import power_cuts, watches
 from chaos.checkers.key_history import CLOCK_ERROR_S, KeyHistory, histories
+from chaos.checkers.levels import LINEARIZABLE_LEVEL
 from chaos.checkers.linearizable import linearizability
 from chaos.checkers.power_cuts import Doubt
 from chaos.checkers.reads_and_writes import (
@@ -127,17 +133,23 @@ def _found(
 ) -> Iterator[Violation]:
     """Yield all violations, the most informative properties first."""
     everything = plain(operations)
-    yield from invented.check(everything)
+    unwritten = invented.check(everything)
+    yield from unwritten
     operations = [one for one in operations if not one.near_s]
     simple = plain(operations)
     yield from versions.check(simple)
-    yield from linearizability.check(operations, clock_error_s=clock_error_s)
+    registers = {one.key for one in operations if one.level == LINEARIZABLE_LEVEL}
+    atomic = (one for one in operations if one.key in registers)
+    yield from linearizability.check(atomic, clock_error_s=clock_error_s)
     yield from fencing.check(operations)
     yield from watches.check(operations)
     yield from own_writes.check(operations)
     by_key = histories(simple, clock_error_s, restarts_s)
-    for check in _TIMED:
-        for history in by_key:
-            yield from check(history)
+    timed = [violation for check in _TIMED for history in by_key for violation in check(history)]
+    yield from timed
+    # A simpler violation of an ordinary key says more than that the key has no order.
+    judged = registers.union(each.key for each in (*unwritten, *timed))
+    ordinary = (one for one in operations if one.key not in judged)
+    yield from linearizability.check(ordinary, clock_error_s=clock_error_s)
     for history in histories(everything, clock_error_s, restarts_s):
         yield from near.check(history)

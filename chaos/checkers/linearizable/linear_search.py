@@ -5,12 +5,14 @@ that Lowe added ("Testing for linearizability", 2017). A state consists of the s
 effect and the value that the key holds. The next step may be any that was invoked before the first
 completion among the remaining certain steps, and that may find this value.
 
-Four rules keep the search short.
+Five rules keep the search short.
 
 * A certain step that writes nothing comes as soon as it may find the current value: that never
   rules out an order.
 * Most values occur only once. Such a value may be replaced only when no other certain step still
   needs it: with compare-and-set, this leaves one way to continue.
+* Of interchangeable writes, only the most urgent one is tried. Deletes are interchangeable, and so
+  are sets whose readers can all follow at once. So a burst of writers does not try every subset.
 * A step that is not certain may come at any time after its invocation (some have an end), or never.
   It is tried only if one of the next steps needs the value that it leaves (see `uncertain`).
 * A state is remembered as the first remaining certain step plus the few later ones that have taken
@@ -20,13 +22,14 @@ Four rules keep the search short.
 
 import enum
 import math
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate
 from typing import Final
 
 from chaos.checkers.linearizable.steps import Need, SearchStep
 from chaos.checkers.linearizable.uncertain import Span, Uncertain
-from chaos.history.counter_values import recurs
+from chaos.history.counter_values import origin_of, recurs
 
 BUDGET: Final = 200_000
 """Default number of states that a search visits before it gives up."""
@@ -56,6 +59,35 @@ class _Search:
         for index, step in enumerate(self._certain):
             if step.need is Need.IS and step.needed is not None:
                 self._needing.setdefault(step.needed, []).append(index)
+        self._due_s = [min(one.end_s for one in self._with_readers(x)) for x in self._certain]
+        """By when each certain step has taken effect: its completion, or its first reader's."""
+        self._alike_from_s = self._interchangeable_from_s(steps)
+
+    def _with_readers(self, step: SearchStep) -> list[SearchStep]:
+        if step.leaves is None or recurs(step.leaves):
+            return [step]
+        return [step, *(self._certain[index] for index in self._needing.get(step.leaves, ()))]
+
+    def _interchangeable_from_s(self, steps: Sequence[SearchStep]) -> dict[int, float]:
+        """Return, by the index of a certain write, when it and all its readers have been invoked.
+
+        Writes with a condition are left out, and so are values that matter to more than reads.
+        """
+        special = {x.needed for x in steps if x.writes or x.need is Need.NOT or not x.is_certain}
+        writers = Counter(step.leaves for step in steps if step.writes)
+        has_sums = any(step.amount for step in steps)
+
+        def is_plain(step: SearchStep) -> bool:
+            if (value := step.leaves) is None:
+                return True
+            is_special = has_sums or value in special or origin_of(value) in step.ends
+            return writers[value] == 1 and not (is_special or recurs(value))
+
+        return {
+            index: max(one.invoke_s for one in self._with_readers(step))
+            for index, step in enumerate(self._certain)
+            if step.writes and step.need is Need.ANY and is_plain(step)
+        }
 
     def run(self, budget: int) -> SearchVerdict:
         visited: dict[tuple[int, int, str | None], list[int]] = {}
@@ -80,7 +112,7 @@ class _Search:
         return SearchVerdict.NONE
 
     def _next(self, state: _State) -> Iterator[_State]:
-        """Yield the states after one more write; certain writes first, in order of completion."""
+        """Yield the states after one more write; certain writes first."""
         first, done, others_done, value = state
         window, least_s = self._window(first, done)
         waiting = self._waiting(state)
@@ -93,11 +125,24 @@ class _Search:
             for index in window
             if self._certain[index].writes and self._certain[index].may_find(value, least_s)
         ]
-        for index in sorted(writes, key=lambda at: self._certain[at].end_s):
+        for index in self._worth_trying(writes, least_s):
             leaves = self._certain[index].leaves
             yield self._settled((first, done | 1 << index - first, others_done, leaves))
         if not waiting:
             yield from self._uncertain(state, window, least_s)
+
+    def _worth_trying(self, writes: Sequence[int], least_s: float) -> Iterator[int]:
+        """Yield the writes, the most urgent first, and only the first of interchangeable ones.
+
+        If an order begins with another one, the two can change places, each with its readers.
+        """
+        tried: set[bool] = set()
+        for index in sorted(writes, key=self._due_s.__getitem__):
+            if self._alike_from_s.get(index, math.inf) <= least_s < math.inf:
+                if (is_delete := self._certain[index].leaves is None) in tried:
+                    continue
+                tried.add(is_delete)
+            yield index
 
     def _waiting(self, state: _State) -> list[int]:
         """Return the remaining certain steps that need the current value."""

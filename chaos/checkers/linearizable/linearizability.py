@@ -14,16 +14,16 @@ Three ways to decide that:
 A write whose outcome is unknown may take effect at any time, or never. An unknown read proves
 nothing. A failed operation did not happen.
 
-**Levels in any mix.** Operations at QUORUM and ALL have their place in the order, too, though such
-a write may take effect twice if another one overlaps it (see `repeats`). A write at ONE may take
-effect at any time, or never; a read at ONE proves nothing.
+**Levels in any mix.** QUORUM, ALL and LINEARIZABLE count alike. A write at ONE may take effect at
+any time, or never; a read at ONE proves nothing. No write takes effect twice. The order follows
+from values and the times of calls alone: stamps have no say in it.
 """
 
 from collections.abc import Iterable, Sequence
 from typing import Final
 
 from chaos.checkers.key_history import CLOCK_ERROR_S
-from chaos.checkers.levels import LINEARIZABLE_LEVEL, ONE_OWNER, share_of
+from chaos.checkers.levels import ONE_OWNER, share_of
 from chaos.checkers.linearizable import counters
 from chaos.checkers.linearizable.linear_search import BUDGET, SearchVerdict, search
 from chaos.checkers.linearizable.minimal_contradiction import minimal_contradiction
@@ -44,30 +44,21 @@ def check(
 ) -> list[Violation]:
     """Return a violation for each key whose operations no order explains, or is found to explain.
 
-    Keys that were never used at level LINEARIZABLE are skipped.
-
     Args:
         operations: operations on any keys, in order of invocation.
         clock_error_s: largest difference between the clocks of two nodes, in seconds.
         budget: states that a search may visit for one key before it gives up.
     """
     by_key: dict[str, list[Operation]] = {}
-    strict: set[str] = set()
     for operation in operations:
         by_key.setdefault(operation.key, []).append(operation)
-        if operation.level == LINEARIZABLE_LEVEL:
-            strict.add(operation.key)
-    found: list[Violation] = []
-    for key, some in by_key.items():
-        if key in strict:
-            violation = (
-                _of_counter(key, some, budget)
-                if _is_only_counted(some)
-                else _of_register(key, steps_of(some, clock_error_s), budget)
-            )
-            if violation is not None:
-                found.append(violation)
-    return found
+    found = (
+        _of_counter(key, some, budget)
+        if _is_only_counted(some)
+        else _of_register(key, steps_of(some, clock_error_s), budget)
+        for key, some in by_key.items()
+    )
+    return [violation for violation in found if violation is not None]
 
 
 def _is_only_counted(operations: Sequence[Operation]) -> bool:

@@ -18,9 +18,11 @@ import attrs
 from chaos.checkers.linearizable.linear_search import SearchVerdict, search
 from chaos.checkers.linearizable.steps import SearchStep
 
-SEARCHES_MAX: Final = 400
+SEARCHES_MAX: Final = 60
 BUDGET: Final = 2_000
 """Most states for each search. An undecided search counts as no contradiction."""
+FIRST_BUDGET: Final = 20_000
+"""The same for the few searches of the first reduction."""
 
 
 def minimal_contradiction(steps: Sequence[SearchStep]) -> list[SearchStep]:
@@ -33,7 +35,7 @@ def minimal_contradiction(steps: Sequence[SearchStep]) -> list[SearchStep]:
     low, high = 0, len(certain)
     while high - low > 1:  # `high` steps contradict each other
         middle = (low + high) // 2
-        if _contradict(steps, certain[:middle]):
+        if _contradict(steps, certain[:middle], FIRST_BUDGET):
             high = middle
         else:
             low = middle
@@ -55,7 +57,9 @@ def _fewest(steps: Sequence[SearchStep], certain: list[SearchStep]) -> list[Sear
     return certain
 
 
-def _contradict(steps: Sequence[SearchStep], certain: Collection[SearchStep]) -> bool:
+def _contradict(
+    steps: Sequence[SearchStep], certain: Collection[SearchStep], budget: int = BUDGET
+) -> bool:
     """Whether no order explains the steps if only these are certain."""
     if not certain:
         return False
@@ -66,4 +70,4 @@ def _contradict(steps: Sequence[SearchStep], certain: Collection[SearchStep]) ->
         for step in steps
         if id(step) in kept or (step.writes and step.invoke_s <= until_s)
     ]
-    return search(weaker, BUDGET) is SearchVerdict.NONE
+    return search(weaker, budget) is SearchVerdict.NONE

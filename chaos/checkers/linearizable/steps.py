@@ -14,11 +14,8 @@ A step that needs the key to be absent may also find a value that may have expir
 so such a value may be absent for one operation and still there for the next.
 
 A step is **certain** if it was answered: it took effect between its invocation and its completion.
-Others may take effect at any time after their invocation, or never:
-
-* writes whose outcome is unknown,
-* writes at ONE, which may be lost to an atomic operation at the same moment,
-* the earlier appearances of an ordinary write (see `repeats`), though only until it completed.
+Others may take effect once, at any time after their invocation, or never: writes whose outcome is
+unknown, evictions, and writes at ONE.
 
 Failed operations make no step, and neither do reads at ONE or reads whose answer is unknown.
 """
@@ -30,9 +27,8 @@ from typing import Final
 
 import attrs
 
-from chaos.checkers.levels import ONE_OWNER, share_of
-from chaos.checkers.linearizable.repeats import Repeats
-from chaos.history.counter_values import NOTHING, is_countable, origin_of, sum_of
+from chaos.checkers.levels import LINEARIZABLE_LEVEL, ONE_OWNER, share_of
+from chaos.history.counter_values import NOTHING, is_countable, origin_of, recurs, sum_of
 from chaos.history.operations import LIFE, WRITERS, Action, Operation, OperationOutcome
 
 Ends = Mapping[str, float]
@@ -121,20 +117,30 @@ def steps_of(operations: Sequence[Operation], clock_error_s: float) -> list[Sear
         operations: all operations on the key, in order of invocation.
         clock_error_s: how much too early a value may expire, in seconds.
     """
-    repeats = Repeats(operations)
     ends = _ends(operations, clock_error_s)
-    steps: list[SearchStep] = []
-    for one in operations:
-        if _counts(one) and repeats.is_telling(one):
-            steps.append(_step(one, repeats, ends))
-            if one.is_write:
-                steps += [
-                    SearchStep(
-                        one, one.invoke_s, until_s, False, writes=True, leaves=left, ends=ends
-                    )
-                    for left, until_s in repeats.earlier(one)
-                ]
-    return steps
+    vague = _vague_conditions(operations)
+    return [_step(one, ends) for one in operations if _counts(one) and one.number not in vague]
+
+
+def _vague_conditions(operations: Sequence[Operation]) -> set[int]:
+    """Return the numbers of the unmet conditions on a version that say nothing about the value.
+
+    The key may hold the expected value under another version: after an expire, as a small sum that
+    was reached again, or if the value was written at ONE or the version was only read at ONE.
+    """
+    unmet = [one for one in operations if one.applied is False and one.expected_stamp]
+    if not unmet or any(one.action is Action.EXPIRE for one in operations):
+        return {one.number for one in unmet}
+    at_one = {one.value for one in operations if one.is_write and share_of(one) == ONE_OWNER}
+    ordinary = {one.value for one in operations if one.is_write and one.level != LINEARIZABLE_LEVEL}
+    agreed = {one.stamp for one in operations if share_of(one) > ONE_OWNER}
+    return {
+        one.number
+        for one in unmet
+        if recurs(one.expected)
+        or one.expected in at_one
+        or (one.expected in ordinary and one.expected_stamp not in agreed)
+    }
 
 
 def _counts(one: Operation) -> bool:
@@ -146,15 +152,13 @@ def _counts(one: Operation) -> bool:
     return one.outcome is OperationOutcome.OK and is_told and share_of(one) > ONE_OWNER
 
 
-def _step(one: Operation, repeats: Repeats, ends: Ends) -> SearchStep:
+def _step(one: Operation, ends: Ends) -> SearchStep:
     """Return what the key must have held for this outcome, and what it held afterwards."""
     is_certain = one.outcome is OperationOutcome.OK and share_of(one) > ONE_OWNER
     end_s = one.complete_s if is_certain else math.inf
     step = SearchStep(one, one.invoke_s, end_s, is_certain, writes=one.is_write, ends=ends)
     if one.action is Action.GET:
-        is_clear = repeats.is_clear(one)
-        step.need = _HELD[is_clear]
-        step.needed = repeats.seen_by(one) if is_clear else None
+        step.need, step.needed = Need.IS, one.value
     elif one.action is Action.INCR:
         if one.value is None:
             step.amount = one.amount

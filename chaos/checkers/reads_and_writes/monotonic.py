@@ -14,18 +14,13 @@ from chaos.checkers.key_history import KeyHistory
 from chaos.checkers.levels import asks, weight_of
 from chaos.checkers.phrases import answer_of, begun, done
 from chaos.checkers.reads_and_writes.floors import Conflict, conflicts
-from chaos.checkers.reads_and_writes.realtime import Superseded, majority, superseded
 from chaos.history.violation import READS_NEVER_GO_BACK, Violation
 
 
 def check(history: KeyHistory) -> list[Violation]:
     """Return every read that answered something older than an earlier, completed read."""
     met = conflicts(history, history.operations, weight_of, asks)
-    reads = majority(history.operations)
-    return [
-        *(_below(conflict) for conflict in met if _is_between_reads(conflict)),
-        *(_over(case) for case in superseded(history, reads, reads)),
-    ]
+    return [_below(conflict) for conflict in met if _is_between_reads(conflict)]
 
 
 def _is_between_reads(conflict: Conflict) -> bool:
@@ -39,11 +34,3 @@ def _below(conflict: Conflict) -> Violation:
         told = f"that one had begun after {done(below)}, and had seen something newer"
     text = f"{answer_of(read)}, {begun(read)} after {done(before)}; {told}."
     return Violation.by(READS_NEVER_GO_BACK, text, read, conflict.operations)
-
-
-def _over(case: Superseded) -> Violation:
-    text = (
-        f"{answer_of(case.read)}, after {done(case.by)}, in a read that began after "
-        f"{done(case.write)}: the value was over."
-    )
-    return Violation.by(READS_NEVER_GO_BACK, text, case.read, case.operations)

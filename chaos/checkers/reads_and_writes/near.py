@@ -14,6 +14,7 @@ from collections.abc import Iterator
 import attrs
 
 from chaos.checkers.key_history import KeyHistory
+from chaos.checkers.linearizable import linearizability
 from chaos.checkers.reads_and_writes import regularity, resurrection, sessions
 from chaos.history.operations import Operation
 from chaos.history.violation import NEAR_READS, Violation
@@ -30,10 +31,16 @@ def check(history: KeyHistory) -> list[Violation]:
         *resurrection.check(by_lease),
         *sessions.check(own),
     ]
+    found = [
+        each for each in found if max(each.operations, key=lambda one: one.complete_s).near_s
+    ] or [
+        each
+        for each in linearizability.check(by_lease.operations, clock_error_s=history.clock_error_s)
+        if each.undecided or any(one.near_s for one in each.operations)
+    ]
     return [
         attrs.evolve(each, property=NEAR_READS, text=f"From a near cache: {each.text}")
         for each in found
-        if max(each.operations, key=lambda one: one.complete_s).near_s
     ]
 
 

@@ -8,26 +8,20 @@ is a delete, if a delete above M is possible, or if the value may have expired.
 
 A touch that answers whether it found a value is such a read, too.
 
-If no version is known, the same is checked by time alone (see `realtime`). If the missed write is a
-delete, `resurrection` reports the same violation in clearer words.
+If the missed write is a delete, `resurrection` reports the same violation in clearer words.
 """
 
 from chaos.checkers.key_history import KeyHistory
 from chaos.checkers.levels import answers, weight_of_write
 from chaos.checkers.phrases import answer_of, begun, done
 from chaos.checkers.reads_and_writes.floors import Conflict, conflicts
-from chaos.checkers.reads_and_writes.realtime import Superseded, majority, superseded
 from chaos.history.violation import REGULAR_READS, Violation
 
 
 def check(history: KeyHistory) -> list[Violation]:
     """Return every read that missed a write which had completed before the read began."""
-    some = history.operations
-    writes = [one for one in some if one.is_write]
-    return [
-        *(_below(conflict) for conflict in conflicts(history, some, weight_of_write, answers)),
-        *(_over(case) for case in superseded(history, writes, majority(some))),
-    ]
+    met = conflicts(history, history.operations, weight_of_write, answers)
+    return [_below(conflict) for conflict in met]
 
 
 def _below(conflict: Conflict) -> Violation:
@@ -35,11 +29,3 @@ def _below(conflict: Conflict) -> Violation:
     told = "nothing of that or newer was there" if read.found else "what it missed is newer"
     text = f"{answer_of(read)}, {begun(read)} after {done(write)}; {told}."
     return Violation.by(REGULAR_READS, text, read, conflict.operations)
-
-
-def _over(case: Superseded) -> Violation:
-    text = (
-        f"{answer_of(case.read)}, in a read that began after {done(case.by)}, which itself began "
-        f"after {done(case.write)}: the value was over."
-    )
-    return Violation.by(REGULAR_READS, text, case.read, case.operations)

@@ -11,7 +11,6 @@ from chaos.checkers.key_history import KeyHistory
 from chaos.checkers.levels import answers, weight_of
 from chaos.checkers.phrases import answer_of, asked, begun, done, moment
 from chaos.checkers.reads_and_writes.floors import Conflict, conflicts
-from chaos.checkers.reads_and_writes.realtime import Superseded, majority, superseded
 from chaos.history.operations import Action, Operation, OperationOutcome
 from chaos.history.violation import NO_RESURRECTION, Violation
 
@@ -22,8 +21,6 @@ def check(history: KeyHistory) -> list[Violation]:
     if history.deletes:
         some = history.operations
         found += [_deleted(one) for one in conflicts(history, some, _delete, answers)]
-        over = superseded(history, history.deletes, majority(some))
-        found += [_over(case) for case in over]
     found += _after_the_end(history)
     return found
 
@@ -61,14 +58,6 @@ def _deleted(conflict: Conflict) -> Violation:
         f"{done(conflict.floor.operation)}: that is older than the delete."
     )
     return Violation.by(NO_RESURRECTION, text, conflict.operation, conflict.operations)
-
-
-def _over(case: Superseded) -> Violation:
-    text = (
-        f"{answer_of(case.read)}, in a read that began after {done(case.by)}; the delete began "
-        f"after {done(case.write)}."
-    )
-    return Violation.by(NO_RESURRECTION, text, case.read, case.operations)
 
 
 def _ended(write: Operation, read: Operation) -> Violation:

@@ -7,9 +7,9 @@ The connections of Redis clients are judged by `own_writes`.
 """
 
 from chaos.checkers.key_history import KeyHistory, is_of_register
+from chaos.checkers.levels import ONE_OWNER, weight_of_write
 from chaos.checkers.phrases import answer_of, done
 from chaos.checkers.reads_and_writes.floors import Conflict, conflicts
-from chaos.checkers.reads_and_writes.realtime import Superseded, superseded
 from chaos.history.operations import LIFE, Action, Operation, OperationOutcome
 from chaos.history.violation import SESSION_GUARANTEES, Violation
 
@@ -32,9 +32,9 @@ def _of_session(history: KeyHistory, own: list[Operation]) -> list[Violation]:
     for conflict in conflicts(history, own, _seen, _checked):
         if not _is_own_later_write(conflict, own):
             found[conflict.operation.number] = _below(conflict)
-    writes = [one for one in own if one.is_write]
-    for case in superseded(history, writes, list(filter(_is_read_at_one, own))):
-        found.setdefault(case.read.number, _over(case))
+    for read in filter(_is_read_at_one, own):
+        if violation := _replaced(history, own, read):
+            found.setdefault(read.number, violation)
     return list(found.values())
 
 
@@ -72,9 +72,17 @@ def _below(conflict: Conflict) -> Violation:
     return Violation.by(SESSION_GUARANTEES, text, read, conflict.operations)
 
 
-def _over(case: Superseded) -> Violation:
-    text = (
-        f"{answer_of(case.read)}, at ONE, after in the same session {done(case.by)}, which began "
-        f"after {done(case.write)}."
-    )
-    return Violation.by(SESSION_GUARANTEES, text, case.read, case.operations)
+def _replaced(history: KeyHistory, own: list[Operation], read: Operation) -> Violation | None:
+    """Judge the read of a value without a version by time: has the session replaced it before?"""
+    write = history.sets.get(read.value)
+    if write is None or write.stamp or weight_of_write(write) <= ONE_OWNER:
+        return None
+    for newer in own:
+        is_between = write.complete_s < newer.invoke_s and newer.complete_s < read.invoke_s
+        if is_between and weight_of_write(newer) > ONE_OWNER:
+            text = (
+                f"{answer_of(read)}, at ONE, after in the same session {done(newer)}, which began "
+                f"after {done(write)}."
+            )
+            return Violation.by(SESSION_GUARANTEES, text, read, (write, newer, read))
+    return None

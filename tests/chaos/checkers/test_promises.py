@@ -128,7 +128,7 @@ def test_linearizable_operations_are_judged_as_such():
     make.get("c3", "a", (5, 6), **how)
     assert kinds(judge(make)) == [LINEARIZABLE]
     make.operations = [attrs.evolve(one, level="QUORUM") for one in make.operations]
-    assert judge(make) == [], "at QUORUM that is allowed"
+    assert kinds(judge(make)) == [LINEARIZABLE]
 
 
 def test_reading_the_value_of_a_failed_conditional_write_is_a_violation():

@@ -1,8 +1,6 @@
 """Histories of a store that takes operations of all levels on one key, as clients see them.
 
-Atomic operations take effect at one moment. So do ordinary writes, except those that overlap
-another ordinary one: they may be seen before it, and again after it. A value that an atomic
-operation has found is final.
+Every operation takes effect at one moment.
 """
 
 import heapq
@@ -28,25 +26,20 @@ class Asked:
     level: str
     value: str | None = None
     is_unknown: bool = False
-    is_done: bool = False
-    early_stamp: str = ""
 
 
 class MixedStore:
     """Clients of one key, each with one operation at a time."""
 
-    def __init__(self, rng, *, clients=6, mix=MIX, unknown=0.05, twice=0.3):
+    def __init__(self, rng, *, clients=6, mix=MIX, unknown=0.05):
         self.rng = rng
         self.mix = mix
         self.unknown = unknown
-        self.twice = twice
         self.clients = [f"c{number}" for number in range(clients)]
         self.make = Maker()
         self.seen = dict.fromkeys(self.clients, None)
         self.held = None
         self.held_stamp = ""
-        self.early = None
-        """An ordinary write that the key currently holds as its first appearance."""
         self.stamps = 0
 
     def history(self, count):
@@ -70,24 +63,18 @@ class MixedStore:
             if asked.is_unknown and rng.random() < 0.5:  # it is never done
                 self.record(asked, known=False)
                 continue
-            events.append((effect_s, 2 * number, asked, False))
-            if kind in ("set", "delete") and level == "QUORUM" and rng.random() < self.twice:
-                events.append((rng.uniform(invoke_s, effect_s), 2 * number + 1, asked, True))
-        for _, _, asked, is_early in sorted(events, key=lambda event: event[:2]):
-            (self.appear if is_early else self.take)(asked)
+            events.append((effect_s, number, asked))
+        for _, _, asked in sorted(events):
+            self.take(asked)
         return self.make.ordered()
 
     def next_stamp(self):
         self.stamps += 1
         return f"{self.stamps:08}"
 
-    def hold(self, value, early=None):
-        self.held, self.held_stamp, self.early = value, self.next_stamp(), early
+    def hold(self, value):
+        self.held, self.held_stamp = value, self.next_stamp()
         return self.held_stamp
-
-    def appear(self, asked):
-        """Let an ordinary write be seen early; if another one follows, it is written again."""
-        asked.early_stamp = self.hold(asked.value, early=asked)
 
     def take(self, asked):
         """Let an operation take effect."""
@@ -98,18 +85,11 @@ class MixedStore:
                 stamp = self.held_stamp if self.held is not None else ""
                 self.make.get(asked.client, self.held, asked.at, stamp, level=asked.level)
             return
-        if asked.is_done or self.early is asked:
-            self.record(asked, stamp=asked.early_stamp)
-            self.early = None
-            return
         if asked.level == "QUORUM":
             self.record(asked, stamp=self.hold(asked.value))
             return
         expected = self.seen[asked.client] if kind == "replace" else None
         before = self.held
-        if self.early is not None:  # an atomic operation on the value makes its write final
-            self.early.is_done = True
-            self.early = None
         if kind == "incr":
             assert is_countable(before)
             stamp = self.hold(sum_of(before, 1))

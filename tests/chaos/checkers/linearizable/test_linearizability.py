@@ -201,7 +201,7 @@ def test_over_its_budget_it_does_not_pass():
         make.get(f"r{number}", f"v{number}", (0, 100))
     make.set("c1", "last", (200, 201))
     make.get("c2", None, (202, 203))
-    (violation,) = linearizability.check(make.operations, budget=500)
+    (violation,) = linearizability.check(make.operations, budget=10)
     assert violation.undecided
     assert "undecided" in violation.text
 

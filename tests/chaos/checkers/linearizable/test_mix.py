@@ -157,40 +157,7 @@ def test_several_unknown_increments_count_after_many_that_were_answered():
     assert check(make)
 
 
-# ---------------------------------------------------------------- what QUORUM allows
-
-
-def test_a_write_is_seen_before_and_again_after_another_one_that_overlaps_it():
-    make = Maker()
-    make.set("c1", "a", (0, 9), "3")
-    make.set("c2", "b", (1, 5), "2")
-    make.get("c3", "a", (2, 3), "1")
-    make.get("c3", "b", (6, 7), "2", level="LINEARIZABLE")
-    make.get("c3", "a", (10, 11), "3")
-    assert check(make) == []
-    make.get("c3", "b", (12, 13), "2")
-    assert check(make)
-
-
-def test_nothing_of_a_write_is_seen_again_that_no_ordinary_one_overlaps():
-    make = Maker()
-    make.set("c1", "a", (0, 9), "3")
-    make.set("c2", "b", (1, 5), "2", level="LINEARIZABLE")
-    make.get("c3", "a", (2, 3), "1")
-    make.get("c3", "b", (6, 7), "2")
-    make.get("c3", "a", (10, 11), "3")
-    assert check(make)
-
-
-def test_a_delete_counts_again_only_while_it_is_under_way():
-    make = Maker(level="LINEARIZABLE")
-    make.delete("c1", (0, 5), "3", level="QUORUM")
-    make.set("c2", "a", (1, 4), "2", level="QUORUM")
-    make.add("add", "c3", (2, 3), value="b", applied=True)
-    make.add("add", "c3", (6, 7), value="c", applied=True)
-    assert check(make) == []
-    make.add("add", "c3", (8, 9), value="d", applied=True)
-    assert check(make)
+# ---------------------------------------------------------------- level ONE and expiry
 
 
 def test_a_write_at_one_may_be_lost_to_an_atomic_operation():

@@ -79,16 +79,6 @@ def test_an_end_by_one_clock_may_not_be_one_by_another():
     assert check(make) == []
 
 
-def test_a_write_is_seen_on_both_sides_of_another_while_it_lasts(make):
-    """It was restamped in between, which is allowed until it is acknowledged."""
-    make.set("c2", "again", (2, 12), "30")
-    make.set("c3", "between", (5, 6), "20")
-    make.get("c4", "again", (3, 4), "15")
-    make.get("c4", "between", (7, 8), "20")
-    make.get("c4", "again", (9, 10), "30")
-    assert check(make) == []
-
-
 def test_reads_at_one_are_free(make):
     make.set("c2", "new", (2, 9), "20", level="ONE")
     make.get("c3", "new", (3, 4), "20", level="ONE")
@@ -120,14 +110,3 @@ def test_values_without_versions(make):
     make.get("c4", "old", (8, 9), batch=2)
     (violation,) = check(make)
     assert numbers(violation) == [1, 3, 4]
-
-
-def test_without_any_version_by_time_alone():
-    make = Maker()
-    make.set("c1", "old", (0, 1))
-    make.set("c2", "maybe", (2, 3), outcome="unknown")
-    make.get("c3", "old", (4, 5))
-    make.get("c3", "maybe", (6, 7))
-    make.get("c3", "old", (8, 9))
-    (violation,) = check(make)
-    assert numbers(violation) == [1, 4, 5]

@@ -157,15 +157,6 @@ def test_a_value_without_its_version_has_at_most_that_of_its_set(make):
     assert numbers(violation) == [1, 2, 3]
 
 
-def test_without_any_version_by_time_alone(make):
-    make.set("c1", "old", (0, 1))
-    make.set("c2", "new", (2, 3))
-    make.get("c3", "new", (4, 5))
-    make.get("c3", "old", (6, 7))
-    (violation,) = check(make)
-    assert numbers(violation) == [1, 2, 4]
-
-
 def test_without_any_version_overlapping_writes_are_in_no_order(make):
     make.set("c1", "one", (0, 3))
     make.set("c2", "other", (2, 4))

@@ -58,12 +58,3 @@ def test_finding_nothing_is_no_resurrection(make):
     make.delete("c1", (6, 7), "20")
     make.get("c2", None, (8, 9))
     assert check(make) == []
-
-
-def test_without_versions_by_time_alone():
-    make = Maker()
-    make.set("c1", "v", (0, 1))
-    make.delete("c1", (2, 3))
-    make.get("c2", "v", (4, 5))
-    (violation,) = check(make)
-    assert numbers(violation) == [1, 2, 3]
