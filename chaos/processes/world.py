@@ -235,7 +235,12 @@ class ProcessWorld(World):
         await ask_node(process.ws, "faults", arguments, ANSWER_TIMEOUT_S)
 
     def connect(
-        self, name: str, *, timeout_s: float, near_s: float | None = None
+        self,
+        name: str,
+        *,
+        timeout_s: float,
+        near_s: float | None = None,
+        direct: bool | None = None,
     ) -> AbstractAsyncContextManager[Cache]:
         """Connect a client of that name.
 
@@ -250,7 +255,11 @@ class ProcessWorld(World):
             random_stream(self.seed, f"client/{name}").getrandbits(64), transport
         )
         return connect(
-            *self._local.addresses, environment=environment, timeout=timeout_s, near=near_s
+            *self._local.addresses,
+            environment=environment,
+            timeout=timeout_s,
+            near=near_s,
+            direct=direct,
         )
 
     def _name_of(self, address: str) -> str:

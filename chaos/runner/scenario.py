@@ -34,6 +34,7 @@ from chaos.simulated.cluster import SimulatedCluster
 from chaos.simulated.watch import Stuck, counters_of, replicator_counters
 from chaos.simulated.world import DISK_LATENCY_S, SimulatedWorld, checked_options, crash_text
 from chaos.world import Client, Workload, World
+from chaos.world.bursts import Bursts
 from chaos.world.faults import Faults
 from chaos.world.settling import Settling
 from cluster.environment import BuggifySites
@@ -398,7 +399,7 @@ def judged(error: BaseException, path: str) -> tuple[Verdict, str]:
 
 def _offers(thing: object) -> list[str]:
     """List what a scenario may use of a world, a client or a workload."""
-    kinds = (Faults, Settling, World) if isinstance(thing, World) else (type(thing),)
+    kinds = (Faults, Bursts, Settling, World) if isinstance(thing, World) else (type(thing),)
     names = {name for kind in kinds for name in vars(kind)} | {"client"}
     return sorted(name for name in names if not name.startswith("_"))
 

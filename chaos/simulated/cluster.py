@@ -280,14 +280,16 @@ class SimulatedCluster:
         await self._nursery.start(self._live, name, life)
         return life
 
-    def _environment(self, stream: str, host: str, skew_ms: int = 0) -> SimulatedEnvironment:
+    def _environment(
+        self, stream: str, host: str, skew_ms: int = 0, *, has_sites: bool = True
+    ) -> SimulatedEnvironment:
         return SimulatedEnvironment(
             random_stream(self.seed, stream).getrandbits(64),
             self.network.transport(host),
             self.clock,
             WALL_START_MS,
             skew_ms,
-            self._buggify_sites,
+            self._buggify_sites if has_sites else None,
         )
 
     async def _load(self, config: Config) -> LoadedJournal | None:
@@ -491,7 +493,9 @@ class SimulatedCluster:
     ) -> AbstractAsyncContextManager[Cache]:
         """Connect a client on a host of its own, with these nodes, or all, as seeds."""
         seeds = [self._address_of(name) for name in names or self.lives]
-        return self._client(self._environment(host, host), host, seeds, options)
+        # Buggify sites would overrule the choice of a path.
+        world = self._environment(host, host, has_sites=options.get("direct") is None)
+        return self._client(world, host, seeds, options)
 
     def _address_of(self, name: str) -> str:
         life = self.lives.get(name)

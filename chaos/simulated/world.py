@@ -127,6 +127,7 @@ class SimulatedWorld(World):
         self._options: Final = options
         self._founders: Final = len(cluster.names)
         self._grips: Final[dict[str, _NodeHolds]] = {}
+        self._busy_s: Final[dict[str, list[float]]] = {}
         self._clogs: Final[dict[str, NetworkFault]] = {}
         super().__init__(seed, tuple(cluster.names), nursery)
         self.may_evict = bool(options.get("memory_max_bytes"))
@@ -268,10 +269,17 @@ class SimulatedWorld(World):
         return flat
 
     def connect(
-        self, name: str, *, timeout_s: float, near_s: float | None = None
+        self,
+        name: str,
+        *,
+        timeout_s: float,
+        near_s: float | None = None,
+        direct: bool | None = None,
     ) -> AbstractAsyncContextManager[Cache]:
         """Connect a client of that name, which knows all nodes."""
-        return self.cluster.client_at(name, *self.nodes, timeout=timeout_s, near=near_s)
+        return self.cluster.client_at(
+            name, *self.nodes, timeout=timeout_s, near=near_s, direct=direct
+        )
 
     def redis_link(self, name: str) -> AbstractAsyncContextManager[RedisLink]:
         """Return the connection of a Redis client, which knows all nodes."""
@@ -319,6 +327,17 @@ class SimulatedWorld(World):
     def _lag(self, node: str, ms: float) -> Stop:
         grip = self._grip(node)
         return self._again_and_again(ms, grip.life, grip.hold, grip.let_go)
+
+    def _busy(self, node: str, ms: float) -> Stop:
+        times_s, busy_s = self._busy_s.setdefault(node, []), self.cluster.network.busy_s
+        times_s.append(ms * MS)
+        busy_s[node] = sum(times_s)
+
+        def end() -> None:
+            times_s.remove(ms * MS)
+            busy_s[node] = sum(times_s)
+
+        return end
 
     def _slow_actor(self, node: str, path: str, ms: float) -> Stop:
         self._check_actor(node, path)

@@ -25,7 +25,7 @@ from chaos.swarm.batch import Batch, BatchOrder, Race
 from chaos.swarm.draw import draw
 from chaos.swarm.judge import RunResult
 from chaos.swarm.kinds import DEFAULT_KINDS, KINDS, OFF, chosen_kinds
-from chaos.swarm.ordered import ONLY_ORDERED, WITH_ORDERED
+from chaos.swarm.loads.ordered import ONLY_ORDERED, WITH_ORDERED
 from chaos.swarm.plan import PlanSelection
 from chaos.swarm.work import Shrunk, Task
 

@@ -15,14 +15,22 @@ from typing import Any, Final
 import attrs
 
 from chaos.swarm.kinds import DEFAULT_KINDS, KINDS, Scene
-from chaos.swarm.large import (
+from chaos.swarm.loads.bursts import (
+    BESIDE_BURSTS_SHARE,
+    BURST,
+    UNEVEN,
+    burst_steps,
+    steady_burst,
+    uneven_steps,
+)
+from chaos.swarm.loads.large import (
     LARGE_LIKELY,
     LARGE_LOAD_SHARE,
     LARGE_SYNC_S_MIN,
     large_loads,
     large_size,
 )
-from chaos.swarm.ordered import (
+from chaos.swarm.loads.ordered import (
     ALONE,
     ALONE_SYNC_S_MIN,
     FULL_MEMORY,
@@ -86,6 +94,8 @@ LIKELY: Final = {
     "client_asks_owners": 0.5,
     "bad_disks": 0.15,
     "lost_writes": 0.0,
+    BURST: 1.0,
+    UNEVEN: 0.8,
     ORDERED: 0.25,
     FULL_MEMORY: 0.08,
     "ordered_small_pages": 0.8,
@@ -221,7 +231,7 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Pla
         likely["hint_queue_small_batches"] = 0.0
     if not ALONE.isdisjoint(on):
         options["sync_interval_s"] = max(options["sync_interval_s"], ALONE_SYNC_S_MIN)
-    return Plan(
+    plan = Plan(
         seed=seed,
         nodes=nodes,
         options=options,
@@ -231,6 +241,23 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Pla
         sites=_sites(seed, likely, is_ordered=not WITH_ORDERED.isdisjoint(on)),
         outcast=outcast,
     )
+    return _with_contention(plan, moments, may_have_redis="redis" in kinds)
+
+
+def _with_contention(plan: Plan, moments: Sequence[float], *, may_have_redis: bool) -> Plan:
+    """Add uneven machines and bursts to a plan that has these kinds; its other loads slow down."""
+    steps = list(plan.steps)
+    if UNEVEN in plan.kinds:
+        steps += uneven_steps(random_stream(plan.seed, "plan/uneven"))
+    if BURST in plan.kinds and ALONE.isdisjoint(plan.kinds):
+        rng = random_stream(plan.seed, "plan/bursts")
+        # Without Redis clients, `duplicate` repeats whole frames between nodes.
+        if may_have_redis and "duplicate" not in plan.kinds:
+            plan = attrs.evolve(plan, options={**plan.options, "resp": RESP})
+        steps += burst_steps(rng, plan, moments)
+        loads = _slower([dict(load.options) for load in plan.loads], BESIDE_BURSTS_SHARE)
+        plan = attrs.evolve(plan, loads=_numbered(loads), steady_burst=steady_burst(rng, plan))
+    return attrs.evolve(plan, steps=_numbered_steps(sorted(steps, key=lambda step: step.at_s)))
 
 
 def _sites(seed: int, likely: dict[str, float], *, is_ordered: bool) -> tuple[str, ...]:

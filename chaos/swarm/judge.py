@@ -7,6 +7,7 @@ quiet to count, unless it failed.
 
 import math
 import time
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
@@ -17,9 +18,10 @@ from chaos.history.result import Run, Verdict, verdict_of
 from chaos.history.transactions import RecordedTransaction
 from chaos.history.violation import DURABILITY, PROPERTIES, Violation
 from chaos.runner.scenario import run_simulated
-from chaos.swarm.ordered import catches_up
+from chaos.swarm.loads.ordered import catches_up
 from chaos.swarm.plan import SAFETY_S, Plan
 from chaos.swarm.play import CORE_WORKS, scenario_of
+from cluster.core.rare_branches import REACHED, Rare
 from cluster.environment import BuggifySites
 
 LOSSES: Final = "hypercache_dist_possible_data_loss_total"
@@ -39,7 +41,7 @@ class RunResult:
         error: why the run ended early; empty if it did not.
         trace_dir: folder with traces, logs and history; empty if they were not kept.
         done: operations that succeeded in the first phase.
-        counters: sums of the nodes' counters, and how often each buggify site fired.
+        counters: sums of the nodes' counters, and the counts of buggify sites and rare branches.
         digest: hash of everything that happened.
         simulated_s: virtual seconds.
         took_s: real seconds.
@@ -99,17 +101,19 @@ class RunResult:
 
 @attrs.frozen(kw_only=True)
 class Played:
-    """A run of a plan, how often each buggify site fired in it, and its real duration."""
+    """A run of a plan, the counts of its buggify sites and rare branches, and its duration."""
 
     plan: Plan
     run: Run
     fired: dict[str, int]
+    reached: Mapping[Rare, int]
     took_s: float
 
 
 def play_plan(plan: Plan, trace_dir: Path | None = None, *, flows: bool = False) -> Played:
     """Play a plan and measure the real time that it takes."""
     buggify_sites = BuggifySites(plan.seed, plan.sites)
+    before = REACHED.copy()
     began = time.perf_counter()
     run = run_simulated(
         scenario_of(plan, buggify_sites),
@@ -121,7 +125,11 @@ def play_plan(plan: Plan, trace_dir: Path | None = None, *, flows: bool = False)
         buggify_sites=buggify_sites,
     )
     return Played(
-        plan=plan, run=run, fired=dict(buggify_sites.fired), took_s=time.perf_counter() - began
+        plan=plan,
+        run=run,
+        fired=dict(buggify_sites.fired),
+        reached=REACHED - before,
+        took_s=time.perf_counter() - began,
     )
 
 
@@ -135,7 +143,9 @@ def judge(played: Played) -> RunResult:
         error=run.error,
         trace_dir=run.trace_dir,
         done=_done_under_faults(run, played.plan),
-        counters=run.counters | {f"site {name}": float(n) for name, n in played.fired.items()},
+        counters=run.counters
+        | {f"site {name}": float(n) for name, n in played.fired.items()}
+        | {f"branch {each.name}": float(n) for each, n in played.reached.items()},
         digest=run.digest,
         simulated_s=run.duration_s,
         took_s=played.took_s,

@@ -14,7 +14,8 @@ from typing import Any, Final
 
 import attrs
 
-from chaos.swarm.ordered import FULL_MEMORY, ONLY_ORDERED, ORDERED
+from chaos.swarm.loads.bursts import BURST, UNEVEN
+from chaos.swarm.loads.ordered import FULL_MEMORY, ONLY_ORDERED, ORDERED
 from chaos.swarm.outage import EMPTY, LATE, NEVER, OLD
 from chaos.swarm.plan import ENDS_A_NODE, PlanStep
 
@@ -430,6 +431,8 @@ KINDS: Final[Mapping[str, Callable[[Scene], list[PlanStep]]]] = {
     "bad_disks": _bad_disks,
     "redis": _redis,
     "lost_writes": _lost_writes,
+    BURST: lambda _: [],
+    UNEVEN: lambda _: [],
     ORDERED: _ordered,
     FULL_MEMORY: lambda _: [],
     ONLY_ORDERED: lambda _: [],

@@ -150,6 +150,7 @@ class Plan:
         steps: faults and changes of the first phase, in order of time.
         sites: buggify sites that are on.
         outcast: the node that stays broken in the second phase, if any.
+        steady_burst: options of `World.burst` for the end of the second phase; empty: no burst.
     """
 
     seed: int
@@ -160,6 +161,7 @@ class Plan:
     steps: tuple[PlanStep, ...]
     sites: tuple[str, ...]
     outcast: Outcast | None
+    steady_burst: Mapping[str, Any] = attrs.field(factory=dict)
 
     @property
     def names(self) -> list[str]:
@@ -195,6 +197,7 @@ class Plan:
     def lines(self) -> list[str]:
         """Describe the plan for people."""
         options = " ".join(f"{name}={value}" for name, value in self.options.items())
+        burst = ", ".join(f"{name}={value}" for name, value in self.steady_burst.items())
         broken = f"{self.outcast.how} {self.outcast.node}" if self.outcast else "nothing"
         return [
             f"{self.nodes} nodes: {options}",
@@ -204,6 +207,7 @@ class Plan:
             *(f"  {load}" for load in self.loads),
             f"misbehaving sites: {' '.join(self.sites) or 'none'}",
             f"left broken in the second phase: {broken}",
+            f"burst in the second phase: {burst or 'none'}",
         ]
 
 

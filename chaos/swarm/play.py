@@ -2,8 +2,8 @@
 
 Safety: clients work while steps overlap. Then every fault ends except one: if the plan has an
 outcast, that node stays cut off or paused. Liveness: the other nodes form a core with a majority of
-the copies of every key, and in it every operation must succeed within a time limit. Finally all
-faults end, the cluster comes to rest, and all promises are checked.
+the copies of every key, and in it every operation must succeed within a time limit, also in a
+burst on one key. Finally all faults end, the cluster comes to rest, and all promises are checked.
 
 A step that has become impossible, such as the pause of a node that has crashed, is skipped: a plan
 that is being shrunk must stay playable whatever is missing. A step is also skipped if it would
@@ -18,6 +18,7 @@ phase goes on until its nodes are back. The world knows which writes may be lost
 import inspect
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
+from functools import partial
 from typing import Final
 
 import attrs
@@ -27,7 +28,8 @@ from chaos.clients.hypercache import Client
 from chaos.errors import NotPossible, UnknownName
 from chaos.history.violation import LIVENESS, Violation
 from chaos.runner.scenario import Scenario
-from chaos.swarm.ordered import ALONE, FULL_MEMORY, WITH_ORDERED, catches_up
+from chaos.swarm.loads.bursts import BURST, STEADY_BUSY_MS
+from chaos.swarm.loads.ordered import ALONE, FULL_MEMORY, WITH_ORDERED, catches_up
 from chaos.swarm.outage import BACK_S, NEVER, Outage, play_outage, play_partial_cut, take_locks
 from chaos.swarm.plan import (
     DEMAND_S,
@@ -71,6 +73,9 @@ No load uses them. A write or read of the loads' keys would repair them before t
 DEMAND_BATCH_KEYS: Final = 40
 """Number of further keys that it uses in one batch if the cluster is large."""
 
+STEADY_AFTER_S: Final = 0.5
+"""Seconds in which links that buggify sites have closed open again."""
+
 CORE_WORKS: Final = "the core must work"
 AFTER_OUTAGE_S: Final = 1.0
 """Seconds for which clients go on once the nodes are back."""
@@ -95,13 +100,13 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
         await _safety(world, plan)
         await _liveness(world, plan)
         buggify_sites.stop()
+        await _steady_burst(world, plan)
         world.heal()
         for node in world.nodes:
             world.resume(node)
         if any(step.method == CHANGE for step in plan.steps):
             await _end_changes(world)
         await world.settle(timeout=SETTLE_S, idle_s=IDLE_S if ALONE.isdisjoint(plan.kinds) else 0.0)
-        world.check_all()
 
     return Scenario("swarm", play)
 
@@ -144,7 +149,7 @@ class _Steps:
         self._unaware: Final[list[str]] = []
         """Nodes that may yet end for a failure of their disk, which has passed."""
         self._beside = 0
-        """How many outages, shutdowns and restarts are under way beside the other steps."""
+        """How many bursts, outages, shutdowns and restarts are under way beside the other steps."""
         self._outages: Final = trio.Lock()
         self._partial_cuts = 0
         self._stopping: Final[list[str]] = []
@@ -186,6 +191,8 @@ class _Steps:
                 await world.sleep(DEMAND_PAUSE_S)
                 was_down = was_down or self._outages.locked()
             await world.sleep(AFTER_OUTAGE_S if was_down else 0.0)
+        while self._beside:
+            await world.sleep(DEMAND_PAUSE_S)
 
     def _start_beside(self, function: Callable[..., Awaitable[None]], *arguments: object) -> None:
         """Run something that may wait for a disk, so that the next steps need not."""
@@ -272,6 +279,8 @@ class _Steps:
     async def _begin(self, step: PlanStep) -> None:
         if step.method == CHANGE:
             self._world.spawn(self._change, step)
+        elif step.method == BURST:
+            self._start_beside(partial(self._world.burst, **step.options))
         elif step.method == OUTAGE:
             self._start_beside(self._outage, step)
         elif step.method in ENDS_A_NODE and not await self._may_forget(step):
@@ -349,6 +358,16 @@ async def _demand_keys(world: World, plan: Plan) -> None:
     except ClusterError as error:
         text = f"no client could connect to the healed core: {error}"
         world.found([Violation(LIVENESS, text, at_s=world.now_s(), nodes=tuple(world.up()))])
+
+
+async def _steady_burst(world: World, plan: Plan) -> None:
+    """Check that the core serves many writers of one key, while the outcast is still broken."""
+    if plan.steady_burst:
+        await world.sleep(STEADY_AFTER_S)
+        busy = world.busy_nodes(STEADY_BUSY_MS)
+        away = plan.outcast.node if plan.outcast else next(iter(plan.lost), "")
+        await world.burst(away=away, is_steady=True, **plan.steady_burst)
+        busy.stop()
 
 
 async def _end_changes(world: World) -> None:

@@ -1,8 +1,8 @@
 """Rare paths that a batch of runs should take at least once.
 
 A simulation that never restamps a write proves nothing about restamping. Each entry names a counter
-of the nodes, or a buggify site, that some run of a batch of ordinary size reaches. One that stays
-at zero is reported by name: either the faults are too mild, or the path no longer exists.
+of the nodes, a rare branch of the rules (`Rare`), or a buggify site. One that stays at zero is
+reported by name: either the faults are too mild, or the path no longer exists.
 
 Left out are paths that no plan can reach:
 
@@ -18,9 +18,11 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from chaos.swarm.draw import SITES
+from cluster.core.rare_branches import Rare
 
 RARE_PATHS: Final[Mapping[str, str]] = {
     "restamps": "a write is done again above a higher stamp",
+    "writes_asked_first": "a write asks a quorum before it gets its stamp",
     "write_backs": "a read brings the newest value to a majority before it answers",
     "read_repairs": "a read brings the newest value to owners that are behind",
     "resends": "what was not answered is sent again",
@@ -67,5 +69,7 @@ def never_taken(
 ) -> list[str]:
     """Return the rare paths that no run took, by the sums of their counters."""
     missed = [f"{name}: {text}" for name, text in RARE_PATHS.items() if not counters.get(name)]
+    branches = {f"branch {each.name}": each.value for each in Rare}
+    missed += [f"{name}: {text}" for name, text in branches.items() if not counters.get(name)]
     quiet = [f"site {site}" for site in sites if not counters.get(f"site {site}")]
     return missed + [f"{site}: it misbehaves" for site in quiet]

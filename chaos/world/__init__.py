@@ -24,8 +24,9 @@ from chaos.clients.redis.subscriber import Subscriber
 from chaos.clients.workload import Workload, WorkloadPlan
 from chaos.errors import NotPossible, ScenarioError, UnknownName
 from chaos.world.base import CRASHED, FAILED, PAUSED, STARTING, STOPPED, UP
+from chaos.world.bursts import Bursts
 from chaos.world.changes import Changes
-from chaos.world.faults import FaultHandle, Faults
+from chaos.world.faults import FaultHandle
 from chaos.world.gauges import BASELINE, INSIDE_ONLY, LIMITS
 from chaos.world.settling import NOT_LOOKED_AT, Settling
 from cluster.environment import random_stream
@@ -43,7 +44,7 @@ __all__ = [
 MS_PER_S: Final = 1000
 
 
-class World(Faults, Changes, Settling):
+class World(Bursts, Changes, Settling):
     """The object that a scenario gets.
 
     Attributes:

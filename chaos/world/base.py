@@ -249,6 +249,7 @@ class WorldBase(abc.ABC):
         patience_s: float = CONNECT_PATIENCE_S,
         name: str = "",
         near_s: float = 0.0,
+        direct: bool | None = None,
     ) -> AsyncIterator[Client]:
         """Connect a client with its own session, whose operations are recorded.
 
@@ -258,6 +259,7 @@ class WorldBase(abc.ABC):
             patience_s: how long to try to connect, in seconds.
             name: a name from `new_client`; empty: a new one.
             near_s: how long it serves reads from its own memory, in seconds; 0: it does not.
+            direct: whether it uses the direct path; None: the client decides.
 
         Raises:
             Unavailable: it could not connect in that time.
@@ -266,7 +268,7 @@ class WorldBase(abc.ABC):
         name = name or self.new_client()
         async with AsyncExitStack() as stack:
             cache = await self._connected(
-                stack, name, timeout_s, self.now_s() + patience_s, near_s or None
+                stack, name, timeout_s, self.now_s() + patience_s, near_s or None, direct=direct
             )
             yield Client(
                 name, cache, self._recorder, level=level, timeout_s=timeout_s, near_s=near_s
@@ -279,10 +281,12 @@ class WorldBase(abc.ABC):
         timeout_s: float,
         deadline_s: float,
         near_s: float | None,
+        *,
+        direct: bool | None,
     ) -> Cache:
         while True:
             try:
-                connecting = self.connect(name, timeout_s=timeout_s, near_s=near_s)
+                connecting = self.connect(name, timeout_s=timeout_s, near_s=near_s, direct=direct)
                 return await stack.enter_async_context(connecting)
             except Unavailable:
                 if self.now_s() >= deadline_s:
@@ -301,7 +305,12 @@ class WorldBase(abc.ABC):
 
     @abc.abstractmethod
     def connect(
-        self, name: str, *, timeout_s: float, near_s: float | None = None
+        self,
+        name: str,
+        *,
+        timeout_s: float,
+        near_s: float | None = None,
+        direct: bool | None = None,
     ) -> AbstractAsyncContextManager[Cache]:
         """Connect a client of that name; the caller tries again after `Unavailable`."""
 
@@ -336,6 +345,10 @@ class WorldBase(abc.ABC):
             NotPossible: it has none, or none that can be broken.
         """
         raise NotPossible(f"node {node} has no simulated disk: {fault}")
+
+    def _busy(self, node: str, ms: float) -> Stop:
+        """Let a node take its frames only once in this time."""
+        raise NotPossible(f"only a simulated {node} can be busy for {ms:g} ms: use lag")
 
     def _note_stall(self, node: str) -> Stop:
         """Note that a node cannot save anything until the returned function is called."""

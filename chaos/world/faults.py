@@ -16,6 +16,7 @@ import trio
 from chaos.errors import NotPossible, ScenarioError
 from chaos.world.base import CRASHED, PAUSED, STOPPED, UP, DiskFault, Stop, WorldBase
 from chaos.world.names import EVERYONE, Names, Selection
+from cluster.environment import random_stream
 from cluster.net.simulation.fault_rules import FaultRule
 
 MS: Final = 0.001
@@ -315,6 +316,32 @@ class Faults(WorldBase):
 
         move(ms)
         return self._handle(text, lambda: move(-ms), node, outlives=True)
+
+    # ------------------------------------------------------------------ all nodes, each differently
+
+    def busy_nodes(self, ms: float) -> FaultHandle:
+        """Let each node take its frames together, at its own interval of up to `ms`.
+
+        Simulated nodes take no time otherwise, so that their messages hardly ever share a frame.
+        """
+        _positive("busy_nodes", ms)
+        rng = random_stream(self.seed, f"busy/{ms}")
+        stops = [self._busy(node, rng.uniform(ms / 4, ms)) for node in self.nodes]
+        return self._together(f"nodes are busy for up to {ms:g} ms", stops)
+
+    def clocks_apart(self, ms: int) -> FaultHandle:
+        """Move the wall clock of each node by up to `ms`, ahead or back."""
+        _positive("clocks_apart", ms)
+        rng = random_stream(self.seed, f"clocks/{ms}")
+        stops = [self.jump(node, round(rng.uniform(-ms, ms))).stop for node in self.nodes]
+        return self._together(f"clocks are wrong by up to {ms:g} ms", stops)
+
+    def _together(self, text: str, stops: list[Stop]) -> FaultHandle:
+        def end() -> None:
+            for stop in stops:
+                stop()
+
+        return self._handle(text, end)
 
     # ------------------------------------------------------------------ inside
 

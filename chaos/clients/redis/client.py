@@ -77,6 +77,7 @@ class RedisClient(RecordingClient):
         timeout_s: for each round of commands.
         readonly: whether it often asks for the copy of its node.
         begins_readonly: whether nodes treat new connections as if they had asked.
+        is_plain: whether it sends only plain commands, at once, and stays with its node.
     """
 
     def __init__(
@@ -89,6 +90,7 @@ class RedisClient(RecordingClient):
         *,
         readonly: bool = False,
         begins_readonly: bool = False,
+        is_plain: bool = False,
     ) -> None:
         super().__init__(name, recorder, ORDINARY, timeout_s)
         self._link: Final = link
@@ -98,6 +100,7 @@ class RedisClient(RecordingClient):
         self._is_watching = False
         self._asks_readonly: Final = readonly
         self._begins_readonly: Final = begins_readonly
+        self._is_plain: Final = is_plain
         self._mode = 0, "RESET"
         """The last of `MODES` that it has sent, and on which connection."""
 
@@ -316,6 +319,9 @@ class RedisClient(RecordingClient):
 
     async def _begin(self, *ways: str) -> str:
         """Connect if need be, often wait for the next rush, and draw a way."""
+        if self._is_plain:
+            await self._link.open(self._link.node)
+            return PLAIN
         if self._rng.random() < MOVE_RATE:
             await self._link.close()
         await self._link.open()

@@ -9,6 +9,7 @@ The owner of the lines is notified of every frame: first `booked`, then, at once
 or `lose`.
 """
 
+import math
 import random
 from collections import deque
 from collections.abc import Callable
@@ -98,6 +99,9 @@ class FrameDelivery:
         self._latency_s = latency_s
         self._waiting: dict[tuple[str, str], _HeldFrames] = {}
         self._turn = 0
+        self.busy_s: dict[Host, float] = {}
+        """By host, the seconds between the moments at which it takes all frames that wait."""
+        self._unread: dict[tuple[Host, float], list[Callable[[], None]]] = {}
         self.close = faults.watch(self._faults_changed)
         """Call this when the lines are no longer used."""
 
@@ -149,8 +153,21 @@ class FrameDelivery:
         self, source: Host, target: Host, order: Direction, frame: bytes, delay_s: float
     ) -> None:
         arrival = self._scheduler.current_time() + delay_s
+        if busy_s := self.busy_s.get(target):
+            arrival = math.ceil(arrival / busy_s) * busy_s
         order.last_arrival = arrival = max(arrival, order.last_arrival)
-        self._scheduler.call_at(arrival, partial(self._arrive, source, target, order, frame))
+        arrive = partial(self._arrive, source, target, order, frame)
+        if (target, arrival) in self._unread:
+            self._unread[target, arrival].append(arrive)
+        elif busy_s:
+            self._unread[target, arrival] = [arrive]
+            self._scheduler.call_at(arrival, partial(self._arrive_together, target, arrival))
+        else:
+            self._scheduler.call_at(arrival, arrive)
+
+    def _arrive_together(self, target: Host, arrival: float) -> None:
+        for arrive in self._unread.pop((target, arrival)):
+            arrive()
 
     def _arrive(self, source: Host, target: Host, order: Direction, frame: bytes) -> None:
         path = self._faults.path(source, target)

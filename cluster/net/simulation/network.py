@@ -64,6 +64,7 @@ class MemoryNetwork:
         self.faults: Final = FaultTable()
         self._scheduler = scheduler
         self._delivery = FrameDelivery(scheduler, rng, self.faults, self, latency_s)
+        self.busy_s: Final = self._delivery.busy_s
         self._on_frame = on_frame
         self._on_lost = on_lost
         self._hosts: dict[str, MemoryTransport] = {}

@@ -27,7 +27,7 @@ from chaos.history.violation import (
 from chaos.swarm.draw import NEEDS_DISKS, draw
 from chaos.swarm.judge import judge, play_plan
 from chaos.swarm.kinds import DEFAULT_KINDS
-from chaos.swarm.ordered import WITH_ORDERED
+from chaos.swarm.loads.ordered import WITH_ORDERED
 from tests.chaos.planted import bugs
 
 pytestmark = pytest.mark.swarm

@@ -11,6 +11,7 @@ from chaos.swarm.plan import PlanSelection
 from chaos.swarm.pool import Lost
 from chaos.swarm.sometimes import RARE_PATHS, never_taken
 from chaos.swarm.work import Shrunk
+from cluster.core.rare_branches import Rare
 
 
 def result(seed, *properties, **fields):
@@ -171,7 +172,14 @@ def test_counters_add_up_and_what_stayed_at_zero_is_named():
     assert "site link_redials_late: it misbehaves" in missed
     assert not any(each.startswith("restamps") for each in missed)
     assert any(each.startswith("resends: ") for each in missed)
-    assert len(missed) == len(RARE_PATHS)
+    assert len(missed) == len(RARE_PATHS) + len(Rare)
+
+
+def test_a_rare_branch_is_named_until_a_run_reaches_it():
+    branch = next(iter(Rare))
+    line = f"branch {branch.name}: {branch.value}"
+    assert line in never_taken({})
+    assert line not in never_taken({f"branch {branch.name}": 1.0})
 
 
 # ---------------------------------------------------------------------- what is shown

@@ -6,8 +6,8 @@ import pytest
 from chaos.clients.workload import KINDS as KINDS_OF_OPERATIONS
 from chaos.swarm.draw import SITES, draw
 from chaos.swarm.kinds import DEFAULT_KINDS, KINDS, chosen_kinds, text_of
-from chaos.swarm.large import large_size
-from chaos.swarm.ordered import WITH_ORDERED
+from chaos.swarm.loads.large import large_size
+from chaos.swarm.loads.ordered import WITH_ORDERED
 from chaos.swarm.plan import ENDS_A_NODE, SAFETY_S, PlanSelection
 from chaos.world import World
 from chaos.world.faults import Faults

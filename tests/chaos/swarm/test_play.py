@@ -17,7 +17,7 @@ pytestmark = pytest.mark.swarm
 
 def quiet(seed, **options):
     options = {"virtual_nodes": 256, "replication_factor": 3, **options}
-    plan = draw(seed, chosen_kinds("-redis,-ordered,-full_memory"))
+    plan = draw(seed, chosen_kinds("-redis,-ordered,-full_memory,-burst,-uneven"))
     return attrs.evolve(plan, steps=(), sites=(), outcast=None, nodes=3, options=options)
 
 
@@ -146,6 +146,7 @@ def test_work_plays_what_is_selected_and_does_the_same_twice():
     task = Task(seed=2, selection=PlanSelection.parse("1,2/1/-"))
     first, second = work(task), work(task)
     assert first.digest == second.digest
+    assert first.counters == second.counters, "rare branches are counted for each run"
     assert first.digest != work(Task(seed=2, selection=PlanSelection.parse("1/1/-"))).digest
 
 

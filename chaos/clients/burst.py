@@ -1,0 +1,120 @@
+"""A burst: several callers write and read one key at once, by all ways into the cluster.
+
+A workload spreads its calls over keys and time, so its writes rarely cross. In a burst nearly all
+of them do. Each call draws its way, so that successive writes get their stamps from different
+clocks. After each wave of calls the key is read once more: a lost write shows only until the next
+one covers it.
+"""
+
+import random
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Final
+
+import attrs
+import trio
+
+from chaos.clients.hypercache import Client
+from chaos.clients.redis.client import RedisClient
+from chaos.clients.workload import AnyClient
+from chaos.errors import ScenarioError
+from cluster.errors import ClusterError
+
+DIRECT: Final = "direct"
+COORDINATOR: Final = "coordinator"
+REDIS: Final = "redis"
+WAYS: Final = (DIRECT, COORDINATOR, REDIS)
+KINDS: Final = ("get", "set", "delete", "touch", "set_many", "get_many", "replace")
+DEFAULT_MIX: Final[Mapping[str, float]] = {"get": 3, "set": 5, "delete": 1}
+BURST_S_MAX: Final = 3.0
+"""No call of a burst begins later than this after the first one, in seconds."""
+TOUCH_TTL_S: Final = 3600.0
+
+
+@attrs.frozen(kw_only=True)
+class BurstPlan:
+    """The settings of a burst.
+
+    Attributes:
+        callers: how many calls are under way at a time.
+        readers: how many further callers only get.
+        calls: number of calls of each caller in each wave.
+        waves: how often all callers begin together.
+        ways: `direct` and `coordinator` each stand for a Python client, and
+            `redis` for a pool of connections, which only get and set.
+        mix: kinds of operations and their relative frequency; see `KINDS`. A batch has the key and
+            a second one.
+        levels: each call of a Python client draws one of these.
+        pause_ms: longest pause before a call.
+        timeout_s: timeout of every operation.
+    """
+
+    callers: int = 8
+    readers: int = 0
+    calls: int = 10
+    waves: int = 1
+    ways: tuple[str, ...] = (DIRECT, COORDINATOR)
+    mix: Mapping[str, float] = attrs.field(default=DEFAULT_MIX)
+    levels: tuple[str, ...] = ("QUORUM",)
+    pause_ms: float = 0.0
+    timeout_s: float = 1.0
+
+    def __attrs_post_init__(self) -> None:
+        for name, given, known in (("ways", self.ways, WAYS), ("mix", self.mix, KINDS)):
+            if not given or not {*given} <= {*known}:
+                raise ScenarioError(f"burst: {name} knows {', '.join(known)}, not {given!r:.80}")
+        if min(self.callers, self.calls, self.waves) < 1:
+            raise ScenarioError("burst: callers, calls and waves are at least 1")
+
+
+async def play_burst(
+    plan: BurstPlan, key: str, clients: Sequence[AnyClient], rng: random.Random
+) -> None:
+    """Perform the calls of a burst. More clients may be added while it runs."""
+    until_s = trio.current_time() + BURST_S_MAX
+    in_use: list[AnyClient] = []
+
+    def is_able(client: AnyClient, kind: str) -> bool:
+        # The Redis command DEL would turn the key into a register.
+        return isinstance(client, Client) or (kind in ("get", "set") and client not in in_use)
+
+    async def call(kinds: Sequence[str]) -> None:
+        for kind in kinds:
+            if trio.current_time() >= until_s:
+                return
+            if plan.pause_ms:
+                await trio.sleep(plan.pause_ms / 1000 * rng.random() ** 2)
+            if able := [client for client in clients if is_able(client, kind)]:
+                in_use.append(client := rng.choice(able))
+                with suppress(ClusterError):  # the history has the operation and its error
+                    await _perform(client, kind, key, rng.choice(plan.levels))
+                in_use.remove(client)
+
+    for _ in range(plan.waves):
+        async with trio.open_nursery() as nursery:
+            for _ in range(plan.callers):
+                kinds = rng.choices([*plan.mix], [*plan.mix.values()], k=plan.calls)
+                nursery.start_soon(call, kinds)
+            for _ in range(plan.readers):
+                nursery.start_soon(call, ["get"] * plan.calls)
+        await call(["get"])
+
+
+async def _perform(client: AnyClient, kind: str, key: str, level: str) -> None:
+    batch = key, f"{key}-beside"
+    match kind:
+        case "get":
+            await client.get(key, level=level)
+        case "set":
+            await client.set(key, client.new_value(), level=level)
+        case "delete":
+            await client.delete(key, level=level)
+        case "get_many":
+            await client.get_many(batch, level=level)
+        case "set_many":
+            await client.set_many({each: client.new_value() for each in batch}, level=level)
+        case "replace":
+            await client.replace(key, client.new_value(), expected=client.seen(key))
+        case _:
+            assert not isinstance(client, RedisClient), "it only gets and sets"
+            await client.touch(key, TOUCH_TTL_S, level=level)

@@ -1,0 +1,130 @@
+"""The bursts of a world: connects their clients, chooses their keys, and judges their progress."""
+
+import random
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from itertools import cycle, islice
+from typing import Any, Final
+
+import trio
+
+from chaos.checkers.nodes import progress
+from chaos.clients.burst import DIRECT, REDIS, BurstPlan, play_burst
+from chaos.clients.redis.client import RedisClient
+from chaos.clients.workload import AnyClient
+from chaos.errors import ScenarioError
+from chaos.world.base import RING
+from chaos.world.faults import FaultHandle, Faults
+from cluster.environment import random_stream
+from cluster.errors import ClusterError
+
+CONNECT_S: Final = 0.3
+"""Seconds from the order of a burst to its first calls. Slower clients join in later."""
+LEAD_MS_MAX: Final = 150
+"""How far a burst moves a clock at most: the checks of expiry have to allow for it."""
+KEYS_TRIED: Final = 20
+"""Most names that are tried to find a key of a certain owner."""
+
+
+class Bursts(Faults):
+    """The bursts of a world; see `chaos.clients.burst`."""
+
+    _bursts = 0
+
+    async def burst(
+        self, *, away: str = "", apart_ms: int = 0, is_steady: bool = False, **options: Any
+    ) -> None:
+        """Let several callers write and read one new key at once, and wait until they are done.
+
+        Args:
+            away: a node that is down, cut off, recovering or being replaced. It is an owner of
+                the key, and Redis clients connect to the other owners.
+            apart_ms: about how far the clocks and the links of the owners differ meanwhile.
+            is_steady: whether a majority of the owners is healthy and stays so. Then every
+                operation has to succeed.
+            options: fields of `clients.burst.BurstPlan`.
+
+        Raises:
+            ScenarioError: an option is unknown or makes no sense.
+        """
+        try:
+            plan = BurstPlan(**options)
+        except TypeError as error:
+            raise ScenarioError(f"burst: {error}") from None
+        await self.confirmed()
+        self._bursts += 1
+        name, begin_s = f"burst{self._bursts}", trio.current_time() + CONNECT_S
+        rng = random_stream(self.seed, name)
+        key, nodes = name, [node for node in self.up() if node != away]
+        if not nodes:
+            return
+        with trio.move_on_after(CONNECT_S / 2), suppress(ClusterError):
+            key, owners = await self._owned_key(name, away, rng.choice(nodes))
+            nodes = [node for node in nodes if node in owners] or nodes
+        rng.shuffle(nodes)
+        ports = nodes[:2] if apart_ms else nodes  # calls at a third would level the clocks
+        clients: list[AnyClient] = []
+        async with trio.open_nursery() as nursery:
+            for way in plan.ways:
+                if way == REDIS:
+                    for node in islice(cycle(ports), plan.callers + plan.readers + len(nodes)):
+                        redis = self._plain_redis_client(node, rng, plan.timeout_s)
+                        nursery.start_soon(_lend, redis, clients)
+                else:
+                    python = self.client(timeout_s=plan.timeout_s, direct=way == DIRECT)
+                    nursery.start_soon(_lend, python, clients)
+            await trio.sleep_until(begin_s)
+            if not clients:
+                await trio.sleep(plan.timeout_s)
+            faults = self._set_apart([*nodes, away] if away else nodes, apart_ms, rng)
+            await play_burst(plan, key, clients, rng)
+            for fault in faults:
+                fault.stop()
+            nursery.cancel_scope.cancel("the burst is over")
+        if is_steady:
+            self.found(progress.check(self.history.of_key(key), self.now_s()))
+
+    async def _owned_key(self, prefix: str, owner: str, asked: str) -> tuple[str, list[str]]:
+        """Return a key, if possible one of this owner, and all its owners."""
+        for number in range(KEYS_TRIED):
+            key = f"{prefix}-{number}"
+            owners = (await self.ask(asked, RING, key=key))["owners"]
+            if not owner or owner in owners:
+                break
+        return key, owners
+
+    def _set_apart(self, owners: Sequence[str], ms: int, rng: random.Random) -> list[FaultHandle]:
+        """Let the second owner stamp writes below those that the first one has completed.
+
+        Every frame levels the clocks. So the first owner is ahead, and reaches the second one last.
+        """
+        known = [node for node in owners if node in self.states]
+        if not ms or not known[1:]:
+            return []
+        ahead, behind, *others = known
+        links: list[tuple[str, str, float]] = [(ahead, behind, ms)]
+        links += [(ahead, node, ms * rng.uniform(0.1, 0.5)) for node in others]
+        links += [(behind, node, ms * rng.uniform(0.5, 3.0)) for node in others]
+        lead_ms = max(self._skews.get(behind, 0) - self._skews.get(ahead, 0), 0) + 2 * ms
+        delays = [self.delay(source, target, late, late) for source, target, late in links]
+        return [self.jump(ahead, min(lead_ms, LEAD_MS_MAX)), *delays]
+
+    @asynccontextmanager
+    async def _plain_redis_client(
+        self, node: str, rng: random.Random, timeout_s: float
+    ) -> AsyncIterator[RedisClient]:
+        name = self.new_client()
+        async with self.redis_link(name) as link:
+            await link.open(node)
+            yield RedisClient(
+                name, link, self._recorder, rng, timeout_s,
+                begins_readonly=self.begins_readonly, is_plain=True,
+            )  # fmt: skip
+
+
+async def _lend(connecting: AbstractAsyncContextManager[AnyClient], pool: list[AnyClient]) -> None:
+    """Connect a client, add it to a pool, and keep it open until the task is cancelled."""
+    with suppress(ClusterError):
+        async with connecting as client:
+            pool.append(client)
+            await trio.sleep_forever()
