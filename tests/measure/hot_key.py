@@ -40,7 +40,8 @@ class Calls:
             began = trio.current_time()
             try:
                 await call()
-            except ClusterError:
+            except ClusterError as error:
+                sys.stderr.write(f"{error}\n")
                 self.failed[self.phase, kind] += 1
             self.took[self.phase, kind].append(1000 * (trio.current_time() - began))
 
@@ -84,9 +85,9 @@ async def measure(asked, folder):
     for (phase, kind), took in calls.took.items():
         if phase:
             cuts = quantiles(took * 2, n=100, method="inclusive")
-            print(
+            sys.stdout.write(
                 f"{phase:10} {kind} {len(took):7,} calls {calls.failed[phase, kind]:4} failed   "
-                f"p50 {cuts[49]:.2f} ms  p99 {cuts[98]:.1f} ms  slowest {max(took):.0f} ms"
+                f"p50 {cuts[49]:.2f} ms  p99 {cuts[98]:.1f} ms  slowest {max(took):.0f} ms\n"
             )
 
 
