@@ -16,13 +16,13 @@ from typing import Final
 import attrs
 
 from cluster.core.messages.operations import FailureCode, ReplicaReadReply
+from cluster.core.owners.peer_latency import Turns
 from cluster.core.owners.routes import Route, mixed
 from cluster.core.owners.tally import counts
 from cluster.core.replication.admission import why_unavailable
 from cluster.core.replication.context import CoordinatorContext, NodeReply, pieces
 from cluster.core.replication.hedging import Hedging
 from cluster.core.replication.mixed_reads import MixedReads
-from cluster.core.replication.peer_latency import Turns
 from cluster.core.replication.quorum import ReadOutcome, ReadRound, locate
 from cluster.core.replication.request import PendingRequest, RequestPart
 from cluster.core.replication.rounds import RequestHandler, Rounds, why_late

@@ -18,8 +18,8 @@ from typing import Any, Final, Generic, TypeVar, cast
 from cluster.core.backoff import ExponentialBackoff
 from cluster.core.key_limits import ROUND_KEYS_MAX
 from cluster.core.messages.operations import FailureCode
+from cluster.core.owners.peer_latency import PeerLatency
 from cluster.core.replication.context import CoordinatorContext, NodeReply
-from cluster.core.replication.peer_latency import PeerLatency
 from cluster.core.replication.quorum import RequestRound, Round
 from cluster.core.replication.request import PendingRequest, RequestPart
 from cluster.core.replication.resend_timeouts import ResendTimeouts

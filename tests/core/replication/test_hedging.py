@@ -7,8 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.core.replication.hedging import DELAY_MIN_S, GRID_S, SHARE, TOKENS_MAX, Hedging
-from cluster.core.replication.peer_latency import (
+from cluster.core.owners.peer_latency import (
     FORGOTTEN_S,
     SLOW_FROM_S,
     STREAM_READS,
@@ -16,6 +15,7 @@ from cluster.core.replication.peer_latency import (
     PeerLatency,
     Turns,
 )
+from cluster.core.replication.hedging import DELAY_MIN_S, GRID_S, SHARE, TOKENS_MAX, Hedging
 
 MAX_S = 0.05
 NODES = ("n1", "n2", "n3", "n4")
