@@ -25,6 +25,7 @@ from typing import Final
 from cluster.core.storage.clock import (
     EVICTED_ABOVE,
     STAMP_BYTES,
+    above,
     ballot,
     boot_of,
     hlc_of,
@@ -134,9 +135,9 @@ def ordinary_of(tried: Collection[Stamp], newest: Stamp, ancestry: bytes) -> Sta
         for stamp in earlier:
             if is_of(each, stamp):
                 return stamp
-    followed = [stamp for stamp in earlier if _is_followed(stamp, ancestry)]
-    if followed:
-        return followed[-1]
+    for stamp in reversed(earlier):
+        if place := _place_before_newer(stamp, ancestry):
+            return place
     if any(is_replaced(stamp, ancestry) for stamp in earlier):
         return b""
     return None if min(map(hlc_of, earlier)) > hlc_of(ancestry[:STAMP_BYTES]) else b""
@@ -155,14 +156,17 @@ def _ordinary_in(ancestry: bytes) -> list[Stamp]:
     return [each for each in stamps if not is_ballot(each)]
 
 
-def _is_followed(written: Stamp, ancestry: bytes) -> bool:
-    """Whether a newer ordinary ancestor was certainly not complete when a write began."""
+def _place_before_newer(written: Stamp, ancestry: bytes) -> Stamp:
+    """The stamp to report for a write that a concurrent or later ancestor has replaced; or empty.
+
+    A guess may be below a complete write, which the writer's session must not read again.
+    """
     if is_final(written):
-        return is_replaced(written, ancestry)
-    return any(
-        hlc_of(each) > hlc_of(written) and _is_renewal(boot_of(each) - boot_of(written))
-        for each in _ordinary_in(ancestry)
-    )
+        return written if is_replaced(written, ancestry) else b""
+    for each in _ordinary_in(ancestry):
+        if hlc_of(each) > hlc_of(written) and _is_renewal(boot_of(each) - boot_of(written)):
+            return above(each, -1)
+    return b""
 
 
 def is_of(stamp: Stamp, written: Stamp) -> bool:
@@ -170,5 +174,5 @@ def is_of(stamp: Stamp, written: Stamp) -> bool:
     return _is_renewal(int.from_bytes(stamp, "big") - int.from_bytes(written, "big"))
 
 
-def _is_renewal(above: int) -> bool:
-    return 0 <= above < 2 * EVICTED_ABOVE and above % EVICTED_ABOVE <= RENEWALS_MAX
+def _is_renewal(raised_by: int) -> bool:
+    return 0 <= raised_by < 2 * EVICTED_ABOVE and raised_by % EVICTED_ABOVE <= RENEWALS_MAX

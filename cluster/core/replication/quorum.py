@@ -48,6 +48,8 @@ if TYPE_CHECKING:  # clients count answers, too, and load no coordinator for it
 
 T = TypeVar("T")
 
+_A_PAIR: Final = 2
+
 
 @attrs.define(eq=False)
 class Round(ABC):
@@ -422,8 +424,9 @@ class ReadRound(RequestRound):
         if after:
             keys, versions = keys[after:], versions[after:]
         return ReplicaRead(
-            self.round_id, self.deadline, keys, versions, self.chains(), after, [], self.stamps_only
-        )
+            self.round_id, self.deadline, keys, versions, self.chains(), after, [],
+            self.stamps_only, wants_watermarks=self.need > _A_PAIR or self.joint is not None,
+        )  # fmt: skip
 
     def answer_own(
         self, node: NodeId, boot: BootId, uncounted: int, promised: Collection[int]

@@ -248,7 +248,7 @@ class Replica:
             refused = FailureCode.INVALID
         return self.look_up(
             message.round_id, message.deadline, keys, refused, versions, message.after,
-            stamps_only=message.stamps_only,
+            stamps_only=message.stamps_only, wants_watermarks=message.wants_watermarks,
         )  # fmt: skip
 
     def look_up(
@@ -261,6 +261,7 @@ class Replica:
         after: int = 0,
         *,
         stamps_only: bool = False,
+        wants_watermarks: bool = False,
     ) -> ReplicaReadReply | None:
         """Answer with the local records that differ from these versions, as far as they fit.
 
@@ -272,6 +273,7 @@ class Replica:
             versions: one for each key, or none at all if the asking node or client has none.
             after: how many keys of the round come before these; repeated in the reply.
             stamps_only: see `ReplicaRead`.
+            wants_watermarks: likewise.
 
         Returns:
             The reply; None if the deadline has passed.
@@ -288,7 +290,7 @@ class Replica:
         if refused:
             return ReplicaReadReply(round_id, self._boot, 0, [], [], refused, after)
         covered, indices, records = (
-            self._highest(keys) if stamps_only else self._unlike(keys, versions)
+            self._highest(keys) if stamps_only else self._unlike(keys, versions, wants_watermarks)
         )
         promised = (
             context.promises.with_open_promise(keys[:covered]) if context.promises.open else []
@@ -308,7 +310,7 @@ class Replica:
         return len(keys), [0], [tombstone(stamp(highest_reading(held), self._boot))]
 
     def _unlike(
-        self, keys: Sequence[bytes], versions: Sequence[bytes]
+        self, keys: Sequence[bytes], versions: Sequence[bytes], wants_watermarks: bool
     ) -> tuple[int, list[int], list[bytes | None]]:
         """Find the local records that differ from these versions, as many as fit into a reply.
 
@@ -326,7 +328,7 @@ class Replica:
         size = 0
         for index, copy in enumerate(held):
             seen = versions[index] if versions else None
-            record = copy if copy is not None else self._evicted(keys[index], seen)
+            record = copy or self._evicted(keys[index], None if wants_watermarks else seen)
             if seen is not None and seen == (b"" if record is None else version(record)):
                 continue
             size += ITEM_BYTES + (0 if record is None else len(record))
@@ -341,8 +343,8 @@ class Replica:
 
         Args:
             key: the missing key.
-            seen: version that the asking node holds; empty if it holds none, None if it is no
-                owner.
+            seen: version that the asking node holds; empty if it holds none, None if it needs the
+                marker in any case.
         """
         table = self._context.table
         if seen == b"" or not isinstance(table, EvictingTable):

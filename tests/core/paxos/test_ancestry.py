@@ -12,7 +12,7 @@ from cluster.core.paxos.ancestry import (
     latest_of,
     ordinary_of,
 )
-from cluster.core.storage.clock import STAMP_BYTES, ballot, stamp
+from cluster.core.storage.clock import STAMP_BYTES, above, ballot, stamp
 from cluster.core.values import COUNTER_BITS
 
 NOW = 1_700_000_000_000 << COUNTER_BITS
@@ -93,9 +93,9 @@ def test_it_is_short_and_never_wrong(seed):
     assert 0 < answers[None] < 400, answers
 
 
-def test_a_write_that_was_followed_has_the_stamp_that_it_was_replaced_under():
+def test_a_write_that_was_followed_has_its_place_just_before_the_follower():
     """The write was restamped later, but no client can have read it under that stamp."""
     first, follower, again = (stamp(NOW + at, 1 << 40) for at in range(3))
     register = ballot(NOW + 9, 2)
     ancestry = ancestry_after(register, ancestry_after(follower, b""))
-    assert ordinary_of([first, again], register, ancestry) == first
+    assert ordinary_of([first, again], register, ancestry) == above(follower, -1)
