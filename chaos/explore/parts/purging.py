@@ -205,7 +205,9 @@ class _Owner(Extension):
                         actions += session.on_merged(number, news)
                     except CoreError as error:
                         session.end("refused", str(error))
-        if session.has_ended and self._sessions.pop(peer) and result.compared and result.equal:
+        if session.has_ended:
+            del self._sessions[peer]
+        if result.compared and result.equal:
             leaves = result.except_leaves, result.lacking_leaves
             told = digests.Compared(result.at_ms, result.equal, *leaves)
             self._note(peer, session.boot, told)
