@@ -60,18 +60,27 @@ class Eviction(Part):
     def move(self, rng: random.Random) -> Iterator[Step]:
         """Drop markers, or evict while some peers miss that."""
         nodes = self.world.nodes
-        marked = [name for name in nodes if self._memories[name].table.ended]
-        if marked and rng.randrange(4):
-            yield from [("drop", name) for name in marked if rng.randrange(4)]
+        if any(self._memories[name].table.ended for name in nodes) and rng.randrange(4):
+            yield from self._drop(rng)
             return
         holders = [name for name, node in nodes.items() if value_in(node.record("x"))]
         name = rng.choice(holders or list(nodes))
-        if not holders or not rng.randrange(4):
-            yield "set", name, rng.choice("xz")
         late = [peer for peer in nodes if peer != name and not rng.randrange(3)]
         yield from [("hold", name, peer) for peer in late]
+        if not holders or rng.randrange(2):
+            yield "set", name, rng.choice("xxxz")
         yield "evict", name
         yield from [(rng.choice(("park", "lose")), name, peer) for peer in late]
+        if rng.randrange(2):
+            yield from self._drop(rng)
+
+    def _drop(self, rng: random.Random) -> Iterator[Step]:
+        names = list(self.world.nodes)
+        yield from [
+            ("drop", e) for e in names if self._memories[e].table.ended and rng.randrange(5)
+        ]
+        if rng.randrange(2):
+            yield "get", rng.choice(names), "x", rng.choice("QAL")
 
     def situations(self) -> Iterator[tuple[Hashable, int]]:
         """Name the copies of `x`. A value beside watermarks is dangerous."""

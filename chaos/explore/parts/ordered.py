@@ -102,7 +102,9 @@ class Ordered(Part):
         name = rng.choice(names)
         leader = rng.choice(leaders or [name])
         if self.counts.checkpoints and not rng.randrange(5):  # pages are removed, and swept
-            yield "wait", "1100" if self.world.network.held else rng.choice(("1100", "11100"))
+            yield ("heal",)
+            yield "wait", rng.choice(("1100", "11100"))
+            yield "lead", name, leader
             return
         share = rng.choice((0, 0, 0.5, 1))
         for peer in names:

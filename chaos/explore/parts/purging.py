@@ -76,22 +76,27 @@ class Purging(Part):
                 node.settle()
 
     def move(self, rng: random.Random) -> Iterator[Step]:
-        """Delete `x` while an owner may miss that, or get nearer to purging it."""
-        owners = self.world.view.rows[PARTITION_OF["x"]]
-
-        def some() -> str:
-            count = max(1, len(owners) - rng.choice((0, 0, 0, 1)))
-            return "".join(name[1] for name in rng.sample(owners, count))
-
+        """Delete `x` or get nearer to purging it, perhaps without one owner; then use the key."""
+        world = self.world
+        owners = list(world.view.rows[PARTITION_OF["x"]])
+        rng.shuffle(owners)
+        first, last, digits = owners[0], owners[-1], "".join(name[1] for name in owners)
+        is_apart = not rng.randrange(3)
         if all(self._owners[name].gc.idle for name in owners):
-            name, peer = rng.sample(self.world.names, 2)
-            yield "suspect", name, peer
-            yield "delete", name, "x", rng.choice("QQL")
-            yield "trust", name, peer
-        for _ in range(rng.choice((1, 2))):
-            yield from [("age",)] * rng.choice((0, 1, 1, 1))
-            yield "compare", some()
-        yield "purge", some()
+            yield from [("suspect", first, last)] * is_apart
+            yield "delete", first, "x", "Q" if is_apart else rng.choice("QLL")
+            yield from [("trust", first, last)] * is_apart
+        for _ in range(rng.choice((1, 2, 2, 2))):
+            yield ("age",)
+            yield "compare", digits[:-1] if is_apart and rng.randrange(4) else digits
+        yield "purge", digits[: rng.choice((1, 2, 9, 9))]
+        if rng.randrange(2):
+            late = owners[rng.randint(1, 2) :]
+            yield from [("hold", first, name) for name in late]
+            yield "set", first, "x"
+            yield from [("park", first, name) for name in late]
+        for _ in range(rng.randrange(3)):
+            yield "get", rng.choice(owners), "x", rng.choice("QALL")
 
     def situations(self) -> Iterator[tuple[Hashable, int]]:
         """Name the copies of `x`. It is dangerous if only some owners have purged it."""
