@@ -6,8 +6,8 @@ from cluster.client.machine.in_flight.operations import SIGN_S, SILENT_MIN_S
 from cluster.client.machine.in_flight.slow_nodes import CLOSE_AFTER_S, LATE_MIN_S
 from cluster.core.messages.operations import FailureCode, Read, Refused
 from cluster.errors import Overloaded, Timeout, Unavailable
-from tests.client.kit.direct_world import DirectWorld
 from tests.client.kit.fakes import FakeNode, address_of
+from tests.client.kit.real_nodes import Caller
 from tests.client.kit.world import World, cluster
 
 NAMES = ["n1", "n2", "n3", "n4", "n5"]
@@ -144,19 +144,16 @@ def test_a_call_is_retried_at_a_node_that_has_no_ring_yet():
 
 
 def test_silent_owners_fail_only_the_keys_of_a_batch_that_need_them():
-    world = DirectWorld(5, direct=(False,))
-    (caller,) = world.callers.values()
+    caller = Caller(5, direct=False)
     keys, silent = [b"k%d" % number for number in range(200)], {"n4", "n5"}
-    lost = next(key for key in keys if silent.issubset(world.view.owners_of(key)))
-    others = [key for key in keys if not silent.issubset(world.view.owners_of(key))][:20]
+    lost = next(key for key in keys if silent.issubset(caller.owners_of(key)))
+    others = [key for key in keys if not silent.issubset(caller.owners_of(key))][:20]
     caller.set(*others)
-    world.run(0.3)
-    for name in sorted(silent):
-        world.cut_off(caller, name)
-        world.cut |= {pair for other in world.nodes for pair in ((name, other), (other, name))}
+    caller.play("wait 300")
+    caller.play("pause n4; pause n5")
     for key in (lost, *keys[:30]):
         caller.get(key, timeout=1.0)
-    world.run(1.1)
+    caller.play("wait 1100")
     read = caller.get(*others, lost, timeout=1.0)
-    world.run(0.5)
+    caller.play("wait 500")
     assert [type(each) for each in read.outcomes] == [bytes] * 20 + [Unavailable]

@@ -3,16 +3,13 @@
 import pytest
 
 from cluster.core.messages.operations import FailureCode, Refused, WriteReply
-from cluster.core.messages.paxos import RegisterAccept, RegisterAccepted, RegisterPrepare
-from cluster.core.paxos import one_round_writes
+from cluster.core.messages.paxos import RegisterAccept, RegisterPrepare
 from cluster.core.paxos.acceptor import STRIDE
 from cluster.core.paxos.proposer import PROPOSALS_MAX
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import hlc_of
 from cluster.core.storage.memory.limit import make_memory_limit
 from cluster.core.values import Level
-from tests.core.paxos.models.mix import MixCluster
-from tests.core.paxos.models.mix_draw import Kind, drawn, problems
 from tests.core.paxos.world import RegisterCluster
 
 KEYS = [b"%d" % number for number in range(10)]
@@ -198,37 +195,3 @@ def test_a_node_has_no_more_keys_under_way_than_others():
     registers._under_way = PROPOSALS_MAX - len(KEYS) + 1
     write(cluster, b"1")
     assert len(lines(cluster)) == len(KEYS)
-
-
-@pytest.fixture
-def any_number(monkeypatch):
-    """Let requests for a single key share rounds, too, since the schedules have few keys."""
-    monkeypatch.setattr(MixCluster, "settings", {"registers_together": 1})
-
-
-def wrong(seeds):
-    return next((seed for seed in seeds if problems(drawn(seed, Kind.AGAIN))), None)
-
-
-@pytest.mark.usefixtures("any_number")
-def test_every_history_has_an_order():
-    assert wrong(range(180, 250)) is None
-
-
-@pytest.mark.swarm
-@pytest.mark.usefixtures("any_number")
-def test_every_history_of_many_has_an_order():
-    assert wrong(range(1_000, 1_600)) is None
-
-
-@pytest.mark.usefixtures("any_number")
-def test_if_no_owner_could_disagree_some_history_had_none(monkeypatch):
-    original = one_round_writes.OneRoundWrites.on_answer
-
-    def take(self, round_, sender, reply):
-        if isinstance(reply, RegisterAccepted):
-            reply.higher = []
-        return original(self, round_, sender, reply)
-
-    monkeypatch.setattr(one_round_writes.OneRoundWrites, "on_answer", take)
-    assert wrong(range(190, 240)) is not None

@@ -1,74 +1,71 @@
-"""A write that goes on in another round keeps what is known about it."""
+"""A write that goes on in another round, ring or coordinator keeps what is known about it."""
 
-from cluster.core.messages.operations import AtomicKind, Origin, ReplicaRead, ReplicaWrite, Write
-from cluster.core.storage.integers import body_of_integer, integer_of_body
-from cluster.core.storage.record import body_of, value_of
-from cluster.core.values import Level
-from tests.core.replication.changing_ring import ChangingCluster
-from tests.core.replication.coordination import Cluster
+import pytest
 
+from tests.core.owners.votes.races import seen, unheard
 
-def final_record(cluster):
-    cluster.run(3)
-    read = cluster.read("n3", [b"a"])
-    cluster.run(1)
-    return cluster.reply(read).records[0]
+JOINING = "nodes=6 ring=12345"
+"""`x` is at n2, n3 and n4, and n6 would take it over from n3. `y` stays at n1, n3 and n5."""
+JOIN = "ring n4 123456; pull n6; pull n2; pull n4"
+READ_AND_DELETE = "suspect n3 n4; get n3 x; trust n3 n4; delete n3 x"
 
 
 def test_a_set_that_an_increment_has_built_on_is_not_done_again():
-    def set_numbers(name, request_id, items, timeout_s):
-        bodies, deadline = list(map(body_of_integer, items.values())), cluster.now + timeout_s
-        cluster.submit(name, Write(request_id, Level.QUORUM, deadline, list(items), bodies, 0))
-
-    cluster = Cluster(3)
-    cluster.nodes["n2"].skew_ms, cluster.lag_s["n2"] = 2, 0.03
-    set_numbers("n2", 100, {b"a": 100}, 0.02)
-    cluster.cut = {("n1", "n3")}
-    set_numbers("n1", 101, {b"a": 5, b"b": 1}, 2)
-    cluster.run(0.002)
-    cluster.cut = set()
-    increment = cluster.atomic("n3", AtomicKind.INCREMENT, [b"a"], [body_of_integer(1)])
-    cluster.run(0.015)
-    assert integer_of_body(body_of(cluster.reply(increment).records[0])) == 6
-    assert integer_of_body(body_of(final_record(cluster))) == 6
+    steps = f"""{unheard("n2", "13", "set n2 x O 100")}; hold n2 n1; hold n2 n3
+        {unheard("n1", "3", "set n1 xy Q 5")}; incr n3 x L 1; wait 60; heal; wait 500; get n3 x"""
+    assert seen("skew=0,2", steps) == ["ok", "ok", "ok", 6, 6]
 
 
 def test_a_touch_does_not_get_a_write_acknowledged_below_an_earlier_one():
-    cluster = Cluster(3)
-    cluster.nodes["n2"].skew_ms, cluster.cut = 200, {("n2", "n1")}
-    cluster.write("n2", {b"a": b"first"})
-    cluster.run(0.01)
-    cluster.cut |= {("n1", "n2"), ("n1", "n3")}
-    cluster.write("n1", {b"a": b"second"}, ttl_ms=60_000)
-    cluster.run(0.005)
-    cluster.cut = set()
-    cluster.touch("n1", [b"a"], 90_000, Level.ONE)
-    assert value_of(final_record(cluster)) == b"second"
+    steps = f"""hold n2 n1; set n2 x Q 1; {unheard("n1", "23", "set n1 x Q 2")}; touch n1 x O
+        heal; wait 500; get n3 x"""
+    assert seen("skew=0,200 ttl_ms=60000", steps) == ["ok", "ok", True, 2]
 
 
 def test_a_ring_change_does_not_let_a_slow_read_do_that_either():
-    class Losing(ChangingCluster):
-        def deliver(self, source, target, frame):
-            message = frame[1]
-            kind = message.origin if isinstance(message, ReplicaWrite) else type(message)
-            if (source.id, target, kind) not in lost:
-                super().deliver(source, target, frame)
+    steps = f"""hold n3 n1; hold n3 n2; get n3 x; wait 60; lose n3 n2; hold n2 n1; set n2 x Q 1
+        {unheard("n1", "23", "set n1 x Q 2")}; hold n3 n2; hold n3 n1 1
+        ring n4 1234; lose n3 n1; lose n3 n2; heal; pull n4; wait 700; get n3 x"""
+    assert seen("nodes=4 skew=0,400", steps)[1:] == ["ok", "ok", 2]
 
-    lost = {("n3", "n1", ReplicaRead), ("n3", "n2", ReplicaRead)}
-    cluster = Losing(4)
-    cluster.nodes["n2"].skew_ms = 400
-    cluster.read("n3", [b"a"])
-    cluster.run(0.01)
-    second = {("n1", name, Origin.CLIENT) for name in cluster.nodes}
-    back = {("n3", name, Origin.WRITE_BACK) for name in cluster.nodes}
-    lost = {("n3", "n2", ReplicaRead), ("n2", "n1", Origin.CLIENT), *second, *back}
-    cluster.write("n2", {b"a": b"first"}, timeout_s=0.05)
-    cluster.run(0.01)
-    cluster.write("n1", {b"a": b"second"})
-    cluster.run(0.19)
-    lost = second
-    cluster.begin(1, 2, 3, 4)
-    cluster.catch_up()
-    cluster.run(0.3)
-    lost = set()
-    assert value_of(final_record(cluster)) == b"second"
+
+@pytest.mark.parametrize("caller", ["n2", "c2"])
+def test_a_key_with_its_quorum_is_not_written_again_when_the_ring_changes(caller):
+    steps = f"""hold {caller} n1; hold {caller} n4; hold {caller} n5; set {caller} xy Q 1
+        {READ_AND_DELETE}; lose n2 n4; {JOIN}; ring n4 finish; heal; wait 700; get n1 x"""
+    assert seen(JOINING, steps) == ["ok", "ok", 1, "ok", None]
+
+
+@pytest.mark.parametrize("finish", ["", "ring n4 finish"])
+def test_the_refusals_of_later_owners_do_not_make_a_write_begin_again(finish):
+    steps = f"""hold n3 n2; {unheard("n2", "4", "set n2 x Q 1")}; lose n3 n2; {READ_AND_DELETE}
+        {JOIN}; {finish}; wait 700; get n1 x"""
+    assert seen(JOINING, steps) == ["ok", 1, "ok", None]
+
+
+def test_a_write_that_a_client_began_is_not_done_again_beside_a_register():
+    steps = f"""set n2 y L; hold c2 n4; hold n3 c2; set c2 x Q 1; {READ_AND_DELETE}
+        suspect n2 n3; gather; set n2 y; cut c2 n3; cut c2 n4; wait 100; heal; wait 700; get n1 x"""
+    assert seen(JOINING, steps) == ["ok", "ok", 1, "ok", "ok", None]
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("connect c1; refuse n3 FULL", "refuse n3"),
+        ("connect c1; clock n3 -300", "clock n3 0"),
+    ],
+)
+def test_a_client_does_not_stamp_again_while_an_owner_may_hold_its_write(before, after):
+    steps = f"""{before}; clock n2 20; hold n2 n1; hold n2 n3; set n2 x O 1
+        hold c1 n1 1; hold c1 n2 1; hold c1 n3 1; set c1 xy Q 2; {after}
+        suspect n3 n2; get n3 x; wait 30; delete n3 x; heal; wait 700; get n1 x"""
+    *first, last = seen("", steps)
+    assert first == ["ok", "ok", "ok", 2, "ok"]
+    assert last != 2
+
+
+def test_a_chosen_write_waiting_for_all_is_not_repeated_in_the_next_ring():
+    steps = """set n1 x L 1; hold n1 n3; hold n2 n3; set n1 x A 2; wait 100; set n2 x L 3; wait 100
+        lose n1 n3; lose n2 n3; ring n1 1234; pull n4; wait 1000; get n2 x L"""
+    assert seen("nodes=4", steps) == ["ok", "ok", "ok", 3]

@@ -2,108 +2,60 @@
 
 import pytest
 
-from cluster.core.messages.operations import AtomicKind, FailureCode, Origin, ReplicaWrite, Write
-from cluster.core.messages.paxos import RegisterAccept, RegisterAccepted
 from cluster.core.replication import context
-from cluster.core.storage.integers import body_of_integer, integer_of_body
-from cluster.core.storage.record import body_of, value_of
 from cluster.core.values import Level
-from tests.core.replication.changing_ring import ChangingCluster
+from tests.core.owners.votes.races import seen, unheard
 from tests.core.replication.coordination import Cluster
-from tests.core.replication.recovering import RecoveringOwner
 
-LEVEL = Level.LINEARIZABLE
-LARGE = [b"large-%d" % number for number in range(15)]
-"""With 900 bytes for each, these keys need two answers."""
-
-
-def changing():
-    cluster = ChangingCluster(4)
-    cluster.begin(1, 2, 4)
-    cluster.catch_up()
-    return cluster
-
-
-def apart(*others):
-    return {pair for other in others for pair in (("n1", other), (other, "n1"))}
+CHANGE = "ring n1 124; pull n4; pull n1; pull n2"
+RESTART = "kill n2; start n2"
+SHORT_ANSWERS = "nodes=4 reply_bytes_max=60"
+"""Each answer of an owner has room for one record."""
 
 
 def test_a_refusal_gives_no_vote_to_what_an_owner_accepted_while_it_recovered():
-    cluster = changing()
-    cluster.write("n1", {b"k": b"0"}, LEVEL)
-    cluster.run(0.2)
-    cluster.cut = apart("n3", "n4")
-    cluster.write("n3", {b"k": b"first"}, LEVEL)
-    cluster.run(0.2)
-    owner = RecoveringOwner(cluster, "n2")
-    second = cluster.write("n1", {b"k": b"second"}, LEVEL)
-    cluster.run(0.02)
-    owner.recover()
-    cluster.run(0.5)
-    cluster.cut = set()
-    cluster.run(3)
-    read = cluster.read("n3", [b"k"], LEVEL)
-    cluster.run(1)
-    assert not cluster.reply(second).failures
-    assert value_of(cluster.reply(read).records[0]) == b"second"
+    steps = f"""{CHANGE}; set n1 x L 1; hold n3 n1; hold n4 n1; hold n1 n3; hold n1 n4
+        set n3 x L 2; wait 200; {RESTART}; set n1 x L 3; wait 20; pull n2; wait 500
+        heal; wait 700; get n3 x L"""
+    assert seen("nodes=4", steps) == ["ok", "ok", "ok", 3]
 
 
-@pytest.mark.parametrize("away", [("n3", "n4"), ("n3",)])
+@pytest.mark.parametrize("away", ["", "hold n4 n1"])
 def test_a_partial_answer_gives_no_vote_to_what_an_owner_told_while_it_recovered(away):
-    cluster = changing()
-    cluster.cut = apart("n2", "n3", "n4")
-    cluster.write("n3", dict.fromkeys(LARGE, b"x" * 900) | {b"k": b"new"}, LEVEL)
-    cluster.run(0.3)
-    cluster.cut = apart(*away)
-    cluster.lag_s["n4"] = 0.03
-    owner = RecoveringOwner(cluster, "n2")
-    read = cluster.read("n1", [*LARGE, b"k"], LEVEL)
-    cluster.run(0.02)
-    owner.recover()
-    owner.announce()
-    cluster.run(3)
-    assert cluster.reply(read).records[-1] is not None
+    steps = f"""{CHANGE}; hold n3 n1; set n3 xz L 1; wait 300; {RESTART}; {away}
+        get n1 xz L; wait 20; pull n2; wait 700"""
+    told = seen(SHORT_ANSWERS, steps)
+    assert told[:3] == ["ok", "ok", 1]
+    assert told[3] is not None
+
+
+def test_a_recovering_owner_gets_no_vote_by_the_last_part_of_a_long_answer():
+    steps = f"""set n1 xy Q 1; {unheard("n3", "1", "set n3 x Q 2")}; ring n1 124; {RESTART}
+        pull n2 y; hold n3 n4; get n4 xy; wait 200"""
+    assert seen(SHORT_ANSWERS, steps)[:4] == ["ok", "ok", "ok", 2]
 
 
 def test_the_vote_of_an_earlier_boot_is_dropped_between_two_rounds():
-    class Losing(Cluster):
-        deaf = ("n3", "n4", "n5")
-
-        def deliver(self, sender, target, message, **options):
-            if not (isinstance(message, RegisterAccept) and target in self.deaf):
-                super().deliver(sender, target, message, **options)
-
-    cluster = Losing(5)
-    by_owners = {frozenset(cluster.view.owners_of(b"k%d" % at)): b"k%d" % at for at in range(200)}
-    keys = [by_owners[frozenset(("n3", "n4", third))] for third in ("n2", "n5")]
-    write = cluster.write("n1", dict.fromkeys(keys, b"v"), LEVEL)
-    cluster.run(0.06)
-    cluster.start("n2", 9000)
-    cluster.deaf, cluster.cut = ("n4",), {("n1", "n2")}
-    node = cluster.nodes["n1"]
-    cluster._now = node.coordinator.wake_at
-    cluster.tell_time(node)
-    node.coordinator.tick()
-    node.coordinator.on_reply("n2", RegisterAccepted(10**6, 9000, []))
-    cluster.pump(node)
-    cluster.run(3)
-    failures = cluster.reply(write).failures
-    assert [(each.index, each.code) for each in failures] == [(0, FailureCode.TIMEOUT)]
+    """n6 owns nothing. Of the owners of `x`, n2 accepts and restarts, and then n3 accepts."""
+    steps = f"""hold n6 n1 1; hold n6 n3 1; hold n6 n4 1; hold n6 n5 1; set n6 xy L; wait 60
+        {RESTART}; hold n6 n2; wait 210; free n6 n3; free n6 n5; wait 2100"""
+    assert seen("nodes=6 ring=12345", steps) == ["unknown", "ok"]
 
 
 def test_a_second_prepare_does_not_accept_a_lock_above_the_ceiling(monkeypatch):
     monkeypatch.setattr(context, "is_lease", lambda record: record.endswith(b"lock"))
+    large = [b"large-%d" % number for number in range(15)]  # they need two answers
     cluster = Cluster(3)
     node = cluster.nodes["n1"]
-    cluster.write("n2", dict.fromkeys(LARGE, b"x" * 900), LEVEL)
+    cluster.write("n2", dict.fromkeys(large, b"x" * 900), Level.LINEARIZABLE)
     cluster.run(0.5)
-    for key in LARGE:
+    for key in large:
         node.table.remove(key)
         cluster.nodes["n3"].table.remove(key)
     node.coordinator.context.ceiling = 1
     cluster.cut = {("n1", "n2"), ("n1", "n3")}
     cluster.sent.clear()
-    cluster.write("n1", dict.fromkeys(LARGE, b"y") | {b"k": b"lock"}, LEVEL)
+    cluster.write("n1", dict.fromkeys(large, b"y") | {b"k": b"lock"}, Level.LINEARIZABLE)
     for _, target, message in list(cluster.sent):
         promise = cluster.nodes[target].registers.serve(message, same_ring=True)
         node.coordinator.on_reply(target, promise)
@@ -113,49 +65,15 @@ def test_a_second_prepare_does_not_accept_a_lock_above_the_ceiling(monkeypatch):
 
 
 def test_a_retired_register_is_no_vote_for_an_ordinary_record():
-    class SlowWrites(Cluster):
-        def send(self, source, target, message):
-            if isinstance(message, ReplicaWrite) and source.id == "n2":
-                self.at(self.now + 0.04, lambda: self.deliver(source, target, message))
-            else:
-                super().send(source, target, message)
-
-    cluster = SlowWrites(3)
-    cluster.write("n1", {b"k": b"old"}, LEVEL)
-    cluster.run(0.2)
-    cluster.delete("n1", [b"k"], LEVEL)
-    cluster.run(200)
-    for node in cluster.nodes.values():
-        node.coordinator.context.promises.retire_register(b"k")
-    cluster.nodes["n2"].table.retired_registers.forget(b"k")
-    cluster.write("n2", {b"k": b"new"})
-    found = []
-    for name in ("n1", "n3"):
-        read = cluster.read(name, [b"k"], LEVEL)
-        cluster.run(0.015)
-        found.append(bool(cluster.reply(read).records[0]))
-    assert found == sorted(found), "the second read has gone back"
+    compare = "age; compare 123; age; compare 123"
+    steps = f"""delete n1 x L; {compare}; purge 123; {compare}; purge 2
+        hold n2 n1; hold n2 n3; set n2 x Q 1; park n2 n1; park n2 n3
+        hold n1 n3; get n1 x L; wait 60; lose n1 n3; hold n3 n2; get n3 x L; wait 60"""
+    assert seen("parts=purging tombstone_ttl_ms=60000", steps) == ["ok", "ok", None, None]
 
 
 def test_a_write_that_is_adopted_and_continued_in_one_proposal_takes_effect_once():
-    cluster = Cluster(3)
-    node = cluster.nodes["n1"]
-    cluster.cut = {("n2", "n1")}
-    cluster.atomic("n2", AtomicKind.INCREMENT, [b"k"], [body_of_integer(5)])
-    cluster.run(20)
-    cluster.cut = set()
-    cluster.submit(
-        "n1", Write(900, Level.QUORUM, cluster.now + 2, [b"k"], [body_of_integer(100)], 0)
-    )
-    cluster.run(0.0005)
-    cluster.read("n1", [b"k"], LEVEL)
-    missed = [cluster.nodes["n2"].table.get(b"k")]
-    hint = ReplicaWrite(10**6, cluster.now + 2, [b"k"], missed, [], Origin.HINT)
-    node.replica.write(hint, same_ring=True, sender="n2")
-    cluster.pump(node)
-    increment = cluster.atomic("n1", AtomicKind.INCREMENT, [b"k"], [body_of_integer(1)])
-    cluster.run(3)
-    read = cluster.read("n3", [b"k"], LEVEL)
-    cluster.run(1)
-    told = [integer_of_body(body_of(cluster.reply(each).records[0])) for each in (increment, read)]
-    assert told in ([6, 100], [101, 101])
+    steps = """suspect n2 n1; incr n2 x L 5; wait 20000; trust n2 n1; hold n1 n2; hold n1 n3
+        set n1 x Q 100; get n1 x L; repair n2 n1 x HINT; incr n1 x L 1
+        heal; wait 700; get n3 x L"""
+    assert seen("", steps)[-2:] in ([6, 100], [101, 101])
