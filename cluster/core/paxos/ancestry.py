@@ -25,12 +25,12 @@ from typing import Final
 from cluster.core.storage.clock import (
     EVICTED_ABOVE,
     STAMP_BYTES,
-    above,
     ballot,
     boot_of,
     hlc_of,
     is_ballot,
     is_final,
+    just_below,
 )
 from cluster.core.values import COUNTER_BITS, Stamp
 
@@ -165,7 +165,7 @@ def _place_before_newer(written: Stamp, ancestry: bytes) -> Stamp:
         return written if is_replaced(written, ancestry) else b""
     for each in _ordinary_in(ancestry):
         if hlc_of(each) > hlc_of(written) and _is_renewal(boot_of(each) - boot_of(written)):
-            return above(each, -1)
+            return just_below(each, written, EVICTED_ABOVE)
     return b""
 
 

@@ -16,8 +16,11 @@ from cluster.core.replication.quorum import WriteRound, locate
 from cluster.core.replication.reads import ReadCoordinator
 from cluster.core.replication.request import GET, PendingRequest
 from cluster.core.replication.writes import WriteCoordinator
-from cluster.core.storage.clock import above, hlc_of, is_ballot
+from cluster.core.storage.clock import hlc_of, is_ballot, just_below
 from cluster.core.values import Level
+
+_ROOM: Final = 1 << 48
+"""Less than the distance between the stamps of two clock readings."""
 
 
 class UndecidedGuesses:
@@ -58,7 +61,7 @@ class UndecidedGuesses:
             if hlc_of(found) > reading and part.open and round_.is_open_at(position):
                 reach(Rare.GUESS_OVERTAKEN)
                 # The writer's session must not accept a record from before that place.
-                part.request.restamp((index,), above(found, -1))
+                part.request.restamp((index,), just_below(found, round_.records[position], _ROOM))
                 overtaken.append(position)
         if overtaken:
             self._writes.release(round_, overtaken)

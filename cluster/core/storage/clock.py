@@ -26,7 +26,7 @@ from typing import Final
 
 import attrs
 
-from cluster.core.values import COUNTER_BITS, BootId, NodeId, Stamp
+from cluster.core.values import COUNTER_BITS, BootId, NodeId, Stamp, hash_of
 
 OFFSET_MAX_MS_DEFAULT: Final = 500
 """How far, in milliseconds, a remote clock may be ahead of this node's wall clock."""
@@ -197,6 +197,14 @@ def above(stamp: bytes, by: int = 1) -> Stamp:
     It wins over the record that it was derived from, and over no record written later.
     """
     return (int.from_bytes(stamp[:STAMP_BYTES], "big") + by).to_bytes(STAMP_BYTES, "big")
+
+
+def just_below(newer: bytes, guess: bytes, room: int) -> Stamp:
+    """The stamp to report for a guess that takes its place just before a newer record.
+
+    It is lower by at most `room`, and depends on the guess, so that such writes differ.
+    """
+    return above(newer, -1 - hash_of(guess[:STAMP_BYTES]) % room)
 
 
 def is_ballot(stamp: bytes) -> bool:

@@ -110,6 +110,17 @@ def test_an_undecided_guess_is_done_once_a_later_write_has_overtaken_it():
     assert rec.value_of(cluster.held(KEY)["n1"]) == b"v"
 
 
+def test_guesses_that_one_write_overtakes_report_different_stamps():
+    cluster = Cluster(3)
+    hold_newer(cluster, "n2")
+    silence(cluster, "n3")
+    requests = [cluster.write("n1", {KEY: value}) for value in (b"a", b"b")]
+    cluster.run(0.3)
+    written(cluster, "n2")
+    cluster.run(0.5)
+    assert len({cluster.reply(each).stamp for each in requests}) == 2
+
+
 def test_a_new_expiry_of_the_refusing_record_overtakes_nothing():
     cluster, request, _ = undecided()
     cluster.submit("n2", Expire(99, Level.QUORUM, cluster.now + 1, [KEY], 60_000))
