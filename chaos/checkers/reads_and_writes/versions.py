@@ -1,29 +1,19 @@
 """Versions identify writes: one version has one content, and a write is applied once.
 
 * If a key has two contents under one version, one of them was made up.
-* The node that coordinates a write gives it its version. If the write meets a higher version, the
-  same node restamps it, and the last of its versions is acknowledged. So its value is never read
-  under a later version, nor under versions of two nodes: then the write was applied twice, and
-  could be seen on both sides of another write. A client on the direct path stamps its write first,
-  and may hand it over to a node: so a client's version may be followed by a node's.
+* Reads above ONE return a value under one version, so that a condition on it works. The version
+  that its writer has got is not lower. Otherwise the write was applied twice.
 
-Two things give a value a later version, from any node: an expire, and a read that finds a write at
-ONE with one owner only and writes it to the others.
-
-The text of a version is `<clock>-<node's boot>`; other texts are compared, but name no node.
+Two things give a value a later version: an expire, and a read that finds a write at ONE with one
+owner only and writes it to the others. Versions are only compared, never taken apart.
 """
 
-import re
 from collections.abc import Iterable
-from typing import Final
 
 from chaos.checkers.levels import ONE_OWNER, share_of
 from chaos.checkers.phrases import answer_of, asked
 from chaos.history.operations import LIFE, Action, Operation, OperationOutcome
 from chaos.history.violation import APPLIED_ONCE, NO_INVENTED_VALUE, Violation
-
-CLIENT_BOOT: Final = re.compile("[4-7][0-9a-f]{15}")
-"""The boot half of a version that a client made; a node's begins with 0, since it is a time."""
 
 
 def check(operations: Iterable[Operation]) -> list[Violation]:
@@ -31,7 +21,7 @@ def check(operations: Iterable[Operation]) -> list[Violation]:
     some = list(operations)
     sets = {(one.key, one.value): one for one in some if one.action is Action.SET}
     contents: dict[tuple[str, str], Operation] = {}
-    boots: dict[tuple[str, str], Operation] = {}
+    first_reads: dict[tuple[str, str], Operation] = {}
     renewing: dict[str, list[Operation]] = {}
     for one in some:
         if one.action is Action.EXPIRE and one.found is not False:
@@ -50,23 +40,11 @@ def check(operations: Iterable[Operation]) -> list[Violation]:
             continue
         if write is not None and write.stamp and one.stamp > write.stamp:
             found.append(_read_above(write, one))
-        other = _of_another_node(boots, one)
-        if other is not None:
-            found.append(_two_nodes(other, one))
+        is_agreed = one.action is Action.GET and share_of(one) > ONE_OWNER
+        first = first_reads.setdefault((one.key, one.value), one) if is_agreed else one
+        if first.stamp != one.stamp:
+            found.append(_two_versions(first, one))
     return found
-
-
-def _of_another_node(boots: dict[tuple[str, str], Operation], one: Operation) -> Operation | None:
-    """Return an earlier operation that shows another node's version of the same write, or None.
-
-    `boots` holds the first operation for each write, and is updated.
-    """
-    what = one.key, one.value or ""
-    other = boots.setdefault(what, one)
-    if _was_handed_over(other, one):
-        boots[what] = max(other, one, key=lambda each: each.stamp)
-        return None
-    return None if _boot_of(other) == _boot_of(one) else other
 
 
 def _may_be_renewed(write: Operation, read: Operation, renewing: Iterable[Operation]) -> bool:
@@ -76,17 +54,6 @@ def _may_be_renewed(write: Operation, read: Operation, renewing: Iterable[Operat
     return any(
         one.invoke_s < read.complete_s and one.effect_end_s > write.invoke_s for one in renewing
     )
-
-
-def _boot_of(operation: Operation) -> str:
-    return operation.stamp.partition("-")[2]
-
-
-def _was_handed_over(one: Operation, other: Operation) -> bool:
-    """Whether the lower of two versions is a client's, and the higher one a node's."""
-    earlier, later = sorted((one, other), key=lambda each: each.stamp)
-    is_of_client = CLIENT_BOOT.fullmatch(_boot_of(earlier)) is not None
-    return is_of_client and CLIENT_BOOT.fullmatch(_boot_of(later)) is None
 
 
 def _two_contents(first: Operation, second: Operation) -> Violation:
@@ -102,8 +69,8 @@ def _read_above(write: Operation, read: Operation) -> Violation:
     return _violation(APPLIED_ONCE, text, write, read)
 
 
-def _two_nodes(first: Operation, second: Operation) -> Violation:
-    text = f"{_shown(first)} and {_shown(second)}: two nodes have versioned one write."
+def _two_versions(first: Operation, second: Operation) -> Violation:
+    text = f"{_shown(first)} and {_shown(second)}: one write, two versions."
     return _violation(APPLIED_ONCE, text, first, second)
 
 

@@ -27,7 +27,7 @@ def test_a_deleted_value_does_not_return_under_a_new_stamp(level, ended):
     make.get("c2", None, (5, 6), level=level)
     assert judge(make) == []
     make.get("c2", "v", (11, 12), "30", level=level)
-    assert kinds(judge(make)) == [LINEARIZABLE]
+    assert kinds(linearizability.check(make.ordered())) == [LINEARIZABLE]
 
 
 def test_a_write_is_not_seen_on_both_sides_of_another():
@@ -36,7 +36,7 @@ def test_a_write_is_not_seen_on_both_sides_of_another():
     make.set("c2", "b", (1, 5), "20")
     make.get("c3", "a", (2, 3), "10")
     make.get("c3", "b", (6, 7), "20")
-    make.get("c3", "a", (10, 11), "30")
+    make.get("c3", "a", (10, 11))
     assert kinds(judge(make)) == [LINEARIZABLE]
 
 

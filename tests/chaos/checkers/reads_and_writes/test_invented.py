@@ -72,9 +72,9 @@ def test_keys_of_a_batch_share_a_version(make):
     assert versions.check(make.operations) == []
 
 
-def test_a_write_that_was_versioned_anew(make):
+def test_only_a_read_at_one_may_see_a_version_that_the_write_gives_up(make):
     make.set("c1", "v", (0, 9), "0020-aa")
-    make.get("c2", "v", (1, 2), "0010-aa")
+    make.get("c2", "v", (1, 2), "0010-aa", level="ONE")
     make.get("c2", "v", (3, 4), "0020-aa")
     assert versions.check(make.operations) == []
 
@@ -87,21 +87,11 @@ def test_a_write_that_was_applied_again_after_it_was_acknowledged(make):
     assert "it was applied again" in violation.text
 
 
-def test_a_write_that_two_nodes_did(make):
+def test_a_write_that_is_read_under_two_versions(make):
     make.set("c1", "v", (0, 9), outcome="unknown")
     make.get("c2", "v", (2, 3), "0020-aa")
     make.get("c2", "v", (4, 5), "0030-bb")
     (violation,) = versions.check(make.operations)
     assert violation.property == APPLIED_ONCE
     assert numbers(violation) == [2, 3]
-    assert "two nodes" in violation.text
-
-
-def test_a_write_that_a_client_has_begun_may_go_on_at_one_node_and_no_more(make):
-    make.set("c1", "v", (0, 9), outcome="unknown")
-    make.get("c2", "v", (2, 3), "0020-4000000000000001")
-    make.get("c2", "v", (4, 5), "0030-0000000000000001")
-    assert versions.check(make.operations) == []
-    make.get("c2", "v", (6, 7), "0040-0000000000000002")
-    (violation,) = versions.check(make.operations)
-    assert numbers(violation) == [3, 4]
+    assert "two versions" in violation.text
