@@ -42,7 +42,7 @@ from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.values import Level, quorum
 from cluster.environment import SimulatedEnvironment
 from cluster.errors import InternalError, NodeFailed
-from cluster.net.simulation.fault_rules import FaultRule
+from cluster.net.simulation.fault_rules import FaultRule, Host
 from cluster.parsing.option_table import Option, options_of
 from cluster.services.journal.memory_files import MemoryFiles
 from cluster.services.messages.replicator import GetRecord
@@ -142,6 +142,7 @@ class SimulatedWorld(World):
         self._disk_copies: Final[dict[str, MemoryFiles]] = {}
         self._unreachable: set[str] = set()
         self._stuck: Final = StuckWatch(trio.lowlevel.current_task())
+        cluster.network.delivery.on_backlog = self._take_backlog
         self.spawn(self._watch)
 
     # ------------------------------------------------------------------ what goes on
@@ -329,7 +330,7 @@ class SimulatedWorld(World):
         return self._again_and_again(ms, grip.life, grip.hold, grip.let_go)
 
     def _busy(self, node: str, ms: float) -> Stop:
-        times_s, busy_s = self._busy_s.setdefault(node, []), self.cluster.network.busy_s
+        times_s, busy_s = self._busy_s.setdefault(node, []), self.cluster.network.delivery.busy_s
         times_s.append(ms * MS)
         busy_s[node] = sum(times_s)
 
@@ -338,6 +339,13 @@ class SimulatedWorld(World):
             busy_s[node] = sum(times_s)
 
         return end
+
+    def _take_backlog(self, host: Host) -> None:
+        """Let a replicator wait until all frames of this instant are in its mailbox."""
+        if isinstance(host, str) and host in self.cluster.lives:
+            grip = self._grip(host)
+            grip.freeze("replicator")
+            self.cluster.clock.call_later(0.0, lambda: grip.thaw("replicator"))
 
     def _slow_actor(self, node: str, path: str, ms: float) -> Stop:
         self._check_actor(node, path)

@@ -101,6 +101,8 @@ class FrameDelivery:
         self._turn = 0
         self.busy_s: dict[Host, float] = {}
         """By host, the seconds between the moments at which it takes all frames that wait."""
+        self.on_backlog: Callable[[Host], None] = lambda _: None
+        """Called before a busy host takes several frames."""
         self._unread: dict[tuple[Host, float], list[Callable[[], None]]] = {}
         self.close = faults.watch(self._faults_changed)
         """Call this when the lines are no longer used."""
@@ -166,7 +168,10 @@ class FrameDelivery:
             self._scheduler.call_at(arrival, arrive)
 
     def _arrive_together(self, target: Host, arrival: float) -> None:
-        for arrive in self._unread.pop((target, arrival)):
+        unread = self._unread.pop((target, arrival))
+        if len(unread) > 1:
+            self.on_backlog(target)
+        for arrive in unread:
             arrive()
 
     def _arrive(self, source: Host, target: Host, order: Direction, frame: bytes) -> None:

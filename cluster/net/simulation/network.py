@@ -63,8 +63,7 @@ class MemoryNetwork:
         """
         self.faults: Final = FaultTable()
         self._scheduler = scheduler
-        self._delivery = FrameDelivery(scheduler, rng, self.faults, self, latency_s)
-        self.busy_s: Final = self._delivery.busy_s
+        self.delivery: Final = FrameDelivery(scheduler, rng, self.faults, self, latency_s)
         self._on_frame = on_frame
         self._on_lost = on_lost
         self._hosts: dict[str, MemoryTransport] = {}
@@ -95,11 +94,11 @@ class MemoryNetwork:
 
     def carry(self, end: MemoryConnection, frame: bytes) -> None:
         """Sends a frame to the other end."""
-        self._delivery.send(end.host, end.peer.host, end, frame)
+        self.delivery.send(end.host, end.peer.host, end, frame)
 
     def carry_end(self, end: MemoryConnection, reason: str) -> None:
         """Tells the other end, after all frames, that `end` has ended."""
-        self._delivery.follow(end.host, end.peer.host, end, partial(end.peer.end_from_afar, reason))
+        self.delivery.follow(end.host, end.peer.host, end, partial(end.peer.end_from_afar, reason))
 
     def forget(self, end: MemoryConnection) -> None:
         """Removes an ended connection from its host."""
@@ -133,7 +132,7 @@ class MemoryNetwork:
         if host not in self._hosts:
             dial.fail(f"no host of the name {host}")
             return
-        self._delivery.run_after_latency(
+        self.delivery.run_after_latency(
             dialler.host, host, partial(self._arrive, dialler, host, port, dial)
         )
 
@@ -142,7 +141,7 @@ class MemoryNetwork:
         target = self._hosts[host]
         reason = target.refusal(port)
         if reason is not None:
-            self._delivery.run_after_latency(host, source, partial(dial.fail, reason))
+            self.delivery.run_after_latency(host, source, partial(dial.fail, reason))
             return
         if dial.decided.is_set() or not dialler.alive:
             return
@@ -153,7 +152,7 @@ class MemoryNetwork:
         target.adopt(there)
         dial.end = here
         target.accept(port, there)
-        self._delivery.run_after_latency(host, source, dial.succeed)
+        self.delivery.run_after_latency(host, source, dial.succeed)
 
     def _end(self, transport: "MemoryTransport", remote: str) -> MemoryConnection:
         self._numbers += 1
