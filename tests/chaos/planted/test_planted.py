@@ -32,8 +32,12 @@ from tests.chaos.planted import bugs
 
 pytestmark = pytest.mark.swarm
 
-FAULTS = tuple(kind for kind in DEFAULT_KINDS if kind not in {"ring", *NEEDS_DISKS, *WITH_ORDERED})
-"""All faults except those of rings, disks and ordered databases, which have tests of their own."""
+FAULTS = tuple(
+    kind
+    for kind in DEFAULT_KINDS
+    if kind not in {"ring", "burst", "uneven", *NEEDS_DISKS, *WITH_ORDERED}
+)
+"""All faults except those of rings, bursts, disks and ordered databases, which have other tests."""
 SEEDS_MAX = 100
 FIRST_SEED = {
     bugs.stamps_the_wrong_way_in_reads: 5,

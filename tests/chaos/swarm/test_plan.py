@@ -258,3 +258,21 @@ def test_kinds_have_a_text_that_chooses_them(text):
 def test_unknown_kinds_and_none_at_all_are_refused(text):
     with pytest.raises(ValueError, match=r"there is no kind|leaves no kind"):
         chosen_kinds(text)
+
+
+# ---------------------------------------------------------------------- bursts
+
+
+def test_every_plan_has_bursts_and_most_have_one_on_a_key_of_a_node_that_is_away():
+    plans = [draw(seed, ORDINARY) for seed in range(100)]
+    bursts = [[step.options for step in plan.steps if step.method == "burst"] for plan in plans]
+    assert all(bursts)
+    assert all(plan.steady_burst for plan in plans)
+    assert sum(any(each["away"] for each in some) for some in bursts) > 70
+    ways = {way for some in bursts for each in some for way in each["ways"]}
+    assert ways == {"direct", "coordinator", "redis"}
+
+
+def test_bursts_need_no_redis_port_if_that_kind_is_left_out():
+    kinds = chosen_kinds("-redis,-ordered,-full_memory")
+    assert not any("resp" in draw(seed, kinds).options for seed in range(30))

@@ -1,0 +1,38 @@
+"""Many clients write and read one key at once, while an owner is down, recovers and is replaced.
+
+Clocks differ and nodes are busy, so writes refuse each other. They have one order all the same.
+A majority is healthy throughout, so every operation succeeds.
+"""
+
+from functools import partial
+
+from chaos.world import World
+
+NODES = 3
+OPTIONS = {"resp": "0.0.0.0:6379"}
+
+
+async def scenario(world: World) -> None:
+    """Play a burst in each state of the third owner."""
+    burst = partial(
+        world.burst, callers=12, ways=("direct", "coordinator", "redis"), is_steady=True
+    )
+    spare = await world.add_node()
+    world.busy_nodes(4)
+    world.clocks_apart(50)
+    await burst()
+    await world.crash("n3")
+    await world.sleep(3)
+    await burst(away="n3")
+    await world.restart("n3")
+    recovery = world.freeze_actor("n3", "rebalancer")
+    await burst(away="n3")
+    recovery.stop()
+    await world.sleep(3)
+    move = world.freeze_actor(spare, "rebalancer")
+    await world.change("replace", "n3", spare)
+    await burst(away="n3")
+    move.stop()
+    await world.changed()
+    await world.settle(timeout=30, idle_s=2)
+    world.check_all()
