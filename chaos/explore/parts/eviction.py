@@ -65,9 +65,10 @@ class Eviction(Part):
             return
         holders = [name for name, node in nodes.items() if value_in(node.record("x"))]
         name = rng.choice(holders or list(nodes))
-        late = [peer for peer in nodes if peer != name and not rng.randrange(3)]
+        yield from [("set", name, "x")] * (not holders)
+        late = rng.sample([e for e in self.world.names if e != name], rng.choice((0, 1, 1, 1, 2)))
         yield from [("hold", name, peer) for peer in late]
-        if not holders or rng.randrange(2):
+        if rng.randrange(3):
             yield "set", name, rng.choice("xxxz")
         yield "evict", name
         yield from [(rng.choice(("park", "lose")), name, peer) for peer in late]
@@ -79,8 +80,14 @@ class Eviction(Part):
         yield from [
             ("drop", e) for e in names if self._memories[e].table.ended and rng.randrange(5)
         ]
-        if rng.randrange(2):
-            yield "get", rng.choice(names), "x", rng.choice("QAL")
+        if rng.randrange(3):
+            stale = [name for name in names if value_in(self.world.nodes[name].record("x"))]
+            yield (
+                rng.choice(("get", "get", "incr")),
+                rng.choice(names + 3 * stale),
+                "x",
+                rng.choice("QAL"),
+            )
 
     def situations(self) -> Iterator[tuple[Hashable, int]]:
         """Name the copies of `x`. A value beside watermarks is dangerous."""

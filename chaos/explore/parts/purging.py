@@ -86,17 +86,20 @@ class Purging(Part):
             yield from [("suspect", first, last)] * is_apart
             yield "delete", first, "x", "Q" if is_apart else rng.choice("QLL")
             yield from [("trust", first, last)] * is_apart
+            if not is_apart and rng.randrange(2):  # so that all retire a register
+                yield from [("age",), ("compare", digits)] * 2 + [("purge", digits)]
         for _ in range(rng.choice((1, 2, 2, 2))):
             yield ("age",)
             yield "compare", digits[:-1] if is_apart and rng.randrange(4) else digits
-        yield "purge", digits[: rng.choice((1, 2, 9, 9))]
+        yield "purge", digits[: rng.choice((1, 1, 2, None))]
         if rng.randrange(2):
             late = owners[rng.randint(1, 2) :]
             yield from [("hold", first, name) for name in late]
             yield "set", first, "x"
             yield from [("park", first, name) for name in late]
-        for _ in range(rng.randrange(3)):
-            yield "get", rng.choice(owners), "x", rng.choice("QALL")
+        level = rng.choice("QL")
+        for name, peer in ((first, last), (last, first))[: rng.choice((0, 1, 2, 2))]:
+            yield from (("suspect", name, peer), ("get", name, "x", level), ("trust", name, peer))
 
     def situations(self) -> Iterator[tuple[Hashable, int]]:
         """Name the copies of `x`. It is dangerous if only some owners have purged it."""
