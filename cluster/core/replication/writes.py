@@ -146,6 +146,19 @@ class WriteCoordinator(RequestHandler[WriteRound]):
                 some_of = records if len(some) == len(records) else [records[at] for at in some]
                 round_.records += some_of  # type: ignore[arg-type]  # none of these is None
 
+    def admit_to_ask(
+        self, request: PendingRequest, groups: Mapping[int, Sequence[int]]
+    ) -> Mapping[int, Sequence[int]]:
+        """The keys of a write that may ask first; others fail for lack of room.
+
+        A node that evicts decides now. If peers take the room meanwhile, the write waits for more.
+        """
+        if not self._evicts:
+            return groups
+        found = self._admitted(request, groups, request.unsent, begun=False)
+        admitted = sorted(index for _, indices in found for index in indices)
+        return self._context.routes.groups_among(request.keys, admitted) if admitted else {}
+
     def write_final(self, request: PendingRequest, indices: Sequence[int]) -> None:
         """Write keys that have asked first: the clock has observed the stamps of other owners."""
         context = self._context
@@ -155,7 +168,11 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         # At ONE a complete write may be higher, so readers must take the stamp for a guess.
         pack = final_stamp if kind is Kind.FINAL and request.level != Level.ONE else stamp
         records = self._stamped(request, {at: request.unsent[at] for at in indices}, pack)
-        self._submit_some(request, records, kind, Origin.CLIENT, begun=False)
+        self._submit_some(request, records, kind, Origin.CLIENT, begun=self._evicts)
+
+    @property
+    def _evicts(self) -> bool:
+        return self._context.memory_limit is not None and self._context.memory_limit.evicts
 
     def _stamped(
         self,
@@ -393,7 +410,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     def refused(self, round_: WriteRound) -> None:
         """End a round that cannot succeed after this refusal; otherwise it is resent."""
         self._context.send_held()
-        memory_limit, is_delivery = self._context.memory_limit, _is_delivery(round_)
+        is_delivery = _is_delivery(round_)
         if is_delivery and (code := round_.refused[round_.owners[0]]) in _FOR_GOOD:
             self._fail_delivery(round_, FailureCode(code), "refuses it for good")
         elif round_.is_full and is_delivery:
@@ -401,9 +418,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         elif _asks_for_room(round_) and FailureCode.FULL in round_.refused.values():
             full = min(node for node, code in round_.refused.items() if code == FailureCode.FULL)
             self._fail(round_, FailureCode.FULL, f"{full} has reached its --memory-max")
-        elif round_.is_full and (
-            memory_limit is None or not memory_limit.evicts
-        ):  # else the owners make room
+        elif round_.is_full and not self._evicts:  # else the owners make room
             self._settle(round_, self._time_out)
             self._end(round_)
         elif round_.is_late and not round_.done:

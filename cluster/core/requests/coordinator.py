@@ -287,7 +287,7 @@ class Coordinator:
             pending.unsent = records
             if isinstance(request, Write):
                 self._backlog.reserve(pending, request)
-            self._reads.submit(pending, asking)
+            self._reads.submit(pending, self._writes.admit_to_ask(pending, asking))
             groups = {group: each for group, each in groups.items() if group not in asking}
         self._writes.submit(pending, groups, records)
 

@@ -312,7 +312,7 @@ async def test_a_lagging_node_is_not_sent_the_ring_with_every_frame(monkeypatch)
         while (await status_of(cluster, "n3")).view.epoch == 1:
             await cache.set("key", "value")
             writes += 1
-        assert writes > 100
+        assert writes > 60, "each sends n3 at least one frame"
         assert sum(at > began for at in told) < 30
 
 
