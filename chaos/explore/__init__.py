@@ -1,6 +1,6 @@
 """The explorer: searches schedules of the real cores for races; see docs/chaos/explorer.md.
 
 A `world` has nodes and clients without actors, codec or clocks, and plays the steps of a
-`schedule`. `history` and `invariants` judge it. `search` draws schedules from `moves`, guided by
-`situations`.
+`schedule`. `history` and `invariants` judge it. `search` lets an `adversary` draw `moves`, guided
+by `situations`.
 """

@@ -5,6 +5,7 @@ import functools
 import gc
 import inspect
 import multiprocessing
+import re
 import shlex
 import signal
 import sys
@@ -16,13 +17,27 @@ from typing import Any, Final
 import attrs
 
 from chaos.explore.replay import make_world, play_out, shrink
-from chaos.explore.schedule import Schedule, ScheduleError
+from chaos.explore.schedule import Schedule, ScheduleError, Step
 from chaos.explore.search import SCHEDULES_PER_SEED, THEMES, search
 from chaos.explore.trace import Trace
+from chaos.explore.world import World
 from cluster.core.rare_branches import REACHED, Rare
+from cluster.core.values import CoreError
 
 SHOWN_MAX: Final = 3
 """Failures of one seed and rule that are shrunk and shown; each has another setup."""
+
+_FORMS: Final = {
+    **dict.fromkeys(("caller", "name", "peer", "sender", "receiver", "driver"), "[nc][1-9]"),
+    **dict.fromkeys(("ms", "after", "value"), "-?[0-9]+"),
+    "keys": "[xyz]+",
+    "key": "[xyz]",
+    "level": "[OQAL]",
+    "code": "FULL|OVERLOADED",
+    "origin": "REPAIR|HINT",
+    "decision": "finish|cancel|[1-9]+",
+}
+"""The forms of the arguments of steps, by their names."""
 
 
 @attrs.frozen
@@ -63,14 +78,21 @@ def _say(text: str) -> None:
     print(text, flush=True)  # noqa: T201 - the output of the command
 
 
+def _check_arguments(world: World, step: Step) -> None:
+    """Refuse a mistyped step, which would otherwise look like a finding."""
+    for name, word in inspect.signature(world.action(step[0])).bind(*step[1:]).arguments.items():
+        if name in _FORMS and not re.fullmatch(_FORMS[name], word):
+            raise ScheduleError(f"in `{' '.join(step)}`, {word!r} has to match {_FORMS[name]}")
+
+
 def _replay(text: str) -> int:
     try:
         schedule = Schedule.parse(text)
         world = make_world(schedule.setup, Trace)
-        for name, *arguments in schedule.steps:
-            inspect.signature(world.action(name)).bind(*arguments)
+        for step in schedule.steps:
+            _check_arguments(world, step)
         broken = play_out(world, schedule.steps)
-    except (ScheduleError, TypeError) as error:
+    except (ScheduleError, TypeError, CoreError) as error:
         sys.stderr.write(f"chaos: the schedule cannot be played: {error}\n")
         return 2
     _say(f"FAILED {broken}" if broken else "the schedule holds")

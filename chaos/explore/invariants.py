@@ -9,16 +9,19 @@ import attrs
 
 from chaos.explore.calls import KEYS, PARTITION_OF, value_in
 from chaos.explore.history import WRITES, Broken, Operation
-from chaos.explore.network import Frame
+from chaos.explore.network import START_S, Frame
 from chaos.explore.node import Extension, Node
 from chaos.explore.world import Part, World
 from cluster.core.messages.operations import DirectWrite, ReplicaWrite
 from cluster.core.replication.context import Effects
-from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES
+from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES, is_final
 from cluster.core.values import Stamp, quorum
 
-STAMPS_MAX: Final = {"n": 2, "c": 4}
+STAMPS_MAX: Final = {"n": 2, "c": 3}
 """Most stamps of one write: at a node, and at a client that may hand it over to a node."""
+
+_SHORT_S: Final = 0.8
+"""A schedule that has ended by then was too short for long pauses between resends."""
 
 _NAMES: Final = {key: name for name, key in KEYS.items()}
 
@@ -33,7 +36,7 @@ class Invariants(Part):
         self.holders: Final[dict[tuple[str, Stamp], set[tuple[int, str]]]] = {}
         """By key and stamp: the owners that have held it with a vote, each with its table."""
         self.chosen: Final[set[tuple[str, Stamp]]] = set()
-        """The keys and stamps that a voting majority has held, or an answer has named."""
+        """The keys and stamps that a voting majority has held, or a read has returned."""
         self.floors: Final[dict[str, Stamp]] = {}
         """By key: the highest stamp that an answer has named."""
         self._sent: Final[set[tuple[bytes, bytes]]] = set()
@@ -57,12 +60,26 @@ class Invariants(Part):
     def _note_stamp(self, key: str, record: bytes) -> None:
         value = value_in(record)
         stamps = self.stamps.setdefault((key, value), [])
-        if record[:STAMP_BYTES] not in stamps:
-            stamps.append(record[:STAMP_BYTES])
+        if record[:STAMP_BYTES] in stamps:
+            return
+        stamps.append(record[:STAMP_BYTES])
         if len(stamps) > 1:
             writes = [e for e in self.world.history if e.value == value and e.key == key]
             if len(writes) == 1:  # else a script has written the same value twice
                 self._restamped.extend(writes)
+                self._check_ruled_out(writes[0], stamps[-2])
+
+    def _check_ruled_out(self, write: Operation, guess: Stamp) -> None:
+        """Check that no repair or write-back could give a restamped guess a majority."""
+        view, key = self.world.view, write.key
+        owners, holders = view.table.rows[PARTITION_OF[key]], self.holders.get((key, guess), ())
+        able = [
+            n
+            for n in owners
+            if (view.table_number, n) in holders or self._votes_without(n, key, guess)
+        ]
+        if holders and len(able) >= quorum(len(owners)):
+            raise Broken("a majority can hold a guess that is restamped", write)
 
     def note_held(self, node: Node, key: str, stamp: Stamp) -> None:
         """Note the stamp that a node holds now."""
@@ -85,9 +102,11 @@ class Invariants(Part):
         key, stamp = operation.key, operation.stamp
         if not (stamp and operation.is_certain):
             return
-        self.chosen.add((key, stamp))
+        if operation.kind not in WRITES:
+            self.chosen.add((key, stamp))
         if stamp > self.floors.get(key, b""):
             self.floors[key] = stamp
+            self._check_quorums()
         elif operation.kind in WRITES and stamp < self.floor_before(operation) < LOWEST_BALLOT:
             raise Broken("a write is acknowledged below a complete one", operation)
 
@@ -103,11 +122,33 @@ class Invariants(Part):
                 raise Broken("a write takes too many stamps", write)
             if any((write.key, each) in self.chosen for each in stamps[:-1]):
                 raise Broken("a majority has held a guess that is restamped", write)
+        self._check_quorums()
+
+    def _check_quorums(self) -> None:
         for key, floor in self.floors.items():
-            owners = world.view.table.rows[PARTITION_OF[key]]
+            owners = self.world.view.table.rows[PARTITION_OF[key]]
             behind = [name for name in owners if self._votes_without(name, key, floor)]
             if len(behind) >= quorum(len(owners)):
                 raise Broken("a quorum votes without an acknowledged record", f"{key} at {behind}")
+
+    def healed(self) -> None:
+        """Check that calls end soon after short troubles; only a contested guess may wait on."""
+        world, nodes = self.world, self.world.nodes.values()
+        if world.network.now > START_S + _SHORT_S or len(nodes) < len(world.names):
+            return
+        if any(e.is_lacking or e.context.clock.refused or e.view != world.view for e in nodes):
+            return
+        for call in (each for node in nodes for each in node.calls.values()):
+            waiting = [each for each in call.operations if each.outcome == "open"]
+            if waiting and not any(map(self._is_contested, waiting)):
+                raise Broken("a call stalls after the troubles", waiting[0])
+
+    def _is_contested(self, operation: Operation) -> bool:
+        stamps = self.stamps.get((operation.key, operation.value or None))
+        if operation.kind not in WRITES or not stamps or (operation.value and is_final(stamps[-1])):
+            return False
+        copies = [node.record(operation.key)[:STAMP_BYTES] for node in self.world.nodes.values()]
+        return max(copies) > min(stamps) or bool(self.world.setup.parts)
 
     def finish(self) -> None:
         """Check that no call is open long after its deadline."""

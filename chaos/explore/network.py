@@ -170,16 +170,17 @@ class Network:
     def do_wait(self, ms: str) -> None:
         """Let time pass, and timers fire."""
         until = self.now + int(ms) / 1000
-        while self.now < until:
+        for _ in range(DELIVERIES_MAX + int(ms)):
             awake = [host for name, host in self.hosts.items() if name not in self.paused]
             first = min(awake, key=attrgetter("wake_at"), default=None)
             if first is None or first.wake_at > until:
-                self.now = until
+                self.now = max(self.now, until)
                 return
             self.now = max(self.now, first.wake_at) + HOP_S
             first.tick()
             first.settle()
             self.drain()
+        raise Broken("timers without end", f"more than one a millisecond for {ms} ms")
 
 
 @functools.cache

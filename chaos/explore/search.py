@@ -12,32 +12,36 @@ from typing import Final, TypeAlias
 import attrs
 
 from chaos.explore import parts
+from chaos.explore.adversary import Adversary, draw_setup
 from chaos.explore.history import Broken
-from chaos.explore.moves import Adversary, draw_setup
 from chaos.explore.replay import make_world, play_out
 from chaos.explore.schedule import Schedule, Step
 from chaos.explore.situations import Situations
 from chaos.explore.world import PROBES, World
 
 THEMES: Final = {
-    "late": ("", "reorder repair pause touch"),
+    "late": ("", "reorder repair touch pause"),
     "restarts": ("", "restart reorder"),
     "rings": ("", "ring reorder"),
     "few": ("", "few ring reorder registers restart"),
     "five": ("", "five reorder restart suspect refuse"),
-    "registers": ("", "registers reorder restart suspect"),
-    "levels": ("", "registers reorder one touch repair"),
+    "registers": ("", "registers restart reorder suspect"),
+    "levels": ("", "registers one reorder touch repair"),
     "batches": ("", "batch reorder registers suspect refuse"),
-    "direct": ("", "direct restart refuse batch"),
-    "direct-rings": ("", "direct ring batch registers pause suspect"),
-    "refusals": ("", "refuse reorder suspect touch one batch"),
-    "forgetting": ("", "forget reorder long clocks direct"),
-    "clocks": ("", "clocks reorder restart registers direct"),
-    "moving": ("", "ring restart batch registers reorder refuse"),
+    "direct": ("", "direct refuse reorder restart batch"),
+    "direct-batches": ("", "direct batch suspect registers pause"),
+    "direct-moving": ("", "direct restart reorder ring"),
+    "refusals": ("", "refuse reorder repair suspect touch one batch"),
+    "forgetting": ("", "forget reorder repair long clocks direct"),
+    "clocks": ("", "clocks direct reorder restart registers"),
+    "moving": ("", "ring restart registers reorder refuse"),
+    "long-answers": ("nodes=5 ring=123 reply_bytes_max=40", "ring restart batch"),
+    "old-registers": ("nodes=3 ring=123", "registers long repair reorder one"),
     **parts.THEMES,
 }
-"""By name: words for each setup, and troubles. Later troubles than the first two may be off."""
+"""By name: words for each setup, and troubles. The first three troubles are always on."""
 
+_ALWAYS_ON: Final = 3
 SCHEDULES_PER_SEED: Final = 25_000
 STEPS_MAX: Final = 70
 """Longest way to a situation that is kept."""
@@ -49,6 +53,7 @@ Result: TypeAlias = tuple[Schedule, Broken | None]
 class _Way:
     schedule: Schedule
     troubles: Sequence[str]
+    kind: Hashable = ""
     tries: int = 0
 
 
@@ -64,8 +69,8 @@ class _Archive:
         known = self.ways.get(situation)
         if known is None:
             known = self.ways[situation] = attrs.evolve(way)
-            kind = situation[0] if isinstance(situation, tuple) else ""
-            self._groups.setdefault((kind, danger), []).append(known)
+            known.kind = situation[0] if isinstance(situation, tuple) else ""
+            self._groups.setdefault((known.kind, danger), []).append(known)
         if length <= len(known.schedule.steps):
             known.schedule = Schedule(way.schedule.setup, way.schedule.steps[:length])
             known.troubles = way.troubles
@@ -73,7 +78,7 @@ class _Archive:
     def choose(self, rng: random.Random) -> _Way:
         """Draw a kind and danger; of a few such ways, take a short one that was rarely tried."""
         weights = [
-            2 ** group[1] / (1 + self._tries[group] / 20 / len(ways) ** 0.5)
+            2.4 ** group[1] / (1 + self._tries[group] / 20 / len(ways) ** 0.5)
             for group, ways in self._groups.items()
         ]
         (group,) = rng.choices(list(self._groups), weights)
@@ -92,11 +97,11 @@ class _ThemeSearch:
 
     def play_next(self) -> Result:
         rng, archive = self._rng, self._archive
-        if rng.random() < min(0.8, len(archive.ways) / 60):
+        if rng.random() < min(0.7, len(archive.ways) / 150):
             way = archive.choose(rng)
         else:
             named = enumerate(self._troubles.split())
-            on = [name for at, name in named if at <= 1 or name == "quiet" or rng.randrange(3)]
+            on = [name for at, name in named if at < _ALWAYS_ON or rng.randrange(2)]
             way = _Way(Schedule(draw_setup(rng, on, self._words)), on)
         world = make_world(way.schedule.setup, Situations)
         played: list[Step] = []
@@ -124,17 +129,18 @@ class _ThemeSearch:
     def _vary(self, way: _Way, world: World) -> Iterator[Step]:
         """Follow a way, perhaps with fewer steps or another move within it, and then go on."""
         rng, steps = self._rng, way.schedule.steps
-        adversary = Adversary(rng, way.troubles, world)
         if not steps:
-            yield from adversary.opening()
-            yield from adversary.steps(2)
+            yield from Adversary(rng, way.troubles, world).opening()
         elif not rng.randrange(4):
             steps = tuple(step for step in steps if rng.random() > 2 / len(steps))
         cut = len(steps) if rng.randrange(4) else rng.randint(0, len(steps))
         yield from steps[:cut]
-        yield from Adversary(rng, way.troubles, world).steps(1)
+        yield from Adversary(rng, way.troubles, world).follow_up(way.kind)
         yield from steps[cut:]
-        yield from Adversary(rng, way.troubles, world).steps(rng.randint(0, 5))
+        adversary = Adversary(rng, way.troubles, world)
+        yield from adversary.steps(rng.randint(0, 3))
+        if rng.randrange(3):
+            yield from adversary.closing()
 
 
 def search(seed: int, count: int, themes: Iterable[str] = THEMES) -> Iterator[Result]:

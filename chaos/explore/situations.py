@@ -8,15 +8,16 @@ from collections.abc import Hashable, Iterator, Mapping
 from typing import Final, TypeAlias, get_args
 
 from chaos.explore.calls import KEYS, PARTITION_OF
+from chaos.explore.client import Client
 from chaos.explore.history import READS, Operation
 from chaos.explore.invariants import Invariants
 from chaos.explore.network import Frame
-from chaos.explore.node import Node
+from chaos.explore.node import EPOCH_MS, Node
 from chaos.explore.world import Part, World
 from cluster.core.rare_branches import REACHED
 from cluster.core.replication.context import NodeReply
-from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES, is_final
-from cluster.core.values import Stamp
+from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES, hlc_of, is_final
+from cluster.core.values import COUNTER_BITS, SUCCESSOR_MAX_MS, Stamp
 
 _REPLIES: Final = frozenset(get_args(NodeReply))
 _Found: TypeAlias = Iterator[tuple[Hashable, int]]
@@ -58,11 +59,11 @@ class Situations(Part):
             before, self._reached = self._reached, dict(REACHED)
             for name in sorted(e.name for e, count in REACHED.items() if count != before.get(e)):
                 yield ("rare", name, world.view.is_changing, world.setup.nodes), 2
-        for key in KEYS:
-            if operations := [each for each in world.history if each.key == key]:
-                yield from self._of_key(
-                    key, [each for each in operations if each.outcome == "open"]
-                )
+        hosts: list[Node | Client] = [*world.nodes.values(), *world.clients.values()]
+        calls = [call for host in hosts for call in host.calls.values()]
+        pending = [each for call in calls for each in call.operations if each.outcome == "open"]
+        for key in sorted(KEYS.keys() & {each.key for each in world.history}):
+            yield from self._of_key(key, [each for each in pending if each.key == key])
 
     def _of_key(self, key: str, pending: list[Operation]) -> _Found:
         world, partition = self.world, PARTITION_OF[key]
@@ -73,19 +74,52 @@ class Situations(Part):
             if each.kind == "set" and (key, each.value) in self._facts.stamps:
                 yield from self._of_write(each, pending, copies, mute)
         floor, newest = self._facts.floors.get(key, b""), max(copies.values(), default=b"")
+        if pending and any(k == key and stamp > newest for k, stamp in self._facts.holders):
+            yield ("lost", pending[0].caller[0], pending[0].level, len(owners) - len(mute)), 3
+        if newest > LOWEST_BALLOT:
+            yield from self._of_late_write(pending, copies)
+        lags = sorted(world.view.epoch - node.view.epoch for node in world.nodes.values())
+        if lags[-1]:
+            yield (
+                ("lagging", *lags, len(owners), bool(pending)),
+                min(2, lags[-1]) * (len({*lags}) - 1),
+            )
         if min(copies.values(), default=b"") == newest:
             return
         states = sorted(
             (copy < floor, copy == newest, node in mute, bool(node.context.promises.open))
             for node, copy in copies.items()
         )
-        recovers = max(node.voting.recovering_count for node in owners)
-        marks = world.view.is_changing, recovers, "reply_bytes_max" in world.setup.options
+        empty = [node for node in mute if node.boot >> COUNTER_BITS > EPOCH_MS]  # after a restart
+        is_split = "reply_bytes_max" in world.setup.options and any(
+            node.voting.recovering_count == 1 for node in empty
+        )
+        marks = world.view.is_changing, len(empty), is_split, sum(e.is_lacking for e in owners)
         if pending and newest > max(floor, LOWEST_BALLOT):
-            yield ("proposed", *states, marks, len(pending) > 1), 1 + bool(recovers)
+            is_owner = world.nodes.get(pending[0].caller) in copies
+            yield ("proposed", *states, marks, len(pending) > 1, is_owner), 3 - is_owner
         elif behind := {node for node in owners if copies[node] < floor}:
-            danger = bool(behind - mute) * (1 + bool(recovers) * (1 + world.view.is_changing))
-            yield ("behind", *states, marks, floor > LOWEST_BALLOT), danger
+            tables = world.view.owner_sets[world.view.groups[partition]]
+            lacking = {node.name for node in behind if node in empty or not node.voting.incomplete}
+            is_thin = any(2 * len(lacking.intersection(each)) > len(each) for each in tables)
+            is_synced = sum(node.is_lacking for node in owners) == len(empty)
+            more = world.view.is_changing * (1 + (is_split or is_synced))
+            danger = bool(behind - mute) * (2 + is_thin * (1 + more))
+            yield ("thin" if is_thin else "behind", *states, marks, floor > LOWEST_BALLOT), danger
+
+    def _of_late_write(self, pending: list[Operation], copies: Mapping[Node, Stamp]) -> _Found:
+        """Name an old register that an owner has missed, so that it may adopt an ordinary write."""
+        newest = max(copies.values())
+        for node, copy in copies.items():
+            age_ms = node.context.wall_ms - (hlc_of(newest) >> COUNTER_BITS)
+            if node.context.counters.register_adoptions and node.coordinator.pending:
+                yield ("late", "adopted", min(3, len(pending))), 5
+            elif (
+                copy < LOWEST_BALLOT
+                and age_ms > SUCCESSOR_MAX_MS
+                and not node.context.promises.open
+            ):
+                yield ("late", bool(copy), bool(pending), len(node.links)), 5 - bool(pending)
 
     def _of_write(
         self,
@@ -99,8 +133,6 @@ class Situations(Part):
             floor = facts.floor_before(write)
             self._beginnings[write] = world.view.epoch, list(world.nodes.values()), floor
         epoch, running, floor = self._beginnings[write]
-        if write.caller not in world.clients and world.nodes.get(write.caller) not in running:
-            return
         guess, *later = facts.stamps[write.key, write.value]
         holders = {name for _, name in facts.holders.get((write.key, guess), ())}
         newer = {node for node, copy in copies.items() if copy > guess}
@@ -116,7 +148,7 @@ class Situations(Part):
         elif guess < floor:  # it must never be acknowledged
             kind, danger = "below", 1 + bool(holders) * (1 + has_reader + is_shaken)
         else:
-            kind, danger = "open", bool(newer) * (1 + bool(having) + is_shaken)
+            kind, danger = "open", bool(newer) * (1 + is_shaken) + bool(having)
         states = sorted((e.name in holders, e in newer, e in mute, e in running) for e in copies)
         is_register = max(copies.values(), default=b"") > LOWEST_BALLOT
         marks = write.caller[0], world.nodes.get(write.caller) in copies, has_reader, is_register

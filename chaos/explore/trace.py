@@ -13,18 +13,19 @@ from chaos.explore.schedule import Step
 from chaos.explore.world import Part, World
 from cluster.core.messages.operations import FailureCode, Origin
 from cluster.core.ring.ring import RingView
-from cluster.core.storage.clock import STAMP_BYTES, boot_of, hlc_of, is_ballot
+from cluster.core.storage.clock import STAMP_BYTES, boot_of, hlc_of, is_ballot, is_final
 from cluster.core.transfer.source import WarmBits, WarmBitsHeard
 from cluster.core.values import COUNTER_BITS
 
 _LEFT_OUT: Final = frozenset((
     "ancestries", "answered", "asked", "bodies", "boot", "boots", "bytes_max", "chains", "covered",
     "deadline", "heard", "is_idle", "may_withhold", "message", "roots", "versions", "view",
+    "is_strict", "may_reread",
 ))  # fmt: skip
 
 
 class Trace(Part):
-    """Writes the trace. A record reads `ms.counter/writer=value`, with a `B` before a ballot."""
+    """Writes the trace. A record reads `ms.counter/writer=value`; `B`: a ballot, `!`: final."""
 
     def __init__(self, world: World, write: Callable[[str], object] = print) -> None:
         super().__init__(world)
@@ -67,10 +68,13 @@ def _brief(item: Any, field: str = "") -> str:
 def _brief_bytes(item: bytes, field: str) -> str:
     if item in KEYS.values():
         return chr(item[0])
+    if not any(item):
+        return "-"
     if len(item) < STAMP_BYTES or field == "keys":
         return repr(item)[1:]
     ms, counter = divmod(hlc_of(item), 1 << COUNTER_BITS)
     boot_ms, low = divmod(boot_of(item), 1 << COUNTER_BITS)
-    writer = f"n{low // 5000}" if boot_ms < 2 * EPOCH_MS else "c"
+    writer = f"n{low // 5000}" if boot_ms % (1 << 45) < 2 * EPOCH_MS else "c"
     text = f"{'B' * is_ballot(item)}{ms - EPOCH_MS - int(START_S * 1000)}.{counter}/{writer}"
+    text += "!" * (not is_ballot(item) and is_final(item))
     return f"{text}={value_in(item)}" if field == "records" else text

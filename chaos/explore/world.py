@@ -56,6 +56,9 @@ class Part:
     def check(self) -> None:
         """Raise `Broken` unless the invariants hold; called after each step."""
 
+    def healed(self) -> None:
+        """Check the calls that are still open 0.7 s after the troubles have ended."""
+
     def finish(self) -> None:
         """Judge the whole schedule; called after the troubles have ended."""
 
@@ -77,6 +80,8 @@ class World:
         self.setup = setup = Setup.parse(setup) if isinstance(setup, str) else setup
         self.network: Final = Network(setup.order, batches=bool(setup.batches))
         self.names: Final = [f"n{number + 1}" for number in range(setup.nodes)]
+        if not {"n" + each for each in setup.ring}.issubset(self.names):
+            raise ScheduleError("the ring names a node that is not there: raise `nodes`")
         self.view = _first_view(
             setup.ring, setup.copies, setup.options.get("partitions", PARTITIONS)
         )
@@ -86,6 +91,8 @@ class World:
         self.clients: Final[dict[str, Client]] = {}
         self.history: Final[list[Operation]] = []
         self._killed: Final[dict[str, Node]] = {}
+        self._reports: Final[set[tuple[int, str]]] = set()
+        """Epochs and nodes: a boot that has ended had all its copies for that ring change."""
         self._last_values: Final[dict[str, int | None]] = {}
         self._is_gathering = False
         self.parts: Final[list[Part]] = []
@@ -234,20 +241,24 @@ class World:
     def do_kill(self, name: str) -> None:
         """End a node, unless a majority of some owners would then have lost their memory."""
         for partition, owners in enumerate(self.view.table.rows):
-            others = [
-                self.nodes[each].voting for each in owners if each in self.nodes.keys() - {name}
-            ]
-            whole = sum(
-                each.confirmed and not each.recovering_bits >> partition & 1 for each in others
-            )
-            if len(owners) - whole >= quorum(len(owners)):
+            lost = [each for each in owners if each == name or not self._is_whole(each, partition)]
+            if len(lost) >= quorum(len(owners)):
                 return
         if node := self.nodes.pop(name, None):
             self._killed[name] = node
+            if not node.is_lacking:
+                self._reports.add((node.view.epoch, name))
             del self.network.hosts[name]
             self.network.paused.discard(name)
             for host in self.network.hosts.values():
                 node.send(host, [Signal.CLOSED])
+
+    def _is_whole(self, name: str, partition: int) -> bool:
+        if (node := self.nodes.get(name)) is None or not node.voting.confirmed:
+            return False
+        is_current = node.view.table_number == self.view.table_number
+        lacking = node.voting.recovering_bits | (0 if is_current else node.voting.unsynced)
+        return not lacking >> partition & 1
 
     def do_start(self, name: str, ring_of: str = "") -> None:
         """Restart a killed node, empty. With a peer, it has the ring of that peer, unconfirmed."""
@@ -289,8 +300,11 @@ class World:
         has_votes = sum(each.id in ready for each in view.members) >= quorum(len(view.members))
         if not (node and driver in ready and has_votes) or decision.isdigit() == view.is_changing:
             return
-        is_synced = all(e.id in ready and not ready[e.id].voting.unsynced for e in view.target)
-        if decision != "finish" or is_synced:
+        unsynced = [e.id for e in view.target if e.id not in ready or ready[e.id].voting.unsynced]
+        # The driver may still go by the report of a member that has lost its memory since.
+        is_reported = all((view.epoch, name) in self._reports for name in unsynced)
+        is_minority = len(unsynced) < quorum(min(len(view.target) or 1, self.setup.copies))
+        if decision != "finish" or (is_reported and is_minority):
             self.view = _next_view(view, decision, frozenset(self._killed))
             for peer in node.links.values():
                 node.send(peer, [self.view])
@@ -348,6 +362,8 @@ class World:
         """End the troubles, make calls of these kinds for each key, and judge; raises `Broken`."""
         self.step(("heal",))
         self._await_calls()
+        for part in self.parts:
+            part.healed()
         keys = sorted(KEYS.keys() & {each.key for each in self.history})
         caller = list(self.nodes)[len(self.history) % len(self.nodes)]
         for kind, key in itertools.product(probes, keys):

@@ -1,0 +1,53 @@
+"""Measures which branches of the deciding code a search takes.
+
+    python -m tests.chaos.explore.branches [SCHEDULES]
+
+A missed branch is shown as the lines that it leads from and to.
+"""
+
+import json
+import sys
+import tempfile
+from pathlib import Path
+
+import coverage
+
+from chaos.explore.search import search
+from tests.chaos.explore.mutation import say
+
+GROUPS = {
+    "the code that counts answers and decides": """
+        core/replication/verdict core/replication/quorum core/replication/shares
+        core/replication/write_back core/owners/tally core/owners/joint_quorum core/owners/calm
+        core/storage/overwritten core/requests/undecided_guesses core/paxos/proposal""",
+    "the code that carries decisions out, with its limits and checks of input": """
+        core/replication/writes core/replication/reads core/replication/mixed_reads
+        core/replication/rounds core/requests/coordinator core/requests/replica
+        core/requests/direct core/owners/voting_copies core/storage/promises core/paxos/acceptor
+        core/paxos/ancestry core/paxos/rounds core/paxos/proposer core/paxos/one_round_writes
+        client/machine/direct/path client/machine/direct/rounds""",
+}
+
+
+def main(count=10_000):
+    groups = {title: [f"cluster/{e}.py" for e in names.split()] for title, names in GROUPS.items()}
+    paths = [path for some in groups.values() for path in some]
+    measured = coverage.Coverage(data_file=None, branch=True, include=paths)
+    with measured.collect():
+        for schedule, broken in search(0, count):
+            if broken:
+                say(f"FAILED {broken.rule}: {schedule}")
+    with tempfile.TemporaryDirectory() as folder:
+        report = Path(folder, "report.json")
+        measured.json_report(outfile=str(report))
+        files = json.loads(report.read_text())["files"]
+    for title, some in groups.items():
+        taken = sum(files[path]["summary"]["covered_branches"] for path in some)
+        total = sum(files[path]["summary"]["num_branches"] for path in some)
+        say(f"{taken / total:.1%}, {taken} of {total} branches of {title}; missed:")
+        for path in some:
+            say(f"  {path}: {' '.join(f'{a}>{b}' for a, b in files[path]['missing_branches'])}")
+
+
+if __name__ == "__main__":
+    main(*map(int, sys.argv[1:]))

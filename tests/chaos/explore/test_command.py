@@ -1,0 +1,51 @@
+import argparse
+import shlex
+
+import pytest
+
+from chaos.explore import command
+from tests.chaos.explore.mutation import mutated
+
+
+def explore(*arguments):
+    parser = argparse.ArgumentParser()
+    command.add_explore_parser(parser.add_subparsers())
+    options = parser.parse_args(["explore", *arguments])
+    return options.act(options)
+
+
+def test_a_failure_comes_with_the_command_that_replays_it(capsys):
+    with mutated("unasked-owner-is-ruled-out"):
+        assert explore("--schedules", "30", "--themes", "late") == 1
+        told = capsys.readouterr().out
+        again = shlex.split(told.splitlines()[1])[4:]
+        assert explore(*again) == 1
+    assert "never reached: WRITE_IN_NEW_RING" in told
+    assert "ReplicaWriteReply" in capsys.readouterr().out
+    assert explore(*again) == 0
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "jump n1",
+        "hold n1",
+        "nodes=x: heal",
+        "parts=none: heal",
+        "wait soon",
+        "set n1 q",
+        "ring=17:",
+    ],
+)
+def test_a_malformed_schedule_is_a_usage_error(text, capsys):
+    assert explore("--replay", text) == 2
+    assert "cannot be played" in capsys.readouterr().err
+
+
+@pytest.mark.swarm
+def test_jobs_share_the_seeds(monkeypatch, capfd):
+    monkeypatch.setattr(command, "SCHEDULES_PER_SEED", 10)
+    assert explore("--schedules", "15", "--from", "4", "--jobs", "2") == 0
+    told = capfd.readouterr().out
+    assert "seed 4: 10 schedules" in told
+    assert "seed 5: 5 schedules" in told

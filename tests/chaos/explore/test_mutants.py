@@ -1,0 +1,14 @@
+import pytest
+
+from chaos.explore.replay import replay
+from tests.chaos.explore.mutation import MUTANTS, mutated
+
+
+@pytest.mark.parametrize("name", MUTANTS)
+def test_the_schedule_of_a_mutant_fails_with_it_and_holds_without(name):
+    schedule = MUTANTS[name]["schedule"]
+    with mutated(name):
+        broken = replay(schedule)
+    assert broken is not None
+    assert not broken.rule.startswith(("NameError", "AttributeError", "TypeError")), "a stale edit"
+    assert replay(schedule) is None
