@@ -23,6 +23,7 @@ class Rare(Enum):
     FINAL_BEHIND = "an owner with a newer record acknowledges a final stamp"
     OWNER_REMEMBERS = "an owner acknowledges a guess that it held until a newer record came"
     OWNER_FORGOT = "an owner answers that it may have forgotten a guess"
+    GUESS_RENEWED = "an owner has had the value of a guess only with a new expiry"
     READ_AGAIN = "a read begins again instead of returning the record that it has written back"
     REGISTER_MET = "a record that was sent meets a register, and continues there"
     REGISTER_MET_LATE = "a write at ONE meets a register after its answer"

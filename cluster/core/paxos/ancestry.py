@@ -24,6 +24,7 @@ from typing import Final
 
 from cluster.core.storage.clock import (
     EVICTED_ABOVE,
+    RENEWALS_MAX,
     STAMP_BYTES,
     ballot,
     boot_of,
@@ -45,10 +46,6 @@ level ONE that reach the register later."""
 AGE_MAX_MS: Final = 120_000
 """Twice the longest deadline: the proposer of anything older no longer needs to know its
 outcome."""
-
-RENEWALS_MAX: Final = 255
-"""How often the expiry of a write may have changed before it is known whether the write was
-done."""
 
 _NOTHING: Final = bytes(STAMP_BYTES)
 
@@ -110,7 +107,7 @@ def latest_of(tried: Collection[Stamp], ancestry: bytes) -> Stamp | None:
     return None if min(tried) > ancestry[:STAMP_BYTES] else b""
 
 
-def ordinary_of(tried: Collection[Stamp], newest: Stamp, ancestry: bytes) -> Stamp | None:
+def ordinary_of(tried: Sequence[Stamp], newest: Stamp, ancestry: bytes) -> Stamp | None:
     """The ordinary stamp under which a write was done before its key became a register.
 
     Ordinary records have no ancestry. So a write may have been read and then replaced by another
@@ -120,7 +117,7 @@ def ordinary_of(tried: Collection[Stamp], newest: Stamp, ancestry: bytes) -> Sta
     Other stamps of two boots do not tell which write began first.
 
     Args:
-        tried: the ordinary stamps under which the write was tried; one at least.
+        tried: the ordinary stamps under which the write was tried, latest last; one at least.
         newest: the stamp of the newest record of the register, empty if there is none.
         ancestry: of a record made from that newest one; see `ancestry_after`.
 
@@ -135,12 +132,12 @@ def ordinary_of(tried: Collection[Stamp], newest: Stamp, ancestry: bytes) -> Sta
         for stamp in earlier:
             if is_of(each, stamp):
                 return stamp
-    for stamp in reversed(earlier):
-        if place := _place_before_newer(stamp, ancestry):
-            return place
-    if any(is_replaced(stamp, ancestry) for stamp in earlier):
-        return b""
-    return None if min(map(hlc_of, earlier)) > hlc_of(ancestry[:STAMP_BYTES]) else b""
+    last = tried[-1]  # a majority has refused the others, so no client has read them
+    if last not in earlier:
+        return None
+    if is_replaced(last, ancestry):
+        return _place_before_newer(last, ancestry)
+    return None if hlc_of(last) > hlc_of(ancestry[:STAMP_BYTES]) else b""
 
 
 def is_replaced(stamp: Stamp, ancestry: bytes) -> bool:
@@ -157,12 +154,12 @@ def _ordinary_in(ancestry: bytes) -> list[Stamp]:
 
 
 def _place_before_newer(written: Stamp, ancestry: bytes) -> Stamp:
-    """The stamp to report for a write that a concurrent or later ancestor has replaced; or empty.
+    """The stamp to report for a replaced write; empty if the newer one may have been first.
 
     A guess may be below a complete write, which the writer's session must not read again.
     """
     if is_final(written):
-        return written if is_replaced(written, ancestry) else b""
+        return written
     for each in _ordinary_in(ancestry):
         if hlc_of(each) > hlc_of(written) and _is_renewal(boot_of(each) - boot_of(written)):
             return just_below(each, written, EVICTED_ABOVE)

@@ -38,7 +38,7 @@ from cluster.core.rare_branches import Rare, reach
 from cluster.core.replication.request import PendingRequest, RequestPart
 from cluster.core.replication.shares import Owners, Shares
 from cluster.core.replication.verdict import Kind, Said, Verdict, verdict
-from cluster.core.storage.clock import hlc_of, is_ballot, is_final
+from cluster.core.storage.clock import STAMP_BYTES, hlc_of, is_ballot, is_final
 from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT, are_plain, stamp_of, version
 from cluster.core.values import BootId, Level, NodeId, Stamp, quorum
@@ -112,6 +112,13 @@ class Round(ABC):
         if not all(0 <= index < len(positions) for index, _ in items):
             return None
         return items if self.shares is None else [(positions[at], each) for at, each in items]
+
+    def blocked(self, node: NodeId, higher: Sequence[tuple[int, Stamp]]) -> dict[int, Stamp] | None:
+        """The stamps that block records at an owner, by position; None: the answer is invalid."""
+        located = self.located(node, higher)
+        if located is None or any(len(held) != STAMP_BYTES for _, held in located):
+            return None
+        return dict(located)
 
     @abstractmethod
     def awaits(self, node: NodeId) -> bool:

@@ -95,6 +95,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
                 joint,
                 reserved,
                 not request.unsent,
+                request.refusers,
             )
             for some, size in pieces(indices, request.keys, None, context.settings.round_bytes_max):
                 round_ = self._rounds.gathering(ReadRound, slot, size)
@@ -121,7 +122,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
     def add(self, request: PendingRequest, index: int) -> None:
         """Read one key of a request that is under way already."""
         group = next(iter(self._context.routes.groups_of([request.keys[index]])))
-        self.submit(request, {group: (index,)})
+        self.submit(request, {group: (index,)}, mixes=not request.refusers)
 
     def _read_apart(self, request: PendingRequest, indices: Sequence[int]) -> None:
         self.submit(request, self._context.routes.groups_among(request.keys, indices), mixes=False)
@@ -140,6 +141,10 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             self._finish(round_)
             return
         others = self.in_turn(self._others(round_))
+        # Without these owners, a read that begins again could find the same record for ever.
+        refusers = round_.parts[0].request.refusers
+        if refusers:
+            others = sorted(others, key=lambda node: node not in refusers)
         wanted = round_.need - len(round_.answers)
         if round_.joint is not None:
             recovering = context.routes.of_key(round_.keys[0]).warming
@@ -148,7 +153,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         for node in others[:wanted]:
             self._ask(round_, node)
         self._hedging.begun()
-        if len(others) > wanted:
+        if len(others) > wanted and not (refusers and others[0] in refusers):
             round_.early_at = self.hedge_at()
             if self._quickness.any_slow:
                 self._time_slow(round_, others[wanted:])

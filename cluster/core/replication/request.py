@@ -69,6 +69,8 @@ class PendingRequest:
     answered: int = 0
     writing: bool = False
     """For touch and expire: whether the second stage, writing the new expiry, has begun."""
+    refusers: tuple[str, ...] = ()
+    """For a read that begins again: the owners that have a newer record than it had found."""
     unsent: Sequence[bytes] = ()
     """For a set or delete that asks owners first: its records by index, to be stamped then."""
     took_s: float = 0.0

@@ -50,7 +50,7 @@ from cluster.core.storage.clock import (
 )
 from cluster.core.storage.record import stamp_of
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import BootId, Level, NodeId, Stamp
+from cluster.core.values import BootId, NodeId, Stamp
 
 _FOR_GOOD: Final = frozenset((FailureCode.INVALID, FailureCode.TOO_OLD))
 """Refusals that a replica would repeat at every resend: a delivery to it alone fails with them."""
@@ -165,8 +165,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         copies = RecordTable.get_many(context.table, [request.keys[at] for at in indices])
         held = list(filter(None, copies))
         kind = Kind.GUESS if held and self._is_skewed(held) else Kind.FINAL
-        # At ONE a complete write may be higher, so readers must take the stamp for a guess.
-        pack = final_stamp if kind is Kind.FINAL and request.level != Level.ONE else stamp
+        pack = final_stamp if kind is Kind.FINAL else stamp
         records = self._stamped(request, {at: request.unsent[at] for at in indices}, pack)
         self._submit_some(request, records, kind, Origin.CLIENT, begun=self._evicts)
 
@@ -396,11 +395,11 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             return False
         context, refused = self._context, ACK
         if reply.higher:
-            higher = round_.located(sender, reply.higher)
+            higher = round_.blocked(sender, reply.higher)
             if higher is None:
                 return False
             forgotten = reply.forgotten or context.old_peers.forgotten(reply.boot, context.wall_ms)
-            refused = Refusals(dict(higher), forgotten)
+            refused = Refusals(higher, forgotten)
         uncounted = reply.warming
         if uncounted and round_.kind is Kind.COPY and len(round_.owners) == 1:
             uncounted = 0  # see `push`
@@ -556,6 +555,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             if part.open:
                 reach(Rare.READ_AGAIN)
                 self._context.counters.rereads += 1
+                told = round_.answers.values()
+                part.request.refusers = tuple(a.node for a in told if position in a.content.higher)
                 self.read_again(part.request, index)
 
     def _leave_to_registers(

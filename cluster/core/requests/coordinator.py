@@ -10,7 +10,7 @@ count, `reply_cache` for retries of a client, and `admission` for what is refuse
 """
 
 import random
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from math import inf
 from typing import Final
 
@@ -69,7 +69,7 @@ from cluster.core.requests.reply_cache import ReplyCache, SessionReplies
 from cluster.core.requests.undecided_guesses import UndecidedGuesses
 from cluster.core.ring.ring import RingView
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import HybridClock, hlc_of, is_ballot, stamp, stamps_in
+from cluster.core.storage.clock import HybridClock, final_stamp, hlc_of, is_ballot, stamp, stamps_in
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.table import RecordTable
@@ -115,6 +115,8 @@ class Coordinator:
         self._promise_cleaner: Final = PromiseCleaner(self._context)
         self._reply_cache: Final = ReplyCache()
         self._backlog: Final = Backlog(self._context, self._start_request, self._refuse)
+        self._taken_over = 0
+        """The highest reading that clients have handed over: the clock may not have followed it."""
         self.boot_gossip: Final = BootGossip(self._context, self.learn_boot)
         self.pusher: Final = Pusher(self._context, self._writes)
 
@@ -173,7 +175,8 @@ class Coordinator:
             that, while the other owners work on them, too.
         """
         context = self._context
-        context.table.overwritten.forget(context.now, context.clock.last)
+        reading = min(context.clock.last, context.wall_ms << COUNTER_BITS)  # either may be ahead
+        context.table.overwritten.forget(context.now, reading)
         has_limit = context.memory_limit is not None
         if has_limit:
             self._backlog.flush()
@@ -278,8 +281,13 @@ class Coordinator:
     ) -> None:
         """Begin a write: guess the stamp of keys whose owners are calm, and else ask them first."""
         context = self._context
-        pending.stamp = stamp(context.clock.tick(context.wall_ms), context.settings.boot)
+        reading = context.clock.tick(context.wall_ms)
+        is_final = pending.level == Level.ONE and self._is_above_own_copies(reading, groups)
+        pending.stamp = (final_stamp if is_final else stamp)(reading, context.settings.boot)
         records = _records_of(request, pending.stamp, context.wall_ms)
+        if is_final:
+            self._writes.submit(pending, groups, records, Kind.FINAL)
+            return
         asking = {group: each for group, each in groups.items() if self._must_ask(group, pending)}
         if asking:
             reach(Rare.ASKED_FIRST)
@@ -290,6 +298,11 @@ class Coordinator:
             self._reads.submit(pending, self._writes.admit_to_ask(pending, asking))
             groups = {group: each for group, each in groups.items() if group not in asking}
         self._writes.submit(pending, groups, records)
+
+    def _is_above_own_copies(self, reading: int, groups: Iterable[int]) -> bool:
+        """Whether this node is the one owner that a write at ONE would ask, and need not."""
+        routes = map(self._context.routes.route, groups)
+        return reading > self._taken_over and all(each.local and each.mixes for each in routes)
 
     def _must_ask(self, group: int, pending: PendingRequest) -> bool:
         """Whether an owner is away, recovers, is being replaced or has lately refused messages."""
@@ -317,6 +330,7 @@ class Coordinator:
             pending.fail(indices, FailureCode.TIMEOUT, text)
             return
         reach(Rare.CLIENT_HANDED_OVER)
+        self._taken_over = max(self._taken_over, hlc_of(stamps[-1]))
         pending.stamp, pending.earlier = stamps[-1], {index: [*stamps] for index in indices}
         records = _records_of(request, pending.stamp, hlc_of(pending.stamp) >> COUNTER_BITS)
         self._writes.submit(pending, groups, records, begun=True)

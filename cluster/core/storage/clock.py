@@ -39,6 +39,10 @@ STAMP_BYTES: Final = 16
 READING_BYTES: Final = 8
 """Length of the clock reading at the start of a stamp."""
 
+RENEWALS_MAX: Final = 255
+"""How often the expiry of a write may have changed before it is known whether the write was
+done."""
+
 EVICTED_ABOVE: Final = 1 << 16
 """How far the stamp of an eviction marker is above that of the evicted record: further than any
 change of the record's expiry raises it."""
@@ -174,7 +178,7 @@ def stamp(hlc: int, boot: BootId) -> Stamp:
 
 
 def final_stamp(hlc: int, boot: BootId) -> Stamp:
-    """Packs a stamp that a node has made after asking a quorum, and that will never change.
+    """Packs a stamp that a node has made after asking the owners, and that will never change.
 
     Its boot half begins with the bits 001, which no boot id of a node or client does.
     """

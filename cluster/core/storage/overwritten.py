@@ -4,8 +4,8 @@ A record may reach an owner again after a newer one has replaced it: as a resend
 The owner acknowledges it, since a client may have read it there. It refuses a record that it has
 never held. `replication.verdict` decides by these answers.
 
-Records are remembered as 64-bit marks, a hash of key and stamp. Registers are left out, since they
-know their ancestors (`paxos.ancestry`).
+Records are remembered as 64-bit marks, a hash of key and stamp. The last byte of the stamp is kept
+apart, since `expire` raises it. Registers are left out: they know their ancestors.
 
 Invariant: above the **horizon** of its partition, a replaced record has a mark if and only if this
 copy held it while it voted among the present owners. Up to the horizon the owner answers that it
@@ -16,7 +16,15 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from cluster.core.rare_branches import Rare, reach
-from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES, is_ballot, is_final, stamp
+from cluster.core.storage.clock import (
+    LOWEST_BALLOT,
+    RENEWALS_MAX,
+    STAMP_BYTES,
+    above,
+    is_ballot,
+    is_final,
+    stamp,
+)
 from cluster.core.values import Stamp, hash_of
 
 KEPT_S: Final = 5.0
@@ -24,6 +32,8 @@ KEPT_S: Final = 5.0
 
 MARKS_MAX: Final = 1 << 18
 """Most records that are remembered of one period of `KEPT_S`: about 75 bytes each."""
+
+LAST_BYTE: Final = STAMP_BYTES - 1
 
 _LOWEST: Final = stamp(0, 0)
 
@@ -36,7 +46,7 @@ class Overwritten:
     """
 
     def __init__(self, shift: int) -> None:
-        self.marks: dict[int, None] = {}
+        self.marks: dict[int, int] = {}
         """Marks of the overwritten records of this period; `RecordTable.apply_many` adds them.
         The garbage collector skips a dict of numbers, but would take milliseconds for a set."""
         self.highest: Stamp = _LOWEST
@@ -48,21 +58,22 @@ class Overwritten:
         self._shift: Final = shift
         self._horizons: dict[int, Stamp] = {}
         """The horizons of partitions that got their vote or other owners."""
-        self._before: dict[int, None] = {}
+        self._before: dict[int, int] = {}
         self._highest_before: Stamp = _LOWEST
         self._period_ends = 0.0
 
     def note(self, key_hash: int, record: bytes) -> None:
         """Remember a record that leaves the table; the loops of `RecordTable` do this inline."""
         if self.horizon < record < LOWEST_BALLOT:
-            self.marks[_mark_of(key_hash, record)] = None
+            self.marks[_mark_of(key_hash, record)] = record[LAST_BYTE]
             self.highest = max(self.highest, record[:STAMP_BYTES])
 
     def forget(self, now: float, reading: int) -> None:
-        """Drop the older marks if they are due, given the last clock reading; call it often."""
+        """Drop the older marks if they are due, given the time as a reading; call it often."""
         if now >= self._period_ends or len(self.marks) > MARKS_MAX:
             self._period_ends = now + KEPT_S
-            self.horizon, self._highest_before = self._highest_before, self._above_all(reading)
+            self.horizon = max(self.horizon, self._highest_before)
+            self._highest_before = self._above_all(reading)
             self._before, self.marks = self.marks, {}
 
     def begin_again(self, partitions: Iterable[int], reading: int) -> None:
@@ -103,11 +114,23 @@ class Overwritten:
                 if not self._knows(key_hash >> self._shift, written):
                     reach(Rare.OWNER_FORGOT)
                     forgotten = max(forgotten, written)
-                elif mark in self.marks or mark in self._before:
+                elif written[LAST_BYTE] in (self.marks.get(mark), self._before.get(mark)):
                     reach(Rare.OWNER_REMEMBERS)
                     continue
+                elif self._has_renewal(key_hash, written, held):
+                    reach(Rare.GUESS_RENEWED)
+                    forgotten = max(written, forgotten)
             refused.append((at, held))
         return refused, forgotten if refused else b""
+
+    def _has_renewal(self, key_hash: int, written: Stamp, held: Stamp) -> bool:
+        """Whether the value of a record may have been here with a new expiry, and so been read.
+
+        An `expire` at ONE spreads a guess that only one owner holds, under the next stamp.
+        """
+        last = above(written, RENEWALS_MAX)
+        marks = _mark_of(key_hash, written), _mark_of(key_hash, last)
+        return held <= last or any(each in self.marks or each in self._before for each in marks)
 
     def _knows(self, partition: int, written: Stamp) -> bool:
         if self.non_voting >> partition & 1:
@@ -116,4 +139,4 @@ class Overwritten:
 
 
 def _mark_of(key_hash: int, record: bytes) -> int:
-    return key_hash ^ hash(record[:STAMP_BYTES])
+    return key_hash ^ hash(record[:LAST_BYTE])

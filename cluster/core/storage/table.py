@@ -33,7 +33,7 @@ from cluster.core.reserved_keys import PREFIX, any_reserved
 from cluster.core.storage.changes import KeyChanges
 from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES, is_ballot
 from cluster.core.storage.merkle import Digests, digest_of
-from cluster.core.storage.overwritten import Overwritten
+from cluster.core.storage.overwritten import LAST_BYTE, Overwritten
 from cluster.core.storage.purge_cutoffs import PurgeCutoffs
 from cluster.core.storage.record import (
     ENCODING_MASK,
@@ -315,10 +315,9 @@ class RecordTable:
                         self.reserved -= _is_reserved_value(key, held)
                 added_bytes += len(record) - len(held)
                 if horizon < held < LOWEST_BALLOT:  # `Overwritten.note`
-                    stamp = held[:STAMP_BYTES]
-                    overwritten.marks[hashed ^ hash(stamp)] = None
-                    if stamp > overwritten.highest:  # noqa: PLR1730 - max() costs three times this
-                        overwritten.highest = stamp
+                    overwritten.marks[hashed ^ hash(held[:LAST_BYTE])] = held[LAST_BYTE]
+                    if held > overwritten.highest:
+                        overwritten.highest = held[:STAMP_BYTES]
             else:
                 stamp = held[:STAMP_BYTES]
                 if stamp != record[:STAMP_BYTES]:
@@ -370,7 +369,7 @@ class RecordTable:
             freed_bytes += len(held)
             old = held[:STAMP_BYTES]
             if horizon < held < LOWEST_BALLOT:  # `Overwritten.note`
-                overwritten.marks[hashed ^ hash(old)] = None
+                overwritten.marks[hashed ^ hash(old[:LAST_BYTE])] = old[LAST_BYTE]
                 marked.append(old)
             if held[FLAGS_AT] >= EXPIRES:
                 self._count_out(held)

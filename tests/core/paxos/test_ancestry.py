@@ -94,10 +94,10 @@ def test_it_is_short_and_never_wrong(seed):
 
 
 def test_a_write_that_was_followed_has_its_place_just_before_the_follower():
-    """The write was restamped later, but no client can have read it under that stamp."""
     first, follower, again = (stamp(NOW + at, 1 << 40) for at in range(3))
     register = ballot(NOW + 9, 2)
     ancestry = ancestry_after(register, ancestry_after(follower, b""))
-    place = ordinary_of([first, again], register, ancestry)
+    assert ordinary_of([first, again], register, ancestry) is None, "the first was never read"
+    place = ordinary_of([first], register, ancestry)
     assert above(follower, -EVICTED_ABOVE) <= place < follower
     assert place != ordinary_of([stamp(NOW - 1, 1 << 40)], register, ancestry)

@@ -7,6 +7,7 @@ from cluster.core.messages.operations import (
     FailureCode,
     ReplicaReadReply,
     ReplicaWrite,
+    ReplicaWriteReply,
     WriteReply,
 )
 from cluster.core.owners.calm import CALM_AFTER_S
@@ -58,11 +59,11 @@ def test_a_write_asks_first_and_gets_no_values(trouble):
     assert list(map(len, answer.records)) == [rec.HEADER_BYTES]
 
 
-def test_a_write_at_one_asks_no_quorum_and_so_gets_no_final_stamp():
+def test_a_write_at_one_asks_only_its_own_copy():
     cluster = Cluster(3)
     for other in ("n2", "n3"):
         cluster.nodes["n1"].coordinator.peer_down(other)
-    assert not is_final(written(cluster, level=Level.ONE).stamp)
+    assert is_final(written(cluster, level=Level.ONE).stamp)
 
 
 def test_writes_ask_first_for_a_while_after_a_refusal(monkeypatch):
@@ -129,8 +130,9 @@ def test_a_new_expiry_of_the_refusing_record_overtakes_nothing():
     assert "n3 did not answer" in cluster.reply(request).message
 
 
+@pytest.mark.parametrize("level", [Level.ONE, Level.QUORUM])
 @pytest.mark.parametrize("writers", [("n1", "n2", "n3"), ("n1", "n2")])
-def test_readers_do_not_starve_while_owners_write_faster_than_messages_travel(writers):
+def test_readers_do_not_starve_while_owners_write_faster_than_messages_travel(writers, level):
     """Every record then meets a newer one at all other owners."""
     cluster = Cluster(3, 1)
     cluster.delay_s = (0.004, 0.006)
@@ -139,8 +141,42 @@ def test_readers_do_not_starve_while_owners_write_faster_than_messages_travel(wr
     reads = []
     for step in range(400):
         for name in writers:
-            cluster.write(name, {KEY: b"v"})
+            cluster.write(name, {KEY: b"v"}, level)
         if 30 < step < 70:
             reads.append(cluster.read(writers[step % 2], [KEY], timeout_s=0.3))
         cluster.run(0.001)
     assert all(getattr(cluster.reply(each), "records", None) for each in reads)
+
+
+def test_a_read_that_begins_again_asks_the_slow_owner_with_the_newer_record(monkeypatch):
+    cluster = Cluster(3)
+    cluster.lag_s["n2"] = 0.03
+    for _ in range(50):
+        cluster.read("n1", [b"other"])
+        cluster.run(0.05)
+    cluster.nodes["n1"].table.apply(KEY, rec.make(stamp(1, 1), b"\x01old"))
+    newer = hold_newer(cluster, "n2")
+    monkeypatch.setattr(cluster.nodes["n3"].replica, "no_room", lambda *_: FailureCode.FULL)
+    read = cluster.read("n1", [KEY])
+    cluster.run()
+    assert cluster.reply(read).records == [newer]
+    assert cluster.nodes["n1"].coordinator.counters.rereads == 1
+
+
+def test_a_clock_that_was_far_ahead_once_leaves_its_owner_sure():
+    cluster = Cluster(3)
+    n3 = cluster.nodes["n3"]
+    n3.clock.tick(cluster.wall_ms(n3) + 3_600_000)
+    for _ in range(3):
+        cluster.run(6)
+        cluster.pump(n3)
+    newer = hold_newer(cluster, "n2", "n3")
+    assert written(cluster).stamp > newer
+
+
+def test_an_answer_with_a_malformed_stamp_is_ignored():
+    cluster = Cluster(3)
+    cluster.write("n1", {KEY: b"v"})
+    reply = ReplicaWriteReply(cluster.sent[0][2].round_id, cluster.nodes["n2"].boot, [(0, b"")])
+    cluster.nodes["n1"].coordinator.on_reply("n2", reply)
+    assert cluster.nodes["n1"].coordinator.counters.answers_invalid == 1

@@ -1,5 +1,6 @@
 """Writes that an owner acknowledges although it holds a newer record, and those that it refuses."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -7,7 +8,7 @@ from cluster.core.replication.quorum import Refusals
 from cluster.core.replication.verdict import Said
 from cluster.core.storage import overwritten
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import ballot, final_stamp, stamp
+from cluster.core.storage.clock import above, ballot, final_stamp, stamp
 from cluster.core.storage.overwritten import KEPT_S
 from cluster.core.storage.table import DELETED_TOGETHER_MIN, RecordTable
 
@@ -76,6 +77,15 @@ def test_records_from_before_the_vote_are_neither_acknowledged_nor_surely_refuse
     table.apply(KEY, value(5))
     answers = [said(table, value(reading)) for reading in (1, 2, 3, 4)]
     assert answers == [Said.UNSURE] * 3 + [Said.REFUSED]
+
+
+@pytest.mark.parametrize("boot", [1, 255])
+def test_an_owner_that_had_a_value_only_with_a_new_expiry_is_unsure(boot):
+    guess = stamp(1, boot)
+    table = table_with(rec.make(above(guess), b"\x01v", 1000))
+    assert said(table, guess + b"\x01v") is Said.UNSURE
+    table.apply(KEY, value(2))
+    assert said(table, guess + b"\x01v") is Said.UNSURE
 
 
 ACTS = st.sampled_from(["write", "write", "delete many", "remove", "forget"])

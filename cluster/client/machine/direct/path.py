@@ -160,7 +160,7 @@ class DirectQuorums:
         ways = (
             self._ways_of(operation.keys) if self._is_quicker() and self._suits(operation) else ()
         )
-        if not ways:
+        if not ways or not (type(operation) is ReadOperation or self._are_calm(ways)):
             self._operations.submit(operation)
         elif self._operations.watch(operation):
             count = len(operation.keys)
@@ -173,6 +173,10 @@ class DirectQuorums:
                 return
             for some in split(range(count), DIRECT_BATCH_KEYS_MAX):
                 self._ask(operation, some, self._ways_of(rows(operation.keys, some)))
+
+    def _are_calm(self, ways: Sequence[_Way]) -> bool:
+        owners = (link.node_id for way in ways for link in way)
+        return self._calm.holds_among(owners, self._heard_at)
 
     def _is_quicker(self) -> bool:
         if not self.clock.is_known:
@@ -191,11 +195,8 @@ class DirectQuorums:
         return 1.0 if ring is None else max(1.0, len(ring.members) / ring.replication_factor)
 
     def _suits(self, operation: BatchOperation) -> bool:
-        """Whether an operation is of a kind and size for the direct path, and may guess."""
+        """Whether an operation is of a kind and size for the direct path."""
         if type(operation) not in _KINDS or operation.level not in _LEVELS:
-            return False
-        is_write = type(operation) is not ReadOperation
-        if is_write and not self._calm.holds_among(self._fit, self._heard_at):
             return False
         if len(operation.keys) == 1:
             return _body_bytes(operation) <= BODY_BYTES_MAX

@@ -298,10 +298,10 @@ class DirectWrites(DirectRound):
             raise ValueError(_UNFIT)
         refused, was_done = ACK, count.done
         if reply.higher:
-            higher = count.located(node, reply.higher)
+            higher = count.blocked(node, reply.higher)
             if higher is None:
                 raise ValueError(_UNFIT)
-            refused = Refusals(dict(higher), reply.forgotten)
+            refused = Refusals(higher, reply.forgotten)
             self._above = max(self._above, *refused.higher.values())
         leaving = count.take(Answer(node, reply.boot, reply.warming, refused))
         if count.done == was_done and not leaving:
