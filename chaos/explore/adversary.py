@@ -22,7 +22,7 @@ FOLLOW_UPS: Final = {
     "below": "release replace_holder ring read",
     "chosen": "replace_holder ring forget write wait",
     "open": "replace_holder refuse release write",
-    "aged": "split_reads any",
+    "retired": "split_reads",
     "late": "burst burst write repair",
 }
 """By kind of situation: moves that may turn it into a wrong answer."""
@@ -68,9 +68,7 @@ class Adversary(Moves):
         }
         if "quiet" not in troubles:
             self._weights[self._write] = pick((1, 2.5))
-            self._weights |= dict.fromkeys(
-                (*self._patterns(), self._shun, self._burst, self._split_reads), 0.2
-            )
+            self._weights |= dict.fromkeys((*self._patterns(), self._shun, self._burst), 0.2)
         for name in troubles:
             if move := getattr(self, "_make_" + name, None):
                 self._weights[move] = (
@@ -87,7 +85,7 @@ class Adversary(Moves):
                 yield "connect", name
         if "quiet" not in self._troubles:
             yield from self.steps(self._pick((0, 0, 0, 1)))
-            yield from self._pick([self._contest, self._miss, *self._patterns()])()
+            yield from self._pick([self._contest, self._contest, self._miss, *self._patterns()])()
         makers = [getattr(self, "_make_" + name, None) for name in self._troubles]
         for move in self._rng.sample(makers, len(makers)):
             if move and self._chance(0.6):
@@ -176,6 +174,8 @@ class Adversary(Moves):
         yield from (("pull", node.name) for node in nodes if node.is_lacking)
         target = [each.id for each in world.view.target] or [*world.names]
         self._rng.shuffle(target)
+        if self._chance(0.6):  # new owners last
+            target.sort(key=lambda name: name not in world.view.table.rows[0])
         if "quiet" not in self._troubles and not is_secret and self._chance(0.5, "restart"):
             yield from self._miss(target[0])
             yield from (("kill", target[-1]), ("start", target[-1]))

@@ -14,7 +14,7 @@ from chaos.explore.node import Extension, Node
 from chaos.explore.world import Part, World
 from cluster.core.messages.operations import DirectWrite, ReplicaWrite
 from cluster.core.replication.context import Effects
-from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES, is_final
+from cluster.core.storage.clock import LOWEST_BALLOT, READING_BYTES, STAMP_BYTES, is_final
 from cluster.core.values import Stamp, quorum
 
 STAMPS_MAX: Final = {"n": 2, "c": 3}
@@ -103,7 +103,10 @@ class Invariants(Part):
         if not (stamp and operation.is_certain):
             return
         if operation.kind not in WRITES:
-            self.chosen.add((key, stamp))
+            # An `expire` raises a stamp, but keeps its reading.
+            sent = self.stamps.get((key, operation.result), ()) if operation.result else ()
+            same = [each for each in sent if each[:READING_BYTES] == stamp[:READING_BYTES]]
+            self.chosen.update((key, each) for each in (stamp, *same))
         if stamp > self.floors.get(key, b""):
             self.floors[key] = stamp
             self._check_quorums()

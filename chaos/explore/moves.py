@@ -3,6 +3,7 @@
 import random
 from collections.abc import Callable, Collection, Iterable, Iterator
 
+from chaos.explore.calls import KEYS, PARTITION_OF
 from chaos.explore.history import ATOMICS
 from chaos.explore.schedule import Step
 from chaos.explore.world import World
@@ -55,7 +56,7 @@ class Moves:
     def _patterns(self) -> list[Callable[[], Iterable[Step]]]:
         """The moves that make copies differ."""
         more = (self._interrupt, self._prepare_past) if "registers" in self._troubles else ()
-        return [self._contest, self._miss, self._linger, self._reach_one, *more]
+        return [self._contest, self._miss, self._linger, self._reach_one, self._split_reads, *more]
 
     def _caller(self) -> str:
         """Draw a host; often one that is behind in some way, or has an open call."""
@@ -118,11 +119,17 @@ class Moves:
     def _split_reads(self) -> Iterator[Step]:
         """Leave a write at one node; then read with that node, and without it."""
         names, level = self._world.names, "L" if self._chance(0.7, "registers") else "Q"
-        writer, first, second = self._rng.sample(names, 3)
+        owners, nodes = self._world.view.rows[PARTITION_OF["x"]], self._world.nodes.values()
+        retired = [each.name for each in nodes if each.table.retired_registers.of(KEYS["x"])]
+        drawn = self._rng.sample(names, len(names))
+        writer, first, second, *_ = sorted(drawn, key=lambda n: (n not in owners, n in retired))
         yield from (("hold", writer, name) for name in names if name != writer)
         yield from (("set", writer, "x"), ("overtake",))
+        if self._chance(0.6, "touch"):
+            yield self._pick(("touch", "expire")), writer, "x", self._pick("OOQ")
         for reader, avoided in ((first, second), (second, writer)):
             yield from (("suspect", reader, avoided), ("get", reader, "x", level))
+            yield "trust", reader, avoided
 
     def _interrupt(self) -> Iterator[Step]:
         """Let a node write registers again that another one has written without it."""

@@ -20,7 +20,7 @@ from chaos.explore.situations import Situations
 from chaos.explore.world import PROBES, World
 
 THEMES: Final = {
-    "late": ("", "reorder repair touch pause"),
+    "late": ("", "reorder repair touch pause one refuse"),
     "restarts": ("", "restart reorder"),
     "rings": ("", "ring reorder"),
     "few": ("", "few ring reorder registers restart"),
@@ -28,9 +28,9 @@ THEMES: Final = {
     "registers": ("", "registers restart reorder suspect"),
     "levels": ("", "registers one reorder touch repair"),
     "batches": ("", "batch reorder registers suspect refuse"),
-    "direct": ("", "direct refuse reorder restart batch"),
-    "direct-batches": ("", "direct batch suspect registers pause"),
-    "direct-moving": ("", "direct restart reorder ring"),
+    "direct": ("", "direct restart reorder refuse batch"),
+    "direct-batches": ("", "direct batch refuse suspect registers pause"),
+    "direct-moving": ("", "direct ring reorder restart"),
     "refusals": ("", "refuse reorder repair suspect touch one batch"),
     "forgetting": ("", "forget reorder repair long clocks direct"),
     "clocks": ("", "clocks direct reorder restart registers"),

@@ -78,6 +78,10 @@ class Situations(Part):
             yield ("lost", pending[0].caller[0], pending[0].level, len(owners) - len(mute)), 3
         if newest > LOWEST_BALLOT:
             yield from self._of_late_write(pending, copies)
+        elif not newest:
+            retired = sum(bool(node.table.retired_registers.of(KEYS[key])) for node in owners)
+            if 0 < retired < len(owners):
+                yield ("retired", retired, len(mute)), 6
         lags = sorted(world.view.epoch - node.view.epoch for node in world.nodes.values())
         if lags[-1]:
             yield (
