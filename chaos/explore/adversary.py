@@ -23,6 +23,7 @@ FOLLOW_UPS: Final = {
     "chosen": "replace_holder ring forget write wait",
     "open": "replace_holder refuse release write",
     "retired": "split_reads",
+    "restamped": "stale_write write read",
     "late": "burst burst write repair",
 }
 """By kind of situation: moves that may turn it into a wrong answer."""
@@ -85,7 +86,8 @@ class Adversary(Moves):
                 yield "connect", name
         if "quiet" not in self._troubles:
             yield from self.steps(self._pick((0, 0, 0, 1)))
-            yield from self._pick([self._contest, self._contest, self._miss, *self._patterns()])()
+            others = [] if "contests" in self._troubles else [self._miss, *self._patterns()]
+            yield from self._pick([self._contest, self._contest, *others])()
         makers = [getattr(self, "_make_" + name, None) for name in self._troubles]
         for move in self._rng.sample(makers, len(makers)):
             if move and self._chance(0.6):

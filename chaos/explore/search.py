@@ -20,6 +20,8 @@ from chaos.explore.situations import Situations
 from chaos.explore.world import PROBES, World
 
 THEMES: Final = {
+    "guesses": ("", "contests reorder repair batch suspect forget"),
+    "direct-guesses": ("", "contests direct reorder batch suspect refuse"),
     "late": ("", "reorder repair touch pause one refuse"),
     "restarts": ("", "restart reorder"),
     "rings": ("", "ring reorder"),

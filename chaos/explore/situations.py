@@ -76,12 +76,7 @@ class Situations(Part):
         floor, newest = self._facts.floors.get(key, b""), max(copies.values(), default=b"")
         if pending and any(k == key and stamp > newest for k, stamp in self._facts.holders):
             yield ("lost", pending[0].caller[0], pending[0].level, len(owners) - len(mute)), 3
-        if newest > LOWEST_BALLOT:
-            yield from self._of_late_write(pending, copies)
-        elif not newest:
-            retired = sum(bool(node.table.retired_registers.of(KEYS[key])) for node in owners)
-            if 0 < retired < len(owners):
-                yield ("retired", retired, len(mute)), 6
+        yield from self._of_old_register(key, pending, copies)
         lags = sorted(world.view.epoch - node.view.epoch for node in world.nodes.values())
         if lags[-1]:
             yield (
@@ -111,10 +106,16 @@ class Situations(Part):
             danger = bool(behind - mute) * (2 + is_thin * (1 + more))
             yield ("thin" if is_thin else "behind", *states, marks, floor > LOWEST_BALLOT), danger
 
-    def _of_late_write(self, pending: list[Operation], copies: Mapping[Node, Stamp]) -> _Found:
-        """Name an old register that an owner has missed, so that it may adopt an ordinary write."""
-        newest = max(copies.values())
-        for node, copy in copies.items():
+    def _of_old_register(
+        self, key: str, pending: list[Operation], copies: Mapping[Node, Stamp]
+    ) -> _Found:
+        """Name a register that an owner has missed or forgotten, so that it takes other writes."""
+        newest = max(copies.values(), default=b"")
+        if not newest:
+            retired = sum(bool(node.table.retired_registers.of(KEYS[key])) for node in copies)
+            if 0 < retired < len(copies):
+                yield ("retired", retired), 6
+        for node, copy in copies.items() if newest > LOWEST_BALLOT else ():
             age_ms = node.context.wall_ms - (hlc_of(newest) >> COUNTER_BITS)
             if node.context.counters.register_adoptions and node.coordinator.pending:
                 yield ("late", "adopted", min(3, len(pending))), 5
@@ -146,7 +147,7 @@ class Situations(Part):
         if is_final(guess):
             kind, danger = "final", int(is_shaken)
         elif later:  # the guess must never get a majority
-            kind, danger = "restamped", 5 * (2 * len(newer) < len(copies) and having > 0)
+            kind, danger = "restamped", 2 + bool(having)
         elif (write.key, guess) in facts.chosen:  # it must never be restamped
             kind, danger = "chosen", min(2, len(newer)) + bool(newer) * (1 + is_shaken)
         elif guess < floor:  # it must never be acknowledged

@@ -15,8 +15,8 @@ def explore(*arguments):
 
 
 def test_a_failure_comes_with_the_command_that_replays_it(capsys):
-    with mutated("writers-duel"):
-        assert explore("--schedules", "100", "--themes", "late") == 1
+    with mutated("unasked-owner-is-ruled-out"):
+        assert explore("--schedules", "60", "--themes", "guesses") == 1
         told = capsys.readouterr().out
         again = shlex.split(told.splitlines()[1])[4:]
         assert explore(*again) == 1
