@@ -100,8 +100,7 @@ class World:
             self.parts.append(make(self))
         skews = itertools.chain(setup.skew.split(","), itertools.repeat(""))
         for name, skew in zip(self.names, skews, strict=False):
-            boot_ms = EPOCH_MS - 100 + 10 * int(name[1])  # `clock.just_below` needs them apart
-            node = self._boot(name, boot_ms, int(skew or 0), self.view)
+            node = self._boot(name, EPOCH_MS - 100, int(skew or 0), self.view)
             node.voting.enter_ring(self.view, node.boot, {})
             node.voting.set_votes(-1, votes=True)
             node.context.wall_ms = EPOCH_MS

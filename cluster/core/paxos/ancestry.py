@@ -47,6 +47,9 @@ AGE_MAX_MS: Final = 120_000
 """Twice the longest deadline: the proposer of anything older no longer needs to know its
 outcome."""
 
+_ROOM: Final = 251
+"""A prime below `RENEWALS_MAX`: stamps that are so close belong to one boot."""
+
 _NOTHING: Final = bytes(STAMP_BYTES)
 
 
@@ -162,7 +165,7 @@ def _place_before_newer(written: Stamp, ancestry: bytes) -> Stamp:
         return written
     for each in _ordinary_in(ancestry):
         if hlc_of(each) > hlc_of(written) and _is_renewal(boot_of(each) - boot_of(written)):
-            return just_below(each, written, EVICTED_ABOVE)
+            return just_below(each, written, _ROOM)
     return b""
 
 

@@ -110,6 +110,8 @@ class AtomicStep:
         expiry_ms: when the written value expires, on the wall clock; 0 means never.
         tried: the ordinary stamps under which the step may have been done already; see `ancestry`.
         open: whether the step waits for its outcome.
+        is_blocked: for a read, whether a ballot has blocked its write-back. That may be the ballot
+            of a retired register, which a look does not show.
     """
 
     request: PendingRequest
@@ -120,6 +122,7 @@ class AtomicStep:
     expiry_ms: int = 0
     tried: Sequence[Stamp] = ()
     open: bool = True
+    is_blocked: bool = False
 
 
 def steps_of(
@@ -161,7 +164,7 @@ def step_of(
         act, expiry_ms = ACT_OF_ENDING[request.op], request.expiry_ms
         return AtomicStep(request, index, act, expiry_ms=expiry_ms, tried=tried)
     if request.op == GET or request.op in ACT_OF_ENDING:
-        return AtomicStep(request, index, Act.GET)
+        return AtomicStep(request, index, Act.GET, is_blocked=bool(record))
     if rec.is_tombstone(record):
         return AtomicStep(request, index, Act.DELETE, tried=tried)
     body, expiry_ms = rec.body_of(record), rec.expiry_of(record)

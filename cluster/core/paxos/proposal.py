@@ -299,7 +299,7 @@ class Proposal:
             return Next.PREPARE
         if any(told.promised for told in self.held.values()) or (newest and is_ballot(newest)):
             return Next.LOOK if self._looks < LOOKS_MAX else Next.PREPARE
-        return Next.READ
+        return Next.PREPARE if any(step.is_blocked for step in self.steps) else Next.READ
 
     def _prepared(self, newest: bytes, wall_ms: int) -> Next:
         stamp = rec.stamp_of(newest)

@@ -201,7 +201,7 @@ class Proposer:
         Args:
             request: completes only after this step.
             index: of the key.
-            record: the record to write; empty for a read.
+            record: the record to write, or that a read has written back; else empty.
             tried: the stamps under which some owner may have stored that record.
         """
         route = self._context.routes.of_key(request.keys[index])

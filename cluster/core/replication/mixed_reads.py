@@ -112,9 +112,10 @@ class MixedReads(RequestHandler[MixedReadRound]):
     def start(self, round_: MixedReadRound) -> None:
         """Read the local copies, and ask as few other nodes as will do."""
         context, read = self._context, round_.read
-        if context.settings.node_id in round_.owners:
+        own = context.settings.node_id
+        if own in round_.owners:
             self._read_own(round_)
-        if read.is_complete:
+        if read.is_complete or (own in round_.owners and own not in round_.boots):
             self._finish(round_)
             return
         self._turn += 1

@@ -158,11 +158,14 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             if self._quickness.any_slow:
                 self._time_slow(round_, others[wanted:])
         self._rounds.open(round_)
+        if round_.refused or round_.joint:  # the local copy may have lost its vote since `submit`
+            self._end_hopeless(round_)
 
     def _read_own(self, round_: ReadRound, own: NodeId) -> None:
         context, keys = self._context, round_.keys
         uncounted = context.own_uncounted(keys)
         if uncounted and not counts(own, uncounted, round_.joint):
+            round_.refused[own] = FailureCode.WARMING
             return
         round_.copies = context.table.get_many(keys)
         promised = context.promises.with_open_promise(keys) if context.promises.open else ()

@@ -19,8 +19,8 @@ from cluster.core.replication.writes import WriteCoordinator
 from cluster.core.storage.clock import hlc_of, is_ballot, just_below
 from cluster.core.values import Level
 
-_ROOM: Final = 1 << 48
-"""Less than the distance between the stamps of two clock readings."""
+_ROOM: Final = (1 << 48) - 59
+"""A prime below the distance between the stamps of two clock readings."""
 
 
 class UndecidedGuesses:

@@ -26,7 +26,7 @@ from typing import Final
 
 import attrs
 
-from cluster.core.values import COUNTER_BITS, BootId, NodeId, Stamp, hash_of
+from cluster.core.values import COUNTER_BITS, BootId, NodeId, Stamp
 
 OFFSET_MAX_MS_DEFAULT: Final = 500
 """How far, in milliseconds, a remote clock may be ahead of this node's wall clock."""
@@ -206,9 +206,9 @@ def above(stamp: bytes, by: int = 1) -> Stamp:
 def just_below(newer: bytes, guess: bytes, room: int) -> Stamp:
     """The stamp to report for a guess that takes its place just before a newer record.
 
-    It is lower by at most `room`, and depends on the guess, so that such writes differ.
+    It is lower by at most `room`, a prime, and depends on the guess, so that such writes differ.
     """
-    return above(newer, -1 - hash_of(guess[:STAMP_BYTES]) % room)
+    return above(newer, -1 - int.from_bytes(guess[:STAMP_BYTES], "big") % room)
 
 
 def is_ballot(stamp: bytes) -> bool:

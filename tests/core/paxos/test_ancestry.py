@@ -12,7 +12,7 @@ from cluster.core.paxos.ancestry import (
     latest_of,
     ordinary_of,
 )
-from cluster.core.storage.clock import EVICTED_ABOVE, STAMP_BYTES, above, ballot, stamp
+from cluster.core.storage.clock import RENEWALS_MAX, STAMP_BYTES, above, ballot, stamp
 from cluster.core.values import COUNTER_BITS
 
 NOW = 1_700_000_000_000 << COUNTER_BITS
@@ -99,5 +99,5 @@ def test_a_write_that_was_followed_has_its_place_just_before_the_follower():
     ancestry = ancestry_after(register, ancestry_after(follower, b""))
     assert ordinary_of([first, again], register, ancestry) is None, "the first was never read"
     place = ordinary_of([first], register, ancestry)
-    assert above(follower, -EVICTED_ABOVE) <= place < follower
+    assert above(follower, -RENEWALS_MAX) <= place < follower
     assert place != ordinary_of([stamp(NOW - 1, 1 << 40)], register, ancestry)

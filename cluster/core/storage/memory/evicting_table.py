@@ -155,21 +155,19 @@ class EvictingTable(RecordTable):
         """Take over the watermarks of another owner that has sent all its records of a partition.
 
         Records that the other owner lacks and that are not above its watermarks were evicted there,
-        so they are evicted here as well.
+        so they are evicted here as well. That includes older markers and tombstones, which would
+        hide the watermark.
 
         Args:
             partition: the partition.
             readings: the watermarks of the other owner.
             came: the keys that the other owner holds.
         """
-        missing = (
-            (key, record)
-            for key, record in self.partition(partition).items()
-            if key not in came and record[FLAGS_AT] & ENCODING_MASK
-        )
-        for key, over in self.watermarks.take(partition, readings, missing).items():
+        missing = {key: held for key, held in self.partition(partition).items() if key not in came}
+        for key, over in self.watermarks.take(partition, readings, missing.items()).items():
             self.apply(key, over)
-            self.queued_markers[key] = (over, True)
+            if missing[key][FLAGS_AT] & ENCODING_MASK:
+                self.queued_markers[key] = (over, True)
 
     def queue_markers(
         self, keys: Sequence[bytes], records: Sequence[bytes], lost: Sequence[tuple[int, bytes]]
