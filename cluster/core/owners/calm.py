@@ -17,15 +17,16 @@ class Calm:
     """The refusals that one coordinator or client has seen. Times are seconds on its clock."""
 
     def __init__(self) -> None:
-        self._refused_at: dict[NodeId, float] = {}
+        self.refused_at: dict[NodeId, float] = {}
+        """When owners have last refused; usually empty."""
 
     def note_refusal(self, node: NodeId, now: float) -> None:
         """Note that an owner has refused a whole message."""
-        self._refused_at[node] = now
+        self.refused_at[node] = now
 
     def holds_among(self, owners: Iterable[NodeId], now: float) -> bool:
         """Whether none of these owners has refused lately."""
-        if not self._refused_at:
+        if not self.refused_at:
             return True
-        self._refused_at = {n: at for n, at in self._refused_at.items() if now < at + CALM_AFTER_S}
-        return self._refused_at.keys().isdisjoint(owners)
+        self.refused_at = {n: at for n, at in self.refused_at.items() if now < at + CALM_AFTER_S}
+        return self.refused_at.keys().isdisjoint(owners)

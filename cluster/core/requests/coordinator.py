@@ -175,8 +175,11 @@ class Coordinator:
             that, while the other owners work on them, too.
         """
         context = self._context
-        reading = min(context.clock.last, context.wall_ms << COUNTER_BITS)  # either may be ahead
-        context.table.overwritten.forget(context.now, reading)
+        overwritten = context.table.overwritten
+        if overwritten.is_due(context.now):  # of two clocks, either may be far ahead
+            overwritten.forget(
+                context.now, min(context.clock.last, context.wall_ms << COUNTER_BITS)
+            )
         has_limit = context.memory_limit is not None
         if has_limit:
             self._backlog.flush()

@@ -68,9 +68,13 @@ class Overwritten:
             self.marks[_mark_of(key_hash, record)] = record[LAST_BYTE]
             self.highest = max(self.highest, record[:STAMP_BYTES])
 
+    def is_due(self, now: float) -> bool:
+        """Whether `forget` has work to do."""
+        return now >= self._period_ends or len(self.marks) > MARKS_MAX
+
     def forget(self, now: float, reading: int) -> None:
-        """Drop the older marks if they are due, given the time as a reading; call it often."""
-        if now >= self._period_ends or len(self.marks) > MARKS_MAX:
+        """Drop the older marks if they are due, given the time as a clock reading."""
+        if self.is_due(now):
             self._period_ends = now + KEPT_S
             self.horizon = max(self.horizon, self._highest_before)
             self._highest_before = self._above_all(reading)

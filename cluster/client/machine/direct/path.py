@@ -160,7 +160,7 @@ class DirectQuorums:
         ways = (
             self._ways_of(operation.keys) if self._is_quicker() and self._suits(operation) else ()
         )
-        if not ways or not (type(operation) is ReadOperation or self._are_calm(ways)):
+        if not ways or (self._calm.refused_at and self._must_ask_first(operation, ways)):
             self._operations.submit(operation)
         elif self._operations.watch(operation):
             count = len(operation.keys)
@@ -174,9 +174,10 @@ class DirectQuorums:
             for some in split(range(count), DIRECT_BATCH_KEYS_MAX):
                 self._ask(operation, some, self._ways_of(rows(operation.keys, some)))
 
-    def _are_calm(self, ways: Sequence[_Way]) -> bool:
+    def _must_ask_first(self, operation: BatchOperation, ways: Sequence[_Way]) -> bool:
         owners = (link.node_id for way in ways for link in way)
-        return self._calm.holds_among(owners, self._heard_at)
+        is_calm = self._calm.holds_among(owners, self._heard_at)
+        return not is_calm and type(operation) is not ReadOperation
 
     def _is_quicker(self) -> bool:
         if not self.clock.is_known:
