@@ -188,6 +188,15 @@ class Adversary(Moves):
             yield from self._call("set", writer, 0)
         yield from self._decide("finish", target if is_secret else world.names)
 
+    def _make_gaps(self) -> Iterator[Step]:
+        """Read during a ring change, after one owner has missed a write and another has lost it."""
+        world = self._world
+        leaving, missing, losing = self._rng.sample(world.view.table.rows[0], 3)
+        yield from self._miss(missing)
+        yield from self._decide("".join(n[1] for n in world.names[:4] if n != leaving), world.names)
+        yield from (("kill", losing), ("start", losing))
+        yield from self._shun()
+
     def _decide(self, decision: str, informed: list[str]) -> Iterator[Step]:
         driver = self._pick(informed)
         yield from (
@@ -225,6 +234,8 @@ class Adversary(Moves):
     def _make_clocks(self) -> Iterator[Step]:
         if "restart" not in self._troubles and self._chance(0.4):
             yield "rewind", "4000000"  # further than the time to live
+            yield from self._call("set", self._node(), 0)
+            yield from (("get", name, "x") for name in self._world.clients)
             return
         yield (
             "clock",

@@ -88,7 +88,8 @@ class Invariants(Part):
         if node.name in owners and not node.voting.is_non_voting(partition):
             holders = self.holders.setdefault((key, stamp), set())
             holders.add((table, node.name))
-            if len([each for each in holders if each[0] == table]) >= quorum(len(owners)):
+            is_majority = sum(each[0] == table for each in holders) >= quorum(len(owners))
+            if is_majority and not node.view.moves(partition):  # else a read needs the target, too
                 self.chosen.add((key, stamp))
 
     def floor_before(self, operation: Operation) -> Stamp:

@@ -37,7 +37,7 @@ THEMES: Final = {
     "forgetting": ("", "forget reorder repair long clocks direct"),
     "clocks": ("", "clocks direct reorder restart registers"),
     "moving": ("", "ring restart registers reorder refuse"),
-    "long-answers": ("nodes=5 ring=123 reply_bytes_max=40", "ring restart batch"),
+    "long-answers": ("nodes=5 ring=123 reply_bytes_max=40", "gaps batch reorder ring restart"),
     "old-registers": ("nodes=3 ring=123", "registers long repair reorder one"),
     **parts.THEMES,
 }

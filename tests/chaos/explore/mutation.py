@@ -78,8 +78,9 @@ def hunt(name, first_seed, seconds, themes):
             if broken is None:
                 say(f"{name}: NOT FOUND in {cost}")
                 return False
-            schedule = shrink(schedule, broken.rule)
         if replay(schedule) is None:
+            with mutated(name):
+                schedule = shrink(schedule, broken.rule)
             say(f'{name}: {cost}: {broken.rule}\n  schedule = "{schedule}"')
             return True
         say(f"FAILS WITHOUT THE MUTANT: {schedule}")
