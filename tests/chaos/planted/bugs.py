@@ -231,7 +231,7 @@ def reads_without_agreement() -> Iterator[None]:
 
     def hasty(self: Proposal, wall_ms: int, *, is_all: bool) -> Next:
         if self.listens and not self.ballot and self.told:
-            newest = max(told.record for told in self.told.values())
+            newest = max(told.content.record for told in self.told.values())
             return self._looked(newest, wall_ms, is_all=is_all)
         return patient(self, wall_ms, is_all=is_all)
 

@@ -75,6 +75,8 @@ def seeds_until_found(bug, kinds, wanted):
         plan = attrs.evolve(plan, options={**plan.options, **WITHOUT.get(bug, {})})
         with bug():
             result = judge(play_plan(plan))
+        texts = " ".join([result.error, *(each.text for each in result.failures)])
+        assert "AttributeError" not in texts, "the planted bug no longer fits the product"
         if result.signature & wanted:
             if bug in WITHOUT and judge(play_plan(plan)).signature & wanted:
                 continue

@@ -10,7 +10,7 @@ from chaos.history.violation import LIVENESS, REGULAR_READS
 from chaos.simulated.cluster import SimulatedCluster
 from chaos.swarm.draw import draw
 from chaos.swarm.judge import judge, play_plan
-from chaos.swarm.kinds import DEFAULT_KINDS
+from chaos.swarm.kinds import DEFAULT_KINDS, chosen_kinds
 from chaos.swarm.plan import SMALL_NODES_MAX, Outcast, PlanStep
 from cluster.core.replication.shares import MixedRead, Shares
 from cluster.wire.dissect import message_names
@@ -50,7 +50,8 @@ def test_clients_send_batches_and_bursts_on_the_direct_path_and_to_coordinators(
         original(cluster, at, source, target, frame)
 
     monkeypatch.setattr(SimulatedCluster, "_on_frame", on_frame)
-    played = play_plan(attrs.evolve(only_large_loads(draw(7, nodes=8)), steps=()))
+    at_full_rate = draw(7, chosen_kinds("-burst"), nodes=8)
+    played = play_plan(attrs.evolve(only_large_loads(at_full_rate), steps=()))
     assert not judge(played).failed
     assert sent >= {"DirectWrite", "DirectRead", "Write", "Read"}
     operations = [each for each in played.run.history.operations if each.invoke_s < 10]
