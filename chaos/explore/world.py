@@ -100,7 +100,7 @@ class World:
             self.parts.append(make(self))
         skews = itertools.chain(setup.skew.split(","), itertools.repeat(""))
         for name, skew in zip(self.names, skews, strict=False):
-            node = self._boot(name, EPOCH_MS - 100, int(skew or 0), self.view)
+            node = self._boot(name, EPOCH_MS, int(skew or 0), self.view)
             node.voting.enter_ring(self.view, node.boot, {})
             node.voting.set_votes(-1, votes=True)
             node.context.wall_ms = EPOCH_MS

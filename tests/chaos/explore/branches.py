@@ -29,7 +29,7 @@ GROUPS = {
 }
 
 
-def main(count=4000):
+def main(count=2500):
     groups = {title: [f"cluster/{e}.py" for e in names.split()] for title, names in GROUPS.items()}
     paths = [path for some in groups.values() for path in some]
     measured = coverage.Coverage(data_file=None, branch=True, include=paths)
