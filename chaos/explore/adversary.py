@@ -7,7 +7,7 @@ from typing import Final
 
 from chaos.explore.moves import Moves
 from chaos.explore.schedule import Setup, Step
-from chaos.explore.world import Part, World
+from chaos.explore.world import World, WorldPart
 
 WAITS_MS: Final = ("1", "3", "12", "55", "55", "210", "210", "450")
 LONG_WAITS_MS: Final = ("2100", "5100", "5100", "7100", "11100", "11100")
@@ -76,7 +76,7 @@ class Adversary(Moves):
                     pick((1, 3)) if name in ("restart", "ring") else pick((0, 1.5))
                 )
         for part in world.parts:
-            if type(part).move is not Part.move:
+            if type(part).move is not WorldPart.move:
                 self._weights[functools.partial(part.move, rng)] = pick((4, 8))
 
     def opening(self) -> Iterator[Step]:

@@ -4,7 +4,7 @@ import itertools
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from chaos.explore.history import ATOMICS, WRITES, Operation
+from chaos.explore.history import ATOMICS, WRITES, KeyOperation
 from cluster.client.machine import operation as batch
 from cluster.core.messages import operations as messages
 from cluster.core.messages.operations import AtomicKind, FailureCode
@@ -44,10 +44,10 @@ class Call:
 
     def __init__(
         self,
-        operations: Sequence[Operation],
+        operations: Sequence[KeyOperation],
         deadline: float,
         ttl_ms: int,
-        on_end: Callable[[Operation], None],
+        on_end: Callable[[KeyOperation], None],
     ) -> None:
         self.operations: Final = operations
         self.batch: Final = _batch_of(operations, deadline, ttl_ms)
@@ -75,7 +75,7 @@ class Call:
         for index, outcome in outcomes.items():
             self.end(self.operations[index], outcome)
 
-    def end(self, operation: Operation, outcome: Any) -> None:
+    def end(self, operation: KeyOperation, outcome: Any) -> None:
         """End an open operation with a `FailureCode`, or an outcome of a `BatchOperation`."""
         if operation.outcome != "open":
             return
@@ -99,7 +99,7 @@ class Call:
         self._on_end(operation)
 
 
-def _batch_of(some: Sequence[Operation], deadline: float, ttl_ms: int) -> batch.BatchOperation:
+def _batch_of(some: Sequence[KeyOperation], deadline: float, ttl_ms: int) -> batch.BatchOperation:
     head = LEVELS[some[0].level], deadline, [KEYS[each.key] for each in some]
     bodies = [body_of_integer(each.value) for each in some if each.value]
     match kind := some[0].kind:

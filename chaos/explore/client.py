@@ -6,8 +6,8 @@ from math import inf
 from typing import Final
 
 from chaos.explore.calls import Call
-from chaos.explore.network import Frame, Network, Signal
-from chaos.explore.node import Node
+from chaos.explore.network import Network, QueuedFrame, Signal
+from chaos.explore.node import NodeHost
 from cluster.client.machine.core import ClientCore
 from cluster.client.machine.operation import BatchOperation
 from cluster.wire.handshake import PROTOCOL_VERSION, REQUEST_TAG_MAX, Welcome
@@ -20,27 +20,27 @@ def address_of(name: str) -> str:
     return name + _PORT
 
 
-class Client:
+class ClientHost:
     """One session. Client `c2` has session id 2, and first hears the clock of node `n2`."""
 
-    def __init__(self, network: Network, name: str, nodes: Mapping[str, Node]) -> None:
+    def __init__(self, network: Network, name: str, nodes: Mapping[str, NodeHost]) -> None:
         self.name, self.wake_at, self._network, self._nodes = name, inf, network, nodes
         self.calls: dict[BatchOperation, Call] = {}
-        self._links: dict[str, Node] = {}
+        self._links: dict[str, NodeHost] = {}
         session = int(name[1:])
         near = nodes.get(f"n{session}") or next(iter(nodes.values()))
         seeds = [each.address for each in near.view.members]
         rng = random.Random(session)  # noqa: S311 - jitter
         self.core = ClientCore(seeds, rng, network.now, direct=True, session_id=session)
         self.settle()
-        self.take(Frame(near, self, near.timed().header(), [], network.now))
+        self.take(QueuedFrame(near, self, near.timed().header(), [], network.now))
 
     def submit(self, call: Call) -> None:
         """Begin a call."""
         self.calls[call.batch] = call
         self.core.submit(call.batch)
 
-    def take(self, frame: Frame) -> None:
+    def take(self, frame: QueuedFrame) -> None:
         """Handle a frame."""
         address = address_of(frame.sender.name)
         if self._links.get(address) is not frame.sender:

@@ -24,7 +24,7 @@ class Broken(AssertionError):
 
 
 @attrs.define(eq=False)
-class Operation:
+class KeyOperation:
     """One key of one call. `began` and `ended` are numbers that order all calls and answers."""
 
     caller: str
@@ -75,7 +75,7 @@ class Operation:
         return f"{' '.join(map(str, filter(None, words)))} at {self.level} -> {told}"
 
 
-def has_order(operations: Sequence[Operation]) -> bool:
+def has_order(operations: Sequence[KeyOperation]) -> bool:
     """Whether one order explains the operations of a key, given in the order of their calls."""
     steps = [
         (1 << at, each, each.ended if each.is_certain else inf)
@@ -103,7 +103,7 @@ def has_order(operations: Sequence[Operation]) -> bool:
     return False
 
 
-def judge(history: Sequence[Operation]) -> None:
+def judge(history: Sequence[KeyOperation]) -> None:
     """Raise `Broken` unless every key is linearizable."""
     for key in sorted({each.key for each in history}):
         operations = [each for each in history if each.key == key]

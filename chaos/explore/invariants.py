@@ -8,10 +8,10 @@ from typing import Final
 import attrs
 
 from chaos.explore.calls import KEYS, PARTITION_OF, value_in
-from chaos.explore.history import WRITES, Broken, Operation
-from chaos.explore.network import START_S, Frame
-from chaos.explore.node import Extension, Node
-from chaos.explore.world import Part, World
+from chaos.explore.history import WRITES, Broken, KeyOperation
+from chaos.explore.network import START_S, QueuedFrame
+from chaos.explore.node import Extension, NodeHost
+from chaos.explore.world import World, WorldPart
 from cluster.core.messages.operations import DirectWrite, ReplicaWrite
 from cluster.core.replication.context import Effects
 from cluster.core.storage.clock import LOWEST_BALLOT, READING_BYTES, STAMP_BYTES, is_final
@@ -26,7 +26,7 @@ _SHORT_S: Final = 0.8
 _NAMES: Final = {key: name for name, key in KEYS.items()}
 
 
-class Invariants(Part):
+class Invariants(WorldPart):
     """The invariants of the quorum rules."""
 
     def __init__(self, world: World) -> None:
@@ -40,15 +40,15 @@ class Invariants(Part):
         self.floors: Final[dict[str, Stamp]] = {}
         """By key: the highest stamp that an answer has named."""
         self._sent: Final[set[tuple[bytes, bytes]]] = set()
-        self._restamped: Final[list[Operation]] = []
+        self._restamped: Final[list[KeyOperation]] = []
         self._checked_at = (0, 0)
         world.network.on_post.append(self._note_stamps)
 
-    def started(self, node: Node) -> None:
+    def started(self, node: NodeHost) -> None:
         """Watch the table of a node."""
         node.extensions.append(_TableWatch(self, node))
 
-    def _note_stamps(self, frame: Frame) -> None:
+    def _note_stamps(self, frame: QueuedFrame) -> None:
         for message in frame.messages:
             kind = type(message)
             if kind is DirectWrite or (kind is ReplicaWrite and not message.origin):
@@ -69,7 +69,7 @@ class Invariants(Part):
                 self._restamped.extend(writes)
                 self._check_ruled_out(writes[0], stamps[-2])
 
-    def _check_ruled_out(self, write: Operation, guess: Stamp) -> None:
+    def _check_ruled_out(self, write: KeyOperation, guess: Stamp) -> None:
         """Check that no repair or write-back could give a restamped guess a majority."""
         view, key = self.world.view, write.key
         owners, holders = view.table.rows[PARTITION_OF[key]], self.holders.get((key, guess), ())
@@ -81,7 +81,7 @@ class Invariants(Part):
         if holders and len(able) >= quorum(len(owners)):
             raise Broken("a majority can hold a guess that is restamped", write)
 
-    def note_held(self, node: Node, key: str, stamp: Stamp) -> None:
+    def note_held(self, node: NodeHost, key: str, stamp: Stamp) -> None:
         """Note the stamp that a node holds now."""
         partition, table = PARTITION_OF[key], node.view.table_number
         owners = node.view.table.rows[partition]
@@ -92,13 +92,13 @@ class Invariants(Part):
             if is_majority and not node.view.moves(partition):  # else a read needs the target, too
                 self.chosen.add((key, stamp))
 
-    def floor_before(self, operation: Operation) -> Stamp:
+    def floor_before(self, operation: KeyOperation) -> Stamp:
         """Return the highest stamp of its key that an answer had named before a call."""
         key, began = operation.key, operation.began
         earlier = [e for e in self.world.history if e.ended < began and e.key == key]
         return max([each.stamp for each in earlier if each.is_certain], default=b"")
 
-    def ended(self, operation: Operation) -> None:
+    def ended(self, operation: KeyOperation) -> None:
         """Check that a write is above all that was complete before it began."""
         key, stamp = operation.key, operation.stamp
         if not (stamp and operation.is_certain):
@@ -147,7 +147,7 @@ class Invariants(Part):
             if waiting and not any(map(self._is_contested, waiting)):
                 raise Broken("a call stalls after the troubles", waiting[0])
 
-    def _is_contested(self, operation: Operation) -> bool:
+    def _is_contested(self, operation: KeyOperation) -> bool:
         stamps = self.stamps.get((operation.key, operation.value or None))
         if operation.kind not in WRITES or not stamps or (operation.value and is_final(stamps[-1])):
             return False
@@ -183,7 +183,7 @@ class Invariants(Part):
 @attrs.define
 class _TableWatch(Extension):
     invariants: Invariants
-    node: Node
+    node: NodeHost
     seen: object = None
 
     def settled(self, effects: Effects | None) -> bool:

@@ -37,7 +37,7 @@ class Host(Protocol):
     name: str
     wake_at: float
 
-    def take(self, frame: "Frame") -> None:
+    def take(self, frame: "QueuedFrame") -> None:
         """Handle a frame."""
 
     def tick(self) -> None:
@@ -48,7 +48,7 @@ class Host(Protocol):
 
 
 @attrs.define
-class Frame:
+class QueuedFrame:
     """Messages on their way."""
 
     sender: Host
@@ -66,14 +66,14 @@ class Network:
         self.rewound_ms = 0
         self.new_id: Final = itertools.count(1).__next__
         self.hosts: Final[dict[str, Host]] = {}
-        self.queues: Final[dict[Link, list[Frame]]] = {}
+        self.queues: Final[dict[Link, list[QueuedFrame]]] = {}
         self.held: Final[dict[Link, int]] = {}
         """How many more frames may pass each held link."""
-        self.parked: Final[dict[Link, list[Frame]]] = {}
+        self.parked: Final[dict[Link, list[QueuedFrame]]] = {}
         self.paused: Final[set[str]] = set()
         self.deliveries = 0
-        self.on_post: Final[list[Callable[[Frame], None]]] = []
-        self.on_delivery: Final[list[Callable[[Frame], None]]] = []
+        self.on_post: Final[list[Callable[[QueuedFrame], None]]] = []
+        self.on_delivery: Final[list[Callable[[QueuedFrame], None]]] = []
         self._rank: Final = functools.partial(_rank, order) if order else None
         self._batches: Final = batches
 
@@ -81,7 +81,7 @@ class Network:
         self, sender: Host, receiver: Host, header: FrameHeader, messages: Sequence[Any]
     ) -> None:
         """Put a frame on its link."""
-        frame = Frame(sender, receiver, header, messages, self.now)
+        frame = QueuedFrame(sender, receiver, header, messages, self.now)
         self.queues.setdefault((sender.name, receiver.name), []).append(frame)
         for watch in self.on_post:
             watch(frame)
@@ -106,7 +106,7 @@ class Network:
             self._deliver(link[1], frames)
         raise Broken("rounds without end", f"{DELIVERIES_MAX} deliveries in one step")
 
-    def _deliver(self, name: str, frames: Sequence[Frame]) -> None:
+    def _deliver(self, name: str, frames: Sequence[QueuedFrame]) -> None:
         self.now += HOP_S
         self.deliveries += 1
         if receiver := self.hosts.get(name):
@@ -125,7 +125,7 @@ class Network:
         """Let all frames pass a link."""
         self.held.pop((sender, receiver), None)
 
-    def do_lose(self, sender: str, receiver: str) -> list[Frame]:
+    def do_lose(self, sender: str, receiver: str) -> list[QueuedFrame]:
         """Free a link. Between nodes, the frames that wait there are lost."""
         self.do_free(sender, receiver)
         frames = self.queues.get((sender, receiver), [])

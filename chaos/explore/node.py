@@ -7,7 +7,7 @@ from typing import Any, Final
 import attrs
 
 from chaos.explore.calls import KEYS, Call
-from chaos.explore.network import Frame, Host, Network, Signal
+from chaos.explore.network import Host, Network, QueuedFrame, Signal
 from chaos.explore.schedule import Setup
 from cluster.core.dispatch import Dispatcher
 from cluster.core.messages import operations as messages
@@ -43,16 +43,16 @@ _SETTINGS: Final = attrs.fields_dict(Settings)
 
 
 class Extension:
-    """Further cores of a node, which a part adds to `Node.extensions`."""
+    """Further cores of a node, which a part adds to `NodeHost.extensions`."""
 
     wake_at = inf
     """When `tick` is needed next."""
 
     def adopted(self) -> None:
-        """Handle a new `Node.view`."""
+        """Handle a new `NodeHost.view`."""
 
     def peer_changed(self, name: str) -> None:
-        """Handle a peer that has entered or left `Node.links`."""
+        """Handle a peer that has entered or left `NodeHost.links`."""
 
     def tick(self) -> None:
         """Do what is due."""
@@ -62,7 +62,7 @@ class Extension:
         return False
 
 
-class Node:
+class NodeHost:
     """One boot of a node. Call `timed` before using its cores, and `settle` afterwards."""
 
     def __init__(
@@ -80,12 +80,12 @@ class Node:
         ttl_ms = setup.options.get("tombstone_ttl_ms", TOMBSTONE_TTL_MS_DEFAULT)
         self.dispatcher = Dispatcher(self.coordinator, tombstone_ttl_ms=ttl_ms)
         self.voting, self.recovery = self.dispatcher.voting, self.dispatcher.recovery
-        self.links: dict[str, Node] = {}
+        self.links: dict[str, NodeHost] = {}
         """The peers that this node takes for reachable."""
         self.refusal: FailureCode | None = None
         self.calls: dict[int, Call] = {}
         self.extensions: list[Extension] = []
-        self.handlers: dict[type, Callable[[Frame, Any], None]] = {}
+        self.handlers: dict[type, Callable[[QueuedFrame, Any], None]] = {}
         """Handlers for further kinds of messages of peers."""
         self.sessions: dict[int, Callable[[list[Any]], None]] = {OWN_SESSION: self._take_replies}
         """The receiver of each session's replies."""
@@ -94,7 +94,7 @@ class Node:
         self._pulls: Pulls | None = None
         self._pull_clock = 0.0
 
-    def timed(self) -> "Node":
+    def timed(self) -> "NodeHost":
         """Give the cores the current time."""
         self.context.now = now = self.network.now
         self.context.wall_ms = EPOCH_MS + int(now * 1000) + self.skew_ms - self.network.rewound_ms
@@ -117,7 +117,7 @@ class Node:
         for each in self.extensions:
             each.adopted()
 
-    def peer_up(self, peer: "Node") -> None:
+    def peer_up(self, peer: "NodeHost") -> None:
         """Take a peer for reachable."""
         self.peer_down(peer.name)
         self.links[peer.name] = peer
@@ -144,12 +144,12 @@ class Node:
         for reply in replies:
             self.calls[reply.request_id].take_reply(reply)
 
-    def take(self, frame: Frame) -> None:
+    def take(self, frame: QueuedFrame) -> None:
         """Handle a frame."""
         sender, first = frame.sender, frame.messages[0]
         if (late_s := self.timed().context.now - frame.sent_at) > _LATE_S:
             frame.messages = [_delayed(each, late_s) for each in frame.messages]
-        if not isinstance(sender, Node):
+        if not isinstance(sender, NodeHost):
             self._take_client(frame)
         elif type(first) is RingView:
             if first.epoch > self.view.epoch:
@@ -164,7 +164,7 @@ class Node:
         elif self.network.hosts.get(sender.name) is sender:
             self.peer_up(sender)
 
-    def _take_peer(self, sender: "Node", frame: Frame) -> None:
+    def _take_peer(self, sender: "NodeHost", frame: QueuedFrame) -> None:
         dispatcher, name, header = self.dispatcher, sender.name, frame.header
         same = header.digest == self.view.digest
         counts = dispatcher.hear(name, sender.boot, header.clock, same)
@@ -183,7 +183,7 @@ class Node:
             else:
                 self.handlers[type(message)](frame, message)
 
-    def _take_client(self, frame: Frame) -> None:
+    def _take_client(self, frame: QueuedFrame) -> None:
         client, header, view = frame.sender, frame.header, self.view
         session = int(client.name[1:])
         self.sessions[session] = lambda replies: self.send(client, replies)

@@ -9,10 +9,10 @@ from chaos.explore.history import Broken
 from chaos.explore.invariants import Invariants
 from chaos.explore.parts import PARTS
 from chaos.explore.schedule import Schedule, ScheduleError, Setup, Step
-from chaos.explore.world import PROBES, Part, World
+from chaos.explore.world import PROBES, World, WorldPart
 
 
-def make_world(setup: Setup | str = "", *more: Callable[[World], Part]) -> World:
+def make_world(setup: Setup | str = "", *more: Callable[[World], WorldPart]) -> World:
     """Make a world with the invariants, the parts that its setup names, and further ones."""
     setup = Setup.parse(setup) if isinstance(setup, str) else setup
     names = list(filter(None, setup.parts.split(",")))
@@ -38,7 +38,7 @@ def play_out(world: World, steps: Iterable[Step], probes: Sequence[str] = PROBES
     return None
 
 
-def replay(schedule: Schedule | str, *more: Callable[[World], Part]) -> Broken | None:
+def replay(schedule: Schedule | str, *more: Callable[[World], WorldPart]) -> Broken | None:
     """Play a schedule in a new world. Returns the broken promise; None if all hold."""
     schedule = Schedule.parse(schedule) if isinstance(schedule, str) else schedule
     return play_out(make_world(schedule.setup, *more), schedule.steps)

@@ -8,12 +8,12 @@ from collections.abc import Hashable, Iterator, Mapping
 from typing import Final, TypeAlias, get_args
 
 from chaos.explore.calls import KEYS, PARTITION_OF
-from chaos.explore.client import Client
-from chaos.explore.history import READS, Operation
+from chaos.explore.client import ClientHost
+from chaos.explore.history import READS, KeyOperation
 from chaos.explore.invariants import Invariants
-from chaos.explore.network import Frame
-from chaos.explore.node import EPOCH_MS, Node
-from chaos.explore.world import Part, World
+from chaos.explore.network import QueuedFrame
+from chaos.explore.node import EPOCH_MS, NodeHost
+from chaos.explore.world import World, WorldPart
 from cluster.core.rare_branches import REACHED
 from cluster.core.replication.context import NodeReply
 from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES, hlc_of, is_final
@@ -23,7 +23,7 @@ _REPLIES: Final = frozenset(get_args(NodeReply))
 _Found: TypeAlias = Iterator[tuple[Hashable, int]]
 
 
-class Situations(Part):
+class Situations(WorldPart):
     """The situations of the quorum rules: of answers, rare branches, copies and open writes."""
 
     def __init__(self, world: World) -> None:
@@ -33,11 +33,11 @@ class Situations(Part):
         self._answers: Final[dict[tuple[str, int], set[tuple[int, ...]]]] = {}
         """By asking host and round: the kinds of unusual answers that it has had."""
         self._news: Final[list[tuple[Hashable, int]]] = []
-        self._beginnings: Final[dict[Operation, tuple[int, list[Node], Stamp]]] = {}
+        self._beginnings: Final[dict[KeyOperation, tuple[int, list[NodeHost], Stamp]]] = {}
         """By write: the epoch, the running nodes and the highest complete stamp when it began."""
         world.network.on_delivery.append(self._note_answers)
 
-    def _note_answers(self, frame: Frame) -> None:
+    def _note_answers(self, frame: QueuedFrame) -> None:
         world, asker = self.world, frame.receiver.name
         for reply in frame.messages:
             if type(reply) in _REPLIES:
@@ -59,13 +59,13 @@ class Situations(Part):
             before, self._reached = self._reached, dict(REACHED)
             for name in sorted(e.name for e, count in REACHED.items() if count != before.get(e)):
                 yield ("rare", name, world.view.is_changing, world.setup.nodes), 2
-        hosts: list[Node | Client] = [*world.nodes.values(), *world.clients.values()]
+        hosts: list[NodeHost | ClientHost] = [*world.nodes.values(), *world.clients.values()]
         calls = [call for host in hosts for call in host.calls.values()]
         pending = [each for call in calls for each in call.operations if each.outcome == "open"]
         for key in sorted(KEYS.keys() & {each.key for each in world.history}):
             yield from self._of_key(key, [each for each in pending if each.key == key])
 
-    def _of_key(self, key: str, pending: list[Operation]) -> _Found:
+    def _of_key(self, key: str, pending: list[KeyOperation]) -> _Found:
         world, partition = self.world, PARTITION_OF[key]
         owners = [world.nodes[n] for n in world.view.rows[partition] if n in world.nodes]
         copies = {node: node.record(key)[:STAMP_BYTES] for node in owners}
@@ -107,7 +107,7 @@ class Situations(Part):
             yield ("thin" if is_thin else "behind", *states, marks, floor > LOWEST_BALLOT), danger
 
     def _of_old_register(
-        self, key: str, pending: list[Operation], copies: Mapping[Node, Stamp]
+        self, key: str, pending: list[KeyOperation], copies: Mapping[NodeHost, Stamp]
     ) -> _Found:
         """Name a register that an owner has missed or forgotten, so that it takes other writes."""
         newest = max(copies.values(), default=b"")
@@ -128,10 +128,10 @@ class Situations(Part):
 
     def _of_write(
         self,
-        write: Operation,
-        pending: list[Operation],
-        copies: Mapping[Node, Stamp],
-        mute: set[Node],
+        write: KeyOperation,
+        pending: list[KeyOperation],
+        copies: Mapping[NodeHost, Stamp],
+        mute: set[NodeHost],
     ) -> _Found:
         world, facts = self.world, self._facts
         if write not in self._beginnings:

@@ -6,11 +6,11 @@ from typing import Any, Final
 import attrs
 
 from chaos.explore.calls import KEYS, value_in
-from chaos.explore.history import Operation
-from chaos.explore.network import START_S, Frame
+from chaos.explore.history import KeyOperation
+from chaos.explore.network import START_S, QueuedFrame
 from chaos.explore.node import EPOCH_MS
 from chaos.explore.schedule import Step
-from chaos.explore.world import Part, World
+from chaos.explore.world import World, WorldPart
 from cluster.core.messages.operations import FailureCode, Origin
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.clock import STAMP_BYTES, boot_of, hlc_of, is_ballot, is_final
@@ -24,7 +24,7 @@ _LEFT_OUT: Final = frozenset((
 ))  # fmt: skip
 
 
-class Trace(Part):
+class Trace(WorldPart):
     """Writes the trace. A record reads `ms.counter/writer=value`; `B`: a ballot, `!`: final."""
 
     def __init__(self, world: World, write: Callable[[str], object] = print) -> None:
@@ -39,11 +39,11 @@ class Trace(Part):
         """Write a step."""
         self._line(" ".join(step))
 
-    def ended(self, operation: Operation) -> None:
+    def ended(self, operation: KeyOperation) -> None:
         """Write an outcome."""
         self._line(f"  = {operation}")
 
-    def _delivered(self, frame: Frame) -> None:
+    def _delivered(self, frame: QueuedFrame) -> None:
         for message in frame.messages:
             if not isinstance(message, WarmBits | WarmBitsHeard):
                 self._line(f"    {frame.sender.name} > {frame.receiver.name}  {_brief(message)}")

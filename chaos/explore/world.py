@@ -15,10 +15,10 @@ from types import ModuleType
 from typing import Final
 
 from chaos.explore.calls import KEYS, PARTITION_OF, PARTITIONS, Call
-from chaos.explore.client import Client, address_of
-from chaos.explore.history import ATOMICS, READS, WRITES, Broken, Operation, judge
+from chaos.explore.client import ClientHost, address_of
+from chaos.explore.history import ATOMICS, READS, WRITES, Broken, KeyOperation, judge
 from chaos.explore.network import Network, Signal
-from chaos.explore.node import EPOCH_MS, Node
+from chaos.explore.node import EPOCH_MS, NodeHost
 from chaos.explore.schedule import ScheduleError, Setup, Step, parse_steps
 from cluster.core.messages.operations import FailureCode, Origin
 from cluster.core.ring import decisions
@@ -35,7 +35,7 @@ PROBES: Final = ("get", "set")
 """The calls that have to succeed after the troubles."""
 
 
-class Part:
+class WorldPart:
     """A further subject or observer of a world. Its `do_` methods are steps."""
 
     removes_records = False
@@ -44,13 +44,13 @@ class Part:
     def __init__(self, world: "World") -> None:
         self.world: Final = world
 
-    def started(self, node: Node) -> None:
+    def started(self, node: NodeHost) -> None:
         """Give a new boot its extensions, handlers and sessions, before it has ring and peers."""
 
     def stepping(self, step: Step) -> None:
         """Note a step that is about to be played."""
 
-    def ended(self, operation: Operation) -> None:
+    def ended(self, operation: KeyOperation) -> None:
         """Note an operation that has its outcome."""
 
     def check(self) -> None:
@@ -75,7 +75,7 @@ class World:
     """A cluster whose nodes have long known each other, and hold no records."""
 
     def __init__(
-        self, setup: Setup | str = "", parts: Iterable[Callable[["World"], Part]] = ()
+        self, setup: Setup | str = "", parts: Iterable[Callable[["World"], WorldPart]] = ()
     ) -> None:
         self.setup = setup = Setup.parse(setup) if isinstance(setup, str) else setup
         self.network: Final = Network(setup.order, batches=bool(setup.batches))
@@ -86,16 +86,16 @@ class World:
             setup.ring, setup.copies, setup.options.get("partitions", PARTITIONS)
         )
         """The last ring that was decided."""
-        self.nodes: Final[dict[str, Node]] = {}
+        self.nodes: Final[dict[str, NodeHost]] = {}
         """The running nodes."""
-        self.clients: Final[dict[str, Client]] = {}
-        self.history: Final[list[Operation]] = []
-        self._killed: Final[dict[str, Node]] = {}
+        self.clients: Final[dict[str, ClientHost]] = {}
+        self.history: Final[list[KeyOperation]] = []
+        self._killed: Final[dict[str, NodeHost]] = {}
         self._reports: Final[set[tuple[int, str]]] = set()
         """Epochs and nodes: a boot that has ended had all its copies for that ring change."""
         self._last_values: Final[dict[str, int | None]] = {}
         self._is_gathering = False
-        self.parts: Final[list[Part]] = []
+        self.parts: Final[list[WorldPart]] = []
         for make in parts:  # a part may look for earlier ones
             self.parts.append(make(self))
         skews = itertools.chain(setup.skew.split(","), itertools.repeat(""))
@@ -112,22 +112,22 @@ class World:
             for name, news in node.recovery.due():
                 node.recovery.on_heard(name, node.links[name].boot, WarmBitsHeard(news.version))
 
-    def _boot(self, name: str, boot_ms: int, skew_ms: int, view: RingView) -> Node:
+    def _boot(self, name: str, boot_ms: int, skew_ms: int, view: RingView) -> NodeHost:
         boot = boot_ms << COUNTER_BITS | int(name[1]) * 5000
-        node = Node(self.network, self.setup, name, boot, skew_ms, view)
+        node = NodeHost(self.network, self.setup, name, boot, skew_ms, view)
         self.nodes[name] = self.network.hosts[name] = node
         for part in self.parts:
             part.started(node)
         return node
 
-    def play(self, text: str) -> list[Operation]:
+    def play(self, text: str) -> list[KeyOperation]:
         """Play steps in their text form. Returns the operations that they have begun."""
         before = len(self.history)
         for step in parse_steps(text):
             self.step(step)
         return self.history[before:]
 
-    def call(self, text: str) -> Operation:
+    def call(self, text: str) -> KeyOperation:
         """Play steps, and return the last operation that they have begun; it may still be open."""
         return self.play(text)[-1]
 
@@ -151,7 +151,7 @@ class World:
                 return method
         raise ScheduleError(f"there is no step {name!r}: see docs/chaos/explorer.md")
 
-    def awake(self, name: str) -> Node | None:
+    def awake(self, name: str) -> NodeHost | None:
         """Return a node with its time set; None if it is killed or paused."""
         node = self.nodes.get(name)
         return node.timed() if node and name not in self.network.paused else None
@@ -170,7 +170,9 @@ class World:
         number = int(value or unit * (len(self.history) + 1))
         level, began = "L" if kind in ATOMICS else level, network.new_id()
         known = self._last_values if kind in ("replace", "remove") else {}
-        some = [Operation(caller, kind, key, level, began, number, known.get(key)) for key in keys]
+        some = [
+            KeyOperation(caller, kind, key, level, began, number, known.get(key)) for key in keys
+        ]
         self.history.extend(some)
         deadline = network.now + self.setup.timeout_ms / 1000
         host.submit(Call(some, deadline, self.setup.ttl_ms, self._on_end))
@@ -179,7 +181,7 @@ class World:
         else:
             host.settle()
 
-    def _on_end(self, operation: Operation) -> None:
+    def _on_end(self, operation: KeyOperation) -> None:
         operation.ended = self.network.new_id()
         is_told = operation.kind in ("get", "incr")
         self._last_values[operation.key] = operation.result if is_told else operation.value or None
@@ -193,7 +195,9 @@ class World:
     def do_connect(self, name: str) -> None:
         """Start a client; its first call does so, too."""
         if name not in self.clients:
-            self.clients[name] = self.network.hosts[name] = Client(self.network, name, self.nodes)
+            self.clients[name] = self.network.hosts[name] = ClientHost(
+                self.network, name, self.nodes
+            )
 
     # ------------------------------------------------------------------ troubles
 

@@ -1,13 +1,17 @@
-"""Further subjects of the explorer, each a `Part` of the world."""
+"""Further subjects of the explorer, each a `WorldPart` of the world."""
 
 from typing import Final
 
-from chaos.explore.parts.eviction import Eviction
+from chaos.explore.parts.eviction import Evicting
 from chaos.explore.parts.ordered import Ordered
 from chaos.explore.parts.purging import Purging
-from chaos.explore.world import Part
+from chaos.explore.world import WorldPart
 
-PARTS: Final[dict[str, type[Part]]] = {"eviction": Eviction, "purging": Purging, "ordered": Ordered}
+PARTS: Final[dict[str, type[WorldPart]]] = {
+    "eviction": Evicting,
+    "purging": Purging,
+    "ordered": Ordered,
+}
 """The parts by their names in `Setup.parts`."""
 
 THEMES: Final[dict[str, tuple[str, str]]] = {

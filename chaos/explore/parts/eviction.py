@@ -9,10 +9,10 @@ from collections.abc import Hashable, Iterable, Iterator
 from typing import Final
 
 from chaos.explore.calls import KEYS, PARTITION_OF, PARTITIONS, value_in
-from chaos.explore.history import Operation
-from chaos.explore.node import Extension, Node
+from chaos.explore.history import KeyOperation
+from chaos.explore.node import Extension, NodeHost
 from chaos.explore.schedule import ScheduleError, Step
-from chaos.explore.world import Part, World
+from chaos.explore.world import World, WorldPart
 from cluster.core.replication.context import Effects
 from cluster.core.storage.clock import LOWEST_BALLOT
 from cluster.core.storage.memory.evicting_table import EvictingTable
@@ -20,7 +20,7 @@ from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.memory.watermarks import Watermarks
 
 
-class Eviction(Part):
+class Evicting(WorldPart):
     """Gives each node an `Evictor`."""
 
     removes_records = True
@@ -29,7 +29,7 @@ class Eviction(Part):
         super().__init__(world)
         self._memories: Final[dict[str, _Memory]] = {}
 
-    def started(self, node: Node) -> None:
+    def started(self, node: NodeHost) -> None:
         """Add the evictor of a new boot."""
         self._memories[node.name] = memory = _Memory(node)
         node.extensions.append(memory)
@@ -53,7 +53,7 @@ class Eviction(Part):
     def _may_vanish(self, name: str, keys: Iterable[str]) -> None:
         began = self.world.network.new_id()
         self.world.history.extend(
-            Operation(name, "delete", key, "Q", began, outcome="unknown", error="(eviction)")
+            KeyOperation(name, "delete", key, "Q", began, outcome="unknown", error="(eviction)")
             for key in keys
         )
 
@@ -115,7 +115,7 @@ class _Pressure(MemoryLimit):
 
 
 class _Memory(Extension):
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: NodeHost) -> None:
         if not isinstance(node.table, EvictingTable):
             raise ScheduleError("eviction needs a limit: add `memory_max=100000` to the setup")
         self.table: Final[EvictingTable] = node.table

@@ -10,11 +10,11 @@ from functools import partial
 from typing import Any, Final
 
 from chaos.explore.calls import PARTITIONS
-from chaos.explore.history import Broken, Operation
-from chaos.explore.network import Frame
-from chaos.explore.node import Extension, Node
+from chaos.explore.history import Broken, KeyOperation
+from chaos.explore.network import QueuedFrame
+from chaos.explore.node import Extension, NodeHost
 from chaos.explore.schedule import Step
-from chaos.explore.world import Part, World
+from chaos.explore.world import World, WorldPart
 from cluster.core.messages.ordered import OrderedPart
 from cluster.core.ordered.databases import OrderedDatabases
 from cluster.core.ordered.flows import Flows, KeysListed, ListKeys, OrderedCounts, OrderedLimits
@@ -31,7 +31,7 @@ _COUNTERS: Final = (b"a", b"b")
 _TAIL_BYTES: Final = 400
 
 
-class Ordered(Part):
+class Ordered(WorldPart):
     """Gives each node `OrderedDatabases`."""
 
     def __init__(self, world: World) -> None:
@@ -39,7 +39,7 @@ class Ordered(Part):
         self.counts: Final = OrderedCounts()
         self._databases: Final[dict[str, _Databases]] = {}
 
-    def started(self, node: Node) -> None:
+    def started(self, node: NodeHost) -> None:
         """Add the databases of a new boot."""
         self._databases[node.name] = databases = _Databases(self.world, node, self.counts)
         node.extensions.append(databases)
@@ -50,7 +50,9 @@ class Ordered(Part):
         if node := world.awake(name):
             amount = 0 if kind == "get" else 1 << len(world.history) % 50
             began = world.network.new_id()
-            operation = Operation(name, "incr" if amount else "get", "ordered", "L", began, amount)
+            operation = KeyOperation(
+                name, "incr" if amount else "get", "ordered", "L", began, amount
+            )
             world.history.append(operation)
             commands = [
                 [b"incrby", key, b"%d" % amount] if amount else [b"get", key] for key in _COUNTERS
@@ -66,7 +68,7 @@ class Ordered(Part):
             self._databases[name].timed().sender(DATABASE).lead_instead(leader)
             node.settle()
 
-    def _end(self, operation: Operation, outcome: TransactionOutcome) -> None:
+    def _end(self, operation: KeyOperation, outcome: TransactionOutcome) -> None:
         operation.ended = self.world.network.new_id()
         if outcome.ending is Ending.DONE:
             answers: list[Any] = [decoded(each) for each in outcome.answers]
@@ -129,7 +131,7 @@ class Ordered(Part):
 class _Databases(Extension):
     """Stands for the actor of the ordered databases."""
 
-    def __init__(self, world: World, node: Node, counts: OrderedCounts) -> None:
+    def __init__(self, world: World, node: NodeHost, counts: OrderedCounts) -> None:
         self._world, self._node = world, node
         limits = OrderedLimits(
             value_max=4096, timeout_s=world.setup.timeout_ms / 1000, page_bytes=_TAIL_BYTES,
@@ -149,7 +151,7 @@ class _Databases(Extension):
         flows.now, flows.wall_ms = context.now, context.wall_ms
         return self.core
 
-    def _on_part(self, frame: Frame, part: OrderedPart) -> None:
+    def _on_part(self, frame: QueuedFrame, part: OrderedPart) -> None:
         self.timed().on_part(frame.sender.name, part)
 
     def _on_replies(self, replies: list[Any]) -> None:

@@ -10,10 +10,10 @@ from math import inf
 from typing import Final
 
 from chaos.explore.calls import KEYS, PARTITION_OF, PARTITIONS, value_in
-from chaos.explore.network import Frame, Signal
-from chaos.explore.node import Extension, Node
+from chaos.explore.network import QueuedFrame, Signal
+from chaos.explore.node import Extension, NodeHost
 from chaos.explore.schedule import Step
-from chaos.explore.world import Part, World
+from chaos.explore.world import World, WorldPart
 from cluster.core.anti_entropy import digest_queries as queries
 from cluster.core.anti_entropy.compared import is_plausible
 from cluster.core.anti_entropy.differences import PurgeAges
@@ -32,7 +32,7 @@ AGE_MS: Final = MESSAGE_LIFETIME_MS + 2000
 _WORK_MAX: Final = 10_000
 
 
-class Purging(Part):
+class Purging(WorldPart):
     """Gives each node repair sessions and a `TombstoneGc`."""
 
     removes_records = True
@@ -42,7 +42,7 @@ class Purging(Part):
         self._owners: Final[dict[str, _Owner]] = {}
         self._ages = 0
 
-    def started(self, node: Node) -> None:
+    def started(self, node: NodeHost) -> None:
         """Add the anti-entropy of a new boot."""
         self._owners[node.name] = owner = _Owner(node)
         node.extensions.append(owner)
@@ -119,7 +119,7 @@ class Purging(Part):
 class _Owner(Extension):
     """Stands for the anti-entropy actor, and for the replicator's answers to it."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: NodeHost) -> None:
         self._node: Final = node
         context, ttl_ms = node.context, 2 * node.dispatcher.replica.age_max_ms
         self._ages: Final = PurgeAges(ttl_ms, context.clock.offset_max_ms)
@@ -147,7 +147,7 @@ class _Owner(Extension):
     def peer_changed(self, name: str) -> None:
         self._sessions.pop(name, None)
 
-    def compare(self, peer: Node) -> None:
+    def compare(self, peer: NodeHost) -> None:
         node = self._node
         if shared := self._responder.shared(peer.name):
             self._sessions[peer.name] = session = RepairSession(
@@ -176,18 +176,18 @@ class _Owner(Extension):
         self._node.table.digests.refresh(iter(range(PARTITIONS)), _WORK_MAX)
         return self._responder.answer(peer, question, refused)
 
-    def _on_question(self, frame: Frame, question: digests.Question) -> None:
+    def _on_question(self, frame: QueuedFrame, question: digests.Question) -> None:
         peer = frame.sender.name
         self._node.tell(peer, self._answer(peer, question, frame.header.digest))
 
-    def _on_answer(self, frame: Frame, answer: digests.Answer) -> None:
+    def _on_answer(self, frame: QueuedFrame, answer: digests.Answer) -> None:
         if session := self._sessions.get(frame.sender.name):
             self._carry_out(session, session.on_peer(answer, self._node.context.now))
 
-    def _on_compared(self, frame: Frame, told: digests.Compared) -> None:
+    def _on_compared(self, frame: QueuedFrame, told: digests.Compared) -> None:
         peer, wall_ms = frame.sender, self._node.context.wall_ms
         shared = frozenset(self._responder.shared(peer.name))
-        if isinstance(peer, Node) and is_plausible(told, shared, wall_ms, self._ages.offset_ms):
+        if isinstance(peer, NodeHost) and is_plausible(told, shared, wall_ms, self._ages.offset_ms):
             self._note(peer.name, peer.boot, told)
 
     def _note(self, peer: str, boot: int, told: digests.Compared) -> None:

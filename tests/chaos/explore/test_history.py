@@ -1,11 +1,11 @@
 import itertools
 import random
 
-from chaos.explore.history import ATOMICS, READS, Operation, has_order
+from chaos.explore.history import ATOMICS, READS, KeyOperation, has_order
 
 
 def done(kind, began, ended, value=0, result=None, outcome="ok"):
-    return Operation("n1", kind, "x", "Q", began, value, None, ended, outcome, result)
+    return KeyOperation("n1", kind, "x", "Q", began, value, None, ended, outcome, result)
 
 
 def test_a_long_write_takes_effect_once():
