@@ -24,9 +24,9 @@ PLANS_MAX = 30
 @pytest.mark.parametrize(
     ("bug", "seed", "kinds", "violated"),
     [
-        (redis_bugs.watch_guards_no_write, 55, ("delay", "redis"), LINEARIZABLE),
+        (redis_bugs.watch_guards_no_write, 63, ("delay", "redis"), LINEARIZABLE),
         (redis_bugs.nil_after_a_write, 760, ("delay", "redis"), FAILED_NEVER_HAPPENS),
-        (redis_bugs.watch_misses_a_value_that_is_gone, 185, ("redis",), WATCH),
+        (redis_bugs.watch_misses_a_value_that_is_gone, 191, ("redis",), WATCH),
         (redis_bugs.messages_go_first, 10, ("redis",), CHANNELS),
         (redis_bugs.subscribers_stay, 30, ("partition", "redis"), CHANNELS),
         (redis_bugs.scripts_write_on_any_value, 206, ("delay", "redis"), LINEARIZABLE),
