@@ -14,7 +14,7 @@ from cluster.core.values import BootId, NodeId
 T = TypeVar("T")
 
 
-class Answer(NamedTuple, Generic[T]):
+class QuorumAnswer(NamedTuple, Generic[T]):
     """The answer of one owner.
 
     Attributes:
@@ -37,12 +37,12 @@ def counts(node: NodeId, uncounted: int, joint: JointQuorum | None) -> bool:
     return joint is not None and node in joint.target and not uncounted & Uncounted.TARGET
 
 
-class Tally(dict[NodeId, Answer[T]]):
+class QuorumTally(dict[NodeId, QuorumAnswer[T]]):
     """The answers by owner. They are added by `add` only."""
 
     __slots__ = ()
 
-    def add(self, answer: Answer[T]) -> None:
+    def add(self, answer: QuorumAnswer[T]) -> None:
         """Take an answer, unless its boot has voted already: resends may arrive in any order."""
         known = self.get(answer.node)
         if known is None or known.uncounted or known.boot < answer.boot:

@@ -19,7 +19,7 @@ from cluster.core.key_limits import ROUND_KEYS_MAX
 from cluster.core.messages.operations import Delete, Origin, Write
 from cluster.core.messages.paxos import RegisterAccept, RegisterAccepted
 from cluster.core.owners.routes import Route
-from cluster.core.owners.tally import Answer, Tally
+from cluster.core.owners.tally import QuorumAnswer, QuorumTally
 from cluster.core.paxos.acceptor import STRIDE, Acceptor, drop_oldest
 from cluster.core.paxos.ancestry import ancestry_after
 from cluster.core.paxos.late_accepts import LateAccepts
@@ -46,7 +46,7 @@ class OneRoundWrite(Round):
     quorum: int
     records: list[bytes]
     ancestries: list[bytes]
-    accepted: Tally[None] = attrs.field(factory=Tally, init=False)
+    accepted: QuorumTally[None] = attrs.field(factory=QuorumTally, init=False)
     """Owners that have accepted all records."""
     behind: dict[NodeId, Sequence[int]] = attrs.field(factory=dict, init=False)
     """Owners that answered after the records were chosen, with the positions that they refused."""
@@ -196,7 +196,7 @@ class OneRoundWrites(RoundHandler[OneRoundWrite]):
         context.clock.advance_to(hlc_of(max(records)))
         context.counters.register_successors += len(keys)
         self._acceptor.store_accepted(keys, records, ancestries)
-        round_.accepted.add(Answer(context.settings.node_id, context.settings.boot, 0, None))
+        round_.accepted.add(QuorumAnswer(context.settings.node_id, context.settings.boot, 0, None))
         self._rounds.gather(round_.round_id, round_)
         return taken
 
@@ -242,7 +242,7 @@ class OneRoundWrites(RoundHandler[OneRoundWrite]):
             round_.behind[sender] = refused
             self._end_if_told(round_)
         else:
-            round_.accepted.add(Answer(sender, reply.boot, reply.warming, None))
+            round_.accepted.add(QuorumAnswer(sender, reply.boot, reply.warming, None))
             self._look(round_)
         return True
 

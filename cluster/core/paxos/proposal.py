@@ -33,7 +33,7 @@ from typing import Final, TypeAlias
 import attrs
 
 from cluster.core.owners.joint_quorum import JointQuorum
-from cluster.core.owners.tally import Answer, Tally
+from cluster.core.owners.tally import QuorumAnswer, QuorumTally
 from cluster.core.paxos.acceptor import STRIDE
 from cluster.core.paxos.ancestry import (
     adopting,
@@ -128,8 +128,8 @@ class Proposal:
         self.ancestry: bytes = NOTHING
         """The ancestry of `record`."""
         self.results: Results = ()
-        self.told: Tally[OwnerAnswer] = Tally()
-        self.accepted: Tally[None] = Tally()
+        self.told: QuorumTally[OwnerAnswer] = QuorumTally()
+        self.accepted: QuorumTally[None] = QuorumTally()
         self.refused: set[NodeId] = set()
         self.is_contended = False
         """Whether another coordinator wrote the key so recently that it could do so again without a
@@ -197,7 +197,7 @@ class Proposal:
         self._ask()
 
     def _ask(self) -> None:
-        self.told, self.accepted, self.refused = Tally(), Tally(), set()
+        self.told, self.accepted, self.refused = QuorumTally(), QuorumTally(), set()
         self.listens = True
 
     def propose(self, ballot: Stamp, held: bytes, ancestry: bytes, wall_ms: int) -> bool:
@@ -229,7 +229,7 @@ class Proposal:
 
     # ------------------------------------------------------------------ answers
 
-    def on_answer(self, answer: Answer[OwnerAnswer]) -> None:
+    def on_answer(self, answer: QuorumAnswer[OwnerAnswer]) -> None:
         """Register an owner's answer to the look or the prepare."""
         if self.ballot and answer.content.promised > self.ballot:
             self.refuse(answer.node, answer.content.promised)

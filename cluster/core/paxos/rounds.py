@@ -32,7 +32,7 @@ from cluster.core.messages.paxos import (
     RegisterPromise,
     RegisterRequest,
 )
-from cluster.core.owners.tally import Answer, Tally, counts
+from cluster.core.owners.tally import QuorumAnswer, QuorumTally, counts
 from cluster.core.paxos.acceptor import Acceptor
 from cluster.core.paxos.atomic import Act
 from cluster.core.paxos.late_accepts import LateAccepts
@@ -81,7 +81,7 @@ class PaxosRound(Round):
     ancestries: list[bytes] = attrs.field(factory=list)
     held: list[bytes] = attrs.field(factory=list)
     """The record that this node holds for each key; owners with the same record do not send it."""
-    answered: Tally[None] = attrs.field(factory=Tally)
+    answered: QuorumTally[None] = attrs.field(factory=QuorumTally)
     """The owners that have answered, with or without a vote; proposals keep the contents."""
     not_asked: Sequence[NodeId] = ()
     """Owners that are asked only if the others are not enough."""
@@ -275,7 +275,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         is_closed = context.routes.closed and context.routes.is_closed(keys)
         if is_closed or context.is_above_ceiling(records):
             return
-        own = Answer(node, boot, context.own_uncounted(keys), None)
+        own = QuorumAnswer(node, boot, context.own_uncounted(keys), None)
         round_.answered.add(own)
         if round_.accepts and not own.uncounted:
             self._accept_own(round_, own, keys, records)
@@ -299,7 +299,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
                     context.table.retired_registers.of(key),
                 )
                 answer = OwnerAnswer(promised, held, ancestry, given_up)
-                proposal.on_answer(Answer(node, boot, uncounted, answer))
+                proposal.on_answer(QuorumAnswer(node, boot, uncounted, answer))
             elif context.memory_limit is not None and not context.memory_limit.has_room_for(
                 [key], [record], Origin.CLIENT
             ):
@@ -307,10 +307,10 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             elif against := acceptor.accept(key, record, proposal.ancestry):
                 proposal.refuse(node, against)
             else:
-                proposal.accepted.add(Answer(node, boot, uncounted, None))
+                proposal.accepted.add(QuorumAnswer(node, boot, uncounted, None))
 
     def _accept_own(
-        self, round_: PaxosRound, own: Answer[None], keys: list[bytes], records: list[bytes]
+        self, round_: PaxosRound, own: QuorumAnswer[None], keys: list[bytes], records: list[bytes]
     ) -> None:
         context, node = self._context, self._context.settings.node_id
         memory_limit = context.memory_limit
@@ -325,7 +325,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             self._count(round_, own, against)
 
     def _count(
-        self, round_: PaxosRound, answer: Answer[None], against: Mapping[int, Stamp]
+        self, round_: PaxosRound, answer: QuorumAnswer[None], against: Mapping[int, Stamp]
     ) -> None:
         """Register that an owner has accepted all records but these."""
         round_.was_refused |= bool(against)
@@ -402,7 +402,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         higher = reply.higher and round_.located(sender, reply.higher)
         if higher is None:
             return False
-        answer = Answer(sender, reply.boot, reply.warming, None)
+        answer = QuorumAnswer(sender, reply.boot, reply.warming, None)
         round_.answered.add(answer)
         if not counts(sender, reply.warming, round_.joint):
             self._context.counters.acks_warming += 1
@@ -421,12 +421,14 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         records = [held if record is None else record for record, held in pairs]
         if not self._believes([record for record in records if record]):
             return True
-        round_.answered.add(Answer(sender, reply.boot, reply.warming, None))
+        round_.answered.add(QuorumAnswer(sender, reply.boot, reply.warming, None))
         for at in round_.current(sender):
             index = bisect_left(positions, at)
             if index < covered:
                 told = OwnerAnswer(reply.promised[index], records[index], reply.ancestries[index])
-                round_.proposals[at].on_answer(Answer(sender, reply.boot, reply.warming, told))
+                round_.proposals[at].on_answer(
+                    QuorumAnswer(sender, reply.boot, reply.warming, told)
+                )
             elif at not in round_.asked_again:
                 round_.asked_again.add(at)
                 self.ask(round_.proposals[at])

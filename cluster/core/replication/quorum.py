@@ -33,11 +33,11 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.owners.release_0_2 import LeftOut
-from cluster.core.owners.tally import Answer, Tally, counts
+from cluster.core.owners.tally import QuorumAnswer, QuorumTally, counts
 from cluster.core.rare_branches import Rare, reach
 from cluster.core.replication.request import PendingRequest, RequestPart
 from cluster.core.replication.shares import Owners, Shares
-from cluster.core.replication.verdict import Kind, Said, Verdict, verdict
+from cluster.core.replication.verdict import Said, WriteKind, WriteVerdict, verdict
 from cluster.core.storage.clock import STAMP_BYTES, hlc_of, is_ballot, is_final
 from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT, are_plain, stamp_of, version
@@ -193,12 +193,12 @@ ACK: Final = Refusals({}, b"")
 class WriteRound(RequestRound):
     """Records on their way to all owners; the round is done once each has its verdict."""
 
-    kind: Kind
+    kind: WriteKind
     origin: int = 0
     tells_missed: bool = False
     """Whether to report owners that never ack; False if they are found in another way."""
     records: list[bytes] = attrs.field(factory=list)
-    answers: Tally[Refusals] = attrs.field(factory=Tally)
+    answers: QuorumTally[Refusals] = attrs.field(factory=QuorumTally)
     done: bool = False
     """Whether no key waits any more. It stays True while the stragglers get the records."""
     left_out: Mapping[NodeId, int] | None = None
@@ -212,21 +212,21 @@ class WriteRound(RequestRound):
     is_late: bool = attrs.field(default=False, init=False)
     """Whether its requests no longer wait for each other."""
 
-    def take(self, answer: Answer[Refusals]) -> dict[Verdict, list[int]]:
+    def take(self, answer: QuorumAnswer[Refusals]) -> dict[WriteVerdict, list[int]]:
         """Count the answer of an owner; returns the positions that move now, by their verdict."""
         self.answers.add(answer)
-        leaving: dict[Verdict, list[int]] = {}
+        leaving: dict[WriteVerdict, list[int]] = {}
         if self.done:
             return leaving
         if answer.content.higher or self.contested:
             self.contested.update(filter(self.is_open_at, answer.content.higher))
             for position in sorted(self.contested.intersection(self.positions_of(answer.node))):
                 found = self.verdict_at(position, self.need, self.joint)
-                if found is Verdict.DONE:
+                if found is WriteVerdict.DONE:
                     reach(Rare.DONE_DESPITE_REFUSAL)
                     self.contested.remove(position)
                     self.completed.add(position)
-                elif found is not Verdict.WAIT:
+                elif found is not WriteVerdict.WAIT:
                     leaving.setdefault(found, []).append(position)
             for positions in leaving.values():
                 self.move(positions)
@@ -241,28 +241,34 @@ class WriteRound(RequestRound):
         self.contested.difference_update(positions)
         self.done = len(self.moved) + len(self.completed) == len(self.keys)
 
-    def verdict_at(self, position: int, need: int, joint: JointQuorum | None) -> Verdict:
+    def verdict_at(self, position: int, need: int, joint: JointQuorum | None) -> WriteVerdict:
         """The verdict on one record, at the level with these quorums."""
-        record, owners, said = self.records[position], self.owners_at(position), Tally[Said]()
+        record, owners, said = self.records[position], self.owners_at(position), QuorumTally[Said]()
         for node, boot, uncounted, refusals in self.answers.values():
             if node in owners:
-                said.add(Answer(node, boot, uncounted, refusals.about(position, record)))
-        assert not (self.kind is Kind.GUESS and is_final(record)), "a final stamp never changes"
-        kind = Kind.FINAL if self.kind is Kind.READ and is_final(record) else self.kind
+                said.add(QuorumAnswer(node, boot, uncounted, refusals.about(position, record)))
+        assert not (self.kind is WriteKind.GUESS and is_final(record)), (
+            "a final stamp never changes"
+        )
+        kind = WriteKind.FINAL if self.kind is WriteKind.READ and is_final(record) else self.kind
         return verdict(kind, owners, need, joint, said)
 
-    def kind_at(self, position: int) -> Kind:
+    def kind_at(self, position: int) -> WriteKind:
         """The kind of a record in its next round: a guess that is done at `QUORUM` is final."""
-        if self.kind is not Kind.GUESS:
+        if self.kind is not WriteKind.GUESS:
             return self.kind
         joint = self.joint and self.joint.at_level(Level.QUORUM)
         need = joint.need if joint else quorum(len(self.owners_at(position)))
-        return Kind.FINAL if self.verdict_at(position, need, joint) is Verdict.DONE else Kind.GUESS
+        return (
+            WriteKind.FINAL
+            if self.verdict_at(position, need, joint) is WriteVerdict.DONE
+            else WriteKind.GUESS
+        )
 
     def undecided_readings(self) -> dict[int, int]:
         """The guesses at `QUORUM` that wait despite enough answers, with their highest readings."""
         current = self.joint.current if self.joint else self.owners_at(0)
-        if self.kind is not Kind.GUESS or self.is_partial or self.need > quorum(len(current)):
+        if self.kind is not WriteKind.GUESS or self.is_partial or self.need > quorum(len(current)):
             return {}
         told = [each.content.higher for each in self.answers.values()]
         return {
@@ -403,9 +409,9 @@ class ReadRound(RequestRound):
     """The owners that were asked, each with the time of that in seconds on the node's clock."""
     hedges: list[NodeId] = attrs.field(factory=list)
     """Those of the asked owners that were added because others took long."""
-    answers: Tally[_Copies] = attrs.field(factory=Tally)
+    answers: QuorumTally[_Copies] = attrs.field(factory=QuorumTally)
     """The whole answers that count, that of this node included."""
-    begun: Tally[_Copies] = attrs.field(factory=Tally)
+    begun: QuorumTally[_Copies] = attrs.field(factory=QuorumTally)
     """The first parts of answers that are too large for one reply."""
     found: list[bytes | None] = attrs.field(factory=list)
     """The newest record of each key, once enough owners have answered."""
@@ -439,7 +445,7 @@ class ReadRound(RequestRound):
         self, node: NodeId, boot: BootId, uncounted: int, promised: Collection[int]
     ) -> None:
         """Count `copies` as the answer of this node."""
-        self.answers.add(Answer(node, boot, uncounted, _Copies(len(self.keys), {}, promised)))
+        self.answers.add(QuorumAnswer(node, boot, uncounted, _Copies(len(self.keys), {}, promised)))
 
     def answer(self, node: NodeId, reply: ReplicaReadReply, wall_ms: int) -> bool:
         """Take a reply about the next keys; False if this owner has to be asked for more."""
@@ -457,7 +463,9 @@ class ReadRound(RequestRound):
             )
             uncounted |= first.uncounted  # it counts only where all its parts do
         is_whole = told.covered >= len(self.keys)
-        (self.answers if is_whole else self.begun).add(Answer(node, reply.boot, uncounted, told))
+        (self.answers if is_whole else self.begun).add(
+            QuorumAnswer(node, reply.boot, uncounted, told)
+        )
         return is_whole
 
     def covered(self, node: NodeId) -> int:

@@ -8,11 +8,11 @@ from collections.abc import Sequence
 from enum import Enum, auto
 
 from cluster.core.owners.joint_quorum import JointQuorum
-from cluster.core.owners.tally import Tally
+from cluster.core.owners.tally import QuorumTally
 from cluster.core.values import NodeId, quorum
 
 
-class Kind(Enum):
+class WriteKind(Enum):
     """The kind of a record that is sent to owners."""
 
     GUESS = auto()
@@ -40,7 +40,7 @@ class Said(Enum):
     """It holds a register, or has promised one."""
 
 
-class Verdict(Enum):
+class WriteVerdict(Enum):
     """The next step for one key."""
 
     DONE = auto()
@@ -54,12 +54,12 @@ class Verdict(Enum):
 
 
 def verdict(
-    kind: Kind,
+    kind: WriteKind,
     owners: Sequence[NodeId],
     need: int,
     joint: JointQuorum | None,
-    answers: Tally[Said],
-) -> Verdict:
+    answers: QuorumTally[Said],
+) -> WriteVerdict:
     """Decide about one record.
 
     Args:
@@ -71,24 +71,24 @@ def verdict(
     """
     assert all(node in owners for node in answers), "only the owners of a key decide about it"
     said = {node: answers[node].content for node in answers.counted(joint)}
-    if kind is not Kind.COPY and Said.REGISTER in said.values():
-        return Verdict.REGISTER
+    if kind is not WriteKind.COPY and Said.REGISTER in said.values():
+        return WriteVerdict.REGISTER
     current = owners if joint is None else joint.current
     majority = quorum(len(current))
     votes = [said[node] for node in current if answers.has_vote(node)]
     is_answered = answers.is_quorum(need, joint)
-    if kind is not Kind.GUESS:
+    if kind is not WriteKind.GUESS:
         if not is_answered:
-            return Verdict.WAIT
-        is_doubtful = kind is Kind.READ and votes.count(Said.HELD) < majority
-        return Verdict.REREAD if is_doubtful else Verdict.DONE
+            return WriteVerdict.WAIT
+        is_doubtful = kind is WriteKind.READ and votes.count(Said.HELD) < majority
+        return WriteVerdict.REREAD if is_doubtful else WriteVerdict.DONE
     # So many owners meet every majority: one of them would have had a higher complete write.
     if is_answered and votes.count(Said.HELD) >= min(need, len(current) - majority + 1):
-        return Verdict.DONE
+        return WriteVerdict.DONE
     if votes.count(Said.REFUSED) < majority:
-        return Verdict.WAIT
+        return WriteVerdict.WAIT
     if joint is not None:  # else the guess could be read once the target owners have taken over
         newer = sum(said.get(node, Said.HELD) is not Said.HELD for node in joint.target)
         if newer < quorum(len(joint.target)):
-            return Verdict.WAIT
-    return Verdict.RESTAMP
+            return WriteVerdict.WAIT
+    return WriteVerdict.RESTAMP

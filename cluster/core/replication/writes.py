@@ -25,7 +25,7 @@ from typing import Any, Final
 from cluster.core.messages.operations import EarlyWriteReply, FailureCode, Origin, ReplicaWriteReply
 from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.owners.routes import Route, mixed
-from cluster.core.owners.tally import Answer, counts
+from cluster.core.owners.tally import QuorumAnswer, counts
 from cluster.core.rare_branches import Rare, reach
 from cluster.core.replication.admission import why_unavailable, with_room
 from cluster.core.replication.context import (
@@ -39,7 +39,7 @@ from cluster.core.replication.quorum import ACK, Refusals, WriteRound, locate
 from cluster.core.replication.request import DELETE, DELIVER, SET, PendingRequest, RequestPart
 from cluster.core.replication.rounds import RequestHandler, Rounds, refusals, why_late
 from cluster.core.replication.shares import TOGETHER_S
-from cluster.core.replication.verdict import Kind, Verdict
+from cluster.core.replication.verdict import WriteKind, WriteVerdict
 from cluster.core.reserved_keys import ROOM_PREFIX, reserved_prefix
 from cluster.core.storage.clock import (
     STAMP_BYTES,
@@ -102,7 +102,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         request: PendingRequest,
         groups: Mapping[int, Sequence[int]],
         records: Sequence[bytes | None],
-        kind: Kind = Kind.GUESS,
+        kind: WriteKind = WriteKind.GUESS,
         origin: int = Origin.CLIENT,
         *,
         begun: bool = False,
@@ -164,8 +164,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         context = self._context
         copies = RecordTable.get_many(context.table, [request.keys[at] for at in indices])
         held = list(filter(None, copies))
-        kind = Kind.GUESS if held and self._is_skewed(held) else Kind.FINAL
-        pack = final_stamp if kind is Kind.FINAL else stamp
+        kind = WriteKind.GUESS if held and self._is_skewed(held) else WriteKind.FINAL
+        pack = final_stamp if kind is WriteKind.FINAL else stamp
         records = self._stamped(request, {at: request.unsent[at] for at in indices}, pack)
         self._submit_some(request, records, kind, Origin.CLIENT, begun=self._evicts)
 
@@ -189,7 +189,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         self,
         request: PendingRequest,
         records: Mapping[int, bytes],
-        kind: Kind,
+        kind: WriteKind,
         origin: int,
         *,
         begun: bool = True,
@@ -233,7 +233,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         *,
         need: int = 0,
         origin: Origin = Origin.REPAIR,
-        acked: Iterable[Answer[Any]] = (),
+        acked: Iterable[QuorumAnswer[Any]] = (),
         tells_missed: bool = False,
         parts: Sequence[RequestPart] = (),
         joint: JointQuorum | None = None,
@@ -258,7 +258,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         Returns:
             The id of the round.
         """
-        kind = Kind.READ if origin == Origin.WRITE_BACK else Kind.COPY
+        kind = WriteKind.READ if origin == Origin.WRITE_BACK else WriteKind.COPY
         round_ = WriteRound(
             self._context.new_id(), owners, need, kind, origin, tells_missed, records,
             keys=keys, parts=list(parts), size_bytes=size_of(keys, records), deadline=deadline,
@@ -313,7 +313,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         """The owners that are to get a round at once; empty if all are."""
         if (
             round_.origin != Origin.CLIENT
-            or round_.kind is not Kind.GUESS
+            or round_.kind is not WriteKind.GUESS
             or round_.shares is not None
             or round_.joint is not None
             or not 1 < round_.need <= len(others) == len(round_.owners) - 1
@@ -349,7 +349,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         if (own := self._apply(round_)) is not None:
             self._count(round_, own)
 
-    def _apply(self, round_: WriteRound) -> Answer[Refusals] | None:
+    def _apply(self, round_: WriteRound) -> QuorumAnswer[Refusals] | None:
         """Apply a round to the local copy; returns its answer, None if it does not take it."""
         context = self._context
         own = context.settings.node_id
@@ -369,9 +369,9 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         if higher := context.promises.apply(keys, records, origin):
             higher, forgotten = context.table.overwritten.refused_among(keys, records, higher)
             refused = Refusals(dict(round_.located(own, higher) or ()), forgotten)
-        return Answer(own, context.settings.boot, context.own_uncounted(keys), refused)
+        return QuorumAnswer(own, context.settings.boot, context.own_uncounted(keys), refused)
 
-    def _hand_over_registers(self, round_: WriteRound, own: Answer[Refusals]) -> bool:
+    def _hand_over_registers(self, round_: WriteRound, own: QuorumAnswer[Refusals]) -> bool:
         """Hand the registers among a client's writes over before anything is sent.
 
         Returns:
@@ -401,9 +401,9 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             forgotten = reply.forgotten or context.old_peers.forgotten(reply.boot, context.wall_ms)
             refused = Refusals(higher, forgotten)
         uncounted = reply.warming
-        if uncounted and round_.kind is Kind.COPY and len(round_.owners) == 1:
+        if uncounted and round_.kind is WriteKind.COPY and len(round_.owners) == 1:
             uncounted = 0  # see `push`
-        self._count(round_, Answer(sender, reply.boot, uncounted, refused))
+        self._count(round_, QuorumAnswer(sender, reply.boot, uncounted, refused))
         return True
 
     def refused(self, round_: WriteRound) -> None:
@@ -423,7 +423,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         elif round_.is_late and not round_.done:
             self._answer_complete(round_)
 
-    def _count(self, round_: WriteRound, answer: Answer[Refusals]) -> None:
+    def _count(self, round_: WriteRound, answer: QuorumAnswer[Refusals]) -> None:
         context, higher = self._context, answer.content.higher
         if higher or answer.uncounted:
             context.send_held()
@@ -436,17 +436,19 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         if answer.uncounted:
             reach(Rare.ACK_WITHOUT_VOTE)
             context.counters.acks_warming += not counts(answer.node, answer.uncounted, round_.joint)
-        if higher and round_.kind is not Kind.COPY and round_.is_partial:
+        if higher and round_.kind is not WriteKind.COPY and round_.is_partial:
             self._propose_late_writes(round_, higher)
         was_done = round_.done
         if leaving := round_.take(answer):
-            self._leave_to_registers(round_, leaving.get(Verdict.REGISTER, ()))
-            self._read_again(round_, leaving.get(Verdict.REREAD, ()))
-            for request, records in self._tried(round_, leaving.get(Verdict.RESTAMP, ())).items():
+            self._leave_to_registers(round_, leaving.get(WriteVerdict.REGISTER, ()))
+            self._read_again(round_, leaving.get(WriteVerdict.REREAD, ()))
+            for request, records in self._tried(
+                round_, leaving.get(WriteVerdict.RESTAMP, ())
+            ).items():
                 reach(Rare.GUESS_RESTAMPED)
                 context.counters.restamps += len(records)
                 final = self._stamped(request, records, final_stamp)
-                self._submit_some(request, final, Kind.FINAL, Origin.CLIENT)
+                self._submit_some(request, final, WriteKind.FINAL, Origin.CLIENT)
         if round_.done:
             self._go_on_done(round_, was_done=was_done)
         elif round_.is_late or (round_.contested and round_.shares is None):
@@ -576,10 +578,10 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         self, round_: WriteRound, positions: Iterable[int], *, mixes: bool = True
     ) -> None:
         """Put keys into new rounds, under the same stamps."""
-        by_kind: dict[Kind, list[int]] = {}
+        by_kind: dict[WriteKind, list[int]] = {}
         for position in positions:
             by_kind.setdefault(round_.kind_at(position), []).append(position)
-        self._read_again(round_, by_kind.pop(Kind.READ, ()))
+        self._read_again(round_, by_kind.pop(WriteKind.READ, ()))
         for kind, some in by_kind.items():
             for request, records in self._tried(round_, some).items():
                 self._submit_some(request, records, kind, round_.origin, mixes=mixes)
@@ -606,7 +608,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         if not late:
             return
         text = why_late(round_, request, late[0])
-        if round_.kind is Kind.GUESS and not round_.contested.isdisjoint(late):
+        if round_.kind is WriteKind.GUESS and not round_.contested.isdisjoint(late):
             awaited = [node for node in round_.owners_at(late[0]) if round_.awaits(node)]
             refused = {node: round_.refused[node] for node in awaited if node in round_.refused}
             silent = ", ".join(node for node in awaited if node not in refused)

@@ -59,7 +59,7 @@ from cluster.core.replication.request import (
     PendingRequest,
 )
 from cluster.core.replication.rounds import Rounds
-from cluster.core.replication.verdict import Kind
+from cluster.core.replication.verdict import WriteKind
 from cluster.core.replication.write_back import WriteBack
 from cluster.core.replication.writes import WriteCoordinator
 from cluster.core.requests.backlog import Backlog
@@ -289,7 +289,7 @@ class Coordinator:
         pending.stamp = (final_stamp if is_final else stamp)(reading, context.settings.boot)
         records = _records_of(request, pending.stamp, context.wall_ms)
         if is_final:
-            self._writes.submit(pending, groups, records, Kind.FINAL)
+            self._writes.submit(pending, groups, records, WriteKind.FINAL)
             return
         asking = {group: each for group, each in groups.items() if self._must_ask(group, pending)}
         if asking:
@@ -573,5 +573,5 @@ def write_expiries(
         if present:
             groups[group] = present
     if groups:
-        writes.submit(request, groups, request.records, Kind.FINAL, Origin.WRITE_BACK)
+        writes.submit(request, groups, request.records, WriteKind.FINAL, Origin.WRITE_BACK)
     return request.open_parts > 0

@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from cluster.core.messages.operations import Uncounted
 from cluster.core.owners.joint_quorum import JointQuorum
-from cluster.core.owners.tally import Answer, Tally
+from cluster.core.owners.tally import QuorumAnswer, QuorumTally
 from cluster.core.values import Level, quorum
 
 NODES = tuple("abcdefg")
@@ -25,10 +25,10 @@ def joint_of(current, target, level=Level.QUORUM):
 
 def first_quorum(current, target, acks):
     """Return the first owners that are enough, and those without a vote; None: all are too few."""
-    joint, tally = joint_of(current, target) if current != target else None, Tally()
+    joint, tally = joint_of(current, target) if current != target else None, QuorumTally()
     for node, uncounted in acks:
         if node in (*current, *target):
-            tally.add(Answer(node, 1, uncounted, None))
+            tally.add(QuorumAnswer(node, 1, uncounted, None))
             if tally.is_quorum(quorum(len(current)), joint):
                 return set(tally.counted(joint)), {n for n in tally if not tally.has_vote(n)}
     return None

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.core.owners.tally import Answer
+from cluster.core.owners.tally import QuorumAnswer
 from cluster.core.paxos.acceptor import STRIDE
 from cluster.core.paxos.ancestry import ancestry_after
 from cluster.core.paxos.atomic import Act, AtomicStep
@@ -43,7 +43,9 @@ class Talk:
     def tell(self, *records, promised=b"", ancestry=b"", is_all=False):
         for node, record in zip(OWNERS, records, strict=False):
             if record is not None:
-                self.proposal.on_answer(Answer(node, 1, 0, OwnerAnswer(promised, record, ancestry)))
+                self.proposal.on_answer(
+                    QuorumAnswer(node, 1, 0, OwnerAnswer(promised, record, ancestry))
+                )
         return self.proposal.next(WALL_MS, is_all=is_all)
 
     def refuse(self, against):
@@ -108,9 +110,9 @@ def test_from_prepare_to_done():
     transcript.proposal.prepare(at(4))
     assert transcript.tell(OLD, b"") is Next.ACCEPT
     assert transcript.proposal.ancestry == ancestry_after(rec.stamp_of(OLD), b"")
-    transcript.proposal.accepted.add(Answer("a", 1, 0, None))
+    transcript.proposal.accepted.add(QuorumAnswer("a", 1, 0, None))
     assert transcript.proposal.next(WALL_MS, is_all=False) is Next.WAIT
-    transcript.proposal.accepted.add(Answer("c", 1, 0, None))
+    transcript.proposal.accepted.add(QuorumAnswer("c", 1, 0, None))
     assert transcript.proposal.next(WALL_MS, is_all=False) is Next.DONE
     assert transcript.sum == 6
 
@@ -119,9 +121,9 @@ def test_an_accept_from_an_older_boot_is_void():
     transcript = Talk()
     transcript.proposal.prepare(at(4))
     transcript.tell(OLD, OLD)
-    transcript.proposal.accepted.add(Answer("a", 1, 0, None))
+    transcript.proposal.accepted.add(QuorumAnswer("a", 1, 0, None))
     assert transcript.proposal.void("a", 2)
-    transcript.proposal.accepted.add(Answer("b", 1, 0, None))
+    transcript.proposal.accepted.add(QuorumAnswer("b", 1, 0, None))
     assert transcript.proposal.next(WALL_MS, is_all=False) is Next.WAIT
     assert not transcript.proposal.void("b", 1)
 

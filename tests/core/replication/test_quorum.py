@@ -1,9 +1,9 @@
 """Counting answers: acks per stamp, votes per boot, and the result of a complete read."""
 
 from cluster.core.messages.operations import ReplicaReadReply, Uncounted
-from cluster.core.owners.tally import Answer
+from cluster.core.owners.tally import QuorumAnswer
 from cluster.core.replication.quorum import ReadRound, Refusals, WriteRound
-from cluster.core.replication.verdict import Kind, Verdict
+from cluster.core.replication.verdict import WriteKind, WriteVerdict
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, stamp
 
@@ -15,13 +15,13 @@ def value(ms, body=b"\x01v"):
     return rec.make(stamp(ms << 16, 1), body)
 
 
-def writing(need=2, kind=Kind.GUESS):
+def writing(need=2, kind=WriteKind.GUESS):
     return WriteRound(1, OWNERS, need, kind, keys=list(KEYS), records=[value(5)] * 3)
 
 
 def ack(round_, node, boot, refused=(), *, held=b"", forgotten=b"", uncounted=0):
     higher = dict.fromkeys(refused, held or stamp(9 << 16, 1))
-    return round_.take(Answer(node, boot, uncounted, Refusals(higher, forgotten)))
+    return round_.take(QuorumAnswer(node, boot, uncounted, Refusals(higher, forgotten)))
 
 
 def reading(need=2, *, own="n1", copies=(None, None, None)):
@@ -55,8 +55,8 @@ class TestWrites:
     def test_a_key_refused_by_a_majority_is_written_again_once(self):
         round_ = writing()
         assert ack(round_, "n1", 10, [1]) == {}
-        assert ack(round_, "n2", 10, [1, 2]) == {Verdict.RESTAMP: [1]}
-        assert ack(round_, "n3", 10, [1, 2]) == {Verdict.RESTAMP: [2]}
+        assert ack(round_, "n2", 10, [1, 2]) == {WriteVerdict.RESTAMP: [1]}
+        assert ack(round_, "n3", 10, [1, 2]) == {WriteVerdict.RESTAMP: [2]}
         assert round_.moved == {1, 2}
         assert round_.done, "all three owners have acked key 0"
 
@@ -84,17 +84,17 @@ class TestWrites:
         assert round_.awaits("n1")
         ack(round_, "n1", 10, [1])
         ack(round_, "n1", 10, uncounted=Uncounted.CURRENT)
-        assert ack(round_, "n2", 10, [1]) == {Verdict.RESTAMP: [1]}
+        assert ack(round_, "n2", 10, [1]) == {WriteVerdict.RESTAMP: [1]}
 
     def test_a_round_of_which_every_key_has_moved_is_over(self):
         round_ = writing(need=3)
         ack(round_, "n1", 10, [0, 1, 2])
-        assert ack(round_, "n2", 10, [0, 1, 2]) == {Verdict.RESTAMP: [0, 1, 2]}
+        assert ack(round_, "n2", 10, [0, 1, 2]) == {WriteVerdict.RESTAMP: [0, 1, 2]}
         assert round_.is_over
 
     def test_registers_leave_at_once(self):
         round_ = writing()
-        assert ack(round_, "n1", 10, [2, 0], held=ballot(1, 1)) == {Verdict.REGISTER: [0, 2]}
+        assert ack(round_, "n1", 10, [2, 0], held=ballot(1, 1)) == {WriteVerdict.REGISTER: [0, 2]}
         assert ack(round_, "n2", 10, [2], held=ballot(1, 1)) == {}
 
     def test_once_done_it_is_never_restamped(self):
@@ -104,7 +104,7 @@ class TestWrites:
         assert ack(round_, "n3", 10, [0, 1, 2]) == {}
 
     def test_final_records_are_as_good_as_acked_where_a_higher_one_is_held(self):
-        round_ = writing(kind=Kind.FINAL)
+        round_ = writing(kind=WriteKind.FINAL)
         ack(round_, "n1", 10, [1])
         assert ack(round_, "n2", 10, [1]) == {}
         assert round_.done

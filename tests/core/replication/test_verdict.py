@@ -9,8 +9,8 @@ import pytest
 
 from cluster.core.messages.operations import Uncounted
 from cluster.core.owners.joint_quorum import JointQuorum
-from cluster.core.owners.tally import Answer, Tally
-from cluster.core.replication.verdict import Kind, Said, Verdict, verdict
+from cluster.core.owners.tally import QuorumAnswer, QuorumTally
+from cluster.core.replication.verdict import Said, WriteKind, WriteVerdict, verdict
 from cluster.core.values import Level
 
 RECOVERING, NOWHERE = int(Uncounted.CURRENT), int(Uncounted.CURRENT | Uncounted.TARGET)
@@ -41,10 +41,10 @@ def inputs(staying, leaving, joining):
         combinations_with_replacement(states, leaving),
         combinations_with_replacement([each for each in states if not each or each[1]], joining),
     ):
-        answers = Tally()
+        answers = QuorumTally()
         for node, state in zip("abcdef", sum(groups, ()), strict=False):
             if state:
-                answers.add(Answer(node, 1, state[1], state[0]))
+                answers.add(QuorumAnswer(node, 1, state[1], state[0]))
         yield answers
 
 
@@ -73,7 +73,7 @@ def test_every_input(staying, leaving, joining):
         counted = voters | pulling.intersection(target if current != target else ())
         said = {word: {n for n in counted if answers[n].content is word} for word in Said}
         if said[Said.REGISTER]:
-            assert decide(Kind.GUESS) is Verdict.REGISTER, answers
+            assert decide(WriteKind.GUESS) is WriteVerdict.REGISTER, answers
             continue
         held, refused = said[Said.HELD] & voters, said[Said.REFUSED] & voters
         newer = counted - said[Said.HELD]
@@ -84,26 +84,28 @@ def test_every_input(staying, leaving, joining):
         is_dead = any(map(refused.issuperset, now)) and any(map(newer.issuperset, later))
         may_be_restamped = not any(map(held.issuperset, now))
 
-        guess, read = decide(Kind.GUESS), decide(Kind.READ)
-        assert (guess is Verdict.DONE) == (is_durable and not may_be_stale), answers
-        assert (guess is Verdict.RESTAMP) == is_dead, answers
-        assert (read is Verdict.DONE) == (is_durable and not may_be_restamped), answers
-        assert (read is Verdict.WAIT) == (not is_durable), answers
-        assert decide(Kind.FINAL) is (Verdict.DONE if is_durable else Verdict.WAIT), answers
+        guess, read = decide(WriteKind.GUESS), decide(WriteKind.READ)
+        assert (guess is WriteVerdict.DONE) == (is_durable and not may_be_stale), answers
+        assert (guess is WriteVerdict.RESTAMP) == is_dead, answers
+        assert (read is WriteVerdict.DONE) == (is_durable and not may_be_restamped), answers
+        assert (read is WriteVerdict.WAIT) == (not is_durable), answers
+        assert decide(WriteKind.FINAL) is (
+            WriteVerdict.DONE if is_durable else WriteVerdict.WAIT
+        ), answers
         if current == target and held | refused == {*owners}:
-            assert guess is not Verdict.WAIT, "sure answers of all owners always decide"
+            assert guess is not WriteVerdict.WAIT, "sure answers of all owners always decide"
 
-        at_all, at_one = decide(Kind.GUESS, Level.ALL), decide(Kind.GUESS, Level.ONE)
+        at_all, at_one = decide(WriteKind.GUESS, Level.ALL), decide(WriteKind.GUESS, Level.ONE)
         is_everywhere = voters == {*current} and counted == {*owners}
-        assert (at_all is Verdict.DONE) == (is_everywhere and not may_be_stale), answers
-        assert (at_one is Verdict.DONE) == bool(held and counted & {*target}), answers
-        assert is_dead or Verdict.RESTAMP not in (at_all, at_one), answers
+        assert (at_all is WriteVerdict.DONE) == (is_everywhere and not may_be_stale), answers
+        assert (at_one is WriteVerdict.DONE) == bool(held and counted & {*target}), answers
+        assert is_dead or WriteVerdict.RESTAMP not in (at_all, at_one), answers
 
 
-@pytest.mark.parametrize("kind", Kind)
+@pytest.mark.parametrize("kind", WriteKind)
 def test_only_a_copy_that_owners_pass_on_yields_to_a_register(kind):
-    answers = Tally()
-    answers.add(Answer("a", 1, 0, Said.HELD))
-    answers.add(Answer("b", 1, 0, Said.REGISTER))
-    expected = Verdict.DONE if kind is Kind.COPY else Verdict.REGISTER
+    answers = QuorumTally()
+    answers.add(QuorumAnswer("a", 1, 0, Said.HELD))
+    answers.add(QuorumAnswer("b", 1, 0, Said.REGISTER))
+    expected = WriteVerdict.DONE if kind is WriteKind.COPY else WriteVerdict.REGISTER
     assert verdict(kind, "abc", 2, None, answers) is expected

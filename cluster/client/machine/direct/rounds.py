@@ -24,10 +24,10 @@ from cluster.core.messages.operations import (
     ReplicaReadReply,
     ReplicaWriteReply,
 )
-from cluster.core.owners.tally import Answer
+from cluster.core.owners.tally import QuorumAnswer
 from cluster.core.replication.quorum import ACK, ReadRound, Refusals, WriteRound
 from cluster.core.replication.shares import MixedRead, Owners
-from cluster.core.replication.verdict import Kind, Verdict
+from cluster.core.replication.verdict import WriteKind, WriteVerdict
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import hlc_of
 from cluster.core.storage.memory.watermarks import is_watermark
@@ -249,7 +249,7 @@ class DirectWrites(DirectRound):
             operation.try_with(at, indices)
         keys = self.column()
         # A second stamp follows the refusals of a majority, and is above their records.
-        kind = Kind.FINAL if self.slot[2] else Kind.GUESS
+        kind = WriteKind.FINAL if self.slot[2] else WriteKind.GUESS
         self.count = WriteRound(
             request_id, self.owners, self.need, kind, keys=keys, records=records
         )
@@ -303,13 +303,13 @@ class DirectWrites(DirectRound):
                 raise ValueError(_UNFIT)
             refused = Refusals(higher, reply.forgotten)
             self._above = max(self._above, *refused.higher.values())
-        leaving = count.take(Answer(node, reply.boot, reply.warming, refused))
+        leaving = count.take(QuorumAnswer(node, reply.boot, reply.warming, refused))
         if count.done == was_done and not leaving:
             return None
         findings = AnswerFindings()
         if leaving:
-            findings.again = self.among(leaving.get(Verdict.RESTAMP, ()))
-            findings.apart = self.among(leaving.get(Verdict.REGISTER, ()))
+            findings.again = self.among(leaving.get(WriteVerdict.RESTAMP, ()))
+            findings.apart = self.among(leaving.get(WriteVerdict.REGISTER, ()))
             findings.above = self._above
         if count.done:
             stamp = rec.stamp_of(count.records[0])

@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple, TypeAlias
 
 from cluster.core.messages.operations import Origin
-from cluster.core.owners.tally import Answer
+from cluster.core.owners.tally import QuorumAnswer
 from cluster.core.paxos.acceptor import STRIDE, Acceptor, successor
 from cluster.core.paxos.ancestry import ancestry_after
 from cluster.core.paxos.atomic import Act, AtomicStep
@@ -480,9 +480,9 @@ class World:
         proposal = self._proposal(was)
         for node, each in zip(OWNERS, heard, strict=True):
             if each.told:
-                proposal.told.add(Answer(node, each.told[0], 0, OwnerAnswer(*each.told[1:])))
+                proposal.told.add(QuorumAnswer(node, each.told[0], 0, OwnerAnswer(*each.told[1:])))
             if each.accepted >= 0:
-                proposal.accepted.add(Answer(node, each.accepted, 0, None))
+                proposal.accepted.add(QuorumAnswer(node, each.accepted, 0, None))
             if each.refused:
                 proposal.refused.add(node)
         wanted = proposal.next(was.attempts, is_all=is_all)  # a clock that ticks with attempts
