@@ -49,6 +49,7 @@ from chaos.world.base import CRASHED, FAILED, PAUSED, STOPPED, UP
 from chaos.world.faults import FaultHandle
 from cluster.environment import BuggifySites, random_stream
 from cluster.errors import ClusterError, Unavailable
+from cluster.services.membership.link import BUGGIFIED_REDIAL_S, REDIAL_MAX_S
 
 DEMAND_TIMEOUT_S: Final = 1.0
 DEMAND_PAUSE_S: Final = 0.1
@@ -74,7 +75,7 @@ DEMAND_BATCH_KEYS: Final = 40
 """Number of further keys that it uses in one batch if the cluster is large."""
 
 STEADY_AFTER_S: Final = 0.5
-"""Seconds in which links that buggify sites have closed open again."""
+"""Seconds in which the effects of buggify sites end, without the pauses before a redial."""
 
 CORE_WORKS: Final = "the core must work"
 AFTER_OUTAGE_S: Final = 1.0
@@ -363,7 +364,8 @@ async def _demand_keys(world: World, plan: Plan) -> None:
 async def _steady_burst(world: World, plan: Plan) -> None:
     """Check that the core serves many writers of one key, while the outcast is still broken."""
     if plan.steady_burst:
-        await world.sleep(STEADY_AFTER_S)
+        is_redialling = "link_closes_after_frame" in plan.sites
+        await world.sleep(STEADY_AFTER_S + is_redialling * (REDIAL_MAX_S + BUGGIFIED_REDIAL_S))
         busy = world.busy_nodes(STEADY_BUSY_MS)
         away = plan.outcast.node if plan.outcast else next(iter(plan.lost), "")
         await world.burst(away=away, is_steady=True, **plan.steady_burst)
