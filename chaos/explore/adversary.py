@@ -145,6 +145,8 @@ class Adversary(Moves):
         if lacking and not killed and not self._chance(0.3, "five"):
             yield from self._pull(self._pick(lacking))
             return
+        if "quiet" not in self._troubles and not killed and self._chance(0.1):
+            yield from self._read_and_replace()
         name = killed[0] if killed and not self._chance(0.3, "five") else self._holder()
         if self._chance(0.8):
             yield ("overtake",)
@@ -244,5 +246,7 @@ class Adversary(Moves):
         )
 
     def _make_forget(self) -> Iterator[Step]:
+        if self._chance(0.4):
+            yield from self._read_and_replace()
         for name in self._pick(([self._node()], list(self._world.nodes))):
             yield from [("forget", name)] * self._pick((1, 2, 2))

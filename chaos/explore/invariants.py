@@ -13,8 +13,9 @@ from chaos.explore.network import START_S, QueuedFrame
 from chaos.explore.node import Extension, NodeHost
 from chaos.explore.world import World, WorldPart
 from cluster.core.messages.operations import DirectWrite, ReplicaWrite
+from cluster.core.paxos.ancestry import is_of
 from cluster.core.replication.context import Effects
-from cluster.core.storage.clock import LOWEST_BALLOT, READING_BYTES, STAMP_BYTES, is_final
+from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES, is_final
 from cluster.core.values import Stamp, quorum
 
 STAMPS_MAX: Final = {"n": 2, "c": 3}
@@ -104,9 +105,9 @@ class Invariants(WorldPart):
         if not (stamp and operation.is_certain):
             return
         if operation.kind not in WRITES:
-            # An `expire` raises a stamp, but keeps its reading.
+            # An `expire` raises the stamp of the value that was read.
             sent = self.stamps.get((key, operation.result), ()) if operation.result else ()
-            same = [each for each in sent if each[:READING_BYTES] == stamp[:READING_BYTES]]
+            same = [each for each in sent if is_of(stamp, each)]
             self.chosen.update((key, each) for each in (stamp, *same))
         if stamp > self.floors.get(key, b""):
             self.floors[key] = stamp

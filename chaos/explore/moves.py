@@ -2,6 +2,7 @@
 
 import random
 from collections.abc import Callable, Collection, Iterable, Iterator
+from itertools import pairwise
 
 from chaos.explore.calls import KEYS, PARTITION_OF
 from chaos.explore.history import ATOMICS
@@ -146,7 +147,7 @@ class Moves:
         yield from (("set", writer, "x"), ("overtake",), ("suspect", proposer, writer))
         if is_early := self._chance(0.5):
             yield from (("hold", writer, name, self._pick("01")) for name in others)
-            yield "get", writer, "x"
+            yield from (("hold", writer, proposer), ("get", writer, "x"))
         yield from (("hold", proposer, name, "1") for name in others)
         yield "incr", proposer, "x"
         for name in others:
@@ -205,6 +206,16 @@ class Moves:
         yield from self._call("set", writer, 0)
         yield from ((self._pick(("lose", "park")), *each) for each in links if writer[0] == "n")
         yield from self._call("set", self._caller(), 0)
+
+    def _read_and_replace(self) -> Iterator[Step]:
+        """Let a guess be read at two owners and replaced, while its writer has reached only one."""
+        owners = self._rng.sample(row := self._world.view.rows[PARTITION_OF["x"]], len(row))
+        writer = self._pick([owners[0], *self._world.clients])
+        yield from (("hold", writer, name) for name in owners[1:])
+        yield from (("set", writer, "x"), ("overtake",))
+        for reader, avoided in pairwise(owners[1:]):
+            yield from (("suspect", reader, avoided), ("get", reader, "x"))
+            yield from (("trust", reader, avoided), ("set", reader, "x"))
 
     def _holder(self) -> str:
         """Draw a node; mostly one with the newest record."""

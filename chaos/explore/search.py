@@ -21,7 +21,7 @@ from chaos.explore.world import PROBES, World
 
 THEMES: Final = {
     "guesses": ("", "contests reorder repair batch suspect forget"),
-    "direct-guesses": ("", "contests direct reorder batch suspect refuse"),
+    "direct-guesses": ("", "contests direct reorder batch suspect refuse forget"),
     "late": ("", "reorder repair touch pause one refuse"),
     "restarts": ("", "restart reorder"),
     "rings": ("", "ring reorder"),

@@ -341,6 +341,8 @@ class World:
         for node in self.nodes.values():
             node.skew_ms += latest_ms - node.context.wall_ms - self.network.rewound_ms
             node.send(node, [self.view])
+            for peer in node.links.values():  # comparisons of copies carry clocks between all nodes
+                node.send(peer, [WarmBitsHeard(0)])
         for _ in range(3):
             self._pull_and_wait("1000")
 

@@ -63,6 +63,9 @@ class Evicting(WorldPart):
         if any(self._memories[name].table.ended for name in nodes) and rng.randrange(4):
             yield from self._drop(rng)
             return
+        if not rng.randrange(4):
+            yield from self._hand_on(rng)
+            return
         holders = [name for name, node in nodes.items() if value_in(node.record("x"))]
         name = rng.choice(holders or list(nodes))
         yield from [("set", name, "x")] * (not holders)
@@ -74,6 +77,25 @@ class Evicting(WorldPart):
         yield from [(rng.choice(("park", "lose")), name, peer) for peer in late]
         if rng.randrange(2):
             yield from self._drop(rng)
+
+    def _hand_on(self, rng: random.Random) -> Iterator[Step]:
+        """Evict a value that one owner has missed, and read at a new or restarted owner."""
+        owners = self.world.view.rows[PARTITION_OF["x"]]
+        names = rng.sample(self.world.names, len(self.world.names))
+        first, second, behind, *others = sorted(names, key=lambda name: name not in owners)
+        yield "set", first, "x", "A"
+        for step, fate in ((("set", first, "x"), "park"), (("evict", first), "lose")):
+            yield from (("hold", first, behind), step, ("wait", "12"), (fate, first, behind))
+        yield from (("drop", first), ("drop", second))
+        if others and rng.randrange(2):
+            reader = others[0]
+            yield "ring", reader, "".join(sorted(name[1] for name in (second, behind, reader)))
+        else:
+            reader = second
+            yield from (("kill", reader), ("start", reader))
+            yield from [("evict", behind)] * rng.randrange(2)
+            yield from (("pull", reader), ("suspect", reader, first))
+        yield from (("get", reader, "x"), ("unpark", first, behind), ("get", reader, "x"))
 
     def _drop(self, rng: random.Random) -> Iterator[Step]:
         names = list(self.world.nodes)

@@ -108,6 +108,9 @@ class Ordered(WorldPart):
             yield "wait", rng.choice(("1100", "11100"))
             yield "lead", name, leader
             return
+        if not rng.randrange(3):
+            yield from self._displace(rng, leader)
+            return
         share = rng.choice((0, 0, 0.5, 1))
         for peer in names:
             if peer != leader and rng.random() < share:
@@ -117,6 +120,18 @@ class Ordered(WorldPart):
             yield "wait", "55"
         else:
             yield "transact", name, rng.choice(("incr", "incr", "large", "get"))
+
+    def _displace(self, rng: random.Random, leader: str) -> Iterator[Step]:
+        """Take the lead from a node whose answer to a transaction is held, or that sweeps later."""
+        rival = rng.choice([name for name in self.world.names if name != leader])
+        yield "transact", leader, rng.choice(("incr", "large"))
+        if rng.randrange(2):
+            yield from (("hold", leader, rival), ("transact", rival, "incr"), ("wait", "55"))
+            yield from (("lead", rival, leader), ("wait", "210"))
+        else:
+            yield from (("suspect", rival, leader), ("lead", rival, leader), ("wait", "55"))
+            yield from (("transact", rival, "large"), ("trust", rival, leader), ("wait", "11100"))
+            yield "lead", leader, rival
 
     def situations(self) -> Iterator[tuple[Hashable, int]]:
         """Name leaders and pages. Rivals and open transactions are dangerous."""

@@ -83,7 +83,7 @@ class Purging(WorldPart):
         first, last, digits = owners[0], owners[-1], "".join(name[1] for name in owners)
         is_apart = not rng.randrange(3)
         if all(self._owners[name].gc.idle for name in owners):
-            yield from [("suspect", first, last)] * is_apart
+            yield from [("set", first, "x", "A"), ("suspect", first, last)] * is_apart
             yield "delete", first, "x", "Q" if is_apart else rng.choice("QLL")
             yield from [("trust", first, last)] * is_apart
             if not is_apart and rng.randrange(2):  # so that all retire a register

@@ -12,6 +12,7 @@ import argparse
 import ast
 import contextlib
 import functools
+import gc
 import importlib
 import inspect
 import itertools
@@ -97,6 +98,7 @@ def main():
     parser.add_argument("--seconds", type=float, default=300, help="of CPU for each, at most")
     parser.add_argument("--themes", nargs="+", choices=THEMES, default=list(THEMES))
     told = parser.parse_args()
+    gc.set_threshold(20_000)  # as the command does
     found = [hunt(name, told.first, told.seconds, told.themes) for name in told.names]
     say(f"{sum(found)} of {len(found)} found")
     return not all(found)
