@@ -104,6 +104,7 @@ class World:
             node.voting.enter_ring(self.view, node.boot, {})
             node.voting.set_votes(-1, votes=True)
             node.context.wall_ms = EPOCH_MS
+            node.context.clock.advance_to(node.boot)  # as by the frames of the bootstrap
             node.adopt(self.view, confirmed=True)
         for node, peer in itertools.permutations(self.nodes.values(), 2):
             node.peer_up(peer)
