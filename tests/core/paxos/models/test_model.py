@@ -221,14 +221,13 @@ def test_a_write_that_was_read_and_replaced_is_not_written_again(by):
 @pytest.mark.parametrize("by", REPLACEMENTS)
 def test_the_model_detects_a_replaced_value_that_is_written_again(by, monkeypatch):
     monkeypatch.setattr(ancestry, "is_replaced", lambda *_: False)
-    monkeypatch.setattr(ancestry, "_is_followed", lambda *_: False)
     with pytest.raises(UnsoundError, match="seen again"):
         explore_replaced(by)
 
 
 @pytest.mark.swarm
 def test_stamps_of_two_coordinators_do_not_tell_that_a_write_was_done(monkeypatch):
-    monkeypatch.setattr(ancestry, "_is_followed", ancestry.is_replaced)
+    monkeypatch.setattr(ancestry, "_place_before_newer", lambda written, _: written)
     with pytest.raises(UnsoundError, match="lost"):
         explore_replaced("another coordinator")
 
