@@ -51,7 +51,7 @@ class Rounds:
 
     def __init__(self, context: CoordinatorContext) -> None:
         self._context: Final = context
-        self._backoff: Final = ExponentialBackoff(context.settings.resend_first_s, RESEND_MAX_S)
+        self._first_s: Final = context.settings.resend_first_s
         self._handlers: dict[type[Round], RoundHandler[Any]] = {}
         self._open: dict[int, Round] = {}
         self._outdated: dict[int, Round] = {}
@@ -64,8 +64,8 @@ class Rounds:
         self.gathered: list[Round] = []
         """All rounds that wait for `flush`, oldest first."""
         self.peer_latency: Final = PeerLatency()
-        self._resend_timeouts: Final = ResendTimeouts(self._backoff.first_s, ANSWER_MAX_S)
-        self._slow_s: Final = self._backoff.first_s / 4
+        self._resend_timeouts: Final = ResendTimeouts(self._first_s, ANSWER_MAX_S)
+        self._slow_s: Final = self._first_s / 4
         """Answers within this time are not measured while no resend timeout is raised."""
 
     def handle(self, kind: type[RoundT], handler: "RoundHandler[RoundT]") -> None:
@@ -109,7 +109,7 @@ class Rounds:
         """Begin to take answers to a round, and to resend it when they are late."""
         self._open[round_.round_id] = round_
         round_.opened_at = self._context.now
-        round_.repeat_at = self._context.now + self._backoff.first_s
+        round_.repeat_at = self._context.now + self._first_s
         self.look_again(round_)
 
     def close(self, round_: Round) -> None:
@@ -135,7 +135,7 @@ class Rounds:
                 context.send((node,), round_.question(node, context.now))
 
     def repeat(self, round_: Round, nodes: Iterable[NodeId]) -> bool:
-        """Resend to those of these nodes that take longer than usual, or have had no room.
+        """Resend to those of these nodes that take longer than usual, or have turned it away.
 
         Returns:
             Whether there were any.
@@ -174,7 +174,7 @@ class Rounds:
                 self._resend_soon(round_)
             else:
                 context.calm.note_refusal(sender, context.now)
-            if reply.refused == FailureCode.OVERLOADED:
+            if reply.refused in (FailureCode.OVERLOADED, FailureCode.NOT_OWNER):
                 round_.turned_away += (sender,)
         elif not context.routes.is_current(sender, reply.boot):
             counters.answers_void += 1
@@ -238,7 +238,8 @@ class Rounds:
         if now >= round_.repeat_at:
             round_.attempt += 1
             handler.repeat(round_)
-            round_.repeat_at = now + self._backoff.pause_s(round_.attempt)
+            # Pauses double with the age of the round, however many early resends there were.
+            round_.repeat_at = now + min(self._first_s + now - round_.opened_at, RESEND_MAX_S)
         elif now >= round_.early_at:
             handler.early(round_)
         self.look_again(round_)

@@ -704,6 +704,12 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         else:
             self._end(round_)
 
+    def own_copies_opened(self) -> None:
+        """Apply the rounds that found the local copy closed for writes."""
+        for round_ in self._rounds.of(WriteRound):
+            if round_.round_id in self._rounds and round_ not in self.unapplied:
+                self._apply_own(round_)
+
     def recovered(self, node: NodeId) -> None:
         """Ask a peer again that may have recovered its copies: its ack may count now."""
         for round_ in self._rounds.of(WriteRound):

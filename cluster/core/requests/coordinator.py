@@ -450,6 +450,10 @@ class Coordinator:
             self._context.old_peers.changed_at = self._context.clock.last + 1
             self._rounds.void(node, boot)
 
+    def own_copies_opened(self) -> None:
+        """Note that this node, as a new owner, accepts writes for more partitions."""
+        self._writes.own_copies_opened()
+
     def set_warming(self, node: NodeId, bits: int) -> None:
         """Note which partitions a node, this one or a peer, is recovering, as a bitmap."""
         # No flush: after a ring change, rounds must not start before the local copies are marked.

@@ -540,6 +540,7 @@ class Recovery:
         """Note that a node uses the current ring: see `VotingCopies.accept_writes`."""
         if self._voting.refusing_bits and self._voting.accept_writes(node):
             self._tell_routes()
+            self._coordinator.own_copies_opened()
 
     def on_bits(self, sender: NodeId, boot: BootId, message: WarmBits) -> list[WarmBitsHeard]:
         """Take a peer's message about its recovering partitions and the boots that it knows.
