@@ -63,8 +63,8 @@ class Evicting(WorldPart):
         if any(self._memories[name].table.ended for name in nodes) and rng.randrange(4):
             yield from self._drop(rng)
             return
-        if not rng.randrange(4):
-            yield from self._hand_on(rng)
+        if not rng.randrange(3):
+            yield from rng.choice((self._hand_on, self._hand_on, self._evict_alone))(rng)
             return
         holders = [name for name, node in nodes.items() if value_in(node.record("x"))]
         name = rng.choice(holders or list(nodes))
@@ -96,6 +96,19 @@ class Evicting(WorldPart):
             yield from [("evict", behind)] * rng.randrange(2)
             yield from (("pull", reader), ("suspect", reader, first))
         yield from (("get", reader, "x"), ("unpark", first, behind), ("get", reader, "x"))
+
+    def _evict_alone(self, rng: random.Random) -> Iterator[Step]:
+        """Leave a watermark, the value and nothing at three owners, and read by two quorums."""
+        owners = self.world.view.rows[PARTITION_OF["x"]]
+        names = rng.sample(self.world.names, len(self.world.names))
+        first, holder, behind, *_ = sorted(names, key=lambda name: name not in owners)
+        yield from (("hold", first, behind), ("set", first, "x"), ("wait", "12"))
+        yield from (("hold", first, holder), ("evict", first), ("drop", first))
+        yield from (("lose", first, holder), ("lose", first, behind))
+        for reader, unasked in ((rng.choice((first, behind)), holder), (behind, first)):
+            yield "suspect", reader, unasked
+            yield "get", reader, rng.choice(("x", "x", "xy")), rng.choice("QQL")
+            yield "trust", reader, unasked
 
     def _drop(self, rng: random.Random) -> Iterator[Step]:
         names = list(self.world.nodes)

@@ -474,9 +474,6 @@ class ReplicaRead:
     stamps_only: bool = False
     """Whether a write asks, to make its stamp. Then one tombstone with the highest clock reading of
     all the copies is enough as an answer."""
-    wants_watermarks: bool = False
-    """Whether a third owner answers, too. It may hold an evicted value, so evictions are reported
-    even where the sender has no value."""
 
 
 @attrs.define

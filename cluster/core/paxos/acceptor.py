@@ -105,8 +105,14 @@ class Acceptor:
         return len(self._promises)
 
     def promise_and_record(self, key: bytes) -> tuple[Stamp, bytes]:
-        """The ballot promised above the held record, and that record; either may be empty."""
+        """The ballot promised above the held record, and that record; either may be empty.
+
+        A missing key has the eviction marker that its watermark implies. So no proposal starts from
+        the record of an owner that has missed the eviction.
+        """
         held = self._table.get(key) or NOTHING
+        if not held and self._watermarks is not None:
+            held = self._watermarks.marker_for(key)
         promised = self._promised(key)
         return (promised if promised > held else NOTHING), held
 
@@ -123,9 +129,7 @@ class Acceptor:
         Returns:
             As `promise_and_record`, before the promise. If the first item is above `ballot`,
             nothing was promised. None: nothing was promised either, since too many promises are
-            open; other owners may have room. For an evicted key whose eviction marker was dropped,
-            the record is the marker that the watermark implies. So the register does not start from
-            a record of an owner that has missed the eviction.
+            open; other owners may have room.
         """
         before, held = self.promise_and_record(key)
         bar = self._least_allowed(key, before, held)
@@ -133,8 +137,6 @@ class Acceptor:
             return bar, held
         if not self._all.make(key, ballot, settles=settles):
             return None
-        if not held and self._watermarks is not None:
-            held = self._watermarks.marker_for(key)
         return before, held
 
     def accept(self, key: bytes, record: bytes, ancestry: bytes) -> Stamp:

@@ -26,6 +26,7 @@ from cluster.core.storage.clock import (
     EVICTED_ABOVE,
     RENEWALS_MAX,
     STAMP_BYTES,
+    above,
     ballot,
     boot_of,
     hlc_of,
@@ -134,7 +135,9 @@ def ordinary_of(tried: Sequence[Stamp], newest: Stamp, ancestry: bytes) -> Stamp
     for each in _ordinary_in(ancestry):
         for stamp in earlier:
             if is_of(each, stamp):
-                return stamp
+                # An evicted guess may be below a complete write; its marker is not.
+                is_evicted = each >= above(stamp, EVICTED_ABOVE) and not is_final(stamp)
+                return above(each, -1) if is_evicted else stamp
     last = tried[-1]  # a majority has refused the others, so no client has read them
     if last not in earlier:
         return None

@@ -228,7 +228,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             round_.spread([proposal.owners for proposal in round_.proposals])
         need = quorum(len(round_.owners_at(0)))
         if not round_.accepts:
-            round_.held = [held or b"" for held in context.table.get_many(round_.keys)]
+            round_.held = [held or b"" for held in context.table.read_many(round_.keys)]
         round_.early_at = context.now + SILENCE_MAX_S
         asked: Sequence[NodeId] = context.routes.reached(round_.owners)
         if round_.is_thrifty and not (round_.accepts and len(round_.keys) > SPARED_KEYS_MAX):

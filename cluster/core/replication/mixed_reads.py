@@ -21,6 +21,7 @@ from cluster.core.replication.quorum import ReadRound, RequestRound
 from cluster.core.replication.request import PendingRequest, RequestPart
 from cluster.core.replication.rounds import RequestHandler, Rounds, why_late
 from cluster.core.replication.shares import MixedRead
+from cluster.core.storage.memory.watermarks import without_watermarks
 from cluster.core.storage.record import version
 from cluster.core.values import BootId, NodeId
 
@@ -138,7 +139,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
         if context.own_uncounted(keys):  # the ring has changed since the round was gathered
             return
         read.choose((own,))
-        copies = context.table.get_many(keys)
+        copies = context.table.read_many(keys)
         for position, copy in zip(read.asked[own], copies, strict=True):
             round_.copies[position] = copy
         promised = context.promises.with_open_promise(keys) if context.promises.open else ()
@@ -210,7 +211,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
 
         The unsettled ones are read again. For the others, their requests get the records.
         """
-        stay, found = waiting | round_.left, round_.read.found
+        stay, found = waiting | round_.left, without_watermarks(round_.read.found)
         asks_everyone = round_.need == len(round_.owners_at(0))
         for part in round_.parts:
             request, again, asked = part.request, [], []

@@ -48,8 +48,6 @@ if TYPE_CHECKING:  # clients count answers, too, and load no coordinator for it
 
 T = TypeVar("T")
 
-_A_PAIR: Final = 2
-
 
 @attrs.define(eq=False)
 class Round(ABC):
@@ -67,7 +65,7 @@ class Round(ABC):
     refused: dict[NodeId, int] = attrs.field(factory=dict, init=False)
     """The last `FailureCode` of each owner that refused."""
     turned_away: tuple[NodeId, ...] = attrs.field(default=(), init=False)
-    """The owners that have had no room for the last message, and so no longer work on it."""
+    """The owners that have dropped the last message: they had no room, or another ring."""
     attempt: int = attrs.field(default=0, init=False)
     opened_at: float = attrs.field(default=0.0, init=False)
     """When the owners were first asked, in seconds on the node's clock."""
@@ -385,12 +383,14 @@ class ReadOutcome:
         repair: positions whose newest record is at a write quorum, by the owners that answered and
             lack it.
         unsettled: positions of registers for which no quorum votes for the same record.
+        evicted: by position, the watermarks that end the value of another owner.
     """
 
     records: list[bytes | None]
     write_back: dict[tuple[NodeId, ...], list[int]]
     repair: dict[tuple[NodeId, ...], list[int]]
     unsettled: list[int]
+    evicted: dict[int, bytes] = attrs.field(factory=dict)
 
 
 @attrs.define(eq=False)
@@ -438,7 +438,7 @@ class ReadRound(RequestRound):
             keys, versions = keys[after:], versions[after:]
         return ReplicaRead(
             self.round_id, self.deadline, keys, versions, self.chains(), after, [],
-            self.stamps_only, wants_watermarks=self.need > _A_PAIR or self.joint is not None,
+            self.stamps_only,
         )  # fmt: skip
 
     def answer_own(
@@ -547,12 +547,11 @@ class ReadRound(RequestRound):
             if not self._is_at_quorum(votes):
                 outcome.unsettled.append(position)
                 return
-        if not newest or (is_watermark(newest) and not any(map(_has_value, copies.values()))):
-            outcome.records[position] = None  # evicted at every owner: nothing to write
+        outcome.records[position] = newest or None
+        if not newest or self.need < self.write_quorum:
             return
-        outcome.records[position] = newest
-        if self.need < self.write_quorum:
-            return
+        if is_watermark(newest) and any(map(_has_value, copies.values())):
+            outcome.evicted[position] = newest
         wanted = version(newest)
         holders = tuple(n for n, copy in copies.items() if copy and version(copy) == wanted)
         counted = self.left_out.counted(holders, newest) if self.left_out else holders

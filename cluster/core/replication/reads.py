@@ -29,7 +29,7 @@ from cluster.core.replication.rounds import RequestHandler, Rounds, why_late
 from cluster.core.replication.write_back import WriteBack
 from cluster.core.reserved_keys import reserved_prefix
 from cluster.core.storage.memory.evicting_table import EvictingTable
-from cluster.core.storage.memory.watermarks import is_watermark
+from cluster.core.storage.memory.watermarks import without_watermarks
 from cluster.core.values import Level, NodeId
 
 
@@ -167,7 +167,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         if uncounted and not counts(own, uncounted, round_.joint):
             round_.refused[own] = FailureCode.WARMING
             return
-        round_.copies = context.table.get_many(keys)
+        round_.copies = context.table.read_many(keys)
         promised = context.promises.with_open_promise(keys) if context.promises.open else ()
         round_.answer_own(own, context.settings.boot, uncounted, promised)
         if left_out := context.old_peers.left_out(keys, context.now):
@@ -251,10 +251,10 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             self._settle(round_, lambda _, part: self._write_final(part.request, part.indices))
             return
         if round_.confirms_copies:  # as nearly always
-            round_.found = list(round_.copies)
+            round_.found = without_watermarks(round_.copies)
         else:
             outcome = self._compare(round_)
-            round_.found = outcome.records
+            round_.found = without_watermarks(outcome.records)
             for position in outcome.unsettled:
                 part, index = locate(round_, position)
                 if part.open:
@@ -274,14 +274,12 @@ class ReadCoordinator(RequestHandler[ReadRound]):
 
     def _compare(self, round_: ReadRound) -> ReadOutcome:
         """Compare the answers, and send the newest records to owners that lack them."""
-        differs = any(answer.content.differing for answer in round_.answers.values())
-        if differs:
-            fill_in_markers(self._context, round_)
         outcome = round_.resolve()
         if outcome.write_back or outcome.repair:
             self._write_back.write_to_quorum(round_, outcome)
-        if differs:
-            hide_markers(self._context, round_, outcome)
+        if isinstance(table := self._context.table, EvictingTable):
+            for position, marker in outcome.evicted.items():
+                table.evictions.note(round_.keys[position], marker, self._context.now)
         return outcome
 
     def _note_missing(self, round_: ReadRound) -> None:
@@ -371,33 +369,3 @@ class ReadCoordinator(RequestHandler[ReadRound]):
 
         self._rounds.close(round_)
         self._settle(round_, tell)
-
-
-def fill_in_markers(context: CoordinatorContext, round_: ReadRound) -> None:
-    """For keys that only other owners hold, use the eviction marker implied by the watermark.
-
-    An owner that missed an eviction may answer with the evicted record. So a node that evicts
-    answers with that marker, and the coordinator does the same for its own copy.
-    """
-    table = context.table
-    if not round_.copies or not isinstance(table, EvictingTable) or not table.watermarks.highest:
-        return
-    newest: dict[int, bytes] = {}
-    for answer in round_.answers.values():
-        for position, record in answer.content.differing.items():
-            if record is not None and round_.copies[position] is None:
-                newest[position] = max(record, newest.get(position, b""))
-    for position, record in newest.items():
-        round_.copies[position] = table.implied_marker(
-            round_.keys[position], record, context.wall_ms
-        )
-
-
-def hide_markers(context: CoordinatorContext, round_: ReadRound, outcome: ReadOutcome) -> None:
-    """Note the keys that a read found evicted, and answer that they do not exist."""
-    records = outcome.records
-    for position, record in enumerate(records):
-        if record is not None and is_watermark(record):
-            records[position] = None
-            if isinstance(context.table, EvictingTable):
-                context.table.evictions.note(round_.keys[position], record, context.now)

@@ -12,7 +12,6 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final, TypeAlias
 
-from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.storage.record import version
 from cluster.core.values import NodeId
 
@@ -157,13 +156,12 @@ class MixedRead:
         self.covered[node] = self.covered.get(node, 0) + len(records)
         self._doubted.update(positions[index] for index in promised)
         self._left_out.update(other for other, _ in left_out)
-        for position, told in zip(positions, records, strict=False):
+        for position, record in zip(positions, records, strict=False):
             count = votes[position]
             if count == need:
                 continue
             votes[position] = count + 1
             self._missing -= 1
-            record = None if told is None or is_watermark(told) else told
             known = found[position]
             if not count:
                 found[position] = record

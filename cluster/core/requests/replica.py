@@ -248,7 +248,7 @@ class Replica:
             refused = FailureCode.INVALID
         return self.look_up(
             message.round_id, message.deadline, keys, refused, versions, message.after,
-            stamps_only=message.stamps_only, wants_watermarks=message.wants_watermarks,
+            stamps_only=message.stamps_only,
         )  # fmt: skip
 
     def look_up(
@@ -261,7 +261,6 @@ class Replica:
         after: int = 0,
         *,
         stamps_only: bool = False,
-        wants_watermarks: bool = False,
     ) -> ReplicaReadReply | None:
         """Answer with the local records that differ from these versions, as far as they fit.
 
@@ -273,7 +272,6 @@ class Replica:
             versions: one for each key, or none at all if the asking node or client has none.
             after: how many keys of the round come before these; repeated in the reply.
             stamps_only: see `ReplicaRead`.
-            wants_watermarks: likewise.
 
         Returns:
             The reply; None if the deadline has passed.
@@ -290,7 +288,7 @@ class Replica:
         if refused:
             return ReplicaReadReply(round_id, self._boot, 0, [], [], refused, after)
         covered, indices, records = (
-            self._highest(keys) if stamps_only else self._unlike(keys, versions, wants_watermarks)
+            self._highest(keys) if stamps_only else self._unlike(keys, versions)
         )
         promised = (
             context.promises.with_open_promise(keys[:covered]) if context.promises.open else []
@@ -304,20 +302,21 @@ class Replica:
     def _highest(self, keys: Sequence[bytes]) -> tuple[int, list[int], list[bytes | None]]:
         """Answer for all keys with their highest clock reading, in the form of `_unlike`."""
         copies = zip(keys, RecordTable.get_many(self._context.table, keys), strict=True)
-        held = [record for key, copy in copies if (record := copy or self._evicted(key, None))]
+        held = [record for key, copy in copies if (record := copy or self._evicted(key))]
         if not held:
             return len(keys), [], []
         return len(keys), [0], [tombstone(stamp(highest_reading(held), self._boot))]
 
     def _unlike(
-        self, keys: Sequence[bytes], versions: Sequence[bytes], wants_watermarks: bool
+        self, keys: Sequence[bytes], versions: Sequence[bytes]
     ) -> tuple[int, list[int], list[bytes | None]]:
         """Find the local records that differ from these versions, as many as fit into a reply.
 
         Returns:
             The number of keys that were compared, then the positions and the records that differ.
         """
-        held, bytes_max = self._context.table.get_many(keys), self._context.settings.reply_bytes_max
+        held = self._context.table.read_many(keys)
+        bytes_max = self._context.settings.reply_bytes_max
         if not versions:  # then all differ, and usually all are held
             there = list(filter(None, held))
             size = sum(map(len, there)) + ITEM_BYTES * len(there)
@@ -326,10 +325,8 @@ class Replica:
         indices: list[int] = []
         records: list[bytes | None] = []
         size = 0
-        for index, copy in enumerate(held):
-            seen = versions[index] if versions else None
-            record = copy or self._evicted(keys[index], None if wants_watermarks else seen)
-            if seen is not None and seen == (b"" if record is None else version(record)):
+        for index, record in enumerate(held):
+            if versions and versions[index] == (b"" if record is None else version(record)):
                 continue
             size += ITEM_BYTES + (0 if record is None else len(record))
             if size > bytes_max and index:
@@ -338,20 +335,9 @@ class Replica:
             records.append(record)
         return len(keys), indices, records
 
-    def _evicted(self, key: bytes, seen: bytes | None) -> bytes | None:
-        """The eviction marker to answer for a missing key, or None if it would make no difference.
-
-        Args:
-            key: the missing key.
-            seen: version that the asking node holds; empty if it holds none, None if it needs the
-                marker in any case.
-        """
+    def _evicted(self, key: bytes) -> bytes:
         table = self._context.table
-        if seen == b"" or not isinstance(table, EvictingTable):
-            return None
-        if seen is None:
-            return table.watermarks.marker_for(key) or None
-        return table.implied_marker(key, seen, self._context.clock.last >> COUNTER_BITS)
+        return table.watermarks.marker_for(key) if isinstance(table, EvictingTable) else b""
 
     def non_voting_in(self, keys: Sequence[bytes]) -> int:
         """Where answers about these keys do not count: a set of `Uncounted`, usually empty."""

@@ -246,6 +246,9 @@ class RecordTable:
         partitions, shift = self._partitions, self._shift
         return [partitions[hash_of(key) >> shift].get(key) for key in keys]
 
+    read_many = get_many
+    """The copies that an owner answers to a read; a table that evicts adds its watermarks."""
+
     def apply(self, key: bytes, record: bytes) -> Stamp | None:
         """Merges one record.
 

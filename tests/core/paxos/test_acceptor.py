@@ -60,7 +60,7 @@ def test_of_a_key_that_was_evicted_it_is_told_that_it_is_over():
     acceptor = Acceptor(table, Promises(table))
     table.watermarks.raise_for(KEY, ORDINARY)
     assert acceptor.prepare(KEY, at(1 << 40)) == (b"", table.watermarks.marker_for(KEY))
-    assert acceptor.promise_and_record(KEY)[1] == b"", "nothing is held, and that is a vote"
+    assert acceptor.promise_and_record(KEY)[1] == table.watermarks.marker_for(KEY)
 
 
 def test_the_ancestry_of_a_copy_comes_with_the_accept(acceptor, table):

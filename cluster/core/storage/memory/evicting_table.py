@@ -16,8 +16,6 @@ from cluster.core.storage.record import (
     EXPIRES,
     FLAGS_AT,
     expiry_of,
-    is_expired,
-    is_tombstone,
 )
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import VIRTUAL_NODES_DEFAULT
@@ -64,6 +62,14 @@ class EvictingTable(RecordTable):
         """Return the record of each key, or None, and count a use of each key."""
         self.popularity.note(keys)
         return super().get_many(keys)
+
+    def read_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
+        """As `get_many`, but a missing key has the eviction marker that its watermark implies."""
+        held = self.get_many(keys)
+        if not self.watermarks.highest or None not in held:
+            return held
+        marker_for = self.watermarks.marker_for
+        return [record or marker_for(key) or None for key, record in zip(keys, held, strict=True)]
 
     def apply_many(
         self, keys: Sequence[bytes], records: Sequence[bytes]
@@ -131,26 +137,6 @@ class EvictingTable(RecordTable):
         super().drop(partition)
         self.watermarks.drop(partition)
 
-    def implied_marker(self, key: bytes, other: bytes, wall_ms: int) -> bytes | None:
-        """The record to assume for a missing key, given the record of another owner.
-
-        Args:
-            key: a key that this table does not hold.
-            other: the record of another owner, or its version.
-            wall_ms: the wall clock.
-
-        Returns:
-            None if the key was not evicted since: this node lacks the other record. The eviction
-            marker if the key was evicted, so that the other owner needs the marker. `other` itself
-            if that is deleted or expired as well: then no owner needs anything.
-        """
-        if other[:STAMP_BYTES] > self.watermarks.highest:
-            return None
-        over = self.watermarks.marker_for(key)
-        if other[:STAMP_BYTES] > over[:STAMP_BYTES]:
-            return None
-        return other if _is_over(other, wall_ms) else over
-
     def take_watermarks(self, partition: int, readings: bytes, came: Collection[bytes]) -> None:
         """Take over the watermarks of another owner that has sent all its records of a partition.
 
@@ -191,10 +177,3 @@ class EvictingTable(RecordTable):
                 and (over := self.watermarks.marker_for(keys[at]))
             ):
                 self.queued_markers[keys[at]] = (over, bool(flags & ENCODING_MASK))
-
-
-def _is_over(version: bytes, wall_ms: int) -> bool:
-    """Whether a record, or the version of one, is deleted or has expired."""
-    if len(version) == STAMP_BYTES:
-        return False
-    return is_tombstone(version) or is_expired(version, wall_ms)

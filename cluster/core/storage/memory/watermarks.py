@@ -50,6 +50,13 @@ def is_watermark(stamp: bytes) -> bool:
     return stamp[READING_BYTES:STAMP_BYTES] == _LAST_BOOT
 
 
+def without_watermarks(records: Iterable[bytes | None]) -> list[bytes | None]:
+    """The records that a read found, as its caller gets them: a watermark is no record."""
+    return [
+        None if each and each[READING_BYTES:STAMP_BYTES] == _LAST_BOOT else each for each in records
+    ]
+
+
 class InvalidWatermarksError(CoreError):
     """Raised for invalid watermarks from another owner."""
 

@@ -6,7 +6,6 @@ from hypothesis import strategies as st
 
 from cluster.core.messages.operations import Origin, ReplicaRead, ReplicaReadReply, ReplicaWrite
 from cluster.core.replication.quorum import ReadRound
-from cluster.core.replication.reads import fill_in_markers
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, stamp
 from cluster.core.storage.memory.evicting_table import EvictingTable
@@ -290,11 +289,12 @@ def test_an_old_marker_at_one_owner_does_not_revive_an_evicted_value_at_another(
     exchange.table.apply(b"k", ended(9 << 16))
     forget(exchange.table, b"k")
     held = {"n2": ended(3 << 16), "n3": record(5 << 16)}
-    round_ = ReadRound(1, ("n1", "n2", "n3"), 3, 2, keys=[b"k"], copies=[None])
+    round_ = ReadRound(
+        1, ("n1", "n2", "n3"), 3, 2, keys=[b"k"], copies=exchange.table.read_many([b"k"])
+    )
     round_.answer_own("n1", 1, 0, ())
     for name in order:
         round_.answer(name, ReplicaReadReply(1, 1, 1, [0], [held[name]]), NOW_MS)
-    fill_in_markers(exchange, round_)
     (found,) = round_.resolve().records
     assert not rec.is_visible(found, 0)
 

@@ -1,0 +1,33 @@
+"""Schedules that long searches have found, and that are too rare for the search of a mutant."""
+
+import pytest
+
+from chaos.explore.replay import replay
+
+SCHEDULES = {
+    "a write is resent soon after a refusal for the ring": (
+        "nodes=5 order=16 batches=1: hold n1 n5; gather; set n5 x Q; ring n3 124; wait 55"
+    ),
+    "a read is resent soon after a refusal for the ring": (
+        "nodes=4 order=3 batches=1: ring n1 134; pull n3; pull n1; pull n4; hold n1 n4; hold n1 "
+        "n2; get n2 x Q; ring n3 finish; wait 55"
+    ),
+    "early resends do not lengthen later pauses": (
+        "nodes=5: hold n1 n3; ring n5 245; ring n1 cancel; hold n1 n4; hold n1 n5; set n1 x; hold"
+        " n3 n2; hold n2 n4; hold n2 n5; ring n1 145; overtake; hold n3 n4; get n4 x Q; hold n3 "
+        "n2; get n2 x Q; get n5 x Q; wait 55"
+    ),
+    "an evicted guess reports no stamp below a complete write": (
+        "nodes=4 order=12 parts=eviction memory_max=100000: set n3 x; set n3 x Q; hold n1 n3; set"
+        " n1 x A; evict n1; set n3 x L"
+    ),
+    "a linearizable read asks for watermarks": (
+        "nodes=4 ring=1234 parts=eviction memory_max=100000: hold c3 n3; set c3 x Q; hold n2 n4 "
+        "1; hold n2 n3; set n2 x; evict n2; drop n2; get n2 x L; ring n1 134"
+    ),
+}
+
+
+@pytest.mark.parametrize("name", SCHEDULES)
+def test_a_rare_schedule_holds(name):
+    assert replay(SCHEDULES[name]) is None
