@@ -175,6 +175,8 @@ class Adversary(Moves):
             yield from self._decide("cancel", world.names)
             return
         nodes = sorted(world.nodes.values(), key=lambda each: not each.voting.recovering_bits)
+        if "quiet" not in self._troubles and self._chance(0.4, "registers"):
+            yield from self._outlast_ring()
         yield from (("pull", node.name) for node in nodes if node.is_lacking)
         target = [each.id for each in world.view.target] or [*world.names]
         self._rng.shuffle(target)
@@ -189,6 +191,13 @@ class Adversary(Moves):
             yield from (("hold", writer, name) for name in target[1:])
             yield from self._call("set", writer, 0)
         yield from self._decide("finish", target if is_secret else world.names)
+
+    def _outlast_ring(self) -> Iterator[Step]:
+        """Begin a proposal at a new owner, whose answers come only after the ring change."""
+        nodes = self._world.nodes
+        name = max(nodes, key=lambda each: nodes[each].voting.incomplete)
+        yield from (("hold", peer, name) for peer in nodes if peer != name)
+        yield from ((self._pick(("get", "incr")), name, "x", "L"), ("overtake",))
 
     def _make_gaps(self) -> Iterator[Step]:
         """Read during a ring change, after one owner has missed a write and another has lost it."""

@@ -220,6 +220,7 @@ class NodeHost:
             [p for p in each if p in partitions] for each in self.recovery.wanted()
         )
         self._complete(pulls, pulls.set_wanted(self.view, lacking, moves))
+        pulls.learn_roots(self.recovery.roots([*lacking, *moves]))
         for name, peer in self.links.items():
             if name in sources:
                 pulls.peer_up(name, peer.boot, self._pull_clock)

@@ -19,6 +19,7 @@ THEMES: Final[dict[str, tuple[str, str]]] = {
         "parts=eviction memory_max=100000",
         "reorder repair restart registers ring direct touch",
     ),
+    "watermarks": ("parts=eviction memory_max=100000", "quiet"),
     "purging": (
         "parts=purging tombstone_ttl_ms=60000 ttl_ms=0",
         "reorder repair registers restart ring",

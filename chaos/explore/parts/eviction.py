@@ -86,7 +86,7 @@ class Evicting(WorldPart):
         yield "set", first, "x", "A"
         for step, fate in ((("set", first, "x"), "park"), (("evict", first), "lose")):
             yield from (("hold", first, behind), step, ("wait", "12"), (fate, first, behind))
-        yield from (("drop", first), ("drop", second))
+        yield from [("drop", first), ("drop", second)] * bool(rng.randrange(4))
         if others and rng.randrange(2):
             reader = others[0]
             yield "ring", reader, "".join(sorted(name[1] for name in (second, behind, reader)))
@@ -94,7 +94,10 @@ class Evicting(WorldPart):
             reader = second
             yield from (("kill", reader), ("start", reader))
             yield from [("evict", behind)] * rng.randrange(2)
-            yield from (("pull", reader), ("suspect", reader, first))
+            yield from [("set", first, "z"), ("wait", "12")] * rng.randrange(2)
+            slow = rng.choice((first, behind))
+            yield from (("hold", slow, reader), ("pull", reader), ("drop", reader))
+            yield from (("free", slow, reader), ("suspect", reader, first))
         yield from (("get", reader, "x"), ("unpark", first, behind), ("get", reader, "x"))
 
     def _evict_alone(self, rng: random.Random) -> Iterator[Step]:

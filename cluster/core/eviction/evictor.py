@@ -41,7 +41,7 @@ from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
-from cluster.core.values import NodeId, partition_of
+from cluster.core.values import NodeId, partition_of, partition_shift
 
 LOOK_FORTIETHS: Final = 28
 """Memory use from which room may be needed for the markers of registers, in fortieths of the
@@ -126,6 +126,7 @@ class Evictor:
         table = context.table
         assert isinstance(table, EvictingTable), "who evicts knows what is used"
         self._table: Final = table
+        self._shift: Final = partition_shift(table.partitions)
         registers = RegisterEvictions(context, table, memory_limit.bytes_max, end_register)
         self._registers: Final = registers
         self._draw: Final = VictimSampler(
@@ -138,6 +139,8 @@ class Evictor:
         self._markers_max: Final = memory_limit.bytes_max // MARKERS_SHARE // MARKER_BYTES
         self.forgotten = 0
         """How many markers were dropped."""
+        self._put_off: dict[int, dict[bytes, int]] = {}
+        """By partition that has no watermarks yet: keys and expiries of markers to drop later."""
         self._next_partition = 0
         self._lets_go = False
         self._quota = 0
@@ -164,7 +167,7 @@ class Evictor:
     @property
     def has_old_markers(self) -> bool:
         """Whether `free_markers` will find markers within `MARKER_KEPT_MS` from now."""
-        return bool(self._table.ended)
+        return bool(self._table.ended or self._put_off)
 
     def is_due(self) -> bool:
         """Whether `step` may have something to do now; a cheap check."""
@@ -239,6 +242,8 @@ class Evictor:
         """
         wall_ms = self._context.wall_ms
         table, count, most = self._table, 0, self._markers_max
+        for pulled in [each for each in self._put_off if not table.watermarks.lacking >> each & 1]:
+            table.ended.extendleft(self._put_off.pop(pulled).items())
         if table.ended and (
             len(table.ended) > most or table.ended[0][1] + MARKER_KEPT_MS <= wall_ms
         ):
@@ -264,8 +269,12 @@ class Evictor:
         self.forgotten += count
 
     def _drop_marker(self, key: bytes, record: bytes | None) -> bool:
-        """Replace a marker by a watermark; returns False if the record is no ordinary marker."""
+        """Replace a marker by a watermark; returns False if the record stays."""
         if record is None or record[rec.FLAGS_AT] != rec.EXPIRES or is_ballot(record):
+            return False
+        partition = partition_of(key, self._shift)
+        if self._table.watermarks.lacking >> partition & 1:  # an older record may yet be pulled
+            self._put_off.setdefault(partition, {})[key] = rec.expiry_of(record)
             return False
         self._table.watermarks.raise_for(key, record)
         self._table.remove(key)
@@ -340,8 +349,7 @@ class Evictor:
         """
         context = self._context
         most = VICTIMS_WANTED_MAX if self._memory_limit.wanted else VICTIMS_MAX
-        assert self._view is not None, "there is a ring, or there were no partitions"
-        groups, shift = context.routes.groups, self._view.shift
+        groups, shift = context.routes.groups, self._shift
         victims: dict[int, list[tuple[bytes, bytes]]] = {}
         count = freed = 0
         for key, record in self._draw.victims(partitions, most, context.wall_ms):

@@ -45,7 +45,6 @@ from cluster.core.paxos.ancestry import (
 from cluster.core.paxos.atomic import ENDINGS, Act, AtomicStep, StepResult, execute_steps
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import boot_of, hlc_of, is_ballot
-from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.values import COUNTER_BITS, SUCCESSOR_MAX_MS, BootId, NodeId, Stamp
 
 NOTHING: Final = b""
@@ -292,8 +291,7 @@ class Proposal:
     def _looked(self, newest: bytes, wall_ms: int, *, is_all: bool) -> Next:
         voted = self._voted(newest)
         if voted is not None:
-            held = NOTHING if is_watermark(voted) else voted
-            record, self.results = self._execute(held, _ANY_BALLOT, wall_ms)
+            record, self.results = self._execute(voted, _ANY_BALLOT, wall_ms)
             return Next.DONE if record is None else Next.PREPARE
         if not is_all:
             return Next.WAIT

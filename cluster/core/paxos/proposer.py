@@ -48,6 +48,7 @@ from cluster.core.replication.rounds import Rounds
 from cluster.core.replication.writes import WriteCoordinator
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import READING_BYTES, STAMP_BYTES, ballot, hlc_of, is_ballot
+from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import COUNTER_BITS, SUCCESSOR_MAX_MS, Level, Stamp, hash_of
 
@@ -488,7 +489,8 @@ class Proposer:
         request = step.request
         was_read = request.writing and request.records[step.index] is not None
         if step.act in _TELLS if result.stamp else not was_read:
-            request.records[step.index] = result.record
+            is_absent = result.record is None or is_watermark(result.record)
+            request.records[step.index] = None if is_absent else result.record
         if result.stamp:
             if request.level == Level.LINEARIZABLE:
                 request.stamp = result.stamp

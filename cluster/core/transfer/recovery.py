@@ -344,7 +344,7 @@ class Recovery:
             partition = partition_of(key, shift)
             came.setdefault(partition, set()).add(key)
             self._came[sender] = partition, came[partition]
-        for partition, is_same, readings in page.watermarks:
+        for partition, is_same, readings in page.watermarks:  # only 0.2.0 sets `is_same`
             told = table.partition(partition).keys() if is_same else came.get(partition, ())
             table.take_watermarks(partition, readings, told)
 

@@ -289,7 +289,8 @@ class TransferSource:
             page.left -= size
             page.promise(partition, begun)
             is_same = False
-            if root and not after:
+            # Watermarks go with all keys: the receiver may have got others since its digest.
+            if root and not after and not readings:
                 looked += to_look_at(table, partition)
                 is_same = root == root_of(table, partition)
                 self.same += is_same

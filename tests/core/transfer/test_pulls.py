@@ -640,12 +640,10 @@ def test_every_partition_comes_with_its_watermarks_once_in_pages_of_any_size(pag
         keys += page.keys
         left, after, removals, pages = left[page.done :], page.after, page.removals, pages + 1
     table = source.table
-    wanted = [
-        (each, is_same and len(table.partition(each)) > 0, table.watermarks.of_partition(each))
-        for each in range(PARTITIONS)
-    ]
+    wanted = [(each, False, table.watermarks.of_partition(each)) for each in range(PARTITIONS)]
     assert told == [each for each in wanted if each[2]]
-    assert len(keys) == (0 if is_same else len(source.table))
+    sent = [each for each, _, readings in wanted if readings or not is_same]
+    assert len(keys) == sum(map(table.size_of, sent))
     assert pages > 1 or page_bytes > 3_000
 
 
