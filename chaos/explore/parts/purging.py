@@ -97,6 +97,8 @@ class Purging(WorldPart):
             yield from [("hold", first, name) for name in late]
             yield "set", first, "x"
             yield from [("park", first, name) for name in late]
+            if not rng.randrange(3):
+                yield "kill", rng.choice(owners[:2])
         level = rng.choice("QL")
         for name, peer in ((first, last), (last, first))[: rng.choice((0, 1, 2, 2))]:
             yield from (("suspect", name, peer), ("get", name, "x", level), ("trust", name, peer))
