@@ -35,7 +35,6 @@ from cluster.config import Config, load
 from cluster.environment import MachineClock
 from cluster.errors import ClusterError, ConfigError
 from cluster.gateway.access.exposed_files import exposure
-from cluster.net.tcp.read_loop import run_read_loop
 from cluster.process.descriptors import make_budget
 from cluster.process.gc_pauses import collect_rarely_under_load, collector_watched, leave_alone
 from cluster.process.huge_pages import use_huge_pages
@@ -95,9 +94,11 @@ async def _as_process(
         await shut_down(node)
 
     count_dropped(node.registry)
+    node.registry.counter(
+        "hypercache_dist_read_loop_reads_total", "Always 0; kept for dashboards that name it."
+    ).labels()
     with collector_watched(node.registry):
         async with trio.open_nursery() as nursery:
-            await nursery.start(run_read_loop, node.registry)
             nursery.start_soon(follow_signals, signals, stop, node.system.stop, boots.reload)
             nursery.start_soon(collect_rarely_under_load)
             nursery.start_soon(_stop_if_drained, node, stop)

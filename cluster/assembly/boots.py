@@ -30,7 +30,6 @@ from cluster.net.forking import notify_after_fork
 from cluster.net.interface import ConnectionLimits
 from cluster.net.simulation.fault_rules import FaultTable
 from cluster.net.simulation.faulty_transport import FaultyTransport
-from cluster.net.tcp.read_loop import read_loop_suspended
 from cluster.net.tls.certificates import Certificates
 from cluster.net.tls.files import TlsFiles
 from cluster.net.websocket.transport import LinkTransport
@@ -311,5 +310,5 @@ def _environment(
 async def _watch_steps(node: Node) -> None:
     """Watch the steps of the event loop once the node serves; long ones before do not matter."""
     await node.serving.wait()
-    with steps_watched(node.registry), read_loop_suspended():  # its steps include waiting
+    with steps_watched(node.registry):
         await trio.sleep_forever()

@@ -50,7 +50,7 @@ class WatchingOptions:
     """Requests that a client traces are always included; see `--otlp`."""
 
     watch_steps: bool = switch(
-        "watch-steps", "measure the longest step of the event loop; costs up to 15 % of throughput"
+        "watch-steps", "measure the longest step of the event loop; costs 1 to 2 % of throughput"
     )
     """The CPU and wall time of the longest steps are in the metrics."""
 

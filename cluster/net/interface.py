@@ -92,9 +92,6 @@ Keep: TypeAlias = Callable[[int], AbstractAsyncContextManager[trio.CancelScope]]
 block
 is cancelled if the memory goes to others."""
 
-Take: TypeAlias = Callable[[bytes], bool]
-"""Handles a frame and returns True, or else does nothing."""
-
 
 class AcceptedConnection(Connection, Protocol):
     """A connection from the accepting side.
@@ -102,12 +99,9 @@ class AcceptedConnection(Connection, Protocol):
     Attributes:
         keep: limits the unfinished messages of many connections together; None does not. It is of
             no use where frames arrive whole.
-        take: may be offered frames in their order while `receive` waits, which saves waking its
-            task. `receive` returns only the other frames, and raises what `take` raises.
     """
 
     keep: Keep | None
-    take: Take | None
 
     def limit_frames(self, bytes_max: int | None) -> None:
         """Accepts no larger frames from now on; None restores the limit of the transport."""

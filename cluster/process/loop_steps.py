@@ -3,8 +3,7 @@
 While one task runs a step, everything else waits; so the longest step is the longest pause that a
 node causes itself. CPU time separates it from pauses that a busy machine causes, which wall time
 and the lag of the loop include. But a host that pauses a virtual machine may charge that time to
-the step that was running. Watching costs about 2 microseconds per step, and the gain of
-`net.tcp.read_loop`, so it is optional.
+the step that was running. Watching costs about 2 microseconds per step, so it is optional.
 """
 
 import contextlib

@@ -162,7 +162,7 @@ class MemoryPoller:
         stream.end.on_readable = None
         self._readable.pop(stream, None)
 
-    async def wait(self, _turn: object, /) -> list[RespStream]:
+    async def wait(self) -> list[RespStream]:
         """Wait for streams that have data or have ended."""
         await self._has_news.wait()
         self._readable = {each: None for each in self._readable if each.end.is_readable}

@@ -5,6 +5,7 @@ when the node is about to be idle: when no task can run, and no connection has r
 everything that the node does for other clients comes first.
 """
 
+import sys
 from typing import Final
 
 import attrs
@@ -18,8 +19,15 @@ from cluster.core.requests.fair_scheduling import (
     FairScheduler,
 )
 from cluster.core.telemetry.metrics import Registry
-from cluster.net.tcp.read_loop import wait_until_idle
 from cluster.services.node_clock import NodeClock
+
+# `trio.testing` loads pytest if it can, which would add 0.2 s to the start of a node.
+sys.modules.setdefault("pytest", None)  # type: ignore[arg-type]  # None makes an import fail
+try:
+    from trio.testing import wait_all_tasks_blocked
+finally:
+    if sys.modules["pytest"] is None:
+        del sys.modules["pytest"]
 
 CLIENTS_FULL: Final = (
     "hypercache_dist_clients_full_total",
@@ -62,7 +70,7 @@ class LowPriorityQueue:
         self._is_taken = True
         try:
             with trio.move_on_after(PATIENCE * share.last_s):
-                await wait_until_idle()
+                await wait_all_tasks_blocked()
         finally:
             self._call_next()
         self._paused_s.value += self._environment.now() - began

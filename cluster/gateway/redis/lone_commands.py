@@ -188,7 +188,7 @@ class LoneCommands:
         """Read and begin commands until cancelled."""
         try:
             while True:
-                ready = iter(await self._poller.wait(self._take_turn))
+                ready = iter(await self._poller.wait())
                 while self._take_turn(ready):
                     await trio.lowlevel.checkpoint()
         finally:

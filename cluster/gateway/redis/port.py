@@ -2,7 +2,7 @@
 
 import selectors
 import socket
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Final, Protocol, TypeAlias
 
@@ -11,7 +11,6 @@ import trio
 from cluster.core.telemetry.metrics import Counter
 from cluster.net.tcp.accept_loop import Listeners
 from cluster.net.tcp.bind import bound_address, open_port
-from cluster.net.tcp.read_loop import read_while
 from cluster.net.tls.stream import ByteStream
 
 BACKLOG: Final = 511
@@ -57,9 +56,6 @@ class RespStream(SendingStream, Protocol):
 Handle: TypeAlias = Callable[[RespStream], Awaitable[None]]
 """Serves one connection, and closes it. Raises no `Exception`."""
 
-Turn: TypeAlias = Callable[[Iterator[RespStream]], bool]
-"""Reads from connections without waiting; returns whether some may be left for another turn."""
-
 
 class Poller(Protocol):
     """Lets one task wait for many connections."""
@@ -70,11 +66,8 @@ class Poller(Protocol):
     def remove(self, stream: RespStream) -> None:
         """Stop to watch a connection, if it is watched. It may be closed already."""
 
-    async def wait(self, turn: Turn, /) -> Iterable[RespStream]:
-        """Wait until connections have unread data or have ended, and return them, or none.
-
-        It may give them to `turn` instead, and go on waiting if that leaves none.
-        """
+    async def wait(self) -> Sequence[RespStream]:
+        """Wait until connections have unread data or have ended, and return them, or none."""
 
     def close(self) -> None:
         """Stop to watch any connection."""
@@ -121,18 +114,10 @@ class SocketPoller:
         if stream in self._watched:
             self._selector.unregister(self._watched.pop(stream))
 
-    async def wait(self, turn: Turn, /) -> Iterable[RespStream]:
-        """Give ready connections to `turn` until it leaves some, and return those."""
-        ready: Iterator[RespStream] = iter(())
-
-        def read() -> bool:
-            nonlocal ready
-            ready = iter([key.data for key, _ in self._selector.select(0)])
-            return not turn(ready)
-
-        await read_while(self._selector.fileno(), read)
-        await trio.lowlevel.checkpoint()
-        return ready
+    async def wait(self) -> Sequence[RespStream]:
+        """Wait until connections have unread data or have ended, and return them, or none."""
+        await trio.lowlevel.wait_readable(self._selector)
+        return [key.data for key, _ in self._selector.select(0)]
 
     def close(self) -> None:
         """Stop to watch any connection."""

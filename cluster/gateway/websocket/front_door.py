@@ -309,14 +309,13 @@ class FrontDoor(Behaviour[Any]):
                 accepted.keep = self._keep(number)
                 with self._client(ctx, connection, codec, hello, number) as (session, reader):
                     with self._clients.reading(number, reader):
-                        await reader.run(None if answer.compression else accepted)
+                        await reader.run()
                     is_exact = not self._principals.may_get_older_answers(number)
                     await self._clients.close_connection(
                         session, connection, reader, is_exact=is_exact
                     )
             else:
                 with self._peer(connection, codec, hello, number) as reader:
-                    accepted.take = None if answer.compression else reader.take
                     await reader.run()
         finally:
             self._client_slots.leave(number)

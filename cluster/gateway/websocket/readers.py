@@ -67,7 +67,7 @@ from cluster.gateway.access.low_priority import LowPriorityQueue
 from cluster.gateway.access.permissions import REQUESTS
 from cluster.gateway.websocket.client_writer import SendRing
 from cluster.gateway.websocket.request_samples import RequestSamples
-from cluster.net.interface import AcceptedConnection, Connection
+from cluster.net.interface import Connection
 from cluster.services.membership.traffic import Traffic
 from cluster.services.messages.anti_entropy import DigestHeard
 from cluster.services.messages.failure_detector import SwimHeard
@@ -150,10 +150,6 @@ def may_follow(principal: Principal) -> bool:
     return principal.may(REQUESTS[Follow], (b"",))
 
 
-class _NoRoomError(Exception):
-    """Raised after a frame was handled, if the next one must not be read yet."""
-
-
 class ClientReader:
     """Reads the connection of one client."""
 
@@ -174,7 +170,6 @@ class ClientReader:
         self._codec: Final = codec
         self._traffic: Final = traffic
         self._slice_keys: Final = _slice_keys(context)
-        self._sliced_from: Final = SLICED_FRAME_BYTES_MIN if self._slice_keys == SLICE_KEYS else 0
         self._room: trio.Event | None = None
         """Event that lets the reader continue; None while it need not wait."""
         self._share: Final = ClientLoad()
@@ -195,84 +190,47 @@ class ClientReader:
         self.refused_at = -math.inf
         """When it last refused a request because this node drains."""
 
-    async def run(self, plain: AcceptedConnection | None) -> None:
+    async def run(self) -> None:
         """Read until the connection ends, or the credentials of the client are no longer valid.
-
-        Args:
-            plain: the connection, if it is not compressed. It offers frames to `take`, except while
-                the client has low priority: such a client is read only in its own turn.
 
         Raises:
             ConnectionLost: the connection has ended.
             ProtocolError: the client sent a message that only nodes may send.
         """
+        environment, traffic, share = self._context.node.environment, self._traffic, self._share
         try:
             while True:
-                if plain is not None:
-                    plain.take = None if self._share.is_low_priority else self.take
-                try:
-                    data = await self._connection.receive()
-                    if not self.take(data):
-                        await self._take_in_turns(data)
-                except _NoRoomError:
-                    await self._wait_room()
+                data = await self._connection.receive()
+                size_bytes = len(data)
+                traffic.frames_in.value += 1
+                traffic.bytes_in.value += size_bytes
+                now = began = environment.now()
+                if share.is_low_priority:  # before decoding: later frames stay unread meanwhile
+                    await self._yield_to_others()
+                    began = environment.now()
+                frame = self._codec.decode(data, now)
+                if size_bytes >= SLICED_FRAME_BYTES_MIN:  # decoding took a while: others first
+                    self._worked(began, 0)
+                    await self._yield_to_others()
+                    began = environment.now()
+                messages = self._sort(frame)
+                if not messages:
+                    continue
+                self.heard_at = began
+                pieces = self._pieces(messages, size_bytes)
+                for some in pieces:
+                    self._submit(frame.header, some, size_bytes * len(some) // len(messages))
+                    self._worked(began, len(some))
+                    if self._room is not None:
+                        await self._wait_room()
+                    if some is not pieces[-1]:
+                        await self._yield_to_others()
+                        began = environment.now()
         except ProtocolError:
-            self._traffic.protocol_errors.value += 1
+            traffic.protocol_errors.value += 1
             raise
         except Unauthorized as error:  # for instance because a token has expired
             self.invalid_reason = str(error)
-        finally:
-            if plain is not None:
-                plain.take = None
-
-    def take(self, data: bytes) -> bool:
-        """Handle a frame, unless others may have to go first; returns whether it did.
-
-        Its exceptions are for `run`.
-        """
-        if len(data) >= self._sliced_from or self._share.is_low_priority:
-            return False
-        began = self._count(data)
-        frame = self._codec.decode(data, began)
-        if messages := self._sort(frame):
-            self.heard_at = began
-            self._submit(frame.header, messages, len(data))
-            self._worked(began, len(messages))
-            if self._room is not None:
-                raise _NoRoomError
-        return True
-
-    async def _take_in_turns(self, data: bytes) -> None:
-        """Handle a large frame, or one of a low-priority client, and let others run in between."""
-        environment, size_bytes = self._context.node.environment, len(data)
-        now = began = self._count(data)
-        if self._share.is_low_priority:  # before decoding: later frames stay unread meanwhile
-            await self._yield_to_others()
-            began = environment.now()
-        frame = self._codec.decode(data, now)
-        if size_bytes >= SLICED_FRAME_BYTES_MIN:  # decoding took a while: others first
-            self._worked(began, 0)
-            await self._yield_to_others()
-            began = environment.now()
-        messages = self._sort(frame)
-        if not messages:
-            return
-        self.heard_at = began
-        pieces = self._pieces(messages, size_bytes)
-        for some in pieces:
-            self._submit(frame.header, some, size_bytes * len(some) // len(messages))
-            self._worked(began, len(some))
-            await self._wait_room()
-            if some is not pieces[-1]:
-                await self._yield_to_others()
-                began = environment.now()
-
-    def _count(self, data: bytes) -> float:
-        """Count a frame; returns the time."""
-        traffic = self._traffic
-        traffic.frames_in.value += 1
-        traffic.bytes_in.value += len(data)
-        return self._context.node.environment.now()
 
     async def wait_answered(self, timeout_s: float) -> bool:
         """Wait until all requests are answered; call it only once reading has stopped.
@@ -296,7 +254,7 @@ class ClientReader:
         """Split the messages of a frame into slices for the replicator."""
         if self._share.is_low_priority:
             return slices(messages, min(LOW_PRIORITY_SLICE_KEYS, self._slice_keys))
-        if size_bytes < self._sliced_from:
+        if size_bytes < SLICED_FRAME_BYTES_MIN and self._slice_keys == SLICE_KEYS:
             return (messages,)
         return slices(messages, self._slice_keys)
 
@@ -460,8 +418,6 @@ class PeerReader:
         self._codec: Final = codec
         self._traffic: Final = traffic
         self._slice_keys: Final = _slice_keys(context)
-        self._sliced_from: Final = SLICED_FRAME_BYTES_MIN if self._slice_keys == SLICE_KEYS else 0
-        self._environment: Final = context.node.environment
         self._sender: Final = sender
         self._boot: Final = boot
         self._refuses = False
@@ -474,53 +430,40 @@ class PeerReader:
             ConnectionLost: the connection has ended.
             ProtocolError: the peer sent a message that only clients may send.
         """
-        while True:
-            data = await self._connection.receive()
-            if not self.take(data):
-                await self._take_large(data)
-            del data  # or each quiet connection would keep its last frame
-
-    def take(self, data: bytes) -> bool:
-        """Handle a frame, unless it is large; returns whether it did. Raises as `run`."""
-        if len(data) >= self._sliced_from:
-            return False
+        environment, traffic = self._context.node.environment, self._traffic
+        receive, decode = self._connection.receive, self._codec.decode
+        now, wall_ms, readings = environment.now, environment.wall_ms, self._context.readings
+        is_buggified = environment.is_buggified
+        sliced_from = SLICED_FRAME_BYTES_MIN if self._slice_keys == SLICE_KEYS else 0
         try:
-            frame = self._decode(data)
-            if messages := self._for_replicator(frame):
-                self._submit(frame.header, messages, len(data))
+            while True:
+                data = await receive()
+                size_bytes = len(data)
+                traffic.frames_in.value += 1
+                traffic.bytes_in.value += size_bytes
+                frame = decode(data, now(), wall_ms)
+                if size_bytes >= SLICED_FRAME_BYTES_MIN:  # decoding took a while: others first
+                    await trio.lowlevel.checkpoint()
+                if is_buggified:
+                    self._refuses = environment.buggify("door_refuses_peers", BUGGIFY_REFUSE_RATE)
+                header, messages = frame.header, frame.messages
+                if header.clock:
+                    readings[self._sender] = header.clock
+                if not _REPLICA.issuperset(map(type, messages)):
+                    messages = self._sort(header, messages)
+                if messages and size_bytes < sliced_from:
+                    self._submit(header, messages, size_bytes)
+                elif messages:
+                    await self._submit_slices(header, messages, size_bytes)
+                del data, frame, messages  # or each quiet connection would keep its last frame
         except ProtocolError:
-            self._traffic.protocol_errors.value += 1
-            raise
-        return True
-
-    async def _take_large(self, data: bytes) -> None:
-        try:
-            frame = self._decode(data)
-            if len(data) >= SLICED_FRAME_BYTES_MIN:  # decoding took a while: others first
-                await trio.lowlevel.checkpoint()
-            if messages := self._for_replicator(frame):
-                await self._submit_slices(frame.header, messages, len(data))
-        except ProtocolError:
-            self._traffic.protocol_errors.value += 1
+            traffic.protocol_errors.value += 1
             raise
 
-    def _decode(self, data: bytes) -> Frame:
-        traffic, environment = self._traffic, self._environment
-        traffic.frames_in.value += 1
-        traffic.bytes_in.value += len(data)
-        return self._codec.decode(data, environment.now(), environment.wall_ms)
-
-    def _for_replicator(self, frame: Frame) -> list[Any]:
+    def _sort(self, header: FrameHeader, messages: list[Any]) -> list[Any]:
         """Dispatch messages for other actors; returns those for the replicator."""
-        if self._environment.is_buggified:
-            self._refuses = self._environment.buggify("door_refuses_peers", BUGGIFY_REFUSE_RATE)
-        header = frame.header
-        if header.clock:
-            self._context.readings[self._sender] = header.clock
-        if _REPLICA.issuperset(map(type, frame.messages)):
-            return frame.messages
         data, swim = [], []
-        for message in frame.messages:
+        for message in messages:
             if type(message) in _REPLICA:
                 data.append(message)
             elif type(message) in _SWIM:

@@ -12,7 +12,7 @@ import trio
 
 from cluster.errors import ConnectionLost
 from cluster.net.close_codes import CLOSE_NORMAL, CLOSE_TOO_BIG
-from cluster.net.interface import SEND_TIMEOUT_S, Keep, Take
+from cluster.net.interface import SEND_TIMEOUT_S, Keep
 
 WINDOW_BYTES: Final = 1024 * 1024
 """Most bytes of frames that are sent but not received yet; beyond it the sender waits."""
@@ -62,8 +62,6 @@ class MemoryConnection:
         self._received_bytes_max = frame_bytes_max
         self.keep: Keep | None = None
         """Unused, since frames arrive whole here; see `AcceptedConnection`."""
-        self.take: Take | None = None
-        """Unused: `receive` returns every frame."""
         self._inbox: deque[bytes] = deque()
         self._reader: trio.lowlevel.Task | None = None
         """The task that waits for a frame or the end; None if there is none."""

@@ -17,8 +17,7 @@ import trio
 from cluster.errors import ConnectionLost
 from cluster.net.close_codes import CLOSE_NORMAL
 from cluster.net.forking import FORKED, notify_after_fork
-from cluster.net.interface import CLOSE_TIMEOUT_S, BadFrame, Keep, Take
-from cluster.net.tcp.read_loop import read_while
+from cluster.net.interface import CLOSE_TIMEOUT_S, BadFrame, Keep
 from cluster.net.websocket.protocol import WebSocketProtocol
 
 if TYPE_CHECKING:
@@ -69,8 +68,6 @@ class WebSocketConnection:
         """Names in the certificate that the other side has proven to own; empty without one."""
         self.keep: Keep | None = None
         """Limits the unfinished messages of many connections together; None does not."""
-        self.take: Take | None = None
-        """Is offered each frame that arrives alone; see `AcceptedConnection`."""
         self._frames: Final = deque[bytes]()
         """Frames from the same read as one that was already returned."""
         self._read_bytes = READ_BYTES
@@ -122,14 +119,13 @@ class WebSocketConnection:
             if self._frames:  # another task may have closed it meanwhile
                 return self._frames.popleft()
         websocket, stream = self._websocket, self._stream
-        receive_some = stream.receive_some if self.take is None else self._receive_untaken
         self._receiving = True
         try:
             while not (self._ended or websocket.ended):
                 if websocket.has_more or websocket.is_in_message:
                     data = b"" if websocket.has_more else await self._receive_rest()
                 else:
-                    data = await receive_some(self._read_bytes)
+                    data = await stream.receive_some(self._read_bytes)
                     if (frame := websocket.only_message(data)) and not self._ended:
                         self._read_bytes = READ_BYTES
                         return frame
@@ -144,26 +140,6 @@ class WebSocketConnection:
             if self._received is not None:
                 self._received.set()
         raise self._lost()
-
-    async def _receive_untaken(self, max_bytes: int) -> bytes:
-        """Offer frames to `take` until other bytes arrive, and return those."""
-        stream = self._stream
-        if not stream.has_buffered and stream.fileno() >= 0:  # else it is closed, and says so
-            await read_while(stream.fileno(), self._offer)
-        return await stream.receive_some(max_bytes)
-
-    def _offer(self) -> bool:
-        """Offer the frame that has arrived; returns False if there is something for `receive`."""
-        stream, take = self._stream, self.take
-        data = stream.receive_now(self._read_bytes)
-        if data is None:
-            return not self._ended
-        frame = self._websocket.only_message(data)
-        if frame and not self._ended and take is not None and take(frame):
-            self._read_bytes = READ_BYTES
-            return not stream.has_buffered
-        stream.put_back(data)
-        return False
 
     def _frames_in(self, data: bytes) -> list[bytes]:
         """The frames that received bytes complete; without bytes, those that have waited."""

@@ -337,7 +337,7 @@ async def test_a_poller_takes_a_new_connection_under_the_number_of_a_closed_one(
                 near = TcpStream(server.accept()[0])
                 poller.add(near)
                 far.send(b"x")
-                assert [*await poller.wait(lambda _: True)] == [near]
+                assert await poller.wait() == [near]
                 near.close()
     poller.remove(near)
     poller.close()
