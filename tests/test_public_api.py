@@ -1,6 +1,8 @@
 """docs/public-api.md is the one list of public names, and the code has exactly those."""
 
 import importlib.metadata
+import inspect
+import pkgutil
 import re
 from pathlib import Path
 
@@ -9,10 +11,14 @@ import pytest
 import cluster
 
 ROOT = Path(__file__).parents[1]
-PAGE = (ROOT / "docs" / "public-api.md").read_text()
+PAGE, CLASSES = (ROOT / "docs" / "public-api.md").read_text().split("\n## Members of classes\n")
 LISTED = {
     module: re.findall(r"`(\w+)`", names)
     for module, names in re.findall(r"^\| `([\w.]+)` \|.*\| (.*) \|$", PAGE, re.MULTILINE)
+}
+MEMBERS = {
+    name: [re.findall(r"`(\w+)`", each) for each in columns]
+    for name, *columns in re.findall(r"^\| `([\w.]+)` \|(.*)\|(.*)\|$", CLASSES, re.MULTILINE)
 }
 
 
@@ -45,3 +51,30 @@ def test_the_listed_programs_can_be_run_as_modules():
 def test_the_version_is_that_of_the_distribution():
     assert cluster.__version__ == importlib.metadata.version("hypercache-cluster")
     assert not hasattr(cluster, "version")
+
+
+def members_of(kind):
+    """The names without an underscore that our code gives to a class and its instances."""
+    return {
+        name
+        for base in kind.__mro__
+        if base.__module__.partition(".")[0] in ("actors", "chaos", "cluster")
+        for name in (*vars(base), *re.findall(r"\bself\.(\w+)", inspect.getsource(base)))
+        if name[0] != "_"
+    }
+
+
+@pytest.mark.parametrize("name", MEMBERS)
+def test_each_member_of_a_listed_class_is_for_users_or_internal(name):
+    module, _, kind = name.rpartition(".")
+    assert kind in LISTED[module]
+    for_users, internal = MEMBERS[name]
+    assert sorted(for_users + internal) == sorted(members_of(pkgutil.resolve_name(name)))
+
+
+def test_the_manual_and_its_scenarios_use_no_internal_member_of_the_world():
+    paths = [*(ROOT / "docs").rglob("*.md"), *(ROOT / "docs" / "examples").glob("*.py")]
+    paths += (ROOT / "chaos" / "scenarios").rglob("*.py")
+    used = {name for path in paths for name in re.findall(r"\bworld\.(\w+)", path.read_text())}
+    assert "workload" in used
+    assert not used & set(MEMBERS["chaos.world.World"][1])
