@@ -12,9 +12,9 @@ what the parent waits for. So it gets an empty list, and sockets of its own.
 A child that was forked by another thread than trio's has no running trio. Its calls into trio
 (`trio.from_thread.run`) would wait for ever; they raise `trio.RunFinishedError` instead.
 
-There is no documented way for either, so both use private names of trio. If a release of trio has
-moved them, a child still works as long as it stays out of trio. A child that continues in trio is
-then ended, with the reason, before it does harm.
+There is no documented way for either, so both use private names of trio: only in the child, where
+no node runs. If a release of trio has moved them, a child still works as long as it stays out of
+trio. A child that continues in trio is then ended, with the reason, before it does harm.
 """
 
 import contextlib

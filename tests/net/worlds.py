@@ -76,7 +76,7 @@ class LinkWorld(WebSocketWorld):
 
     def __init__(self) -> None:
         super().__init__()
-        self.client = LinkTransport(LIMITS)
+        self.client = LinkTransport(LIMITS, trust=self.certificates)
 
 
 class EncryptedWorld(WebSocketWorld):
@@ -85,6 +85,10 @@ class EncryptedWorld(WebSocketWorld):
     def __init__(self) -> None:
         self.certificates = Certificates(local_files(), "required")
         super().__init__()
+
+
+class EncryptedLinkWorld(EncryptedWorld, LinkWorld):
+    """A world of two nodes with certificates."""
 
 
 class FaultyWorld(WebSocketWorld):
@@ -123,6 +127,7 @@ KINDS = {
     "websocket": WebSocketWorld,
     "link": LinkWorld,
     "encrypted": EncryptedWorld,
+    "encrypted link": EncryptedLinkWorld,
     "faulty": FaultyWorld,
     "memory": MemoryWorld,
 }

@@ -40,11 +40,14 @@ class FaultyConnection(MemoryConnection):
         self.peer.peer = self
         self.certificate_names = inner.certificate_names
         self._inner: Final = inner
+        self._passing: Final = trio.Lock()
 
     async def aclose(self, reason: str = "", code: int = CLOSE_NORMAL) -> None:
         """Ends the connection; see `Connection.aclose`. Frames still under way then are lost."""
         with trio.move_on_after(FLUSH_S, shield=True):
             await self.wait_received(0)
+            async with self._passing:  # the last frame may not have left yet
+                pass
         self.shut(reason, code)
         await self._inner.aclose(reason, code)
 
@@ -54,10 +57,8 @@ class FaultyConnection(MemoryConnection):
         try:
             while True:
                 frame = await self.peer.receive()
-                if not inner.send_now(frame):
+                async with self._passing:
                     await inner.send(frame)
-                elif inner.has_unsent:
-                    await inner.flush()
         except ConnectionLost as lost:
             self.end_from_afar(self._reason(lost))
         await inner.aclose()

@@ -1,8 +1,8 @@
-"""The dialling end of a link between nodes: trio-websocket's connection with a faster way to send.
+"""The dialling end of a link between nodes: a connection of trio-websocket.
 
-trio-websocket opens the connection, answers pings, closes, and receives. A link sends all the time
-and receives little, and each message costs that library a turn of the event loop and 30 to 150 µs.
-So frames go straight to the stream, between whole writes of trio-websocket. Two more differences:
+The library opens the connection, sends, receives, answers pings and closes. It has no call that
+sends without a turn of the event loop, so `send_now` writes its frame to the stream, between whole
+writes of the library. No extension is negotiated, so frames share no state. Unlike in the library:
 
 * a reader task that fails ends its connection, but not the task that uses the connection;
 * a send that was cancelled or failed drops the connection, as half a frame may be on the wire.
@@ -59,10 +59,8 @@ class _Reader:
     """trio-websocket's reader task, run so that its failure is recorded instead of raised.
 
     The task is shielded from cancellation, because a connection cannot be closed cleanly without
-    it. The owner of the connection ends it by `stop`. `first_bytes` is cancelled when the task
-    ends: while a connection is being opened, trio-websocket waits for an event that would then
-        never
-    come.
+    it. The owner of the connection ends it by `stop`. `opening` is cancelled when the task
+    ends, since trio-websocket would wait for the answer to its request for ever.
     """
 
     def __init__(self, nursery: trio.Nursery) -> None:
@@ -95,16 +93,27 @@ class _Reader:
 
 
 class _SharedStream(trio.abc.Stream):
-    """The stream for trio-websocket: its writes wait until a frame that is being sent has left."""
+    """The stream for trio-websocket. Its writes follow the bytes that `send_now` has left."""
 
     def __init__(self, stream: "ByteStream") -> None:
         self._stream: Final = stream
-        self.sending: Final = trio.Lock()
+        self._sending: Final = trio.Lock()
+        self.failure = ""
+        """Why a write has failed, which trio-websocket does not pass on; empty if none has."""
 
     async def send_all(self, data: bytes | bytearray | memoryview) -> None:
         """Sends all data, after a frame that is being sent."""
-        async with self.sending:
+        try:
+            self._sending.acquire_nowait()  # the library's own lock has been a checkpoint
+        except trio.WouldBlock:
+            await self._sending.acquire()
+        try:
             await self._stream.send_all(data)
+        except STREAM_ERRORS as error:
+            self.failure = self.failure or self._stream.trouble or str(error)
+            raise
+        finally:
+            self._sending.release()
 
     async def wait_send_all_might_not_block(self) -> None:
         """Returns at once; trio-websocket never asks."""
@@ -159,7 +168,9 @@ class LinkConnection:
         frame_bytes_max: int,
     ) -> None:
         self._stream: Final = stream
-        self._sending: Final = shared.sending
+        self._shared: Final = shared
+        self._is_sending = False
+        """Whether a frame is in the library, where `send_now` would overtake it."""
         self._websocket: Final = websocket
         self._reader: Final = reader
         self.remote: Final = remote
@@ -172,15 +183,15 @@ class LinkConnection:
         notify_after_fork(self)
 
     async def send(self, frame: bytes) -> None:
-        """Sends a whole frame; see `Connection.send`."""
+        """Sends a whole frame by trio-websocket; see `Connection.send`."""
         if len(frame) > self._frame_bytes_max:
             raise ValueError(f"a frame of {len(frame)} bytes, at most {self._frame_bytes_max}")
-        await self._send_all(dialled_frame(frame, _MASKS))
+        await self._send_by(self._websocket.send_message, frame)
 
     def send_now(self, frame: bytes) -> bool:
         """Sends a whole frame if that is possible without waiting; see `Connection.send_now`."""
         is_ended = self._ended or self._websocket.closed
-        if is_ended or self._sending.locked() or len(frame) > self._frame_bytes_max:
+        if is_ended or self._is_sending or len(frame) > self._frame_bytes_max:
             return False
         try:
             return self._stream.send_now(dialled_frame(frame, _MASKS))
@@ -194,20 +205,23 @@ class LinkConnection:
 
     async def flush(self) -> None:
         """Waits until all accepted bytes are sent; see `Connection.flush`."""
-        await self._send_all(b"")
+        await self._send_by(self._shared.send_all, b"")
 
-    async def _send_all(self, data: bytes) -> None:
+    async def _send_by(self, send: Callable[[bytes], Awaitable[None]], data: bytes) -> None:
+        if self._ended or self._websocket.closed:
+            await trio.lowlevel.checkpoint()
+            raise self._lost()
+        self._is_sending = True
         try:
-            async with self._sending:
-                if not (self._ended or self._websocket.closed):
-                    await self._stream.send_all(data)
-                    return
-        except STREAM_ERRORS as error:
-            self._drop(self._stream.trouble or str(error))
+            await send(data)
+        except (trio_websocket.ConnectionClosed, *STREAM_ERRORS):
+            self._drop(self._why_closed())
+            raise self._lost() from None
         except BaseException:
             self._drop("a send was interrupted")
             raise
-        raise self._lost()
+        finally:
+            self._is_sending = False
 
     async def receive(self) -> bytes:
         """Waits for the next frame; see `Connection.receive`."""
@@ -260,7 +274,7 @@ class LinkConnection:
         if failure is not None:
             return f"it broke the websocket protocol: {failure!r}"
         if closed is None or (closed.code == _ABNORMAL and not closed.reason):
-            return "dropped by the other side or the network"
+            return self._shared.failure or "dropped by the other side or the network"
         name = closed.name.lower().replace("_", " ")
         return f"{name} ({closed.code})" + (f": {closed.reason}" if closed.reason else "")
 

@@ -1,8 +1,11 @@
 """The link to one peer: dials, makes the handshake, and is the only writer of the connection.
 
-Its mailbox is the outbox: every drained batch leaves in as few frames as its bytes allow,
-immediately if the link is idle. Messages between members overtake data in the next frame. The
-connection carries only frames of this node; a reader waits on it only to notice its end. While
+Its mailbox is the outbox: every drained batch leaves in as few frames as its bytes allow. The
+link's task sends them by `Connection.send`, which is trio-websocket on the real network. Only a
+frame of requests or answers is written at once, if the connection is idle. Messages between members
+overtake data in the next frame.
+
+The connection carries only frames of this node; a reader waits on it only to notice its end. While
 there is no connection, messages are dropped and counted: their senders resend them, or give up at
 their deadlines.
 
@@ -18,9 +21,20 @@ import attrs
 
 from actors import Behaviour, Context, Outcome, Ref
 from cluster.core.backoff import RetryDelays
-from cluster.core.messages.operations import ReplicaReadReply, ReplicaWrite
+from cluster.core.messages.operations import (
+    ReplicaRead,
+    ReplicaReadReply,
+    ReplicaWrite,
+    ReplicaWriteReply,
+)
 from cluster.core.messages.ordered import OrderedPart
-from cluster.core.messages.paxos import RegisterAccept, RegisterPromise
+from cluster.core.messages.paxos import (
+    RegisterAccept,
+    RegisterAccepted,
+    RegisterPrepare,
+    RegisterPromise,
+)
+from cluster.core.storage.promises import AWAITED
 from cluster.errors import ClusterError, HandshakeRefused
 from cluster.net.compressed_connection import compressed
 from cluster.net.dialler_handshake import DialledSelfError, DuplicateNodeIdError, OutdatedBootError
@@ -97,6 +111,20 @@ class _GoOn:
 
 _GO_ON: Final = _GoOn()
 _WITH_RECORDS: Final = frozenset((ReplicaWrite, RegisterAccept, ReplicaReadReply, RegisterPromise))
+_REQUESTS_AND_ANSWERS: Final = _WITH_RECORDS | {
+    ReplicaWriteReply, ReplicaRead, RegisterPrepare, RegisterAccepted, OrderedPart,
+}  # fmt: skip
+
+
+def _are_requests_or_answers(messages: list[Any]) -> bool:
+    """Whether all messages are of the kinds that clients wait for; hints and repairs are not."""
+    for each in messages:
+        kind = type(each)
+        if kind not in _REQUESTS_AND_ANSWERS:
+            return False
+        if kind is ReplicaWrite and each.origin not in AWAITED:
+            return False
+    return True
 
 
 def weigh(message: Any) -> int:
@@ -152,6 +180,7 @@ class Link(Behaviour[Any]):
                 ctx.now(),
                 urgent=message.urgent,
                 heartbeat=message.heartbeat,
+                at_once=_are_requests_or_answers(message.messages),
             )
         elif isinstance(message, _Dial):
             self._dials = True

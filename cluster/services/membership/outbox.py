@@ -56,6 +56,8 @@ class Outbox:
         self._wrote_at = -math.inf
         self._has_data = False
         """Whether any waiting message is not from the failure detector; only for counting."""
+        self._at_once = True
+        """Whether all waiting messages may leave by `Connection.send_now`."""
 
     def __bool__(self) -> bool:
         return bool(self._parts or self._urgent or self._earlier)
@@ -68,8 +70,13 @@ class Outbox:
         *,
         urgent: bool = False,
         heartbeat: bool = False,
+        at_once: bool = True,
     ) -> None:
-        """Encode messages; their frame names their ring and the last clock reading."""
+        """Encode messages; their frame names their ring and the last clock reading.
+
+        Without `at_once` they leave by `Connection.send`, as do the messages that wait with them.
+        """
+        self._at_once = at_once and (self._at_once or not self)
         if header.clock and header.digest == self._header.digest:
             self._header = header
         else:
@@ -124,7 +131,7 @@ class Outbox:
         parts = self._urgent + self._parts if self._urgent else self._parts
         if not parts:
             return not connection.has_unsent
-        if gathers and self._put_at - self._wrote_at < GATHER_S:
+        if not self._at_once or (gathers and self._put_at - self._wrote_at < GATHER_S):
             return False
         if len(parts) == 1:
             if len(parts[0]) > NOW_BYTES_MAX:
@@ -178,7 +185,7 @@ class Outbox:
                     frame = codec.assemble(
                         header, parts if end - start == len(parts) else parts[start:end]
                     )
-                    if not connection.send_now(frame):
+                    if not (self._at_once and connection.send_now(frame)):
                         await connection.send(frame)
                     elif connection.has_unsent:
                         await connection.flush()

@@ -3,15 +3,18 @@
 import random
 from contextlib import asynccontextmanager
 
+import attrs
 import pytest
 import trio
 
 from actors import ActorSystem, ChildSpec, SupervisorSpec
 from actors.testing import Probe, virtual
-from cluster.core.messages.operations import ReplicaWrite
+from cluster.core.messages.operations import Origin, ReplicaWrite, ReplicaWriteReply
+from cluster.core.messages.swim import Ping
 from cluster.environment import SimulatedEnvironment
 from cluster.errors import ConnectionLost
 from cluster.net.handshake import accept_handshake
+from cluster.net.simulation.connection import MemoryConnection
 from cluster.net.simulation.network import MemoryNetwork, MemoryTransport
 from cluster.services.membership.link import (
     REDIAL_MAX_S,
@@ -120,6 +123,33 @@ async def test_it_dials_greets_and_says_who_is_there():
     async with linked() as (world, _):
         up = await world.peers.wait_for(lambda m: isinstance(m, LinkUp))
         assert up == LinkUp(PEER, world.link, "n2", 7)
+
+
+@pytest.mark.parametrize(
+    ("messages", "at_once"),
+    [
+        ([write(1), ReplicaWriteReply(1, 5, [])], True),
+        ([attrs.evolve(write(1), origin=Origin.WRITE_BACK)], True),
+        ([attrs.evolve(write(1), origin=Origin.HINT)], False),
+        ([attrs.evolve(write(1), origin=Origin.REPAIR)], False),
+        ([Ping(1, 0, [])], False),
+        ([write(1), RingRequest()], False),
+    ],
+)
+@virtual()
+async def test_only_requests_and_answers_skip_the_task_of_the_link(monkeypatch, messages, at_once):
+    sent, send = [], MemoryConnection.send
+    async with linked() as (world, _):
+        await trio.sleep(0.1)
+        monkeypatch.setattr(MemoryConnection, "send", lambda *args: sent.append(1) or send(*args))
+        world.link.hand_over(Outgoing(FrameHeader(1, 1, 2), messages))
+        assert world.traffic.frames_out.value == at_once
+        for number in (2, 3):  # the first must not overtake, the second finds the link idle
+            world.link.hand_over(Outgoing(FrameHeader(1, 1, 2), [write(number)]))
+            await trio.sleep(0.1)
+        assert len(sent) == (not at_once)
+        arrived = [each for frame in world.frames for each in frame.messages]
+        assert [each.round_id for each in arrived[len(messages) :]] == [2, 3]
 
 
 @virtual()
