@@ -26,7 +26,7 @@ sys.modules.setdefault("pytest", None)  # type: ignore[arg-type]  # None makes a
 try:
     from trio.testing import wait_all_tasks_blocked
 finally:
-    if sys.modules["pytest"] is None:
+    if sys.modules.get("pytest") is None:
         del sys.modules["pytest"]
 
 CLIENTS_FULL: Final = (

@@ -7,6 +7,7 @@ import trio_websocket
 from cluster import local
 from cluster.client import connect
 from cluster.core.messages.operations import Origin, ReplicaWrite
+from cluster.errors import Unavailable
 from cluster.launch import launch_cluster
 from cluster.net.websocket.connection import WebSocketConnection
 from cluster.wire.codec import Codec
@@ -51,13 +52,22 @@ class ArrivedKinds:
         assert kinds <= self.by_library
 
 
+async def change_the_ring(cache):
+    with trio.fail_after(PATIENCE_S):
+        while True:
+            try:
+                return await cache.control("change", node="n1", weights="n1=2")
+            except Unavailable:  # the nodes have just started
+                await trio.sleep(0.02)
+
+
 async def test_probes_ring_changes_hints_comparisons_and_transfers_pass_the_library(monkeypatch):
     arrived = ArrivedKinds(monkeypatch)
     with local.nodes(3, sync_interval="1s", probe_interval="3s", probe_timeout="3s") as cluster:
         async with connect(cluster.addresses[0], timeout=PATIENCE_S, direct=False) as cache:
             for number in range(20):
-                await cache.set(f"key-{number}", number, consistency="all")
-            await cache.control("change", node="n1", weights="n1=2")
+                await cache.set(f"key-{number}", number, consistency="ALL")
+            await change_the_ring(cache)
             await arrived.wait_for(RING_CHANGES)
             await trio.to_thread.run_sync(cluster.nodes[2].stop)
             with trio.fail_after(PATIENCE_S):
