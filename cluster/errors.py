@@ -6,10 +6,11 @@ message names what happened, at which level, how many owners have answered, and 
 no key or value: programs log messages, and a key may be the id of a session.
 """
 
+import re
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Self
 
-from cluster.core.messages.operations import FailureCode
+from cluster.core.messages.operations import Effect, FailureCode, FailureDetail
 
 __all__ = [
     "BatchError",
@@ -19,6 +20,7 @@ __all__ = [
     "ConnectionLost",
     "Contended",
     "Draining",
+    "Effect",
     "Forbidden",
     "HandshakeRefused",
     "InternalError",
@@ -44,8 +46,21 @@ __all__ = [
 class ClusterError(Exception):
     """Root of every error of this package."""
 
+    effect: Effect = Effect.NONE
+    """How much of the operation was done."""
     executed: bool | None = False
-    """Whether the operation may have taken effect: False certainly not, None unknown."""
+    """The older form of `effect`: False for `NONE`, else None."""
+    detail: int = 0
+    """The `FailureDetail` of a node's refusal; 0 for other errors."""
+
+    def __init_subclass__(cls) -> None:
+        if vars(cls).get("effect"):
+            cls.executed = None
+
+    def with_detail(self, detail: int) -> Self:
+        """Set `detail`, and return this error."""
+        self.detail = detail
+        return self
 
 
 class Unavailable(ClusterError):
@@ -62,7 +77,7 @@ class Timeout(ClusterError):
     A write may or may not have taken effect; read it back or write again.
     """
 
-    executed = None
+    effect = Effect.UNKNOWN
 
 
 class Contended(ClusterError):
@@ -80,7 +95,7 @@ class LockLost(ClusterError):
     waited, and another client may have the lock by now.
     """
 
-    executed = None
+    effect = Effect.UNKNOWN
 
 
 class Overloaded(ClusterError):
@@ -139,7 +154,7 @@ class LevelConflict(ClusterError):
     Only nodes of older releases refuse that, and the client then writes at LINEARIZABLE by itself.
     """
 
-    executed = None
+    effect = Effect.UNKNOWN
 
 
 class WrongValue(ClusterError):
@@ -161,7 +176,7 @@ class WrongContext(ClusterError):
 class InternalError(ClusterError):
     """A node failed while it worked on the request. A write may or may not have taken effect."""
 
-    executed = None
+    effect = Effect.UNKNOWN
 
 
 class ProtocolError(ClusterError):
@@ -192,7 +207,7 @@ class Forbidden(ClusterError):
 class ConnectionLost(ClusterError):
     """A connection ended. Raised inside the transport; users see `Timeout` or `Unavailable`."""
 
-    executed = None
+    effect = Effect.UNKNOWN
 
 
 class ConfigError(ClusterError):
@@ -219,7 +234,7 @@ class BatchError(ClusterError):
         errors: the error of each key that failed.
     """
 
-    executed = None
+    effect = Effect.UNKNOWN
 
     def __init__(
         self, message: str, results: Mapping[Any, Any], errors: Mapping[Any, ClusterError]
@@ -227,6 +242,7 @@ class BatchError(ClusterError):
         super().__init__(message)
         self.results = dict(results)
         self.errors = dict(errors)
+        self.effect = Effect.PARTIAL if results else Effect.UNKNOWN
 
 
 _BY_CODE: dict[FailureCode, type[ClusterError]] = {
@@ -247,10 +263,20 @@ _BY_CODE: dict[FailureCode, type[ClusterError]] = {
     FailureCode.UNAUTHORIZED: Unauthorized,
     FailureCode.FORBIDDEN: Forbidden,
 }
+_TEXTS_OF_0_2 = {
+    FailureDetail.UNKNOWN_TOPIC: r"^unknown topic ",
+    FailureDetail.UNKNOWN_ARGUMENT: r"^\w+: unknown argument ",
+    FailureDetail.LASTING: r"^\S+ is needed: .*(which would be lost|until it is back)$",
+    FailureDetail.UNFINISHED: r"^large_keys: .*: ask again$",
+}
+"""Nodes up to release 0.2.0 send no detail, but their texts cannot change any more."""
 
 
-def error_for(code: FailureCode, message: str, retry_after_s: float = 0.0) -> ClusterError:
+def error_for(
+    code: FailureCode, message: str, retry_after_s: float = 0.0, detail: int = 0
+) -> ClusterError:
     """The exception for a failure that a node answered."""
-    if code is FailureCode.OVERLOADED:
-        return Overloaded(message, retry_after_s)
-    return _BY_CODE[code](message)
+    is_busy = code is FailureCode.OVERLOADED
+    error = Overloaded(message, retry_after_s) if is_busy else _BY_CODE[code](message)
+    old = (each for each, text in _TEXTS_OF_0_2.items() if re.match(text, message))
+    return error.with_detail(detail or next(old, FailureDetail.OTHER))

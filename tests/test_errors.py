@@ -2,8 +2,8 @@
 
 import pytest
 
-from cluster.core.messages.operations import FailureCode
-from cluster.errors import ClusterError, error_for
+from cluster.core.messages.operations import FailureCode, FailureDetail
+from cluster.errors import BatchError, ClusterError, Effect, Timeout, error_for
 
 
 @pytest.mark.parametrize("code", FailureCode)
@@ -11,3 +11,25 @@ def test_every_failure_code_becomes_a_cluster_error_with_its_message(code):
     error = error_for(code, "its words", 1.5)
     assert isinstance(error, ClusterError)
     assert str(error) == "its words"
+    is_unknown = code.name in ("TIMEOUT", "INTERNAL", "LEVEL_CONFLICT")
+    due = (Effect.UNKNOWN, None) if is_unknown else (Effect.NONE, False)
+    assert (error.effect, type(error).executed) == due
+
+
+def test_a_batch_with_results_was_done_in_part():
+    assert BatchError("", {"a": 1}, {"b": Timeout()}).effect is Effect.PARTIAL
+
+
+@pytest.mark.parametrize(
+    ("text", "detail"),
+    [
+        ("unknown topic 'databases'; known: status", "UNKNOWN_TOPIC"),
+        ("publish: unknown argument 'origin'; known: channel", "UNKNOWN_ARGUMENT"),
+        ("n1 is needed: it holds the only copy of keys, which would be lost", "LASTING"),
+        ("n1 is needed: n2 cannot be reached", "OTHER"),
+        ("large_keys: 63 % of the keys are searched: ask again", "UNFINISHED"),
+    ],
+)
+def test_a_text_counts_only_if_an_old_node_sends_no_detail(text, detail):
+    assert error_for(FailureCode.INVALID, text).detail == FailureDetail[detail]
+    assert error_for(FailureCode.INVALID, text, detail=99).detail == 99

@@ -160,13 +160,11 @@ def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort) -> RedisActor:
         partial(_members, wiring),
     )
     if reads_own:
-        store.expect_own_reads()
+        local.own.expect()
     places = ClientSlots(config.node_id, gateway.budget.resp, wiring.access_control.usages)
     address = advertised(config.resp or "", port.address)
     publisher = Publisher(wiring.node, gateway.control().channels, store)
-    scripts = Scripts(
-        store, config.value_max_bytes, environment.wall_ms, config.request_timeout_s, rng
-    )
+    scripts = Scripts(store, rng)
     services = Services(
         store=store,
         keyspace=Keyspace(
@@ -194,9 +192,8 @@ def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort) -> RedisActor:
     may_fill = bool(config.memory_max_bytes) and config.eviction == "none"
     return RedisActor(
         services,
-        Transactions(services, wiring.registry, config.request_timeout_s, rng, may_fill=may_fill),
+        Transactions(services, wiring.registry, rng, may_fill=may_fill),
         client,
-        local,
         port,
         registry=wiring.registry,
         places=places,

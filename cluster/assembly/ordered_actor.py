@@ -12,11 +12,9 @@ from cluster.core.ordered.flows import OrderedLimits, ScriptCall
 from cluster.core.redis.answers import Answer
 from cluster.environment import Environment
 from cluster.errors import ClusterError
-from cluster.gateway.own_client import OwnDriver
-from cluster.gateway.redis.keyspace import Keyspace
-from cluster.gateway.redis.lua.runner import ON_ALL_KEYS
-from cluster.gateway.redis.records.store import RecordStore
-from cluster.gateway.redis.scripts import run_lua
+from cluster.gateway.own_client import ClientStore, OwnDriver
+from cluster.gateway.redis.keyspace import StoredKeys
+from cluster.gateway.redis.lua.runner import ON_ALL_KEYS, run_script
 from cluster.services.asking import ask
 from cluster.services.messages.peers import GetMembers
 from cluster.services.ordered.actor import OrderedActor
@@ -32,25 +30,24 @@ def ordered_spec(
     config = wiring.config
     limits = OrderedLimits(value_max=config.value_max_bytes, timeout_s=config.request_timeout_s)
 
-    def run_script(
+    def run_lua(
         source: bytes, keys: Sequence[bytes], others: Sequence[bytes], call: ScriptCall, seed: int
     ) -> Answer:
-        return run_lua(source, keys, others, call, limits.value_max, seed=seed, limits=ON_ALL_KEYS)
+        return run_script(
+            source, keys, others, call, limits.value_max, seed=seed, limits=ON_ALL_KEYS
+        )
 
     async def list_keys(prefix: bytes) -> list[bytes]:
         """List keys by a client that is connected only meanwhile, since sweeps are rare."""
         node, timeout_s = wiring.node, limits.timeout_s
         client = OwnDriver(bind, timeout_s, node.token, environment=client_environment)
-        keyspace = Keyspace(
-            RecordStore(
-                client.driver,
-                timeout_s,
-                members=lambda: ask(node, "peers", GetMembers(), timeout_s),
+        keyspace = StoredKeys(
+            ClientStore(
+                client.driver, timeout_s, lambda: ask(node, "peers", GetMembers(), timeout_s)
             ),
             config.node_id,
             lambda request: ask(node, "replicator", request, timeout_s),
             config.virtual_nodes,
-            node.environment.random("sweep"),
         )
         found: list[bytes] | ClusterError
         async with trio.open_nursery() as nursery:
@@ -69,7 +66,7 @@ def ordered_spec(
         lambda: OrderedActor(
             wiring.node,
             limits,
-            run_script,
+            run_lua,
             list_keys,
             wiring.copy_reader.owners_of,
             has_port=bool(config.resp),

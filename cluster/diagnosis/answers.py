@@ -43,15 +43,15 @@ class Answer:
     sent_s: float = 0.0
     """Wall clock of this machine when the question was sent, in seconds."""
     took_s: float = 0.0
+    detail: int = 0
+    """That of the error."""
 
 
 def memory_of(status: Mapping[str, Any]) -> int:
     """Return the bytes that the records of a node take, as counted for `--memory-max`."""
     if "memory_bytes" in status:
         return int(status["memory_bytes"])
-    from cluster.core.storage.table import (  # noqa: PLC0415 - for nodes of earlier releases
-        RECORD_OVERHEAD_BYTES,
-    )
+    from cluster.core.storage.table import RECORD_OVERHEAD_BYTES  # noqa: PLC0415 - for nodes of earlier releases
 
     return int(status["bytes"] + RECORD_OVERHEAD_BYTES * status["records"])
 

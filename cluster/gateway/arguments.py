@@ -12,6 +12,7 @@ import attrs
 
 from actors.tracing import ids_of
 from cluster.core.identity.identity import UNRESTRICTED, ForbiddenError, Identity, Scope
+from cluster.core.messages.operations import FailureDetail
 from cluster.core.values import CoreError, check_key
 from cluster.errors import Forbidden, InvalidKey, InvalidValue
 from cluster.parsing.converter import FieldError, exact, strict_converter, structure
@@ -41,7 +42,8 @@ class Arguments:
         for name in self.given:
             if name not in names:
                 known = ", ".join(names) or "none"
-                raise InvalidValue(f"{self.topic}: unknown argument {name!r:.80}; known: {known}")
+                text = f"{self.topic}: unknown argument {name!r:.80}; known: {known}"
+                raise InvalidValue(text).with_detail(FailureDetail.UNKNOWN_ARGUMENT)
 
     def has(self, *names: str) -> bool:
         """Whether at least one of these arguments was given."""

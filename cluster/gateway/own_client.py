@@ -5,23 +5,28 @@ same rules apply as for other clients. They connect when first needed, and stay 
 that stops refuses new clients before its other ports close, so they then connect to its peers.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from math import inf
-from typing import Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 import trio
 
-from cluster.client import Cache, connect
+from cluster.client import Cache, Consistency, connect
 from cluster.client.drivers.access import ClientAccess
+from cluster.client.drivers.base import Driver
 from cluster.client.drivers.on_trio import TrioDriver
 from cluster.client.drivers.trio_block import opened, real_environment
+from cluster.client.machine.operation import BatchOperation, ControlOperation, ReadOperation
 from cluster.client.values import PassOn
 from cluster.environment import Environment
-from cluster.errors import Unavailable
+from cluster.errors import ClusterError, Unavailable
 from cluster.services.messages.peers import STATE_ALIVE, Members
 
 C = TypeVar("C")
+
+LOOKED_AT_ONCE: Final = 16
+"""Keys that are read at a time, if only something about each value matters."""
 
 
 class _Connected(Generic[C]):
@@ -128,3 +133,79 @@ class OwnDriver(_Connected[TrioDriver]):
     def _open(self, seeds: Sequence[str]) -> AbstractAsyncContextManager[TrioDriver]:
         access = ClientAccess(token=self._token, direct=None)
         return opened(seeds, "msgpack", self._environment(), self._timeout_s, access, required=True)
+
+
+class ClientStore:
+    """Reads records and asks nodes by a client. The outcome for a key may be a `ClusterError`.
+
+    Args:
+        driver: returns the driver of a connected client.
+        timeout_s: for each operation.
+        members: returns the nodes that this one knows, so that those outside the ring can be asked.
+    """
+
+    def __init__(
+        self,
+        driver: Callable[[], Awaitable[Driver]],
+        timeout_s: float,
+        members: Callable[[], Awaitable[Members]] | None = None,
+    ) -> None:
+        self._driver: Final = driver
+        self.timeout_s: Final = timeout_s
+        self._members: Final = members
+
+    async def _by_client(self, make: Callable[[float], BatchOperation], keys: int) -> Sequence[Any]:
+        """Run the operation on so many keys that `make` returns for a deadline."""
+        try:
+            driver = await self._driver()
+            operation = make(driver.deadline(self.timeout_s))
+            await driver.run(operation)
+        except ClusterError as error:  # this node does not take part now
+            return [error] * keys
+        return operation.outcomes
+
+    async def read(self, keys: Sequence[bytes]) -> Sequence[Any]:
+        """The record of each key, or None; keys are distinct."""
+        level = Consistency.QUORUM
+        return await self._by_client(lambda until: ReadOperation(level, until, [*keys]), len(keys))
+
+    async def look_at(self, keys: Sequence[bytes]) -> AsyncGenerator[tuple[bytes, Any], None]:
+        """The record of each key, or None; few are held at a time, since values may be large.
+
+        Raises:
+            ClusterError: a key cannot be read.
+        """
+        for at in range(0, len(keys), LOOKED_AT_ONCE):
+            some = keys[at : at + LOOKED_AT_ONCE]
+            for key, record in zip(some, await self.read(some), strict=True):
+                if isinstance(record, ClusterError):
+                    raise record
+                yield key, record
+
+    async def ask(
+        self,
+        topic: str,
+        node: str | None = None,
+        *,
+        timeout_s: float | None = None,
+        **arguments: str | int,
+    ) -> Any:
+        """Ask a node a control topic, or any node.
+
+        Raises:
+            ClusterError: there is no answer.
+        """
+        driver = await self._driver()
+        if node is not None and self._members is not None and not driver.core.seeks(node):
+            for each in await self._members():
+                if each.id == node:
+                    driver.core.seek(node, each.address, driver.deadline(0.0))
+        deadline = driver.deadline(self.timeout_s if timeout_s is None else timeout_s)
+        operation = ControlOperation(
+            Consistency.ONE, deadline, [b"control"], topic, arguments, node
+        )
+        await driver.run(operation)
+        outcome = operation.outcomes[0]
+        if isinstance(outcome, ClusterError):
+            raise outcome
+        return outcome

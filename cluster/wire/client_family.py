@@ -28,6 +28,7 @@ CLIENT_FAMILY: Final = MessageFamily(
         op.WriteReply: "contended",
         op.ReadReply: "whole_since_ms",
         op.TouchReply: "contended",
+        op.Refused: "detail",
         op.ReplicaWriteReply: "warming",
         op.ReplicaReadReply: "boots",
     },

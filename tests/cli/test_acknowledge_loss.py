@@ -5,8 +5,9 @@ import json
 import trio
 
 from actors.testing import virtual
+from cluster.core.messages.operations import FailureCode
 from cluster.diagnosis.answers import time_text
-from cluster.errors import InvalidValue, Unavailable
+from cluster.errors import Unavailable, error_for
 from tests.cli.backups.test_backup import run
 from tests.cli.commands.test_survey import three_nodes
 from tests.cluster.kit.memory_cluster import empty_cluster
@@ -42,7 +43,9 @@ async def test_finding_and_gauges_end_on_all_members():
 async def test_members_that_take_no_acknowledgement_are_named():
     world = three_nodes()
     world.nodes["n1:1"]["acknowledge_loss"] = {"node": "n1", "loss": None}
-    world.nodes["n2:1"]["acknowledge_loss"] = InvalidValue("unknown topic 'acknowledge_loss'")
+    world.nodes["n2:1"]["acknowledge_loss"] = error_for(
+        FailureCode.INVALID, "unknown topic 'acknowledge_loss'"
+    )
     world.nodes["n3:1"]["acknowledge_loss"] = Unavailable("no route")
     ran = await world.run("acknowledge-loss")
     assert ran.code == 3

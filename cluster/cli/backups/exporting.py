@@ -23,7 +23,7 @@ from cluster.core.journal.frames import Damage, Stored
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.storage.record import is_lease, is_visible
 from cluster.errors import ClusterError, ConfigError
-from cluster.gateway.redis.records.store import RecordStore
+from cluster.gateway.own_client import ClientStore
 from cluster.services.journal.exports import PART_BYTES, check_start, parts_of
 
 KEYS_FIRST: Final = 16
@@ -96,7 +96,7 @@ class Exporter:
         self,
         shell: Shell,
         control: Control,
-        store: RecordStore,
+        store: ClientStore,
         writer: ExportWriter,
         place: Place,
         prefix: bytes = b"",

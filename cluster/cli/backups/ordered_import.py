@@ -8,6 +8,7 @@ from typing import Final
 from cluster.cli.backups.ordered_keys import TIMEOUT_S, ask_databases
 from cluster.cli.backups.retrying import Retry
 from cluster.client.control.key_listing import Control
+from cluster.core.messages.operations import FailureDetail
 from cluster.core.ordered.packing import packed
 from cluster.core.ordered.pieces import KeyPiece, name_of, weight_max
 from cluster.errors import InvalidValue
@@ -103,7 +104,7 @@ class PieceSender:
         try:
             body: dict[str, int] = await store(pieces=data)
         except InvalidValue as error:
-            if "unknown topic" not in str(error):
+            if error.detail != FailureDetail.UNKNOWN_TOPIC:
                 raise
             if (found := await ask_databases(self._control)) is None:
                 raise InvalidValue("the nodes run a release without ordered databases") from None

@@ -8,6 +8,7 @@ from typing import Any, Final
 from cluster.cli.asking import bytes_argument
 from cluster.cli.backups.retrying import Retry
 from cluster.client.control.key_listing import Control
+from cluster.core.messages.operations import FailureDetail
 from cluster.core.ordered.pieces import name_of, piece_in
 from cluster.diagnosis.answers import ALIVE
 from cluster.errors import InvalidValue, Unavailable
@@ -48,10 +49,10 @@ async def ask_databases(control: Control) -> Any:
         try:
             return await control("databases", node=node)
         except InvalidValue as error:
-            if "unknown topic" not in str(error):
+            if error.detail != FailureDetail.UNKNOWN_TOPIC:
                 raise
         except Unavailable as error:  # a node that is silent tells nothing about the releases
-            failure = error if node is None or "ordered database" in str(error) else failure
+            failure = error if node is None or error.detail else failure
     if failure is not None:
         raise failure
     return None

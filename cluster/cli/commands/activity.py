@@ -10,6 +10,7 @@ from cluster.cli.exits import DONE, UNAVAILABLE
 from cluster.cli.parsing import Commands, checked
 from cluster.cli.shell import Shell
 from cluster.client.control.answers import bytes_of
+from cluster.core.messages.operations import FailureDetail
 from cluster.parsing.values import between, whole
 
 CLIENT_COLUMNS: Final = ("node", "address", "identity", "connected_s", "in_flight", "protocol")
@@ -17,10 +18,8 @@ LIMIT: Final = 20
 LIMIT_MAX: Final = 100
 """Most rows that a node sends."""
 
-UNFINISHED: Final = ": ask again"
-"""How a busy node ends its refusal if it has searched only a part of its keys so far."""
 ROUNDS_MAX: Final = 30
-"""How often it is asked again."""
+"""How often a busy node is asked again that has searched only a part of its keys."""
 
 Row: TypeAlias = Mapping[str, Any]
 
@@ -78,7 +77,7 @@ async def _ask(shell: Shell, topic: str, **arguments: int) -> list[Any]:
     """Return the answers of all nodes that give one, and name the others."""
     answers = await ask_all(shell, await find_members(shell), topic, **arguments)
     for _ in range(ROUNDS_MAX):
-        again = [each.member for each in answers if each.error.endswith(UNFINISHED)]
+        again = [each.member for each in answers if each.detail == FailureDetail.UNFINISHED]
         if not again:
             break
         more = {each.member.id: each for each in await ask_all(shell, again, topic, **arguments)}

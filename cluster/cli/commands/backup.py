@@ -36,7 +36,7 @@ from cluster.cli.terminal.quoting import unquoted
 from cluster.core.journal.frames import Stored
 from cluster.core.values import CoreError
 from cluster.errors import ClusterError, ConfigError, Unavailable
-from cluster.gateway.redis.records.store import RecordStore
+from cluster.gateway.own_client import ClientStore
 from cluster.parsing.values import between, one_of, path, whole
 from cluster.services.journal.exports import PART_BYTES, START, check_start, is_export, parts_of
 from cluster.services.journal.paged_file import PagedFile
@@ -455,14 +455,14 @@ def _connected(shell: Shell) -> AbstractAsyncContextManager[Any]:
     return shell.connect(*shell.options.targets, timeout=shell.options.timeout_s)
 
 
-def _store(shell: Shell, cache: Any) -> RecordStore:
+def _store(shell: Shell, cache: Any) -> ClientStore:
     """Return the records of the cluster."""
 
     async def ready() -> Any:
         await trio.lowlevel.checkpoint()
         return cache._driver  # noqa: SLF001 - the methods of a cache decode values
 
-    return RecordStore(ready, shell.options.timeout_s)
+    return ClientStore(ready, shell.options.timeout_s)
 
 
 @contextmanager

@@ -13,6 +13,7 @@ from cluster.cli.asking import EACH_BY_ITSELF, Question, ask_all, find_members, 
 from cluster.cli.exits import DONE, NOT_FOUND, UNAVAILABLE
 from cluster.cli.parsing import Commands
 from cluster.cli.shell import Shell
+from cluster.core.messages.operations import FailureDetail
 from cluster.diagnosis.answers import Answer, SurveyedMember, holder_of_ordered, span_text
 from cluster.diagnosis.checks import diagnose
 from cluster.diagnosis.findings import WORDS, Survey
@@ -70,7 +71,7 @@ def _outcome(answer: Answer) -> str:
         return (
             f"acknowledged: writes {span_text([loss])} may be lost" if loss else "reports no loss"
         )
-    if "unknown topic" in answer.error:
+    if answer.detail == FailureDetail.UNKNOWN_TOPIC:
         return "runs an earlier release, which reports a loss until it restarts"
     return answer.member.silence(answer.error)
 

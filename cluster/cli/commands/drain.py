@@ -10,17 +10,11 @@ from typing import Final
 
 import trio
 
-from cluster.cli.asking import (
-    EACH_BY_ITSELF,
-    ask_all,
-    ask_member,
-    member_named,
-    members_of,
-)
+from cluster.cli.asking import EACH_BY_ITSELF, ask_all, ask_member, member_named, members_of
 from cluster.cli.exits import DONE
 from cluster.cli.parsing import Commands
 from cluster.cli.shell import Shell
-from cluster.core.membership.restart import LASTING
+from cluster.core.messages.operations import FailureDetail
 from cluster.diagnosis.answers import ALIVE, SurveyedMember
 from cluster.errors import ClusterError, Timeout, Unavailable
 
@@ -103,7 +97,7 @@ async def _begin(shell: Shell, member: SurveyedMember, *, is_forced: bool) -> No
         try:
             await ask_member(shell, member, "drain", force=is_forced)
         except Unavailable as error:
-            is_in_vain = str(error).endswith(LASTING)
+            is_in_vain = error.detail == FailureDetail.LASTING
             if is_in_vain or _nobody_listens(error) or trio.current_time() + AGAIN_S > latest:
                 raise
             if str(error) != said:

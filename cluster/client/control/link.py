@@ -104,7 +104,8 @@ async def _answer(connection: Connection, codec: Codec) -> Any:
             if isinstance(message, ControlReply) and message.request_id == REQUEST_ID:
                 return message.body
             if isinstance(message, Refused) and message.request_id == REQUEST_ID:
-                raise error_for(message.code, message.message, message.retry_after_ms / 1000)
+                pause_s = message.retry_after_ms / 1000
+                raise error_for(message.code, message.message, pause_s, message.detail)
             if isinstance(message, ProtocolFailure):
                 raise ProtocolError(f"{connection.remote}: {message.reason}")
 

@@ -23,7 +23,7 @@ from cluster.client.values import ttl_to_ms
 from cluster.core.backoff import RetryDelays
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage.record import LEASE_OWNER_BITS, body_of, lease_body, stamp_of
-from cluster.errors import ClusterError, InvalidValue, Timeout
+from cluster.errors import ClusterError, Effect, InvalidValue, Timeout
 
 if TYPE_CHECKING:
     from cluster.client.drivers.base import Driver, OneShotEvent
@@ -143,7 +143,7 @@ class Lease:
         try:
             stamp, record = await self._ask(AtomicKind.ADD, body=self._body)
         except ClusterError as error:
-            self._in_doubt = was_in_doubt or error.executed is not False
+            self._in_doubt = was_in_doubt or error.effect is not Effect.NONE
             self._taking_until = -inf
             raise
         if stamp:
@@ -296,7 +296,7 @@ class Lease:
                     limit_s=min(answer_s, waiting.left_s),
                 )
             except PASSING as error:
-                self._may_be_released |= error.executed is not False
+                self._may_be_released |= error.effect is not Effect.NONE
                 why = error
             else:
                 is_late = self._in_doubt and self._now() < self._taking_until

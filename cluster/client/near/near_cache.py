@@ -42,7 +42,7 @@ from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage.clock import STAMP_BYTES, hlc_of
 from cluster.core.storage.record import expiry_of, make, tombstone
 from cluster.core.values import COUNTER_BITS, Level
-from cluster.errors import ClusterError, InvalidValue
+from cluster.errors import ClusterError, Effect, InvalidValue
 
 if TYPE_CHECKING:
     from cluster.client.drivers.base import Driver
@@ -354,7 +354,7 @@ class NearCache:
 
     def _failed(self, store: NearStore, key: bytes, outcome: Any) -> None:
         """Remove the entry of a key after a failed write, unless it certainly had no effect."""
-        if not isinstance(outcome, ClusterError) or outcome.executed is not False:
+        if not isinstance(outcome, ClusterError) or outcome.effect is not Effect.NONE:
             store.distrust(key, self._now())
 
 

@@ -24,8 +24,7 @@ ONLY_COPY: Final = "it holds the only copy of keys, which would be lost"
 SAVED_COPY: Final = "it holds the only copy of keys, which are unavailable until it is back"
 TWO_COPIES: Final = "keys have two copies, and are unavailable at QUORUM until it is back"
 LASTING: Final = (ONLY_COPY, SAVED_COPY, TWO_COPIES)
-"""Reasons that do not pass by waiting. They come first in the list: if it ends with one, there is
-no other reason."""
+"""Reasons that do not pass by waiting. They come first, as `drain` of release 0.2.0 expects."""
 
 
 def obstacles(

@@ -63,6 +63,28 @@ class FailureCode(enum.IntEnum):
     """The identity behind the request has no permission for it; nothing was attempted."""
 
 
+class FailureDetail(enum.IntEnum):
+    """Tells refusals with the same code apart; the number is part of the protocol."""
+
+    OTHER = 1
+    NOT_BEGUN = 2
+    """The deadline had passed when this copy of the request was read."""
+    UNKNOWN_TOPIC = 3
+    UNKNOWN_ARGUMENT = 4
+    LASTING = 5
+    """The reason does not pass by waiting."""
+    UNFINISHED = 6
+    """The same request continues the work."""
+
+
+class Effect(enum.IntEnum):
+    """How much of a failed operation was done. Of several failures, the highest counts."""
+
+    NONE = 0
+    UNKNOWN = 1
+    PARTIAL = 2
+
+
 class AtomicKind(enum.IntEnum):
     """What an `Atomic` does with each key; the number is part of the protocol."""
 
@@ -395,6 +417,8 @@ class Refused:
     code: FailureCode
     message: str
     retry_after_ms: int = 0
+    detail: int = 0
+    """A `FailureDetail`, or 0. Nodes up to release 0.2.0 send none."""
 
 
 ClientReply: TypeAlias = WriteReply | ReadReply | TouchReply | AtomicReply | Refused

@@ -8,15 +8,36 @@ writes as lists and values.
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from decimal import Decimal
 from math import isfinite
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, Self, TypeAlias
 
+from cluster.core.messages.operations import Effect
 from cluster.core.values import CoreError
 
 
-class Problem(str):
-    """An error as an answer; it begins with a code in capitals, such as ERR."""
+class Problem(str):  # noqa: SLOT000 - it has fields
+    """An error as an answer.
 
-    __slots__ = ()
+    Attributes:
+        effect: how much of the command was done.
+        is_limit: whether it has met a limit that Redis lacks, which undoes a transaction.
+    """
+
+    effect: Effect
+    is_limit: bool
+
+    def __new__(cls, text: object, effect: Effect = Effect.NONE, *, is_limit: bool = False) -> Self:  # noqa: D102
+        problem = super().__new__(cls, text)
+        problem.effect, problem.is_limit = effect, is_limit
+        return problem
+
+    @property
+    def code(self) -> str:
+        """The first word, such as ERR, by which the protocol tells errors apart."""
+        return self.partition(" ")[0]
+
+    def after(self, start: str, effect: Effect = Effect.NONE) -> "Problem":
+        """An error that begins with other words, and has this one as its reason."""
+        return Problem(start + self.removeprefix("ERR "), effect)
 
 
 class Push(list["Answer"]):

@@ -19,15 +19,17 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from cluster.core.redis.answers import BETWEEN_NODES, Answer, Problem, bytes_in, encoded
-from cluster.core.redis.cell import TOO_LARGE, TOO_LONG, TOO_MANY, CommandError, KeyCell
-from cluster.core.redis.packed import (
-    Collection,
-    Hash,
-    NoCollectionError,
-    SortedSet,
-    collection_of,
+from cluster.core.redis.answers import (
+    BETWEEN_NODES,
+    Answer,
+    AnswerError,
+    Problem,
+    bytes_in,
+    decoded,
+    encoded,
 )
+from cluster.core.redis.cell import TOO_LARGE, TOO_LONG, TOO_MANY, CommandError, KeyCell
+from cluster.core.redis.packed import Collection, Hash, NoCollectionError, SortedSet, collection_of
 from cluster.core.redis.table import COMMANDS, FUNCTIONS, RedisCommand
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES
@@ -52,28 +54,19 @@ large, the blocks are larger, so that one step can return `VALUES_MAX` of the la
 ANSWERS_MIB: Final = 1
 """The rest of a step is refused once its answers have this many MiB, or half of the largest value
 if that is more: they must fit into one message between nodes, which holds two such values."""
-TOO_MUCH: Final = (
+TOO_MUCH: Final = Problem(
     f"ERR commands handle at most {HANDLED_MAX} members of a key in one step here, and answer at "
-    f"most {ANSWERS_MIB} MiB"
+    f"most {ANSWERS_MIB} MiB",
+    is_limit=True,
 )
 OVERHEAD_BYTES_MAX: Final = 1 << 16
 """By how much the calls may exceed the largest value: options, and several small commands."""
 DISCARDED: Final = "EXECABORT Transaction discarded because of: "
 """With these words begins the only answer to a transaction that has met a limit."""
-SCRIPT_LIMITS: Final = (
-    "a script has at most",
-    "a script uses one key",
-    "the arguments of one call have too many bytes",
-    "the list is too much work",
-    "the pattern is too much work",
-    "the script needs more than",
-    "the script takes too long",
-    "the text of string.rep is too long",
-    "the texts of one call have more than",
-)
-"""Words in the errors of scripts that have met a limit, and hardly in their own errors."""
 
-_LIMITS: Final = (TOO_MUCH, TOO_LARGE, TOO_LONG, TOO_MANY)
+_LIMITS: Final = {str(each): each for each in (TOO_MUCH, TOO_LARGE, TOO_LONG, TOO_MANY)}
+"""Answers between nodes are RESP, whose errors have no fields. So these texts are constants of the
+protocol, and must never change."""
 _TRANSACTION: Final = b"\1"
 _STAMP_FOLLOWS: Final = b"\0"
 _ABSENT: Final = _STAMP_FOLLOWS + bytes(STAMP_BYTES)
@@ -189,14 +182,14 @@ def execute(calls: Sequence[Call], cell: KeyCell, *, is_sent: bool = False) -> C
     member_bytes = max(MEMBER_BYTES, VALUES_MAX * cell.value_max // HANDLED_MAX + 1)
     for name, *arguments in calls:
         if cell.handled > HANDLED_MAX or left_bytes < 0:
-            answers.append(Problem(TOO_MUCH))
+            answers.append(TOO_MUCH)
             continue
         before = cell.begin(arguments)
         try:
             answer = FUNCTIONS[name](cell, arguments)  # which was checked when the calls came
         except CommandError as error:
             cell.restore(before)
-            answer = Problem(error)
+            answer = error.problem
         if is_sent:
             left_bytes -= bytes_in(answer)
         if isinstance(answer, bytes):
@@ -277,21 +270,30 @@ def condition_of(version: bytes) -> bytes:
     return version[: len(_ABSENT)]
 
 
-def limit_in(answers: Sequence[Answer], more: Sequence[str] = ()) -> Problem | None:
-    """The first answer that names a limit of this store, or contains one of `more`."""
-    limits = (*_LIMITS, *more)
-    problems = (each for each in answers if isinstance(each, Problem))
-    return next((each for each in problems if any(text in each for text in limits)), None)
+def limit_in(answers: Sequence[Answer]) -> Problem | None:
+    """The first answer that has met a limit of this store."""
+    return next((each for each in answers if isinstance(each, Problem) and each.is_limit), None)
 
 
 def discarded(why: str) -> Problem:
     """The answer to a transaction of which nothing was done, given the error."""
-    return Problem(DISCARDED + why.removeprefix("ERR "))
+    return Problem(why).after(DISCARDED)
 
 
-def is_discarded(answer: Answer) -> bool:
-    """Whether an answer is one of `discarded`."""
-    return isinstance(answer, Problem) and answer.startswith(DISCARDED)
+def why_discarded(answer: Answer) -> Problem | None:
+    """The limit for which a coordinator has answered `discarded`; None for other answers."""
+    if not isinstance(answer, Problem) or answer.code != "EXECABORT":
+        return None
+    text = "ERR " + answer.removeprefix(DISCARDED)
+    return _LIMITS.get(text) or Problem(text, is_limit=True)
+
+
+def answers_in(record: bytes) -> list[Answer]:
+    """Read the record that a node answers with; raises `AnswerError`."""
+    answers = decoded(rec.value_of(record))
+    if not isinstance(answers, list):
+        raise AnswerError("a node answered calls without a list")
+    return [_LIMITS.get(each, each) if type(each) is Problem else each for each in answers]
 
 
 def answer_body(answers: list[Answer]) -> bytes:

@@ -13,6 +13,7 @@ from typing import Final, TypeAlias, TypeVar
 
 import attrs
 
+from cluster.core.redis.answers import Problem
 from cluster.core.redis.packed import (
     TYPE_NAMES,
     Collection,
@@ -26,23 +27,24 @@ from cluster.core.redis.packed import (
     items_in,
 )
 from cluster.core.storage import record as rec
-from cluster.core.storage.integers import (
-    INTEGER_MAX,
-    INTEGER_MIN,
-    body_of_integer,
-    integer_of_body,
-)
+from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN, body_of_integer, integer_of_body
 from cluster.core.storage.record import BYTES, STR
 from cluster.core.values import CoreError
 
 WRONG_TYPE: Final = "WRONGTYPE Operation against a key holding the wrong kind of value"
 NOT_INTEGER: Final = "ERR value is not an integer or out of range"
 SYNTAX: Final = "ERR syntax error"
-TOO_LONG: Final = "ERR string exceeds maximum allowed size (proto-max-bulk-len)"
-TOO_LARGE: Final = "ERR the value would have more bytes than nodes store (--value-max)"
+TOO_LONG: Final = Problem(
+    "ERR string exceeds maximum allowed size (proto-max-bulk-len)", is_limit=True
+)
+TOO_LARGE: Final = Problem(
+    "ERR the value would have more bytes than nodes store (--value-max)", is_limit=True
+)
 MEMBERS_MAX: Final = 10_000
 """Most members of a collection: each command reads all of them, which takes some 10 ms."""
-TOO_MANY: Final = f"ERR a list, hash or set has at most {MEMBERS_MAX} members here"
+TOO_MANY: Final = Problem(
+    f"ERR a list, hash or set has at most {MEMBERS_MAX} members here", is_limit=True
+)
 
 _ITEM_BYTES_MAX: Final = 5 + 512
 """By how much one more argument makes a packed collection longer than the argument is, at most: the
@@ -58,6 +60,11 @@ CellState: TypeAlias = tuple[bytes | None, Collection | None, int, bool]
 
 class CommandError(CoreError):
     """Raised by a command that cannot be executed; the message is the answer of Redis."""
+
+    @property
+    def problem(self) -> Problem:
+        """The answer, with its fields if the message is a `Problem`."""
+        return self.args[0] if isinstance(self.args[0], Problem) else Problem(self)
 
 
 @attrs.define

@@ -11,9 +11,6 @@ from cluster.core.redis.interface import Value
 from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN
 
 _CONDITIONS: Final = (b"NX", b"XX")
-_DEPENDENT: Final = frozenset((*_CONDITIONS, b"GET", b"KEEPTTL"))
-"""Options of SET with which its outcome depends on what the key holds."""
-_REPLACING: Final = frozenset((b"mset", b"setex", b"psetex"))
 _FRACTION: Final = Decimal(1).scaleb(-17)
 """Redis keeps 17 digits after the point."""
 _FLOAT_CHARS_MAX: Final = 256
@@ -201,10 +198,3 @@ def _decimal(text: bytes) -> Decimal:
     if number.is_nan() or abs(number.adjusted()) > _FLOAT_CHARS_MAX:
         raise CommandError("ERR value is not a valid float")
     return number
-
-
-def replaces(name: bytes, arguments: Sequence[bytes]) -> bool:
-    """Whether a command stores a value whatever the key holds; `name` is in small letters."""
-    if name != b"set":
-        return name in _REPLACING
-    return len(arguments) == 1 or _DEPENDENT.isdisjoint(word.upper() for word in arguments[1:])

@@ -1,7 +1,7 @@
 """The table of commands that clients may use by Redis's protocol.
 
-It decides how many arguments a command takes, which of them are keys, and which permissions it
-needs. The answers to COMMAND and the table in docs/redis.md come from it, too.
+`plan_of` tells from it the keys of a command, the scopes that it needs, and its kind. The answers
+to COMMAND and the table in docs/redis.md come from it, too.
 
 A command on one key has a `function`, which is executed where the key is coordinated. One on
 several keys runs that function for each, and joins the answers. Those that only ordered databases
@@ -10,12 +10,13 @@ connected to.
 """
 
 import enum
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final, TypeAlias
 
 import attrs
 
+from cluster.core.identity.identity import Scope
 from cluster.core.redis import expiry, hashes, lists, scans, strings
 from cluster.core.redis import sorted_sets as zsets
 from cluster.core.redis.answers import Answer
@@ -41,6 +42,33 @@ class Join(enum.Enum):
     INTERSECTION = "intersection"
     DIFFERENCE = "difference"
     """The members of the first set that are in none of the others."""
+
+
+class CommandKind(enum.Enum):
+    """What a command does with keys."""
+
+    READ = enum.auto()
+    REPLACE = enum.auto()
+    """It stores a value whatever the key holds, so a plain write can do it."""
+    STEP = enum.auto()
+    """It changes a key depending on its value, so it needs a step in the key's order."""
+    TAKE = enum.auto()
+    """A step that may answer with the value: that may be large, and cannot be made again."""
+    SCRIPT = enum.auto()
+    OTHER = enum.auto()
+
+
+READ, REPLACE, STEP, TAKE, SCRIPT, OTHER = CommandKind
+
+
+@attrs.define
+class CommandPlan:
+    """The kind of a command, and the scopes that its client needs for its keys and channels."""
+
+    kind: CommandKind
+    scopes: frozenset[Scope]
+    keys: Sequence[bytes]
+    channels: Sequence[bytes] = ()
 
 
 @attrs.frozen
@@ -102,6 +130,12 @@ class RedisCommand:
         if self.find_keys is not None:
             return self.find_keys(words)
         return words[self.first : self.last + 1 or None : self.step] if self.first else ()
+
+    def calls_of(self, words: Sequence[bytes]) -> Iterator[tuple[bytes, list[bytes]]]:
+        """Each key of a command that has a `function`, with the call on that key."""
+        size = self.step if self.last < 0 else len(words)
+        for at in range(1, len(words), size):
+            yield words[at], [self.word, *words[at + 1 : at + size]]
 
 
 def _key(
@@ -362,3 +396,42 @@ _ORDERED: Final = "an ordered database, 16 to 31: use redis://HOST:PORT/16"
 SEVERAL_KEYS: Final = f"one step over several keys needs {_ORDERED}"
 NEEDS_ORDER: Final = f"ERR '{{}}' needs {_ORDERED}"
 """The answer to a command with `needs_order` in another database, given its name."""
+
+READS: Final = frozenset((Scope.READ,))
+WRITES: Final = frozenset((Scope.WRITE,))
+_BOTH: Final = READS | WRITES
+_KINDS: Final[Mapping[bytes, CommandKind]] = {
+    **{each.word: STEP for each in _ALL if each.is_write},
+    **{each.word: READ for each in _ALL if "readonly" in each.flags},
+    **{each.word: SCRIPT for each in _ALL if "movablekeys" in each.flags},
+    **dict.fromkeys(b"mset psetex set setex".split(), REPLACE),
+    **dict.fromkeys(b"getdel getex getset lpop rpop spop zpopmax zpopmin".split(), TAKE),
+}
+
+
+def plan_of(command: RedisCommand, words: Sequence[bytes]) -> CommandPlan:
+    """The plan of a command that has enough words. Its keys lack the prefix of their database."""
+    kind, name = kind_of(command.word, words, 3), command.name
+    if kind is SCRIPT:
+        return CommandPlan(kind, _BOTH if command.is_write else READS, _counted(2, words))
+    if kind is not OTHER:
+        keys = command.keys_of(words)
+        is_blind = kind is REPLACE or not keys
+        return CommandPlan(kind, READS if kind is READ else WRITES if is_blind else _BOTH, keys)
+    if name == "watch":  # the answer to EXEC reveals whether the keys have changed
+        return CommandPlan(kind, READS, words[1:])
+    if name == "publish":
+        return CommandPlan(kind, WRITES, (), words[1:2])
+    if name in ("psubscribe", "subscribe"):
+        return CommandPlan(kind, READS, (), words[1:])
+    if name == "pubsub":
+        return CommandPlan(kind, READS, (), words[2:] if words[1].upper() == b"NUMSUB" else ())
+    return CommandPlan(kind, frozenset(), ())
+
+
+def kind_of(word: bytes, words: Sequence[bytes] = (), options_at: int = 2) -> CommandKind:
+    """The kind in a plan, given a command's `word`; by default, `words` is a call without a key."""
+    if word != b"set" or len(words) <= options_at:
+        return _KINDS.get(word, OTHER)
+    options = {*map(bytes.upper, words[options_at:])}
+    return TAKE if b"GET" in options else STEP if options & {b"NX", b"XX", b"KEEPTTL"} else REPLACE

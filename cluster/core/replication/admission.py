@@ -16,6 +16,7 @@ from cluster.core.messages.operations import (
     Delete,
     Expire,
     FailureCode,
+    FailureDetail,
     Origin,
     Refused,
     Touch,
@@ -58,7 +59,9 @@ def refusal(
     if request.deadline <= context.now:
         counters.requests_expired += 1
         text = "the deadline had passed when the request was read: nothing was done"
-        return Refused(request.request_id, FailureCode.TIMEOUT, text)
+        return Refused(
+            request.request_id, FailureCode.TIMEOUT, text, 0, FailureDetail.NOT_BEGUN.value
+        )
     if context.routes.view is None:
         counters.requests_unavailable += 1
         text = (

@@ -17,7 +17,8 @@ from actors import ActorSystem
 from cluster.config import Config
 from cluster.core.identity.identity import UNRESTRICTED, Identity
 from cluster.core.journal.ledger import BEHIND_S
-from cluster.core.membership.restart import obstacles
+from cluster.core.membership.restart import LASTING, obstacles
+from cluster.core.messages.operations import FailureDetail
 from cluster.core.ring.placement.limits import PLACEMENT_VERSION
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.telemetry.events import EventLog
@@ -211,7 +212,8 @@ class ControlApi:
         if method is None and topic == FAULTS:
             raise InvalidValue(f"{topic}: fault injection is off; start the node with --chaos")
         if method is None:
-            raise InvalidValue(f"unknown topic {topic!r:.80}; known: {', '.join(self._topics)}")
+            text = f"unknown topic {topic!r:.80}; known: {', '.join(self._topics)}"
+            raise InvalidValue(text).with_detail(FailureDetail.UNKNOWN_TOPIC)
         given = Arguments(topic, arguments, asker)
         if topic != FAULTS:  # it checks them itself, with better messages
             given.allow(*(each.name for each in ARGUMENTS.get(topic, ())))
@@ -296,7 +298,8 @@ class ControlApi:
             "ready": not reason,
             "reason": reason,
             "safe_to_restart": not unsafe,
-            "unsafe_reason": unsafe,
+            "unsafe_reason": "; ".join(unsafe),
+            "unsafe_lasts": bool(unsafe) and all(each in LASTING for each in unsafe),
             "ending": self._drain.ending or self.events.over,
             "role": self._role(ring),
             "silent": silent_rows(silent),
@@ -428,7 +431,7 @@ class ControlApi:
 
     async def _unsafe_reason(
         self, ring: RingStatus, members: Members, voting: RecoveryStatus, timeout_s: float
-    ) -> str:
+    ) -> list[str]:
         """Why stopping this node now would make data unavailable or lose it; empty if it would not.
 
         `voting` has to be newer than `members`. Otherwise a peer that has just restarted would look
@@ -436,7 +439,7 @@ class ControlApi:
         """
         hints = await self._held_hints(timeout_s)
         disk = await self._disk(timeout_s)
-        found = obstacles(
+        return obstacles(
             self._node.node_id,
             ring.view,
             {each.id for each in members if each.state == STATE_ALIVE},
@@ -445,7 +448,6 @@ class ControlApi:
             has_disk=disk is not None,
             disk_failure="" if disk is None else _trouble(disk, self._config.fsync_interval_s),
         )
-        return "; ".join(found)
 
     def _role(self, ring: RingStatus) -> str:
         """`owner` if it owns partitions, `coordinator` if it owns none, `none` without a ring.

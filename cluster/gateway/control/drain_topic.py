@@ -11,6 +11,7 @@ from typing import Any, Final
 import trio
 
 from cluster.client import connect
+from cluster.core.messages.operations import FailureDetail
 from cluster.errors import ClusterError, Unavailable
 from cluster.gateway.arguments import Arguments
 from cluster.services.asking import ask
@@ -80,7 +81,8 @@ class DrainTopic:
         if not reason and status["role"] == "owner":
             reason = await self._who_is_ending(timeout_s)
         if reason:
-            raise Unavailable(f"{self._node.node_id} is needed: {reason}")
+            error = Unavailable(f"{self._node.node_id} is needed: {reason}")
+            raise error.with_detail(FailureDetail.LASTING) if status["unsafe_lasts"] else error
 
     async def _who_is_ending(self, timeout_s: float) -> str:
         """Name another owner that is ending or does not answer; empty if there is none."""

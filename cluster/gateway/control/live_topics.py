@@ -7,6 +7,7 @@ from typing import Any, Final
 import attrs
 import trio
 
+from cluster.core.messages.operations import FailureDetail
 from cluster.core.telemetry.history import STEP_S, Sample
 from cluster.diagnosis.node_answers import METRICS
 from cluster.errors import Timeout
@@ -170,7 +171,8 @@ class LargestKeys:
             while partition is not None:
                 if now() >= until:
                     done = 100 * partition // self._partitions
-                    raise Timeout(f"large_keys: {done} % of the keys are searched: ask again")
+                    text = f"large_keys: {done} % of the keys are searched: ask again"
+                    raise Timeout(text).with_detail(FailureDetail.UNFINISHED)
                 over = self._found[-1][0] if len(self._found) == ROWS_MAX else 0
                 request = FindLargeKeys(partition, ROWS_MAX, over)
                 page: LargeKeys = await ask(self._node, "replicator", request, timeout_s)

@@ -35,7 +35,6 @@ from cluster.gateway.redis.pipelines import (
     PipelineStream,
 )
 from cluster.gateway.redis.port import RespPort, RespStream
-from cluster.gateway.redis.records.local_requests import LocalRequests
 from cluster.gateway.redis.transactions.execution import Transactions
 from cluster.net.tcp.stream import TcpStream
 from cluster.net.throttled_log import ThrottledLog
@@ -84,13 +83,12 @@ class _Stranger:
 class RedisActor(Behaviour[Any]):
     """Serves clients of Redis.
 
-    It accepts the replies to `local`, `Drain` and `GetClients`.
+    It accepts the replies to local requests, `Drain` and `GetClients`.
 
     Args:
         services: what connections share.
         transactions: executes those of all connections.
         client: connects this node to the cluster as its commands need it.
-        local: coordinates plain reads and writes at this node.
         port: accepts the connections; it stays open when this actor stops.
         registry: for metrics of connections.
         places: limits connections of all clients, and of each identity.
@@ -105,7 +103,6 @@ class RedisActor(Behaviour[Any]):
         services: Services,
         transactions: Transactions,
         client: OwnDriver,
-        local: LocalRequests,
         port: RespPort,
         *,
         registry: Registry,
@@ -114,8 +111,8 @@ class RedisActor(Behaviour[Any]):
         certificates: Certificates | None = None,
     ) -> None:
         self._client: Final = client
-        self._local: Final = local
-        self._lone: Final = LoneCommands(services, local, port.poller())
+        self._local: Final = services.store.local
+        self._lone: Final = LoneCommands(services, port.poller())
         self._port: Final = port
         self._places: Final = places
         self._connections_max: Final = connections_max

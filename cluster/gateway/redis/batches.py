@@ -2,7 +2,7 @@
 
 Commands on the same key are executed in order, as one step. Those on different keys run at the same
 time, so a pipeline takes one round of messages, not one for each command. How a key is asked
-depends on its commands alone:
+depends on the kinds of its commands alone (`CommandKind`):
 
 * they only read: the key is read, and the commands run here, on its record;
 * the first one replaces the value: its outcome does not depend on what the key holds, so the new
@@ -26,11 +26,19 @@ from cluster.core.key_limits import REDIS_REQUEST_KEYS_MAX
 from cluster.core.redis.answers import OK, Answer, Problem, bytes_in
 from cluster.core.redis.calls import TOO_MUCH, Call, body_of_calls, condition_of, execute
 from cluster.core.redis.cell import KeyCell, cell_of
-from cluster.core.redis.strings import replaces
-from cluster.core.redis.table import COMMANDS, Join, RedisCommand
+from cluster.core.redis.table import (
+    COMMANDS,
+    READ,
+    REPLACE,
+    STEP,
+    TAKE,
+    Join,
+    RedisCommand,
+    kind_of,
+)
 from cluster.core.replication.admission import TTL_MS_MAX
 from cluster.core.storage.record import BYTES, FLAGS_AT, HEADER_BYTES, STR
-from cluster.errors import ClusterError
+from cluster.errors import ClusterError, Effect
 from cluster.gateway.redis.records.local_requests import LEFT_OUT, LocalCall
 from cluster.gateway.redis.records.store import RecordStore, problem_of
 
@@ -69,8 +77,12 @@ SPELLED: Final[Mapping[bytes, RedisCommand]] = {
 """Commands on keys, as nearly all clients write them."""
 
 IN_PART: Final = "ERR the command was executed in part, so that some keys are written: "
-TOO_LONG: Final = "ERR the answer would have more bytes than nodes hold for it: ask for fewer keys"
-NO_ROOM: Final = "TRYAGAIN this node holds too many answers for clients that have not read them yet"
+TOO_LONG: Final = Problem(
+    "ERR the answer would have more bytes than nodes hold for it: ask for fewer keys", is_limit=True
+)
+NO_ROOM: Final = Problem(
+    "TRYAGAIN this node holds too many answers for clients that have not read them yet"
+)
 
 
 @attrs.define(eq=False)
@@ -111,7 +123,7 @@ class AnswerRoom:
         problem: the answer to all further commands; None while there is room.
     """
 
-    left_bytes: int
+    left_bytes: float
     keep: Callable[[int], bool] = lambda _: True
     keys_at_once: int = 0
     problem: Problem | None = None
@@ -123,10 +135,10 @@ class AnswerRoom:
         self.left_bytes -= size_bytes
         self._unkept_bytes += size_bytes
         if self.left_bytes < 0:
-            self.problem = Problem(TOO_LONG)
+            self.problem = TOO_LONG
         elif self._unkept_bytes >= LARGE_BYTES:
             if not self.keep(self._unkept_bytes):
-                self.problem = Problem(NO_ROOM)
+                self.problem = NO_ROOM
             self._unkept_bytes = 0
 
 
@@ -215,11 +227,7 @@ class CommandBatch:
         return True
 
     def _add_several(self, command: RedisCommand, words: Sequence[bytes], prefix: bytes) -> bool:
-        step = command.step
-        calls = [
-            (prefix + words[at], [command.word, *words[at + 1 : at + step]])
-            for at in range(command.first, len(words), step)
-        ]
+        calls = [(prefix + key, call) for key, call in command.calls_of(words)]
         if not self._takes(words, sum([self._weigh(command, *each) for each in calls])):
             return False
         self._jobs.append(Several(command, [self._place(command, *each) for each in calls]))
@@ -239,10 +247,9 @@ class CommandBatch:
         step = self._steps.get(key)
         if not command.is_write:
             return KEPT_WEIGHT if step is not None and step.is_write else self._reader.weight
-        if (len(call) == _PLAIN and call[0] in _SETS_ALWAYS) or replaces(call[0], call[1:]):
-            weight = 1
-        else:
-            weight = KEPT_WEIGHT if may_answer_much(call) else EXECUTED_WEIGHT
+        is_plain = len(call) == _PLAIN and call[0] in _SETS_ALWAYS
+        kind = REPLACE if is_plain else kind_of(call[0], call)
+        weight = 1 if kind is REPLACE else EXECUTED_WEIGHT if kind is STEP else KEPT_WEIGHT
         if step is not None and not step.is_write:  # the reads before it cannot be repeated now
             weight += KEPT_WEIGHT * len(step.calls)
         return weight
@@ -322,45 +329,41 @@ class CommandBatch:
         reads, executed = list[bytes](), list[bytes]()
         writes: dict[int, dict[bytes, bytes]] = {}
         """By time to live: keys and their new values."""
-        has_contended = self._store.has_contended
+        local = self._store.local
         for key, step in steps:
             if not step.is_write:
                 reads.append(key)
-            elif (not has_contended or not self._store.is_contended(key)) and (
-                new := replaced(step, self._wall_ms, self._value_max)
-            ) is not None:
+            elif (
+                not (local.contended and local.is_contended(key))
+                and (new := replaced(step, self._wall_ms, self._value_max)) is not None
+            ):
                 writes.setdefault(new[0], {})[key] = new[1]
             elif not step.answers:
                 executed.append(key)
-        store = self._store
-        with store.together():
+        with local:
             reading = self._begin_read(reads) if reads else None
-            writing = {ttl_ms: store.begin_write(new, ttl_ms) for ttl_ms, new in writes.items()}
+            writing = [self._store.begin_write(new, ttl_ms) for ttl_ms, new in writes.items()]
         if executed:
             await self._execute(executed)
-        if reads:
-            await self._read(reads, reading)
-        for ttl_ms, begun in writing.items():
-            await self._write(writes[ttl_ms], ttl_ms, begun)
+        if reading is not None:
+            await self._read(reading)
+        for begun in writing:
+            await self._write(begun)
 
     # ------------------------------------------------------------------ how keys are asked
 
-    def _begin_read(self, keys: Sequence[bytes]) -> LocalCall | None:
+    def _begin_read(self, keys: Sequence[bytes]) -> LocalCall:
         reader = self._reader
         begun, reader.begun = reader.begun, None
         if begun is not None and begun.keys == keys:
             return begun
         return self._store.begin_read(keys, is_alone=self._is_apart, own_since=reader.own_since())
 
-    async def _read(self, keys: Sequence[bytes], begun: LocalCall | None) -> None:
+    async def _read(self, begun: LocalCall) -> None:
         """Wait for the records of keys, and execute the calls on them, unless that is too much."""
-        records: Sequence[Any]
-        try:
-            records = await self._store.records(keys, begun, leaves_out=self._leaves_out)
-        except ClusterError as error:  # this node does not take part now
-            records = [error] * len(keys)
+        keys, records = begun.keys, await self._store.finish(begun, leaves_out=self._leaves_out)
         self._reader.note(records)
-        if begun is not None and not begun.has_all and LEFT_OUT in records:
+        if not begun.has_all and LEFT_OUT in records:
             self._leave_out(keys, records)
         else:
             await self._answer_from(keys, records)
@@ -407,14 +410,12 @@ class CommandBatch:
             size_bytes = len(record) if isinstance(record, bytes) else 0
             self._left_out[key] = self._value_max if record is LEFT_OUT else size_bytes
 
-    async def _write(
-        self, values: Mapping[bytes, bytes], ttl_ms: int, begun: LocalCall | None
-    ) -> None:
+    async def _write(self, begun: LocalCall) -> None:
         """Wait until values are stored; the steps have their answers already."""
-        outcomes = await self._store.stamps(values, ttl_ms, begun)
-        if begun is not None and begun.has_all:
+        outcomes = await self._store.finish(begun)
+        if begun.has_all:
             return
-        for key, outcome in zip(values, outcomes, strict=True):
+        for key, outcome in zip(begun.keys, outcomes, strict=True):
             if isinstance(outcome, ClusterError):
                 step = self._steps[key]
                 step.answers = [problem_of(outcome)] * len(step.calls)
@@ -426,7 +427,7 @@ class CommandBatch:
             rests = {step.key: step.calls[len(step.answers) :] for step in steps}
             outcomes: Sequence[Any]
             if len(keys) == 1:
-                outcomes = [await self._store.execute_together(keys[0], rests[keys[0]])]
+                outcomes = [await self._store.steps.execute(keys[0], rests[keys[0]])]
             else:
                 outcomes = await execute_each(self._store, rests, self._value_max)
             for step, outcome in zip(steps, outcomes, strict=True):
@@ -451,7 +452,7 @@ def replaced(step: KeyStep, clock: Callable[[], int], value_max: int) -> tuple[i
         if len(call[1]) <= value_max:  # nearly all are such
             step.answers = _STORED
             return 0, _BYTES + call[1]
-    elif not replaces(call[0], call[1:]):
+    elif kind_of(call[0], call) is not REPLACE:
         return None
     wall_ms = clock()
     outcome = execute(step.calls, KeyCell(None, 0, wall_ms, value_max))
@@ -460,7 +461,7 @@ def replaced(step: KeyStep, clock: Callable[[], int], value_max: int) -> tuple[i
             step.answers = outcome.answers
         return None
     ttl_ms = outcome.expiry_ms - wall_ms if outcome.expiry_ms else 0
-    if outcome.body is None or ttl_ms > TTL_MS_MAX or outcome.answers[-1] == TOO_MUCH:
+    if outcome.body is None or ttl_ms > TTL_MS_MAX or outcome.answers[-1] is TOO_MUCH:
         return None  # the coordinator executes it, in several steps if need be
     step.answers = outcome.answers
     return ttl_ms, outcome.body
@@ -494,7 +495,7 @@ async def execute_each(
     together = list[bytes]()
     async with trio.open_nursery() as nursery:
         for key, own in calls.items():
-            if any(map(may_answer_much, own)):
+            if len(calls) > 1 and any(kind_of(call[0], call) in (READ, TAKE) for call in own):
                 nursery.start_soon(ask, (key,))
             else:
                 together.append(key)
@@ -505,12 +506,7 @@ async def execute_each(
 
 def _done(answers: list[Answer]) -> list[Answer]:
     """Drop the answers of calls that were too much for this step: the next step executes them."""
-    return answers[: answers.index(TOO_MUCH)] if answers[-1] == TOO_MUCH else answers
-
-
-def may_answer_much(call: Call) -> bool:
-    """Whether a command may answer with what the key holds."""
-    return call[0] in _ANSWER_MUCH or (call[0] == b"set" and b"GET" in map(bytes.upper, call[2:]))
+    return answers[: answers.index(TOO_MUCH)] if answers[-1] is TOO_MUCH else answers
 
 
 def is_simple(record: Any) -> bool:
@@ -567,10 +563,10 @@ async def run_large(
         batch = new_batch(room=None) if command.is_write else new_batch()  # writes answer little
         batch.add(command, [words[0], *words[at : at + size]], prefix)
         answers += await batch.run() or ()
-        if answers[-1] in (TOO_LONG, NO_ROOM):
+        if answers[-1] is TOO_LONG or answers[-1] is NO_ROOM:
             return answers[-1]
     if join is not Join.LIST:
-        return _joined(whole, answers)
+        return joined(whole, answers)
     problem = next((each for each in answers if isinstance(each, Problem)), None)
     return problem or [each for part in answers if isinstance(part, list) for each in part]
 
@@ -580,23 +576,22 @@ def answer_of(job: Job) -> Answer:
     if isinstance(job, Problem):
         return job
     if isinstance(job, Several):
-        return _joined(job.command, [step.answers[at] for step, at in job.places])
+        return joined(job.command, [step.answers[at] for step, at in job.places])
     step, at = job
     return step.answers[at]
 
 
-def _joined(command: RedisCommand, answers: Sequence[Answer]) -> Answer:
+def joined(command: RedisCommand, answers: Sequence[Answer]) -> Answer:
     """The answer to a command, given those for each of its keys."""
     join, problems = command.join, [each for each in answers if isinstance(each, Problem)]
     if problems and command.is_write:
         return _failure_of_write(problems, answers)
     if join is Join.LIST:  # as Redis: no text, no value
-        problems = [each for each in problems if not each.startswith("WRONGTYPE")]
+        problems = [each for each in problems if each.code != "WRONGTYPE"]
         if not problems:
             return [None if isinstance(each, Problem) else each for each in answers]
-    problem = next(iter(problems), None)
-    if problem is not None:
-        return problem
+    if problems:
+        return problems[0]
     if join is Join.OK:
         return OK
     if join is Join.SUM:
@@ -606,10 +601,10 @@ def _joined(command: RedisCommand, answers: Sequence[Answer]) -> Answer:
 
 def _failure_of_write(problems: Sequence[Problem], answers: Sequence[Answer]) -> Problem:
     """The error of a write of several keys. It says that nothing was done only if that is so."""
-    worst = max(problems, key=lambda each: (each.startswith(IN_PART), each.startswith("ERR")))
+    worst = max(problems, key=lambda each: (each.effect, each.code == "ERR"))
     is_partial = any(each and not isinstance(each, Problem) for each in answers)
-    if is_partial and not worst.startswith(IN_PART):
-        return Problem(IN_PART + worst.removeprefix("ERR "))
+    if is_partial and worst.effect is not Effect.PARTIAL:
+        return worst.after(IN_PART, Effect.PARTIAL)
     return worst
 
 
@@ -624,10 +619,6 @@ _SETS_ALWAYS: Final = frozenset((b"mset", b"set"))
 """Commands that store their argument, if that is the only one."""
 _PLAIN: Final = 2
 """Words of such a call."""
-_ANSWER_MUCH: Final = frozenset(
-    (b"getdel", b"getex", b"getset", b"lpop", b"rpop", b"spop", b"zpopmax", b"zpopmin")
-).union(each.word for each in COMMANDS.values() if each.function is not None and not each.is_write)
-"""Commands that may answer with what the key holds, besides SET with GET."""
 _STORED: Final[Sequence[Answer]] = (OK,)
 _GET_CALLS: Final = ([[b"get"]], [[b"mget"]])
 _TEXTS: Final = frozenset((BYTES, STR))

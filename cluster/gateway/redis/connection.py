@@ -7,27 +7,24 @@ database, `ordered` takes the place of `batches`.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from functools import partial
 from typing import Final
 
 import trio
 
-from cluster.core.identity.identity import Scope
-from cluster.core.redis.answers import (
-    OK,
-    RESP2,
-    Answer,
-    Problem,
-    Push,
-    bytes_in,
-    encoded,
-    pieces,
-)
-from cluster.core.redis.cell import CommandError, keys_of_script
-from cluster.core.redis.strings import replaces
+from cluster.core.redis.answers import OK, RESP2, Answer, Problem, Push, bytes_in, encoded, pieces
+from cluster.core.redis.cell import CommandError
 from cluster.core.redis.syntax import help_of
-from cluster.core.redis.table import COMMANDS, NEEDS_ORDER, RedisCommand
+from cluster.core.redis.table import (
+    COMMANDS,
+    NEEDS_ORDER,
+    READS,
+    SCRIPT,
+    RedisCommand,
+    kind_of,
+    plan_of,
+)
 from cluster.errors import ClusterError, Forbidden, Unauthorized
 from cluster.gateway.access.permissions import Keys, Permission
 from cluster.gateway.control.channels import ChannelListener
@@ -65,16 +62,10 @@ _WHILE_LISTENING: Final = frozenset(
     ("ping", "psubscribe", "punsubscribe", "quit", "reset", "subscribe", "unsubscribe")
 )
 """Commands for clients that listen to channels by version 2 of the protocol."""
-_CHANNELS: Final = frozenset(("psubscribe", "publish", "subscribe"))
-"""Commands whose arguments are names of channels, for which the rules of keys apply."""
 _NO_AUTH: Final = frozenset(("auth", "hello", "quit", "reset"))
 """Commands for clients that have not authenticated."""
 _ATTACKS: Final = frozenset(("post", "host:"))
 """Words by which Redis recognises that a web page makes a browser talk to it."""
-
-_READS: Final = Permission(frozenset((Scope.READ,)), Keys.ONE)
-_WRITES: Final = Permission(frozenset((Scope.WRITE,)), Keys.ONE)
-_BOTH: Final = Permission(_READS.scopes | _WRITES.scopes, Keys.ONE)
 
 
 class RespConnection:
@@ -99,7 +90,7 @@ class RespConnection:
         client: RespClient,
         stream: SendingStream,
         start: Callable[[], object],
-        is_open: Callable[[], bool] = lambda: True,
+        is_open: Callable[[], bool],
     ) -> None:
         self._services: Final = services
         self._client: Final = client
@@ -222,11 +213,11 @@ class RespConnection:
             return
         await self._flush()
         own = self._own.get(command.name)
-        if own is None:
+        if kind_of(command.word) is SCRIPT:
+            await self._tell_made(await self._transaction.evaluate(command, words))
+        elif own is None:
             await self._tell_made(await self._handle(command.name, words[1:], self._services))
-            return
-        answer = await own(words)
-        if answer is not SAID:
+        elif (answer := await own(words)) is not SAID:
             self._say(answer)
 
     async def _add(self, command: RedisCommand, words: Sequence[bytes]) -> None:
@@ -259,7 +250,7 @@ class RespConnection:
             if self._ordered.add(await self._ordered.prepared(command, words)):
                 await self._flush()
         except CommandError as error:
-            self._batch.refuse(Problem(error))
+            self._batch.refuse(error.problem)
 
     async def _handle(self, name: str, arguments: Sequence[bytes], services: Services) -> Answer:
         if name == "ping" and len(self._listener) and self._client.protocol == RESP2:
@@ -272,7 +263,7 @@ class RespConnection:
         try:
             return await HANDLERS[name](services, self._client, arguments)
         except CommandError as error:
-            return Problem(error)
+            return error.problem
         except ClusterError as error:
             return problem_of(error)
 
@@ -436,7 +427,7 @@ class RespConnection:
         """Whether the rules still allow the client all that it listens to."""
         principal, listener = self._client.principal, self._listener
         names = [*listener.channels, *listener.patterns]
-        return not names or (principal is not None and principal.may(_READS.scopes, names))
+        return not names or (principal is not None and principal.may(READS, names))
 
     def close(self) -> None:
         """End the client's subscriptions, its transaction and its watch."""
@@ -460,7 +451,7 @@ class RespConnection:
                     self._listener, name, is_pattern=is_pattern
                 )
             except CommandError as error:
-                return Problem(error)
+                return error.problem
             self._say(Push([words[0].lower(), name, len(self._listener)]))
         return SAID
 
@@ -494,7 +485,7 @@ class RespConnection:
             return wrong_number(command.name)
         if len(words) > WORDS_MAX and command.function is None and not command.needs_order:
             return Problem(f"ERR '{command.name}' has at most {WORDS_MAX} words here")
-        if self._client.principal is None:
+        if (principal := self._client.principal) is None:
             is_open = command.name in _NO_AUTH
             return None if is_open else Problem("NOAUTH Authentication required.")
         if (
@@ -508,45 +499,15 @@ class RespConnection:
             )
         if command.needs_order and not self._ordered.is_selected:
             return Problem(NEEDS_ORDER.format(command.name))
+        client, check = self._client, self._services.access_control.check
         try:
-            self._check(command, words)
-        except Unauthorized as error:
-            return Problem(f"NOAUTH {error}")
-        except Forbidden as error:
-            return Problem(f"NOPERM {error}")
+            if command.name not in _NO_AUTH and not client.identity.is_free:  # it may be revoked
+                plan, prefix = plan_of(command, words), prefix_of(client.database)
+                names = [*plan.channels, *(prefix + key for key in plan.keys)]
+                check(principal, command.name.upper(), Permission(plan.scopes, Keys.ONE), names)
+        except (Unauthorized, Forbidden) as error:
+            return problem_of(error)
         return None
-
-    def _check(self, command: RedisCommand, words: Sequence[bytes]) -> None:
-        """Check that the client may execute a command on its keys."""
-        client = self._client
-        assert client.principal is not None, "checked before"
-        if command.name in _NO_AUTH or client.identity.is_free:  # its identity may be revoked
-            return
-        if command.name in _CHANNELS:
-            permission = _WRITES if command.name == "publish" else _READS
-            names = words[1:2] if command.name == "publish" else words[1:]
-            self._services.access_control.check(
-                client.principal, command.name.upper(), permission, names
-            )
-        elif command.name == "pubsub":
-            counted = words[2:] if words[1].upper() == b"NUMSUB" else ()
-            self._services.access_control.check(client.principal, "PUBSUB", _READS, counted)
-        elif command.name == "watch":  # the answer to EXEC reveals whether the keys have changed
-            watched = [prefix_of(client.database) + key for key in words[1:]]
-            self._services.access_control.check(client.principal, "WATCH", _READS, watched)
-        if not (command.is_write or "readonly" in command.flags):
-            return
-        keys = command.keys_of(words)
-        permission = _BOTH if command.is_write else _READS
-        if "movablekeys" in command.flags:
-            with suppress(CommandError):  # which the command itself reports
-                keys, _ = keys_of_script(words[2:])
-        elif command.is_write and (not keys or replaces(command.word, words[2:])):
-            permission = _WRITES
-        keys = [prefix_of(client.database) + key for key in keys]
-        self._services.access_control.check(
-            client.principal, command.name.upper(), permission, keys
-        )
 
 
 def unknown(words: Sequence[bytes]) -> Problem:

@@ -13,28 +13,25 @@ from cluster.core.redis.answers import OK, RESP2, RESP3, Answer, Problem, Writte
 from cluster.core.redis.cell import SYNTAX, CommandError, KeyCell, cell_of, integer
 from cluster.core.redis.scans import cursor_in, scan_options
 from cluster.core.redis.syntax import check_flush, measured_key, wrong_subcommand
-from cluster.core.redis.table import COMMANDS
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.record import EXPIRY_BYTES
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
-from cluster.errors import ClusterError, Forbidden, Unauthorized
+from cluster.errors import ClusterError, Effect
 from cluster.gateway.access.access_control import AccessControl
-from cluster.gateway.access.permissions import Keys, Permission
 from cluster.gateway.redis.client import DEFAULT_USER, RespClient
 from cluster.gateway.redis.keyspace import Keyspace, matching, prefix_of, slices
+from cluster.gateway.redis.lua.runner import run_script
 from cluster.gateway.redis.ordered import FLUSH_OTHERS, OrderedAccess
 from cluster.gateway.redis.publisher import Publisher
-from cluster.gateway.redis.records.store import RecordStore, problem_of
+from cluster.gateway.redis.records.store import RecordStore
 from cluster.gateway.redis.reports import Reports
-from cluster.gateway.redis.scripts import Script, ScriptChannels, Scripts, key_of_script
+from cluster.gateway.redis.scripts import Scripts
 
 VERSION: Final = b"7.2.0"
 """The release of Redis that this port reports; from 7.4 on, clients expect `CLIENT TRACKING`."""
 
 TEXT_CHARS_MAX: Final = 128
 """How much of a client's words is repeated in an answer."""
-
-_PUBLISHES: Final = Permission(frozenset((Scope.WRITE,)), Keys.ONE)
 
 
 @attrs.frozen(kw_only=True)
@@ -99,7 +96,7 @@ async def _reset(services: Services, client: RespClient, _: Sequence[bytes]) -> 
 
 
 async def _readonly(services: Services, client: RespClient, _: Sequence[bytes]) -> Answer:
-    services.store.expect_own_reads()
+    services.store.local.own.expect()
     client.reads_own = True
     return OK
 
@@ -272,62 +269,22 @@ async def _dbsize(services: Services, client: RespClient, _: Sequence[bytes]) ->
     return sum([len(keys) async for keys in pages])
 
 
-async def _flushdb(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+async def _flush(
+    name: str, services: Services, client: RespClient, arguments: Sequence[bytes]
+) -> Answer:
     check_flush(arguments)
-    await services.keyspace.flush(client.database, client.identity)
-    return OK
-
-
-async def _flushall(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
-    check_flush(arguments)
-    await services.keyspace.flush(None, client.identity)
-    await services.ordered.flush_all(client.identity)
-    return OK
-
-
-async def _flush_others(services: Services, client: RespClient, _: Sequence[bytes]) -> Answer:
-    await services.keyspace.flush(None, client.identity)
-    await services.ordered.flush_all(client.identity, but=client.database)
+    identity, own = client.identity, client.database
+    try:
+        await services.keyspace.flush(own if name == "flushdb" else None, identity)
+        if name != "flushdb":
+            await services.ordered.flush_all(client.identity, own if name == FLUSH_OTHERS else None)
+    except ClusterError as error:
+        what = "the command was executed in part, so that some keys may be deleted"
+        return Problem(f"ERR {what}; for others: {error}", Effect.PARTIAL)
     return OK
 
 
 # ---------------------------------------------------------------------- scripts
-
-
-async def script_of(
-    services: Services, client: RespClient, name: str, arguments: Sequence[bytes]
-) -> Script:
-    """Read the arguments of EVAL or a similar command, given its name.
-
-    Raises:
-        CommandError: they are wrong, or no such script was loaded.
-    """
-    source = arguments[0]
-    if name.startswith("evalsha"):
-        source = await services.scripts.named(source)
-    else:
-        services.scripts.load(source)
-    channels = ScriptChannels(
-        partial(_refused_channel, services, client), services.publisher.publish
-    )
-    keys, others = key_of_script(arguments[1:])
-    return Script(source, keys, others, channels, writes=COMMANDS[name].is_write)
-
-
-def _refused_channel(services: Services, client: RespClient, channel: bytes) -> Problem | None:
-    assert client.principal is not None, "scripts need an identity"
-    try:
-        services.access_control.check(client.principal, "PUBLISH", _PUBLISHES, [channel])
-    except (Unauthorized, Forbidden) as error:
-        return problem_of(error)
-    return None
-
-
-async def _eval(
-    name: str, services: Services, client: RespClient, arguments: Sequence[bytes]
-) -> Answer:
-    script = await script_of(services, client, name, arguments)
-    return await services.scripts.evaluate(script, prefix_of(client.database))
 
 
 async def _script(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
@@ -335,7 +292,8 @@ async def _script(services: Services, client: RespClient, arguments: Sequence[by
     word, *rest = arguments
     what = word.lower().decode("latin-1")
     if what == "load" and len(rest) == 1:
-        services.scripts.check(rest[0])
+        if problem := run_script(rest[0], (), (), list, services.value_max, only_compiles=True):
+            return problem
         name = services.scripts.load(rest[0])
         if client.principal is not None and client.principal.may((Scope.WRITE,)):
             await services.scripts.share(rest[0])
@@ -427,10 +385,7 @@ HANDLERS: Final[Mapping[str, Handler]] = {
     "config": _config,
     "dbsize": _dbsize,
     "echo": _echo,
-    **{name: partial(_eval, name) for name in ("eval", "eval_ro", "evalsha", "evalsha_ro")},
-    "flushall": _flushall,
-    "flushdb": _flushdb,
-    FLUSH_OTHERS: _flush_others,
+    **{name: partial(_flush, name) for name in ("flushall", "flushdb", FLUSH_OTHERS)},
     "hello": _hello,
     "info": _info,
     "keys": _keys,

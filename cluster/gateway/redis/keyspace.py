@@ -32,8 +32,9 @@ from cluster.core.redis.patterns import glob
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage import record as rec
 from cluster.core.values import partition_of, partition_shift
-from cluster.errors import ClusterError, Timeout
+from cluster.errors import ClusterError
 from cluster.gateway.control.record_topics import FIRST_CURSOR, KEYS_ASKS_MAX, state_of
+from cluster.gateway.own_client import ClientStore
 from cluster.gateway.redis.records.local_requests import LocalCall
 from cluster.gateway.redis.records.store import RecordStore
 from cluster.services.messages.replicator import RecordPage, ScanKeys
@@ -91,48 +92,25 @@ ScanOwn: TypeAlias = Callable[[ScanKeys], Awaitable[RecordPage]]
 """Scans the records that this node stores. Raises `ClusterError`."""
 
 
-class Keyspace:
-    """The keys of all databases.
+class StoredKeys:
+    """Lists the keys of the cluster.
 
     Args:
         store: the cluster.
         node_id: of this node.
         scan_own: scans its keys.
         partitions: of the ring.
-        rng: chooses keys for RANDOMKEY.
     """
 
     def __init__(
-        self,
-        store: RecordStore,
-        node_id: str,
-        scan_own: ScanOwn,
-        partitions: int,
-        rng: random.Random,
+        self, store: ClientStore, node_id: str, scan_own: ScanOwn, partitions: int
     ) -> None:
-        self._rng: Final = rng
         self._node_id: Final = node_id
         self._scan_own: Final = scan_own
-        self._store: Final = store
+        self._store = store
         self._partitions: Final = partitions
         self._shift: Final = partition_shift(partitions)
         self._poll: Final = OwnerPoll(first=node_id)
-
-    async def page(self, database: int, identity: Identity, start: int, count: int) -> ScanResult:
-        """Return the keys of some partitions, from the one numbered `start` on.
-
-        Args:
-            database: 0 to 15.
-            identity: sees only the keys that it may use.
-            start: 0 for the first page, then `after` of the page before.
-            count: about how many keys are wanted.
-
-        Raises:
-            ClusterError: too few nodes answer.
-        """
-        prefix = prefix_of(database)
-        page = await self._page(prefix, lambda keys: _seen(keys, prefix, identity), start, count)
-        return ScanResult([key[len(prefix) :] for key in page.keys], page.after) if prefix else page
 
     async def _page(
         self,
@@ -188,22 +166,55 @@ class Keyspace:
                 existing.append(key)
         return existing
 
+    async def stored(self, prefix: bytes = b"") -> AsyncGenerator[list[bytes], None]:
+        """All keys of the cluster with a prefix, whatever their database, page by page."""
+        start = 0
+        while True:
+            page = await self._page(prefix, list, start, LISTED_KEYS_MAX)
+            yield page.keys
+            start = page.after
+            if not start:
+                return
+
+
+class Keyspace(StoredKeys):
+    """The keys of all databases; `rng` chooses those of RANDOMKEY."""
+
+    _store: RecordStore
+
+    def __init__(
+        self,
+        store: RecordStore,
+        node_id: str,
+        scan_own: ScanOwn,
+        partitions: int,
+        rng: random.Random,
+    ) -> None:
+        super().__init__(store, node_id, scan_own, partitions)
+        self._rng: Final = rng
+
+    async def page(self, database: int, identity: Identity, start: int, count: int) -> ScanResult:
+        """Return the keys of some partitions, from the one numbered `start` on.
+
+        Args:
+            database: 0 to 15.
+            identity: sees only the keys that it may use.
+            start: 0 for the first page, then `after` of the page before.
+            count: about how many keys are wanted.
+
+        Raises:
+            ClusterError: too few nodes answer.
+        """
+        prefix = prefix_of(database)
+        page = await self._page(prefix, lambda keys: _seen(keys, prefix, identity), start, count)
+        return ScanResult([key[len(prefix) :] for key in page.keys], page.after) if prefix else page
+
     async def pages(
         self, database: int, identity: Identity, start: int = 0
     ) -> AsyncGenerator[list[bytes], None]:
         """All keys from a partition on, page by page."""
         while True:
             page = await self.page(database, identity, start, LISTED_KEYS_MAX)
-            yield page.keys
-            start = page.after
-            if not start:
-                return
-
-    async def stored(self, prefix: bytes = b"") -> AsyncGenerator[list[bytes], None]:
-        """All keys of the cluster with a prefix, whatever their database, page by page."""
-        start = 0
-        while True:
-            page = await self._page(prefix, list, start, LISTED_KEYS_MAX)
             yield page.keys
             start = page.after
             if not start:
@@ -232,18 +243,7 @@ class Keyspace:
         return found
 
     async def flush(self, database: int | None, identity: Identity) -> None:
-        """Delete the keys of a database, or of all, that an identity may use.
-
-        Raises:
-            Timeout: it has failed, maybe after some deletes.
-        """
-        try:
-            await self._flush(database, identity)
-        except ClusterError as error:
-            what = "the command was executed in part, so that some keys may be deleted"
-            raise Timeout(f"{what}; for others: {error}") from error
-
-    async def _flush(self, database: int | None, identity: Identity) -> None:
+        """Delete the keys of a database, or of all, that an identity may use."""
         prefix = prefix_of(database or 0)
         for each in identity.within(prefix):
             await self._delete_all(
@@ -272,18 +272,17 @@ class Keyspace:
 
     async def _delete_all(self, pages: AsyncIterator[Sequence[bytes]]) -> None:
         """Delete keys; the next ones are looked up while the owners work on those before."""
-        under_way = deque[tuple[Sequence[bytes], LocalCall | None]]()
+        under_way = deque[LocalCall]()
         async for keys in pages:
             for at in range(0, len(keys), DELETED_AT_ONCE):
                 if len(under_way) == DELETES_MAX:
-                    await self._deleted(*under_way.popleft())
-                some = keys[at : at + DELETED_AT_ONCE]
-                under_way.append((some, self._store.begin_delete(some)))
+                    await self._deleted(under_way.popleft())
+                under_way.append(self._store.begin_delete(keys[at : at + DELETED_AT_ONCE]))
         while under_way:
-            await self._deleted(*under_way.popleft())
+            await self._deleted(under_way.popleft())
 
-    async def _deleted(self, keys: Sequence[bytes], begun: LocalCall | None) -> None:
-        for outcome in await self._store.delete(keys, begun):
+    async def _deleted(self, begun: LocalCall) -> None:
+        for outcome in await self._store.finish(begun):
             if isinstance(outcome, ClusterError):
                 raise outcome
 

@@ -24,11 +24,11 @@ import attrs
 import trio
 
 from cluster.core.identity.identity import Identity, Scope
+from cluster.core.messages.operations import Atomic, Read
 from cluster.core.redis.answers import OK, Answer, bytes_in, encoded
 from cluster.core.redis.calls import execute
 from cluster.core.redis.cell import cell_of
-from cluster.core.redis.strings import replaces
-from cluster.core.redis.table import Join
+from cluster.core.redis.table import READ, READS, REPLACE, STEP, WRITES, Join, plan_of
 from cluster.core.storage.record import BYTES, HEADER_BYTES
 from cluster.errors import ClusterError, Unauthorized
 from cluster.gateway.redis.batches import (
@@ -38,7 +38,6 @@ from cluster.gateway.redis.batches import (
     SPELLED,
     KeyStep,
     is_simple,
-    may_answer_much,
     replaced,
 )
 from cluster.gateway.redis.client import RespClient
@@ -46,7 +45,7 @@ from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.keyspace import prefix_of
 from cluster.gateway.redis.parsing import AT_ONCE_BYTES_MAX, Parsed, RequestParser
 from cluster.gateway.redis.port import Poller, RespStream
-from cluster.gateway.redis.records.local_requests import LocalCall, LocalRequests
+from cluster.gateway.redis.records.local_requests import LocalCall
 from cluster.gateway.redis.records.shared_steps import StepOutcome
 from cluster.gateway.redis.records.store import problem_of
 
@@ -65,9 +64,6 @@ _TEXT: Final = bytes((BYTES,))
 _STORED: Final = encoded(OK)
 _PICKS: Final = frozenset((b"hrandfield", b"srandmember", b"zrandmember"))
 """Commands that can make much work out of a small record."""
-_READS: Final = (Scope.READ,)
-_WRITES: Final = (Scope.WRITE,)
-_BOTH: Final = (Scope.READ, Scope.WRITE)
 
 
 @attrs.define
@@ -102,15 +98,10 @@ class _Served:
     outcome: Leftover | Exception | None = None
     parsed: Parsed | None = None
     """The commands that are under way."""
-    values: dict[bytes, bytes] | None = None
-    """What they store, by key; None if they read."""
-    ttl_ms: int = 0
-    is_step: bool = False
-    """Whether instead the command is a step that this node executes."""
     free: Identity | None = None
     """Its identity, once that is known to have the right to all keys."""
 
-    def may(self, scopes: Sequence[Scope], keys: Iterable[bytes]) -> bool:
+    def may(self, scopes: frozenset[Scope], keys: Iterable[bytes]) -> bool:
         """Whether it may use keys. If not, its task refuses it, or checks its password again."""
         principal = self.client.principal
         assert principal is not None, "only clients that have authenticated are served"
@@ -128,13 +119,12 @@ class LoneCommands:
 
     Args:
         services: of the node.
-        local: lets the calls of one turn leave together.
         poller: tells which connections have data; it is closed when `run` ends.
     """
 
-    def __init__(self, services: Services, local: LocalRequests, poller: Poller) -> None:
+    def __init__(self, services: Services, poller: Poller) -> None:
         self._services: Final = services
-        self._local: Final = local
+        self._local: Final = services.store.local
         self._poller: Final = poller
         self._served: Final[dict[RespStream, _Served]] = {}
         self._is_stopping = False
@@ -238,7 +228,7 @@ class LoneCommands:
 
     def _begin(self, served: _Served, commands: Sequence[Sequence[bytes]]) -> LocalCall | None:
         """Begin commands; None if they are not for this task, and nothing was done."""
-        words, prefix, served.values, served.is_step = commands[0], served.prefix, None, False
+        words, prefix = commands[0], served.prefix
         if len(words) == _SET_WORDS and words[0] in _SETS:
             sets = [each for each in commands if len(each) == _SET_WORDS and each[0] in _SETS]
             values = {prefix + key: _TEXT + value for _, key, value in sets}
@@ -260,13 +250,14 @@ class LoneCommands:
         command = SPELLED.get(words[0])
         if command is None or command.join is not Join.ONE or not command.takes(len(words)):
             return None
-        services, key = self._services, served.prefix + words[1]
-        if not command.is_write:
+        services, plan = self._services, plan_of(command, words)
+        key = served.prefix + plan.keys[0]
+        if plan.kind is READ:
             return None if command.word in _PICKS else self._begin_read(served, [key])
         call = [command.word, *words[2:]]
-        if not replaces(call[0], call[1:]):
-            served.is_step = not may_answer_much(call) and served.may(_BOTH, [key])
-            return services.store.begin_step(key, call) if served.is_step else None
+        if plan.kind is not REPLACE:
+            may_begin = plan.kind is STEP and served.may(plan.scopes, [key])
+            return services.store.begin_step(key, call) if may_begin else None
         step = KeyStep(key, [call])
         new = replaced(step, services.wall_ms, services.value_max)
         if new is None:
@@ -275,26 +266,23 @@ class LoneCommands:
         return self._begin_write(served, {key: new[1]}, new[0])
 
     def _begin_read(self, served: _Served, keys: list[bytes]) -> LocalCall | None:
-        if not served.may(_READS, keys):
+        if not served.may(READS, keys):
             return None
         return self._services.store.begin_read(keys, own_since=served.own_since)
 
     def _begin_write(
         self, served: _Served, values: dict[bytes, bytes], ttl_ms: int
     ) -> LocalCall | None:
-        store = self._services.store
-        if store.has_contended and any(map(store.is_contended, values)):
+        is_contended = self._local.contended and any(map(self._local.is_contended, values))
+        if is_contended or not served.may(WRITES, values):
             return None
-        if not served.may(_WRITES, values):
-            return None
-        served.values, served.ttl_ms = values, ttl_ms
-        return store.begin_write(values, ttl_ms)
+        return self._services.store.begin_write(values, ttl_ms)
 
     # ------------------------------------------------------------------ answers
 
     def _on_done(self, served: _Served, call: LocalCall) -> None:
         try:
-            if served.is_step:
+            if call.kind is Atomic:
                 self._answer_step(served, self._services.store.end_step(call))
             elif self._is_served(served):
                 self._answer(served, call)
@@ -321,7 +309,7 @@ class LoneCommands:
         assert parsed is not None, "its commands are under way"
         assert outcomes is not None, "the call is done"
         commands, data = parsed.commands, None
-        if served.values is None:
+        if call.kind is Read:
             data = self._read_answers(commands[0], outcomes, served.client.protocol)
             if data is None:
                 self._give_back(served, Leftover(parsed, call))
@@ -335,7 +323,7 @@ class LoneCommands:
         self._send(served, data)
 
     def _send(self, served: _Served, data: bytes) -> None:
-        stream, served.values, served.parsed = served.stream, None, None
+        stream, served.parsed = served.stream, None
         if not stream.send_now(data):
             self._give_back(served, Leftover(unsent=data))
         elif stream.has_unsent or stream.has_buffered or self._is_stopping:
@@ -345,13 +333,12 @@ class LoneCommands:
 
     async def _finish_write(self, served: _Served, call: LocalCall) -> bytes:
         """Answer writes of which some have failed. Only those that never began are sent again."""
-        values, parsed = served.values, served.parsed
-        assert values is not None, "its commands write"
+        parsed = served.parsed
         assert parsed is not None, "its commands are under way"
-        outcomes = await self._services.store.stamps(values, served.ttl_ms, call)
+        outcomes = await self._services.store.finish(call)
         answers = {
             key: problem_of(outcome) if isinstance(outcome, ClusterError) else OK
-            for key, outcome in zip(values, outcomes, strict=True)
+            for key, outcome in zip(call.keys, outcomes, strict=True)
         }
         return b"".join([encoded(answers[served.prefix + words[1]]) for words in parsed.commands])
 

@@ -37,7 +37,7 @@ from cluster.core.redis.answers import (
 )
 from cluster.core.redis.calls import discarded
 from cluster.core.redis.cell import CommandError
-from cluster.core.redis.table import RedisCommand
+from cluster.core.redis.table import SCRIPT, RedisCommand, kind_of
 from cluster.core.values import KEY_BYTES_MAX
 from cluster.errors import ClusterError, Draining, Timeout
 from cluster.gateway.redis.client import RespClient
@@ -150,21 +150,13 @@ class OrderedAccess:
         return int(series.value) if series else 0
 
     async def flush_all(self, identity: Identity, but: int | None = None) -> None:
-        """Empty all ordered databases, or all but one, as far as an identity may.
-
-        Raises:
-            Timeout: it has failed, maybe after some deletes.
-        """
+        """Empty all ordered databases, or all but one, as far as an identity may."""
         flush = Transaction([[b"flushdb"]], key_prefixes=identity.key_prefixes)
-        try:
-            for database in await self.used():
-                if database != but and identity.within(prefix_of(database)):
-                    (answer,) = (await self.run(RunTransaction(database, flush))).answers
-                    if answer != encoded(OK):
-                        raise Timeout(str(decoded(answer)))
-        except ClusterError as error:
-            what = "the command was executed in part, so that some keys may be deleted"
-            raise Timeout(f"{what}; for others: {error}") from error
+        for database in await self.used():
+            if database != but and identity.within(prefix_of(database)):
+                (answer,) = (await self.run(RunTransaction(database, flush))).answers
+                if answer != encoded(OK):
+                    raise Timeout(str(decoded(answer)))
 
 
 class OrderedCommands:
@@ -198,7 +190,7 @@ class OrderedCommands:
 
     def takes(self, command: RedisCommand) -> bool:
         """Whether the leader executes a command of the client."""
-        return self.is_selected and (runs(command) or command.name.startswith("eval"))
+        return self.is_selected and (runs(command) or kind_of(command.word) is SCRIPT)
 
     def moves_on(self) -> None:
         """Note that the client has sent more commands, so that it has read earlier answers."""
@@ -239,13 +231,10 @@ class OrderedCommands:
 
     async def prepared(self, command: RedisCommand, words: Words) -> Words:
         """A command as the leader gets it: a script with its source. Raises `CommandError`."""
-        if not command.name.startswith("eval"):
+        if kind_of(command.word) is not SCRIPT:
             return words
-        if command.name.startswith("evalsha"):
-            source = await self._access.scripts.named(words[1])
-            return [b"eval" if command.is_write else b"eval_ro", source, *words[2:]]
-        self._access.scripts.load(words[1])
-        return words
+        source = await self._access.scripts.source_of(command, words[1])
+        return [b"eval" if command.is_write else b"eval_ro", source, *words[2:]]
 
     async def _answers_of(
         self, commands: Sequence[Words], outcome: TransactionOutcome
@@ -322,7 +311,7 @@ class OrderedCommands:
                     break
                 blocks_s = max(0.0, until - trio.current_time())
         except CommandError as error:
-            return encoded(Problem(error))
+            return encoded(error.problem)
         except ClusterError as error:
             return encoded(problem_of(error))
         if outcome.ending is Ending.HELD:
@@ -384,7 +373,7 @@ class OrderedCommands:
     async def execute(self, queue: Sequence[tuple[RedisCommand, Words]], handle: Handle) -> Answer:
         """EXEC. Commands that concern no key are executed after the commit."""
         watched, self._watched = self._watched, {}
-        has_scripts = any(command.name.startswith("eval") for command, _ in queue)
+        has_scripts = any(kind_of(command.word) is SCRIPT for command, _ in queue)
         commands, early = await self._divided(queue, handle, has_scripts=has_scripts)
         try:
             request = self._transaction(commands, TransactionKind.WHOLE, watched=watched)
@@ -420,7 +409,7 @@ class OrderedCommands:
                 try:
                     commands.append(await self.prepared(command, words))
                 except CommandError as error:
-                    early[at] = Problem(error)
+                    early[at] = error.problem
             elif command.name == "flushall":
                 commands.append([b"flushdb", *words[1:]])
             elif command.name == "publish" and has_scripts:  # it keeps its place among theirs

@@ -11,8 +11,9 @@ from typing import Any, Final
 import attrs
 import trio
 
+from cluster.core.messages.operations import FailureDetail
 from cluster.core.values import quorum
-from cluster.errors import ClusterError, InvalidValue, Timeout, Unavailable
+from cluster.errors import ClusterError, Effect, InvalidValue, Timeout, Unavailable
 from cluster.gateway.control.channels import (
     PUBLISH_S,
     Channels,
@@ -118,9 +119,9 @@ class Publisher:
                 try:
                     await self._send_some(member.id)
                 except InvalidValue as error:
-                    if "unknown topic" in str(error):  # its release has no listeners
+                    if error.detail == FailureDetail.UNKNOWN_TOPIC:  # its release has no listeners
                         return
-                    if "unknown argument" not in str(error):
+                    if error.detail != FailureDetail.UNKNOWN_ARGUMENT:
                         raise
                     peer.old_boot = member.boot
         if member.id not in own.reached:
@@ -249,7 +250,7 @@ class Publisher:
                 await call(member)
                 missing -= member.is_owner
             except ClusterError as error:  # that node finds out itself what it has missed
-                if error.executed is not False:  # the request may still be on its way
+                if error.effect is not Effect.NONE:  # the request may still be on its way
                     await trio.sleep_until(until)
             if missing <= 0:
                 nursery.cancel_scope.deadline = until

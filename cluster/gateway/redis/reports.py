@@ -14,7 +14,7 @@ from cluster.core.redis.answers import NO_LIST, OK, Answer, Problem
 from cluster.core.redis.cell import CommandError
 from cluster.core.redis.patterns import glob
 from cluster.core.redis.syntax import described, wrong_subcommand
-from cluster.core.redis.table import COMMANDS, RedisCommand
+from cluster.core.redis.table import COMMANDS, SCRIPT, RedisCommand, kind_of, plan_of
 from cluster.core.storage.record import expiry_of, is_visible
 from cluster.errors import ClusterError
 from cluster.gateway.redis.client import RespClient
@@ -40,7 +40,6 @@ _SENTINEL: Final = {
     **dict.fromkeys(("get-master-addr-by-name", "master", "replicas", "sentinels", "slaves"), 1),
 }
 """Subcommands of SENTINEL, and how many arguments they take."""
-_DIGITS_MAX: Final = 10
 _Fields: TypeAlias = dict[str, object]
 
 
@@ -289,7 +288,7 @@ class Reports:
     async def _with_expiry(self, keys: Sequence[bytes], wall_ms: int) -> _Fields:
         """The lines of the databases that have these keys."""
         expiries = defaultdict[int | None, list[int]](list)
-        for key, record in zip(keys, await self._store.read(keys) if keys else (), strict=True):
+        for key, record in zip(keys, await self._store.read(keys), strict=True):
             if isinstance(record, ClusterError):
                 raise record
             if record is not None and is_visible(record, wall_ms):
@@ -335,12 +334,9 @@ def _keys_of(words: Sequence[bytes]) -> Answer:
     command = COMMANDS.get(words[0].lower().decode("latin-1"))
     if command is None:
         raise CommandError("ERR Invalid command specified")
-    is_script = "movablekeys" in command.flags
+    is_script = kind_of(command.word) is SCRIPT
     if not (command.first or command.find_keys or is_script or command.name == "watch"):
         raise CommandError("ERR The command has no key arguments")
     if not command.has_arity(len(words)):
         raise CommandError("ERR Invalid number of arguments specified for command")
-    if is_script:
-        count = int(words[2]) if words[2].isdigit() and len(words[2]) < _DIGITS_MAX else 0
-        return list[Answer](words[3 : 3 + count] if 3 + count <= len(words) else ())
-    return list[Answer](words[1:] if command.name == "watch" else command.keys_of(words))
+    return list[Answer](plan_of(command, words).keys)

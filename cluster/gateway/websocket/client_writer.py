@@ -21,6 +21,7 @@ from cluster.core.messages.operations import (
     AtomicReply,
     ClientReply,
     FailureCode,
+    FailureDetail,
     ReadReply,
     Refused,
     ReplicaReadReply,
@@ -346,4 +347,4 @@ def _refused(request_id: int, error: ClusterError) -> Refused:
         code = FailureCode.UNAUTHORIZED
     elif isinstance(error, Forbidden):
         code = FailureCode.FORBIDDEN
-    return Refused(request_id, code, str(error))
+    return Refused(request_id, code, str(error), 0, int(error.detail or FailureDetail.OTHER))

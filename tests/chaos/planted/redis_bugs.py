@@ -5,7 +5,7 @@ from unittest.mock import patch
 
 from cluster.core.redis import calls
 from cluster.gateway.control.channels import Channels
-from cluster.gateway.redis import batches, scripts
+from cluster.gateway.redis import batches
 from cluster.gateway.redis.records.own_copy import LocalReads
 from cluster.gateway.redis.transactions import commands, execution, watches
 from cluster.gateway.redis.transactions.commands import TransactionCommands
@@ -67,7 +67,7 @@ def subscribers_stay():
 
 def scripts_write_on_any_value():
     """A script writes although its key has changed since it ran."""
-    return patch.object(scripts, "unchanged", lambda *_: b"")
+    return patch.object(execution, "version_of", lambda *_: b"")
 
 
 def own_copy_forgets_writes():

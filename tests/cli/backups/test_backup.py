@@ -19,13 +19,13 @@ from actors.testing import virtual
 from cluster.cli.backups import exporting, importing, retrying
 from cluster.client import Consistency
 from cluster.client.control.owner_poll import OwnerPoll
-from cluster.client.machine.operation import ReadOperation
+from cluster.client.machine.operation import AtomicOperation, ReadOperation
 from cluster.core.identity.proofs import digest_of
-from cluster.core.redis.calls import body_of_calls
+from cluster.core.messages.operations import AtomicKind
+from cluster.core.redis.calls import answers_in, body_of_calls
 from cluster.core.storage.record import body_of, expiry_of, make
 from cluster.core.values import WALL_MS_MAX
 from cluster.errors import Timeout
-from cluster.gateway.redis.records.store import RecordStore
 from cluster.services.journal.exports import START, frame_of
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.kit.memory_cluster import memory_cluster
@@ -360,11 +360,10 @@ def record_of(value):
 
 async def execute(cache, key, *call):
     """Execute a command of Redis."""
-
-    async def driver():
-        return cache._driver
-
-    ((answer,),) = await RecordStore(driver, 5).execute({key: body_of_calls([call], 1 << 20)})
+    head = Consistency.LINEARIZABLE, cache._driver.deadline(5), [key], AtomicKind.COMMAND
+    operation = AtomicOperation(*head, [body_of_calls([call], 1 << 20)], [])
+    await cache._driver.run(operation)
+    (answer,) = answers_in(operation.outcomes[0][1])
     return answer
 
 

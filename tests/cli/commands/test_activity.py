@@ -5,7 +5,8 @@ import json
 import trio
 
 from actors.testing import virtual
-from cluster.errors import InvalidValue, Timeout
+from cluster.core.messages.operations import FailureCode
+from cluster.errors import InvalidValue, error_for
 from tests.cli.commands.test_survey import three_nodes
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.kit.memory_cluster import memory_cluster
@@ -72,7 +73,9 @@ async def test_a_node_that_has_searched_only_some_keys_is_asked_again():
         def answer(limit):
             left[node] -= 1
             if left[node] >= 0:
-                raise Timeout("large_keys: 63 % of the keys are searched: ask again")
+                raise error_for(
+                    FailureCode.TIMEOUT, "large_keys: 63 % of the keys are searched: ask again"
+                )
             return {"node": node, "keys": [{"key": node, "bytes": limit}]}
 
         return answer

@@ -6,7 +6,8 @@ import pytest
 import trio
 
 from cluster.core.membership.restart import LASTING, TWO_COPIES
-from cluster.errors import ConnectionLost, Unavailable
+from cluster.core.messages.operations import FailureCode
+from cluster.errors import ConnectionLost, Unavailable, error_for
 from tests.cli.kit.fake_shell import World
 
 NEEDED = "n1 is needed: n2 cannot be reached"
@@ -24,7 +25,7 @@ class Node:
         self.forced.append(force)
         if self.refusals and not force:
             self.refusals -= 1
-            raise Unavailable(f"n1 is needed: {self.reason}")
+            raise error_for(FailureCode.UNAVAILABLE, f"n1 is needed: {self.reason}")
         return {"node": "n1", "ending": True}
 
     def status(self):

@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
+from cluster.core.messages.operations import FailureDetail
 from cluster.errors import InvalidValue, Unavailable
 from tests.cluster.kit.memory_cluster import generator, memory_cluster
 
@@ -67,6 +68,10 @@ async def test_small_clusters_say_what_a_restart_costs():
         assert "two copies" in await until_unsafe_reason(cluster, "n1", "unavailable at QUORUM")
     async with memory_cluster(1) as cluster:
         assert "would be lost" in await unsafe_reason(cluster, "n1")
+        async with cluster.client() as cache:
+            with pytest.raises(Unavailable) as caught:
+                await cache.control("drain")
+        assert caught.value.detail == FailureDetail.LASTING
 
 
 async def drained(cluster, name, **arguments):

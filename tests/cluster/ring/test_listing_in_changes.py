@@ -4,12 +4,13 @@ import pytest
 import trio
 
 from actors.testing import virtual
+from chaos.clients.redis.link import RedisLink
 from cluster.client.control.key_listing import KeyListing
 from tests.cli.backups.test_backup import run
-from tests.cluster.kit.memory_cluster import ALL
+from tests.cluster.kit.memory_cluster import ALL, generator
 from tests.cluster.kit.ring_changes import add_guest
 from tests.gateway.http.test_batch_endpoints import asked, listed
-from tests.gateway.redis.talk import services_on, talker
+from tests.gateway.redis.ports import say
 
 NAMES = sorted(f"k{number}" for number in range(40))
 
@@ -19,8 +20,12 @@ async def by_http(cluster, cache, ask, tmp_path):
 
 
 async def by_scan(cluster, cache, ask, tmp_path):
-    say = await talker(services_on(cluster, cache))
-    return [key.decode() for key in await say("KEYS *")]
+    link = RedisLink(cluster.network.transport("scanner"), tuple, generator(1))
+    await link.open("n1")
+    try:
+        return await say(link, "KEYS *")
+    finally:
+        await link.close()
 
 
 async def by_export(cluster, cache, ask, tmp_path):
@@ -41,7 +46,7 @@ async def by_clearing(cluster, cache, ask, tmp_path):
 @pytest.mark.parametrize("way", [by_http, by_scan, by_export, by_client, by_clearing])
 @virtual()
 async def test_all_keys_are_listed_though_their_owners_leave_meanwhile(way, tmp_path, monkeypatch):
-    async with asked(3, request_timeout_s=20) as (cluster, cache, ask):
+    async with asked(3, request_timeout_s=20, resp="0.0.0.0:6379") as (cluster, cache, ask):
         await cache.set_many(dict.fromkeys(NAMES, 1), consistency=ALL)
         for name in ("n4", "n5"):
             await add_guest(cluster, name)

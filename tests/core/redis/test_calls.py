@@ -11,11 +11,14 @@ from cluster.core.redis.calls import (
     TOO_MUCH,
     WORDS_MAX,
     CallError,
+    answer_body,
+    answers_in,
     body_of_calls,
     calls_of_body,
     execute,
     limited,
     unchanged,
+    why_discarded,
 )
 from cluster.core.redis.cell import KeyCell
 from cluster.core.redis.packed import Set, body_of_collection
@@ -203,3 +206,24 @@ def test_a_step_ends_before_it_takes_long(monkeypatch):
     assert answers == [6, [b"x"] * 6, [b"x"] * 6, *[Problem(TOO_MUCH)] * 2]
     with pytest.raises(CallError, match="words"):
         calls_of_body(body_of_calls([[b"rpush", *[b""] * WORDS_MAX]], 1))
+
+
+@pytest.mark.parametrize(
+    ("limit", "text"),
+    [
+        (cell.TOO_LONG, "string exceeds maximum allowed size (proto-max-bulk-len)"),
+        (cell.TOO_LARGE, "the value would have more bytes than nodes store (--value-max)"),
+        (cell.TOO_MANY, "a list, hash or set has at most 10000 members here"),
+        (
+            TOO_MUCH,
+            (
+                "commands handle at most 200000 members of a key in one step here, and answer at "
+                "most 1 MiB"
+            ),
+        ),
+    ],
+)
+def test_limits_travel_between_nodes_as_in_release_0_2(limit, text):
+    sent = [Problem(f"ERR {text}"), Problem(f"EXECABORT Transaction discarded because of: {text}")]
+    plain, whole = answers_in(bytes(16) + answer_body(sent))
+    assert plain is why_discarded(whole) is limit

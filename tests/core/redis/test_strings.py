@@ -2,7 +2,8 @@
 
 import pytest
 
-from cluster.core.redis.strings import added, replaces
+from cluster.core.redis.strings import added
+from cluster.core.redis.table import REPLACE, kind_of
 from cluster.core.storage.integers import body_of_integer
 from tests.core.redis.run import WALL_MS, Key
 
@@ -135,6 +136,9 @@ def test_getdel_getset_getex():
 
 
 def test_which_commands_do_not_depend_on_the_old_value():
+    def replaces(word, arguments):
+        return kind_of(word, [word, *arguments]) is REPLACE
+
     assert replaces(b"set", [b"NX"]), "this is the value"
     assert replaces(b"set", [b"v", b"EX", b"1"])
     assert not any(replaces(b"set", [b"v", word]) for word in (b"nx", b"XX", b"GET", b"keepttl"))

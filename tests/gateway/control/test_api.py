@@ -44,6 +44,7 @@ async def test_status():
             "reason": "",
             "safe_to_restart": False,
             "unsafe_reason": "n3 cannot be reached; it keeps hints for n2, n3",
+            "unsafe_lasts": False,
             "ending": False,
             "role": "owner",
             "silent": [],

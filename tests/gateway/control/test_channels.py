@@ -1,42 +1,38 @@
 """Messages reach all subscribers at all nodes, once and in order."""
 
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.core.redis.answers import decoded
 from cluster.errors import Timeout, Unavailable
 from cluster.gateway.control import channels
 from cluster.gateway.redis import publisher
-from tests.cluster.kit.memory_cluster import memory_cluster
-from tests.gateway.kit.identities import known, rules
+from tests.gateway.kit.identities import rules
 from tests.gateway.redis.ports import ports
-from tests.gateway.redis.talk import services_on, talker
+from tests.gateway.redis.talk import redis_cluster, services_of, talker
 
 
 async def heard(say):
-    """Return the next message to a client that listens."""
-    assert await say.connection._listener.wait()
-    data = say.connection._listener.take()
-    return decoded(b"*%d\r\n%s" % (data.count(b">"), data))
+    """Return the messages that a client gets within a second, or until it is cut off."""
+    found = []
+    with trio.move_on_after(1), suppress(trio.BrokenResourceError):
+        while True:
+            found.append(await say.receive())
+    return found
 
 
 @virtual()
 async def test_messages_reach_clients_of_all_nodes():
-    async with (
-        memory_cluster(3) as cluster,
-        cluster.client("n1") as one,
-        cluster.client("n2") as two,
-    ):
-        near = await talker(services_on(cluster, one))
-        far = await talker(services_on(cluster, two, name="n2"), 2)
+    async with redis_cluster(3) as cluster:
+        near = await talker(cluster)
+        far = await talker(cluster, "n2")
         assert await near("SUBSCRIBE news") == [b"subscribe", b"news", 1]
         assert await far("PSUBSCRIBE n?ws") == [b"psubscribe", b"n?ws", 1]
-        assert await near("PUBLISH news a") == 2
-        assert await far("PUBLISH news b") == 2
-        assert await near("PUBLISH other c") == 0
+        assert await (await talker(cluster))("PUBLISH news a") == 2
+        assert await (await talker(cluster, "n2"))("PUBLISH news b") == 2
+        assert await (await talker(cluster))("PUBLISH other c") == 0
         assert await heard(near) == [[b"message", b"news", b"a"], [b"message", b"news", b"b"]]
         assert await heard(far) == [
             [b"pmessage", b"n?ws", b"news", b"a"],
@@ -49,15 +45,15 @@ async def test_messages_reach_clients_of_all_nodes():
         assert (await near("PSUBSCRIBE", b"a" * 1025)).startswith("-ERR a pattern has at most")
         assert await near("UNSUBSCRIBE") == [b"unsubscribe", b"news", 0]
         assert await near("UNSUBSCRIBE") == [b"unsubscribe", None, 0]
-        far.connection.close()
+        await far("QUIT")
         assert await near("PUBLISH news d") == 0
 
 
 @virtual()
 async def test_a_node_that_is_gone_holds_nobody_up_for_long():
-    async with memory_cluster(3) as cluster, cluster.client("n1") as own:
-        say = await talker(services_on(cluster, own))
-        await say("SUBSCRIBE news")
+    async with redis_cluster(3) as cluster:
+        say = await talker(cluster)
+        await (await talker(cluster))("SUBSCRIBE news")
         cluster.kill("n3")
         began = trio.current_time()
         assert await say("PUBLISH news a") == 1
@@ -66,32 +62,28 @@ async def test_a_node_that_is_gone_holds_nobody_up_for_long():
 
 @virtual()
 async def test_a_resp2_subscriber_may_ping_and_unsubscribe_but_not_get():
-    async with memory_cluster(1) as cluster, cluster.client() as own:
-        say = await talker(services_on(cluster, own))
-        for line in (b"SUBSCRIBE a", b"GET k", b"PING", b"UNSUBSCRIBE", b"PING"):
-            await say.connection.answer([line.split()])
-        sent = b"".join(say.sent)
-        assert sent.startswith(
-            b"*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n-ERR Can't execute 'get': only"
-        )
-        assert b"*2\r\n$4\r\npong\r\n$0\r\n\r\n*3\r\n$11\r\nunsubscribe" in sent
-        assert sent.endswith(b"+PONG\r\n")
+    async with redis_cluster(1) as cluster:
+        say = await talker(cluster)
+        await say("HELLO 2")
+        assert await say("SUBSCRIBE a") == [b"subscribe", b"a", 1]
+        assert (await say("GET k")).startswith("-ERR Can't execute 'get': only")
+        assert await say("PING") == [b"pong", b""]
+        assert [await say("UNSUBSCRIBE"), await say("PING")] == [[b"unsubscribe", b"a", 0], "PONG"]
 
 
 @virtual()
 async def test_names_of_channels_obey_the_rules_of_keys():
-    async with memory_cluster(1) as cluster, cluster.client() as own:
-        say = await talker(services_on(cluster, own, known()))
+    async with redis_cluster(1, rules()) as cluster:
+        say = await talker(cluster)
         await say("AUTH some")
         assert await say("SUBSCRIBE own:a") == [b"subscribe", b"own:a", 1]
         assert (await say("SUBSCRIBE a")).startswith("-NOPERM")
         assert (await say("PUBLISH a b")).startswith("-NOPERM")
-        services = services_on(cluster, own, known())
-        other = await talker(services, 2)
+        other = await talker(cluster)
         await other("AUTH all")
         await other("SUBSCRIBE a")
         await other("SUBSCRIBE own:b")
-        some = await talker(services, 3)
+        some = await talker(cluster)
         await some("AUTH some")
         assert await some("PUBSUB CHANNELS") == [b"own:a", b"own:b"]
         assert (await some("PUBSUB NUMSUB a")).startswith("-NOPERM")
@@ -101,21 +93,17 @@ async def test_names_of_channels_obey_the_rules_of_keys():
 
 @virtual()
 async def test_a_client_whose_token_is_removed_hears_nothing_more():
-    async with memory_cluster(1) as cluster, cluster.client() as own:
-        identities = known()
-        say = await talker(services_on(cluster, own, identities))
+    async with redis_cluster(1, rules()) as cluster:
+        say = await talker(cluster)
         await say("AUTH reader")
         await say("SUBSCRIBE news")
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(say.connection.pass_on)  # it returns: then the connection is closed
-            channel = say.connection._services.publisher.channels
-            channel.deliver(b"news", b"heard")
-            await trio.sleep(1)
-            identities.authority.put_in_force(rules("writer"))
-            channel.deliver(b"news", b"secret")
-        sent = b"".join(say.sent)
-        assert b"heard" in sent
-        assert b"secret" not in sent
+        channel = say.services.publisher.channels
+        channel.deliver(b"news", b"heard")
+        assert await heard(say) == [[b"message", b"news", b"heard"]]
+        say.services.access_control.authority.put_in_force(rules("writer"))
+        channel.deliver(b"news", b"secret")
+        with pytest.raises(trio.BrokenResourceError):
+            await say.receive()
 
 
 @virtual()
@@ -132,16 +120,8 @@ async def test_a_client_that_does_not_read_is_cut_off():
 @asynccontextmanager
 async def listening_at_n3():
     """Yield a cluster, the services of n1, and a client of n3 that has yet to subscribe."""
-    async with (
-        memory_cluster(3) as cluster,
-        cluster.client("n1", host="port-1") as one,
-        cluster.client("n3", host="port-3") as three,
-        trio.open_nursery() as nursery,
-    ):
-        far = services_on(cluster, three, name="n3")
-        nursery.start_soon(far.publisher.watch)
-        yield cluster, services_on(cluster, one), await talker(far, 99)
-        nursery.cancel_scope.cancel()
+    async with redis_cluster(3) as cluster:
+        yield cluster, services_of(cluster), await talker(cluster, "n3")
 
 
 def lose_messages_to_n3(services, error=Timeout):
@@ -159,11 +139,11 @@ def lose_messages_to_n3(services, error=Timeout):
 
 @virtual()
 async def test_many_publishers_at_once_lose_nothing():
-    async with listening_at_n3() as (_, services, listener):
+    async with listening_at_n3() as (cluster, _, listener):
         await listener("SUBSCRIBE news")
 
         async def publish(number):
-            say = await talker(services, number)
+            say = await talker(cluster)
             for turn in range(3):
                 assert await say(f"PUBLISH news {number}:{turn}") == 1
 
@@ -180,7 +160,7 @@ async def test_many_publishers_at_once_lose_nothing():
 @virtual()
 async def test_a_listener_that_has_missed_a_message_is_cut_off(then):
     async with listening_at_n3() as (cluster, services, listener):
-        say, own = await talker(services), listener.connection._listener
+        say, own = await talker(cluster), listener.connection._listener
         await listener("SUBSCRIBE news")
         mend = lose_messages_to_n3(services)
         assert await say("PUBLISH news lost") == 0
@@ -191,7 +171,7 @@ async def test_a_listener_that_has_missed_a_message_is_cut_off(then):
             if then == "its publisher dies":
                 cluster.kill("n1")
             await trio.sleep(2 * publisher.CHECK_S + publisher.LATE_S)
-        assert (own.why_cut_off, own.take()) == (channels.MISSED, b"")
+        assert (own.why_cut_off, await heard(listener)) == (channels.MISSED, [])
 
 
 @virtual()
@@ -199,7 +179,7 @@ async def test_a_node_that_has_restarted_is_no_witness_that_nothing_was_missed()
     async with listening_at_n3() as (cluster, services, listener):
         await listener("SUBSCRIBE news")
         lose_messages_to_n3(services, Unavailable)
-        assert await (await talker(services))("PUBLISH news lost") == 0
+        assert await (await talker(cluster))("PUBLISH news lost") == 0
         cluster.kill("n1")
         cluster.kill("n2")
         await cluster.start("n2", seeds=("n3",), bootstrap_expect=3)
@@ -210,7 +190,7 @@ async def test_a_node_that_has_restarted_is_no_witness_that_nothing_was_missed()
 @virtual()
 async def test_a_listener_stays_if_it_misses_nothing():
     async with listening_at_n3() as (cluster, services, listener):
-        say = await talker(services)
+        say = await talker(cluster)
         mend = lose_messages_to_n3(services)
         await say("PUBLISH news earlier")
         mend()
@@ -225,8 +205,7 @@ async def test_a_listener_stays_if_it_misses_nothing():
 async def test_without_a_majority_listeners_are_cut_off_and_publishers_are_told():
     async with listening_at_n3() as (cluster, _, listener):
         await listener("SUBSCRIBE news")
-        for host in ("n3", "port-3"):
-            cluster.network.faults.partition(host, ["n1", "n2"])
+        cluster.network.faults.partition("n3", ["n1", "n2"])
         assert "may or may not" in await listener("PUBLISH other a")
         await trio.sleep(15)
         assert listener.connection._listener.why_cut_off == publisher.NO_MAJORITY
@@ -238,7 +217,7 @@ async def test_without_a_majority_listeners_are_cut_off_and_publishers_are_told(
 
 @virtual()
 async def test_a_node_of_the_last_release_gets_single_messages():
-    async with listening_at_n3() as (cluster, services, listener):
+    async with listening_at_n3() as (cluster, _, listener):
         topics = cluster["n3"].node.control._topics
         publish = topics["publish"]
 
@@ -247,9 +226,9 @@ async def test_a_node_of_the_last_release_gets_single_messages():
             return await publish(given, timeout_s)
 
         topics["publish"] = publish_one
-        listener.connection._services.publisher.channels.lacks = lambda _: False
+        listener.services.publisher.channels.lacks = lambda _: False
         await listener("SUBSCRIBE news")
-        say = await talker(services)
+        say = await talker(cluster)
         assert [await say("PUBLISH news a"), await say("PUBLISH news b")] == [1, 1]
         assert [message for _, _, message in await heard(listener)] == [b"a", b"b"]
 
@@ -261,17 +240,17 @@ async def test_nodes_of_releases_without_channels_count_for_the_majority():
             for topic in ("publish", "channels"):
                 del cluster[name].node.control._topics[topic]
         await listener("SUBSCRIBE news")
-        assert await listener("PUBLISH news a") == 1
+        assert await (await talker(cluster, "n3"))("PUBLISH news a") == 1
 
 
 @virtual()
 async def test_messages_come_before_the_end_of_their_subscription():
-    async with memory_cluster(1) as cluster, cluster.client() as own:
-        say = await talker(services_on(cluster, own))
+    async with redis_cluster(1) as cluster:
+        say = await talker(cluster)
         await say("SUBSCRIBE news")
-        say.connection._services.publisher.channels.deliver(b"news", b"a")
+        say.services.publisher.channels.deliver(b"news", b"a")
         await say.connection.answer([[b"UNSUBSCRIBE"]])
-        kinds = [each[0] for each in decoded(b"*2\r\n" + b"".join(say.sent))]
+        kinds = [each[0] for each in await heard(say)]
         assert kinds == [b"message", b"unsubscribe"]
 
 

@@ -5,6 +5,7 @@ import trio
 
 from actors.testing import virtual
 from cluster.core.identity.identity import Identity, Scope
+from cluster.core.messages.operations import FailureDetail
 from cluster.core.storage import record as records
 from cluster.core.storage.clock import stamp
 from cluster.errors import InvalidValue, Timeout
@@ -85,8 +86,9 @@ async def test_a_search_for_large_keys_begins_again_if_the_last_request_was_long
             put(node, b"k%d" % size, size % 1000)
         put(node, b"largest", 5000)
         node.world.slice_s = 0.3
-        with pytest.raises(Timeout, match="ask again"):
+        with pytest.raises(Timeout, match="ask again") as caught:
             await node.control.answer("large_keys", {}, 1.7)
+        assert caught.value.detail == FailureDetail.UNFINISHED
         deleted = records.tombstone(stamp((WALL_MS + 1) << 16, 9))
         node.world.table.apply(b"largest", deleted)
         await trio.sleep(SEARCH_AGE_S)

@@ -11,6 +11,7 @@ from redis.retry import Retry
 
 from actors import ChildSpec
 from cluster.core.identity.proofs import digest_of
+from cluster.core.values import Level
 from cluster.gateway.access.client_slots import ClientSlots
 from cluster.gateway.own_client import OwnDriver
 from cluster.gateway.redis import actor, pipelines
@@ -31,7 +32,7 @@ from tests.client.kit.fake_cluster import town_of
 from tests.cluster.kit.memory_cluster import generator
 from tests.gateway.kit.fake_node import WALL_MS, fake_node
 from tests.gateway.kit.identities import known
-from tests.gateway.redis.talk import requests_to, scan_at
+from tests.gateway.redis.talk import requests_to
 from tests.kit.certificates import local_files
 
 VALUE_MAX = 1000
@@ -48,12 +49,15 @@ async def port(connections_max=10, certificates=None, identities=None):
             def actor():
                 node = made[0]
                 client = OwnDriver(lambda: town.addresses[0], 30.0)
-                store, rng = RecordStore(client.driver, 30.0), generator(1)
+                local = requests_to(node.context.actor("replicator"), 30.0)
+                local.is_closed = True  # the keys are in the town
+                store = RecordStore(client.driver, 30.0, Level.QUORUM, Level.QUORUM, local, None)
+                rng = generator(1)
                 publisher = Publisher(node.control._node, node.control.channels, store)
-                scripts = Scripts(store, VALUE_MAX, lambda: WALL_MS, 30.0, rng)
+                scripts = Scripts(store, rng)
                 services = Services(
                     store=store,
-                    keyspace=Keyspace(store, "n1", scan_at(node.context), 256, rng),
+                    keyspace=Keyspace(store, "n1", None, 256, rng),
                     access_control=node.control.access_control,
                     publisher=publisher,
                     scripts=scripts,
@@ -62,13 +66,10 @@ async def port(connections_max=10, certificates=None, identities=None):
                     value_max=VALUE_MAX,
                     wall_ms=lambda: WALL_MS,
                 )
-                local = requests_to(node.context.actor("replicator"), 30.0)
-                local.is_closed = True  # the keys are in the town
                 return RedisActor(
                     services,
-                    Transactions(services, node.registry, 30.0, rng),
+                    Transactions(services, node.registry, rng, may_fill=False),
                     client,
-                    local,
                     SocketPort([listener]),
                     registry=node.registry,
                     places=ClientSlots("n1", connections_max, node.control.access_control.usages),

@@ -1,56 +1,49 @@
 """Commands with several keys: their portions, and their errors."""
 
-from contextlib import nullcontext
-from itertools import count
-
 import pytest
 
 from actors.testing import virtual
 from chaos.clients.redis import stream as streams
 from cluster.core.key_limits import REDIS_REQUEST_KEYS_MAX
-from cluster.core.redis.answers import Problem
 from cluster.core.redis.table import COMMANDS
-from cluster.errors import Timeout, Unavailable
+from cluster.errors import InvalidKey, Timeout, Unavailable
 from cluster.gateway.redis.batches import IN_PART, CommandBatch
 from tests.gateway.redis.ports import key_with, ports, requests_at, say
+from tests.gateway.redis.talk import redis_cluster, services_of, talker
 
 
-class Store:
-    has_contended = False
-    seeds = count()
-    together = nullcontext
+def failing(say, outcomes):
+    """Give the keys of each call these outcomes."""
 
-    def __init__(self):
-        self.sizes = []
+    async def finish(call, **_):
+        await call.wait()
+        call.has_all = False
+        return outcomes[: len(call.keys)]
 
-    def begin_read(self, keys, **_):
-        self.sizes.append(len(keys))
-
-    async def records(self, keys, _, **__):
-        return [None] * len(keys)
+    say.services.store.finish = finish
 
 
+@virtual()
 async def test_a_command_with_many_keys_lets_others_have_their_turn():
-    store = Store()
-    batch = CommandBatch(store, 100, lambda: 1)
-    keys = [b"%d" % number for number in range(2 * REDIS_REQUEST_KEYS_MAX + 5)]
-    batch.add(COMMANDS["mget"], [b"mget", *keys])
-    assert await batch.run() == [[None] * len(keys)]
-    assert store.sizes == [REDIS_REQUEST_KEYS_MAX, REDIS_REQUEST_KEYS_MAX, 5]
+    async with redis_cluster(1) as cluster:
+        batch = CommandBatch(services_of(cluster).store, 100, lambda: 1)
+        keys = [b"%d" % number for number in range(2 * REDIS_REQUEST_KEYS_MAX + 5)]
+        batch.add(COMMANDS["mget"], [b"mget", *keys])
+        before = await requests_at(cluster)
+        assert await batch.run() == [[None] * len(keys)]
+        assert await requests_at(cluster) - before == 3
 
 
+@virtual()
 async def test_a_key_that_cannot_be_read_is_not_answered_as_absent():
     """For a key that holds no text, MGET answers that it has no value, as Redis does."""
-    records = [bytes(16) + b"\x03\xc2", Unavailable("down")]
-
-    class Broken(Store):
-        async def records(self, keys, _, **__):
-            return records[: len(keys)]
-
-    for keys, answer in ([b"list"], [None]), ([b"list", b"lost"], Problem("CLUSTERDOWN down")):
-        batch = CommandBatch(Broken(), 100, lambda: 1)
-        batch.add(COMMANDS["mget"], [b"mget", *keys])
-        assert await batch.run() == [answer]
+    async with redis_cluster(1) as cluster:
+        say = await talker(cluster)
+        failing(say, [bytes(16) + b"\x03\xc2", Unavailable("down")])
+        assert [await say("MGET list"), await say("MGET list lost")] == [
+            [None],
+            "-CLUSTERDOWN down",
+        ]
 
 
 @pytest.mark.parametrize(
@@ -58,20 +51,16 @@ async def test_a_key_that_cannot_be_read_is_not_answered_as_absent():
     [
         ((Unavailable("down"), Unavailable("down")), "CLUSTERDOWN down"),
         ((Unavailable("down"), Timeout("late")), "ERR late"),
+        ((InvalidKey("empty"), Timeout("late")), "ERR late"),
         ((Unavailable("down"), b"stamp"), f"{IN_PART}CLUSTERDOWN down"),
     ],
 )
+@virtual()
 async def test_a_write_of_several_keys_says_that_nothing_was_done_only_if_so(outcomes, answer):
-    class Broken(Store):
-        def begin_write(self, *_):
-            return None
-
-        async def stamps(self, *_):
-            return outcomes
-
-    batch = CommandBatch(Broken(), 100, lambda: 1)
-    batch.add(COMMANDS["mset"], [b"mset", b"a", b"1", b"b", b"2"])
-    assert await batch.run() == [Problem(answer)]
+    async with redis_cluster(1) as cluster:
+        say = await talker(cluster)
+        failing(say, outcomes)
+        assert await say("MSET a 1 b 2") == f"-{answer}"
 
 
 @pytest.mark.parametrize("nodes", [3, 12])
@@ -128,3 +117,16 @@ async def test_the_first_owner_of_a_key_executes_commands_without_its_client():
             assert [await say(link, f"INCR {key}") for _ in range(3)] == [1, 2, 3]
             assert await requests_at(cluster, first) - before == 3
             assert cluster["n1"].counter("hypercache_dist_connections", kind="client") == clients
+
+
+@virtual()
+async def test_picks_of_the_same_millisecond_differ():
+    async with redis_cluster(1) as cluster:
+        services = services_of(cluster)
+        now_ms = services.wall_ms()
+        object.__setattr__(services, "wall_ms", lambda: now_ms)
+        say = await talker(cluster)
+        await say("SADD s", *(b"%d" % at for at in range(1000)))
+        pick = [b"SRANDMEMBER", b"s"]
+        assert len({await say("SRANDMEMBER s") for _ in range(20)}) > 15
+        assert len({each for _ in range(10) for each in await say.many(pick, pick)}) > 15

@@ -16,15 +16,14 @@ from cluster.core.redis.answers import Problem, encoded
 from cluster.core.redis.calls import body_of_calls
 from cluster.gateway.redis import batches, connection, keyspace
 from cluster.gateway.redis.records.store import RecordStore
-from tests.cluster.kit.memory_cluster import memory_cluster
-from tests.gateway.kit.identities import known
-from tests.gateway.redis.talk import VALUE_MAX, local_requests, services_on, talker
+from tests.gateway.kit.identities import rules
+from tests.gateway.redis.talk import VALUE_MAX, redis_cluster, services_of, talker
 
 
 @virtual()
 async def test_one_store_for_both_kinds_of_clients():
-    async with memory_cluster(3) as cluster, cluster.client() as cache, cluster.client() as own:
-        say = await talker(services_on(cluster, own))
+    async with redis_cluster(3) as cluster, cluster.client() as cache:
+        say = await talker(cluster)
         assert await say("SET n 10") == "OK"
         assert [await say("INCR n"), await say("GET n"), await cache.get("n")] == [11, b"11", b"11"]
         await cache.set("text", "é")
@@ -39,8 +38,8 @@ async def test_one_store_for_both_kinds_of_clients():
 
 @virtual()
 async def test_a_pipeline_keeps_the_order_on_each_key():
-    async with memory_cluster(3) as cluster, cluster.client() as own:
-        say = await talker(services_on(cluster, own))
+    async with redis_cluster(3) as cluster:
+        say = await talker(cluster)
         words = [b"SET a 1", b"INCR a", b"GET a", b"SET b 5 NX", b"DEL a", b"GET a", b"foo", b"GET"]
         answers = await say.many(*(line.split() for line in words))
         assert answers[:6] == ["OK", 2, b"2", "OK", 1, None]
@@ -51,8 +50,8 @@ async def test_a_pipeline_keeps_the_order_on_each_key():
 
 @virtual()
 async def test_a_command_that_needs_an_ordered_database_names_its_url():
-    async with memory_cluster(3) as cluster, cluster.client() as own:
-        say = await talker(services_on(cluster, own))
+    async with redis_cluster(3) as cluster:
+        say = await talker(cluster)
         error = "ERR 'rename' needs an ordered database, 16 to 31: use redis://HOST:PORT/16"
         assert await say("RENAME a b") == f"-{error}"
         lines = (b"MULTI", b"SET a 1", b"RENAME a b", b"EXEC", b"GET a")
@@ -64,12 +63,8 @@ async def test_a_command_that_needs_an_ordered_database_names_its_url():
 
 @virtual()
 async def test_a_pipeline_of_reads_answers_what_each_key_holds():
-    async with (
-        memory_cluster(3) as cluster,
-        cluster.client() as own,
-        local_requests(cluster) as local,
-    ):
-        say = await talker(services_on(cluster, own, local=local))
+    async with redis_cluster(3) as cluster, cluster.client() as own:
+        say = await talker(cluster)
         await own.set("list", [1])
         await say.many(
             [b"SET", b"a", b"1"], [b"SET", b"brief", b"2", b"PX", b"3000"], [b"INCR", b"n"]
@@ -90,40 +85,36 @@ async def test_a_pipeline_of_reads_answers_what_each_key_holds():
 
 @virtual()
 async def test_counters_of_two_nodes_count_everything_once():
-    async with (
-        memory_cluster(3) as cluster,
-        cluster.client("n1") as one,
-        cluster.client("n2") as two,
-    ):
+    async with redis_cluster(3) as cluster:
         sums = []
 
-        async def count(own, number):
-            say = await talker(services_on(cluster, own), number)
+        async def count(number):
+            say = await talker(cluster, f"n{1 + number % 2}")
             for _ in range(20):
                 sums.append(await say("INCR n"))
                 await say("APPEND t x")
 
         async with trio.open_nursery() as nursery:
             for number in range(1, 5):
-                nursery.start_soon(count, one if number % 2 else two, number)
+                nursery.start_soon(count, number)
         assert sorted(sums) == list(range(1, 81))
-        assert await (await talker(services_on(cluster, one)))("STRLEN t") == 80
+        assert await (await talker(cluster))("STRLEN t") == 80
 
 
 @virtual()
 async def test_only_one_of_many_sets_an_absent_key():
-    async with memory_cluster(3) as cluster, cluster.client() as own, cluster.client() as other:
+    async with redis_cluster(3) as cluster:
         won = []
 
-        async def lock(client, number):
-            say = await talker(services_on(cluster, client), number)
+        async def lock(number):
+            say = await talker(cluster, f"n{1 + number % 2}")
             won.append(await say(f"SET lock {number} NX PX 5000"))
 
         async with trio.open_nursery() as nursery:
             for number in range(1, 9):
-                nursery.start_soon(lock, own if number % 2 else other, number)
+                nursery.start_soon(lock, number)
         assert sorted(won, key=str) == [None] * 7 + ["OK"]
-        say = await talker(services_on(cluster, own))
+        say = await talker(cluster)
         assert await say("PTTL lock") > 4000
         await trio.sleep(5)
         assert await say("SET lock 9 NX") == "OK"
@@ -131,9 +122,8 @@ async def test_only_one_of_many_sets_an_absent_key():
 
 @virtual()
 async def test_transactions():
-    async with memory_cluster(3) as cluster, cluster.client() as own:
-        services = services_on(cluster, own)
-        say, other = await talker(services), await talker(services, 2)
+    async with redis_cluster(3) as cluster:
+        say, other = await talker(cluster), await talker(cluster)
         assert await say("EXEC") == "-ERR EXEC without MULTI"
         lines = (b"MULTI", b"SET a 1", b"INCR a", b"PING", b"GET a", b"EXEC")
         answers = await say.many(*(line.split() for line in lines))
@@ -156,8 +146,8 @@ async def test_transactions():
 
 @virtual()
 async def test_collections():
-    async with memory_cluster(3) as cluster, cluster.client() as own, cluster.client() as cache:
-        say = await talker(services_on(cluster, own))
+    async with redis_cluster(3) as cluster, cluster.client() as cache:
+        say = await talker(cluster)
         assert [await say("ZADD top 2 b 1 a"), await say("HSET user name Ada")] == [2, 1]
         assert await say("ZRANGE top 0 -1 WITHSCORES") == [[b"a", 1.0], [b"b", 2.0]]
         assert await cache.get("user") == {b"name": b"Ada"}
@@ -172,8 +162,8 @@ async def test_collections():
 
 @virtual()
 async def test_a_pipeline_goes_on_where_a_step_has_ended(monkeypatch):
-    async with memory_cluster(3) as cluster, cluster.client() as own:
-        say = await talker(services_on(cluster, own))
+    async with redis_cluster(3) as cluster:
+        say = await talker(cluster)
         monkeypatch.setattr(calls, "HANDLED_MAX", 10)
         words = [b"RPUSH l 1 2 3 4 5 6", *[b"LRANGE l 0 -1"] * 4, b"RPUSH l 7"]
         answers = await say.many(*(line.split() for line in words))
@@ -187,8 +177,8 @@ async def test_a_pipeline_goes_on_where_a_step_has_ended(monkeypatch):
 @virtual()
 async def test_a_command_with_very_many_keys(monkeypatch):
     monkeypatch.setattr(batches, "KEYS_AT_ONCE", 5)
-    async with memory_cluster(3) as cluster, cluster.client() as own:
-        say = await talker(services_on(cluster, own))
+    async with redis_cluster(3) as cluster:
+        say = await talker(cluster)
         names = [b"%d" % number for number in range(12)]
         assert await say("MSET", *[word for name in names for word in (name, name)]) == "OK"
         assert await say("MGET absent", *names) == [None, *names]
@@ -205,13 +195,19 @@ async def test_a_command_with_very_many_keys(monkeypatch):
 
 @virtual()
 async def test_a_large_value_is_read_as_often_as_a_pipeline_asks():
-    async with memory_cluster(3) as cluster, cluster.client() as own:
-        say = await talker(services_on(cluster, own))
+    async with redis_cluster(3) as cluster:
+        say = await talker(cluster)
         value = b"x" * VALUE_MAX
         reads = [[b"GET", b"k"]] * 63
         assert await say.many([b"SET", b"k", value], *reads) == ["OK", *[value] * 63]
         *_, answers = await say.many([b"MULTI"], [b"SET", b"k", value], *reads[:5], [b"EXEC"])
         assert answers == ["OK", *[value] * 5]
+
+
+def send_by(say, send_all):
+    """Let a function take what the node sends to a talker, at its own pace."""
+    stream = say.connection._stream
+    stream.send_now, stream.send_all = lambda _: False, send_all
 
 
 class SlowReader:
@@ -220,7 +216,7 @@ class SlowReader:
     def __init__(self, say):
         self.say, self.reads, self.error = say, trio.Event(), None
         self.found = hashlib.sha256()
-        say.send_now, say.send_all = lambda _: False, self.send_all
+        send_by(say, self.send_all)
 
     async def send_all(self, data):
         await self.reads.wait()
@@ -239,19 +235,15 @@ class SlowReader:
 @virtual()
 async def test_large_answers_wait_for_room_without_taking_memory():
     size, room = 300_000, 16
-    async with (
-        memory_cluster(3) as cluster,
-        cluster.client() as own,
-        local_requests(cluster) as local,
-    ):
-        services = services_on(cluster, own, local=local)
+    async with redis_cluster(3) as cluster:
+        services = services_of(cluster)
         services.access_control.kept._capacity.size = room * size + 1000
-        say = await talker(services)
+        say = await talker(cluster)
         names = [b"%d" % number for number in range(10)]
         values = [name * size for name in names]
         for name, value in zip(names, values, strict=True):
             assert await say("SET", name, value) == "OK"
-        slow = [SlowReader(await talker(services, 2 + number)) for number in range(40)]
+        slow = [SlowReader(await talker(cluster)) for _ in range(40)]
         reads = [[b"GET", name] for name in names]
         commands = [*reads, [b"SET", b"k", b"1"], [b"MGET", *names[:3]], [b"GET", b"k"]]
         answers = [*values, "OK", values[:3], b"1"]
@@ -274,10 +266,10 @@ async def test_large_answers_wait_for_room_without_taking_memory():
 
 @virtual()
 async def test_a_client_that_takes_no_answers_makes_room_for_others():
-    async with memory_cluster(3) as cluster, cluster.client() as own:
-        services = services_on(cluster, own)
+    async with redis_cluster(3) as cluster:
+        services = services_of(cluster)
         services.access_control.kept._capacity.size = VALUE_MAX + 1000
-        say, other = SlowReader(await talker(services)), await talker(services, 2)
+        say, other = SlowReader(await talker(cluster)), await talker(cluster)
         await other("SET", b"k", b"x" * VALUE_MAX)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(say.ask, [b"GET", b"k"])
@@ -290,15 +282,15 @@ async def test_a_client_that_takes_no_answers_makes_room_for_others():
 @virtual()
 async def test_answers_that_cannot_be_made_again_have_a_limit():
     """They are those to transactions, scripts, writes, and commands with very many keys."""
-    async with memory_cluster(3) as cluster, cluster.client() as own:
-        services = services_on(cluster, own)
+    async with redis_cluster(3) as cluster:
+        services = services_of(cluster)
         services.access_control.kept._made.size = 3 * VALUE_MAX
-        other = await talker(services, 2)
+        other = await talker(cluster)
         value = b"x" * VALUE_MAX
         await other("SET", b"k", value)
         reads = [[b"GET", b"k"]] * 2
         async with trio.open_nursery() as nursery:
-            slow = SlowReader(await talker(services))
+            slow = SlowReader(await talker(cluster))
             nursery.start_soon(slow.ask, [b"MULTI"], *reads, [b"EXEC"])
             await trio.sleep(0.1)
             *_, found = await other.many([b"MULTI"], [b"INCR", b"n"], *reads, [b"EXEC"])
@@ -312,8 +304,8 @@ async def test_answers_that_cannot_be_made_again_have_a_limit():
 @virtual()
 async def test_a_pipeline_loses_no_value_that_it_takes_out():
     """A node has room for a few of these values in one reply."""
-    async with memory_cluster(3) as cluster, cluster.client() as own:
-        say = await talker(services_on(cluster, own))
+    async with redis_cluster(3) as cluster:
+        say = await talker(cluster)
         names, value = [b"%d" % number for number in range(20)], b"x" * 500_000
         for name in names:
             await say("RPUSH", name, value)
@@ -326,8 +318,8 @@ async def test_a_pipeline_loses_no_value_that_it_takes_out():
 
 @virtual()
 async def test_a_write_is_answered_though_large_answers_follow():
-    async with memory_cluster(3) as cluster, cluster.client() as own:
-        say = await talker(services_on(cluster, own))
+    async with redis_cluster(3) as cluster:
+        say = await talker(cluster)
         value = b"x" * 900_000
         await say("SET", b"k", value)
         found = await say.many([b"APPEND", b"k", b"y"], *[[b"GET", b"k"]] * 10)
@@ -338,15 +330,11 @@ async def test_a_write_is_answered_though_large_answers_follow():
 @virtual()
 async def test_a_large_answer_has_its_turn_among_smaller_ones():
     size = 400_000
-    async with (
-        memory_cluster(3) as cluster,
-        cluster.client() as own,
-        local_requests(cluster) as local,
-    ):
-        services = services_on(cluster, own, local=local)
+    async with redis_cluster(3) as cluster:
+        services = services_of(cluster)
         services.access_control.kept._capacity.size = 10 * size + 1000
         names = [b"%d" % number for number in range(8)]
-        talkers = [await talker(services, 1 + number) for number in range(9)]
+        talkers = [await talker(cluster) for _ in range(9)]
         for name in names:
             await talkers[0]("SET", name, name * size)
 
@@ -354,7 +342,7 @@ async def test_a_large_answer_has_its_turn_among_smaller_ones():
             await trio.sleep(0.001 * (len(data) / 65536 + 1))
 
         for say in talkers:
-            say.send_now, say.send_all = lambda _: False, take
+            send_by(say, take)
 
         async def read(say, name):
             while True:
@@ -371,9 +359,8 @@ async def test_a_large_answer_has_its_turn_among_smaller_ones():
 
 @virtual()
 async def test_messages_of_channels_stand_between_answers():
-    async with memory_cluster(3) as cluster, cluster.client() as own:
-        services = services_on(cluster, own)
-        say, other = await talker(services), await talker(services, 2)
+    async with redis_cluster(3) as cluster:
+        say, other = await talker(cluster), await talker(cluster)
         values = [b"a" * 300_000, b"b" * 300_000]
         assert await say("MSET", b"a", values[0], b"b", values[1]) == "OK"
         sent = []
@@ -382,9 +369,8 @@ async def test_messages_of_channels_stand_between_answers():
             sent.append(data)
             await trio.sleep(0.01)
 
-        say.client.protocol, say.send_now, say.send_all = 3, lambda _: False, send_slowly
+        send_by(say, send_slowly)
         async with trio.open_nursery() as nursery:
-            say.connection._start = lambda: nursery.start_soon(say.connection.pass_on)
             await say.connection.answer([[b"SUBSCRIBE", b"news"]])
 
             async def publish():
@@ -410,8 +396,8 @@ async def test_messages_of_channels_stand_between_answers():
 @virtual()
 async def test_answers_have_no_more_bytes_than_a_command_may(monkeypatch):
     monkeypatch.setattr(batches, "READS_AT_ONCE", 5)
-    async with memory_cluster(3) as cluster, cluster.client() as own:
-        say = await talker(services_on(cluster, own))
+    async with redis_cluster(3) as cluster:
+        say = await talker(cluster)
         say.connection._queued_bytes_max = 1000
         names = [b"%d" % number for number in range(20)]
         await say("MSET", *[word for name in names for word in (name, b"x" * 100)])
@@ -425,12 +411,13 @@ async def test_answers_have_no_more_bytes_than_a_command_may(monkeypatch):
 
 @virtual()
 async def test_limits():
-    async with memory_cluster(1) as cluster, cluster.client() as own:
-        say = await talker(services_on(cluster, own))
+    async with redis_cluster(1) as cluster:
+        say = await talker(cluster)
         assert await say(f"SCAN {'9' * 5000}") == "-ERR invalid cursor"
         names = [b"%d" % number for number in range(connection.CHANNELS_MAX)]
-        await say.connection.answer([[b"SUBSCRIBE", *names]])
-        say.sent.clear()
+        await say("SUBSCRIBE", *names)
+        for _ in names[1:]:
+            await say.receive()
         assert "at most 1000 channels" in await say("PSUBSCRIBE a*")
         await say("MULTI")
         say.connection._transaction._bytes_max = 7
@@ -441,8 +428,8 @@ async def test_limits():
 
 @virtual()
 async def test_databases_and_all_keys():
-    async with memory_cluster(3) as cluster, cluster.client() as own, cluster.client() as cache:
-        say = await talker(services_on(cluster, own))
+    async with redis_cluster(3) as cluster, cluster.client() as cache:
+        say = await talker(cluster)
         await cache.set_many({f"k:{number}": "v" for number in range(50)})
         assert await say("SELECT 32") == "-ERR DB index is out of range"
         assert [await say("SELECT 1"), await say("SET k:7 other"), await say("KEYS *")] == [
@@ -480,8 +467,8 @@ async def test_all_keys_are_listed_by_as_few_nodes_as_are_needed(monkeypatch):
 
     monkeypatch.setattr(RecordStore, "ask", noted)
     monkeypatch.setattr(keyspace, "LISTED_KEYS_MAX", 10)
-    async with memory_cluster(3) as cluster, cluster.client("n1") as own:
-        say = await talker(services_on(cluster, own))
+    async with redis_cluster(3) as cluster, cluster.client("n1") as own:
+        say = await talker(cluster)
         await own.set_many({f"k:{number}": "v" for number in range(200)})
         assert await say("DBSIZE") == 200
         assert asked["n2"] > 5 > asked["n3"] == 0
@@ -495,9 +482,9 @@ async def test_all_keys_are_listed_by_as_few_nodes_as_are_needed(monkeypatch):
 
 @virtual()
 async def test_identities_and_their_keys():
-    async with memory_cluster(3) as cluster, cluster.client() as own, cluster.client() as cache:
+    async with redis_cluster(3, rules()) as cluster, cluster.client(token="all") as cache:
         await cache.set_many({"own:a": "1", "b": "2"})
-        say = await talker(services_on(cluster, own, known()))
+        say = await talker(cluster)
         assert await say("GET own:a") == "-NOAUTH Authentication required."
         assert (await say("HELLO 3")).startswith("-NOAUTH HELLO")
         assert (await say("AUTH nonsense")).startswith("-WRONGPASS")
@@ -536,10 +523,11 @@ class Verifier:
 
 @virtual()
 async def test_a_password_that_a_verifier_knows_is_checked_again_without_the_client():
-    async with memory_cluster(1) as cluster, cluster.client() as own:
-        identities = known("writer")
+    async with redis_cluster(1) as cluster:
+        identities = services_of(cluster).access_control._identities
+        identities.authority.put_in_force(rules("writer"))
         identities.verifier = verifier = Verifier()
-        say = await talker(services_on(cluster, own, identities))
+        say = await talker(cluster)
         assert await say("AUTH ada") == "OK"
         for _ in range(3):
             assert await say("GET k") is None
@@ -553,8 +541,8 @@ async def test_a_password_that_a_verifier_knows_is_checked_again_without_the_cli
 
 @virtual()
 async def test_handshake_and_introspection_commands_get_redis_replies():
-    async with memory_cluster(1) as cluster, cluster.client() as own:
-        say = await talker(services_on(cluster, own))
+    async with redis_cluster(1) as cluster:
+        say = await talker(cluster)
         hello = await say("HELLO 3 SETNAME web")
         assert (hello[b"server"], hello[b"version"]) == (b"redis", b"7.2.0")
         assert [await say("CLIENT GETNAME"), await say("CLIENT ID")] == [b"web", 1]
@@ -578,30 +566,30 @@ async def test_handshake_and_introspection_commands_get_redis_replies():
 
 @virtual()
 async def test_scripts_take_effect_in_one_step():
-    async with memory_cluster(3) as cluster, cluster.client() as one, cluster.client() as two:
+    async with redis_cluster(3) as cluster:
         source = (
             b"local n = redis.call('GET', KEYS[1]) or 0 return redis.call('SET', KEYS[1], n + 1)"
         )
         sums = []
 
-        async def count(own, number):
-            say = await talker(services_on(cluster, own), number)
+        async def count(number):
+            say = await talker(cluster, f"n{1 + number % 2}")
             for _ in range(10):
                 answer = await say("EVAL", source, b"1", b"n")
                 sums.append(answer)
 
         async with trio.open_nursery() as nursery:
             for number in range(1, 5):
-                nursery.start_soon(count, one if number % 2 else two, number)
-        say = await talker(services_on(cluster, one))
+                nursery.start_soon(count, number)
+        say = await talker(cluster)
         assert (sums, await say("GET n")) == (["OK"] * 40, b"40")
 
 
 @virtual()
 async def test_a_lock_of_redis_py():
     """redis-py extends and releases a lock by scripts."""
-    async with memory_cluster(3) as cluster, cluster.client() as own:
-        say = await talker(services_on(cluster, own))
+    async with redis_cluster(3) as cluster:
+        say = await talker(cluster)
         name = await say("SCRIPT LOAD", Lock.LUA_RELEASE_SCRIPT.encode())
         assert await say("SCRIPT EXISTS", name, b"0" * 40) == [1, 0]
         assert await say("SET lock token NX PX 5000") == "OK"
@@ -620,8 +608,8 @@ async def test_a_lock_of_redis_py():
 
 @virtual()
 async def test_a_script_takes_out_the_members_that_it_has_seen():
-    async with memory_cluster(3) as cluster, cluster.client() as own:
-        say = await talker(services_on(cluster, own))
+    async with redis_cluster(3) as cluster:
+        say = await talker(cluster)
         members = [b"%d" % number for number in range(50)]
         await say("SADD s", *members)
         taken = [
@@ -634,8 +622,8 @@ async def test_a_script_takes_out_the_members_that_it_has_seen():
 @virtual()
 async def test_calls_that_a_node_of_redis_would_not_send_harm_nobody():
     """Any client may send `calls` that do not come from a node's Redis port."""
-    async with memory_cluster(3) as cluster, cluster.client() as own:
-        store = services_on(cluster, own).store
+    async with redis_cluster(3) as cluster:
+        store = services_of(cluster).store
         (refusal,) = await store.execute({b"k": body_of_calls([[b"lset", b"0"]], VALUE_MAX)})
         assert "another number of arguments" in str(refusal)
         calls = [[b"setrange", b"%d" % 10**12, b"x"], [b"strlen"]]
@@ -646,16 +634,12 @@ async def test_calls_that_a_node_of_redis_would_not_send_harm_nobody():
 
 @virtual()
 async def test_counters_lose_and_repeat_nothing_while_a_node_dies():
-    async with (
-        memory_cluster(3) as cluster,
-        cluster.client("n1") as one,
-        cluster.client("n2") as two,
-    ):
+    async with redis_cluster(3) as cluster:
         sums, unknown = [], 0
 
-        async def count(own, name, number):
+        async def count(name):
             nonlocal unknown
-            say = await talker(services_on(cluster, own, name=name), number)
+            say = await talker(cluster, name)
             for _ in range(25):
                 answer = await say("INCR n")
                 if isinstance(answer, int):
@@ -665,12 +649,11 @@ async def test_counters_lose_and_repeat_nothing_while_a_node_dies():
                 await trio.sleep(0.01)
 
         async with trio.open_nursery() as nursery:
-            for number in range(1, 5):
-                own, name = (one, "n1") if number % 2 else (two, "n2")
-                nursery.start_soon(count, own, name, number)
+            for name in ("n1", "n2") * 2:
+                nursery.start_soon(count, name)
             await trio.sleep(0.1)
             cluster.kill("n3")
         assert len(set(sums)) == len(sums) > 50, "no two clients get the same sum"
-        say = await talker(services_on(cluster, one))
+        say = await talker(cluster)
         total = int(await say("GET n"))
         assert len(sums) <= total <= len(sums) + unknown

@@ -1,13 +1,11 @@
 """How many messages between nodes the INCR commands of Redis clients cost."""
 
-from contextlib import AsyncExitStack
-
 import pytest
 import trio
 
 from actors.testing import run_virtual
-from tests.cluster.kit.memory_cluster import QUIET, memory_cluster
-from tests.gateway.redis.talk import local_requests, services_on, talker
+from tests.cluster.kit.memory_cluster import QUIET
+from tests.gateway.redis.talk import redis_cluster, talker
 
 TIMES = 20
 
@@ -24,13 +22,8 @@ def frames_between(cluster):
 
 async def frames_of_counting(ports, clients):
     """Have clients of these nodes increment one counter; returns the frames that this took."""
-    async with memory_cluster(3, **QUIET) as cluster, AsyncExitStack() as stack:
-        services = []
-        for name in ports:
-            own = await stack.enter_async_context(cluster.client(name))
-            local = await stack.enter_async_context(local_requests(cluster, name))
-            services.append(services_on(cluster, own, name=name, local=local))
-        say = [await talker(services[at % len(ports)], at + 1) for at in range(clients)]
+    async with redis_cluster(3, **QUIET) as cluster:
+        say = [await talker(cluster, ports[at % len(ports)]) for at in range(clients)]
         for each in say:
             await each("INCR n")
         await trio.sleep(5)

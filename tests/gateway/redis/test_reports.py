@@ -7,9 +7,8 @@ from cluster.client.control.key_listing import KeyListing
 from cluster.config import Config
 from cluster.core.redis.answers import NO_LIST
 from cluster.gateway.redis import reports
-from tests.cluster.kit.memory_cluster import memory_cluster
-from tests.gateway.kit.identities import known
-from tests.gateway.redis.talk import services_on, talker
+from tests.gateway.kit.identities import rules
+from tests.gateway.redis.talk import redis_cluster, talker
 
 
 def test_settings_are_the_options_of_the_node():
@@ -24,8 +23,8 @@ def test_settings_are_the_options_of_the_node():
 
 @virtual()
 async def test_the_keys_of_each_database(monkeypatch):
-    async with memory_cluster(3) as cluster, cluster.client() as own:
-        say = await talker(services_on(cluster, own))
+    async with redis_cluster(3) as cluster:
+        say = await talker(cluster)
         for line in ("SET a 1", "SELECT 12", "MSET a 1 b 2 gone 3", "DEL gone", "SET c 3 EX 100"):
             await say(line)
         await say("SCRIPT LOAD", b"return 1")
@@ -41,8 +40,8 @@ async def test_the_keys_of_each_database(monkeypatch):
 
 @virtual()
 async def test_statistics_can_be_reset_and_keys_are_found():
-    async with memory_cluster(1) as cluster, cluster.client() as own:
-        say = await talker(services_on(cluster, own))
+    async with redis_cluster(1) as cluster:
+        say = await talker(cluster)
         assert await say("COMMAND GETKEYS EVAL script 2 a b c") == [b"a", b"b"]
         assert await say("COMMAND GETKEYS EVAL script 3 a") == []
         assert await say("COMMAND GETKEYS WATCH a b") == [b"a", b"b"]
@@ -52,8 +51,8 @@ async def test_statistics_can_be_reset_and_keys_are_found():
 
 @virtual()
 async def test_the_memory_of_a_key_is_its_share_of_that_of_the_node():
-    async with memory_cluster(1) as cluster, cluster.client() as own:
-        say = await talker(services_on(cluster, own, known()))
+    async with redis_cluster(1, rules()) as cluster:
+        say = await talker(cluster)
         await say("AUTH all")
         await say("SET k", b"v" * 1000)
         used = await say("MEMORY USAGE k SAMPLES 0")
@@ -66,10 +65,8 @@ async def test_the_memory_of_a_key_is_its_share_of_that_of_the_node():
 
 @virtual()
 async def test_the_list_of_clients():
-    async with memory_cluster(1) as cluster, cluster.client() as own:
-        services = services_on(cluster, own, known())
-        admin, reader, listener = every = [await talker(services, at) for at in (1, 2, 3)]
-        services.reports.listed = lambda: [each.client for each in every]
+    async with redis_cluster(1, rules()) as cluster:
+        admin, reader, listener = every = [await talker(cluster) for _ in range(3)]
         for each, name in zip(every, (b"all", b"reader", b"reader"), strict=True):
             await each("AUTH", name)
         await listener("SUBSCRIBE c")
@@ -109,8 +106,8 @@ async def test_a_node_names_itself_as_the_master_while_it_is_ready():
 async def test_an_empty_database_beside_a_large_one_takes_one_page(monkeypatch):
     pages, page = [], KeyListing.page
     monkeypatch.setattr(KeyListing, "page", lambda *given: pages.append(given) or page(*given))
-    async with memory_cluster(3) as cluster, cluster.client("n1") as own:
-        say = await talker(services_on(cluster, own))
+    async with redis_cluster(3) as cluster, cluster.client("n1") as own:
+        say = await talker(cluster)
         await own.set_many({f"k{number}": 1 for number in range(12_000)})
         await say("SELECT 1")
         assert (await say("DBSIZE"), len(pages)) == (0, 1)

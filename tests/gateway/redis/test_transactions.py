@@ -14,22 +14,17 @@ from cluster.errors import ClusterError, Timeout, Unavailable
 from cluster.gateway.redis.batches import TOO_LONG
 from cluster.gateway.redis.transactions import watches
 from cluster.gateway.redis.transactions.execution import IN_PART, TRANSACTIONS_TOTAL
-from tests.cluster.kit.memory_cluster import memory_cluster
-from tests.gateway.redis.talk import VALUE_MAX, services_on, talker
+from tests.gateway.redis.talk import VALUE_MAX, redis_cluster, talker
 
 ADD = "EVAL \"return redis.call('INCR', KEYS[1])\" 1"
 
 
 @asynccontextmanager
 async def two_clients(**options):
-    async with (
-        memory_cluster(3, **options) as cluster,
-        cluster.client("n1") as one,
-        cluster.client("n2") as two,
-    ):
-        say = await talker(services_on(cluster, one))
+    async with redis_cluster(3, **options) as cluster:
+        say = await talker(cluster)
         say.cluster = cluster
-        yield say, await talker(services_on(cluster, two, name="n2"), 2)
+        yield say, await talker(cluster, "n2")
 
 
 async def run(say, *lines):
@@ -40,7 +35,7 @@ async def run(say, *lines):
 
 def before_step(say, number, action):
     """Await an action before the client's coordinated step of this number; 1 is the first."""
-    store = say.connection._services.store
+    store = say.services.store
     execute, steps = store.execute, []
 
     async def later(bodies, conditions=()):
@@ -53,11 +48,10 @@ def before_step(say, number, action):
         return await execute(bodies, conditions)
 
     store.execute = later
-    say.connection._transaction._shared.may_fill = False
 
 
 def counted(say):
-    series = say.registry.find(TRANSACTIONS_TOTAL).series
+    series = say.cluster["n1"].node.registry.find(TRANSACTIONS_TOTAL).series
     return {labels: each.value for labels, each in series.items()}
 
 
@@ -100,7 +94,7 @@ async def test_messages_follow_the_writes_and_only_those():
             seen.append(await other("GET k"))
             return 0
 
-        say.connection._services.publisher.publish = publish
+        say.services.publisher.publish = publish
         assert await run(say, "PUBLISH c m", "SET k 1") == [0, "OK"]
         await say("WATCH k")
         before_step(say, 1, lambda: other("SET k 2"))
@@ -151,9 +145,7 @@ async def test_a_watch_that_could_miss_a_change_lets_nothing_run(monkeypatch):
 
 @virtual()
 async def test_a_long_watch_sees_a_value_that_has_expired_and_is_purged():
-    async with two_clients() as (say, other), trio.open_nursery() as nursery:
-        nursery.start_soon(say.watches.run)
-        nursery.start_soon(other.watches.run)
+    async with two_clients() as (say, other):
         await say("WATCH k")
         await other("WATCH untouched")
         await other("SET k 1 PX 100")
@@ -161,7 +153,6 @@ async def test_a_long_watch_sees_a_value_that_has_expired_and_is_purged():
         assert set((await say.cluster.held("k")).values()) == {None}
         assert await run(say, "SET k 2") is None
         assert await run(other, "SET untouched 2") == ["OK"]
-        nursery.cancel_scope.cancel()
 
 
 @pytest.mark.parametrize("others", [(), ("SET new 1", "DEL old")])
@@ -218,8 +209,10 @@ async def test_nil_means_that_nothing_was_written():
         assert await run(say, *move) == [11, 8, "OK"]
         scope = "watch_across_keys"
         assert counted(say) == {(scope, each): 1 for each in ("changed", "partial", "done")}
-        assert say.cluster.logged("10.0.0.1:1 (INCR DECR SET) uses WATCH with several keys")
-        assert say.cluster.logged("10.0.0.1:1 (INCR DECR SET) was executed in part")
+        assert say.cluster.logged(
+            f"{say.client.remote} (INCR DECR SET) uses WATCH with several keys"
+        )
+        assert say.cluster.logged(f"{say.client.remote} (INCR DECR SET) was executed in part")
 
 
 @virtual()
@@ -292,8 +285,8 @@ async def run_words(say, *queued):
 async def test_commands_that_are_too_much_for_a_coordinator_are_still_one_step(first, others):
     get, append = [b"GET", b"k"], [b"APPEND", b"k", b"y"]
     store = [b"EVAL", b"return redis.call('SET', KEYS[1], ARGV[1])", b"1", b"k", LARGE]
-    async with memory_cluster(1) as cluster, cluster.client() as own:
-        say = await talker(services_on(cluster, own))
+    async with redis_cluster(1) as cluster:
+        say = await talker(cluster)
         for queued in ([get, get, get], [[b"SET", b"k", LARGE, b"XX"]] * 2, [store, store]):
             await say("SET k", LARGE)
             await say(first)
@@ -349,7 +342,7 @@ async def test_answers_are_not_collected_beyond_their_room():
             TOO_LONG,
             "OK",
         ]
-        scripts, runs = say.connection._services.scripts, []
+        scripts, runs = say.services.scripts, []
         run_on = scripts.run_on
         scripts.run_on = lambda *given: runs.append(given) or run_on(*given)
         answer = await run(say, *["EVAL \"return ('x'):rep(1000)\" 1 a"] * 10)

@@ -8,10 +8,9 @@ from chaos.clients.redis.link import _encoded
 from cluster.errors import ConnectionLost
 from cluster.gateway.redis import actor
 from cluster.gateway.redis.client import RespClient
-from tests.cluster.kit.memory_cluster import memory_cluster
-from tests.gateway.kit.identities import known
+from tests.gateway.kit.identities import rules
 from tests.gateway.redis.ports import ports, say
-from tests.gateway.redis.talk import services_on
+from tests.gateway.redis.talk import redis_cluster, services_of
 
 
 @pytest.mark.parametrize("commands", [["FLUSHDB"], ["MULTI", "FLUSHDB", "PUBLISH ch x", "EXEC"]])
@@ -91,8 +90,8 @@ async def test_a_large_command_that_loses_its_room_while_it_is_executed_is_not_r
 
 @virtual()
 async def test_reset_gives_a_stranger_no_more_time():
-    async with memory_cluster(1) as cluster:
-        client = RespClient(services_on(cluster, None, known()).access_control, 1, "c1:1")
+    async with redis_cluster(1, rules()) as cluster:
+        client = RespClient(services_of(cluster).access_control, 1, "c1:1")
         await trio.sleep(actor.UNKNOWN_S)
         await client.enter()
         assert client.entered_at + actor.UNKNOWN_S <= trio.current_time()

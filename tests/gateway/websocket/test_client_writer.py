@@ -12,6 +12,7 @@ from cluster.core.identity.usage import InFlight, Quota, Usage
 from cluster.core.messages.operations import (
     Failure,
     FailureCode,
+    FailureDetail,
     ReadReply,
     Refused,
     TouchReply,
@@ -228,7 +229,7 @@ async def test_a_question_that_fails_is_refused_by_its_kind(topic, code):
     async with client_writer() as world:
         world.ask(1, topic)
         await trio.sleep(0.1)
-        assert world.messages == [Refused(1, code, str(ERRORS[topic]))]
+        assert world.messages == [Refused(1, code, str(ERRORS[topic]), 0, FailureDetail.OTHER)]
 
 
 @virtual()

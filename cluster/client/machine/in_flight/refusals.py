@@ -62,6 +62,7 @@ class RefusedKey:
         mark: the stamp that this session has seen, if the answer was older.
         may_be_fine: whether the whole request was refused, possibly because of another key or
             value.
+        detail: as in `Refused`.
     """
 
     index: int
@@ -71,12 +72,13 @@ class RefusedKey:
     left_out: bool = False
     mark: bytes = b""
     may_be_fine: bool = False
+    detail: int = 0
 
     def error(self) -> ClusterError:
         """Return the error for the caller, if the key is not retried."""
         if self.code is None:
             return Unavailable(self.message)
-        return error_for(self.code, self.message, self.retry_after_s)
+        return error_for(self.code, self.message, self.retry_after_s, self.detail)
 
 
 class NextStep(enum.Enum):
@@ -130,8 +132,8 @@ def left_out(refusal: RefusedKey) -> RefusedKey:
 def refusal_of(index: int, reply: Refused) -> RefusedKey:
     """Return the refusal of one key, for the refusal of a whole request."""
     message = without_key(reply.message)
-    pause_s = reply.retry_after_ms / _MS_PER_S
-    return RefusedKey(index, reply.code, message, pause_s, may_be_fine=reply.code in ONE_IS_BAD)
+    pause_s, is_fine = reply.retry_after_ms / _MS_PER_S, reply.code in ONE_IS_BAD
+    return RefusedKey(index, reply.code, message, pause_s, may_be_fine=is_fine, detail=reply.detail)
 
 
 def without_key(text: str) -> str:

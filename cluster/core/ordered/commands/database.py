@@ -10,7 +10,7 @@ from cluster.core.ordered.commands.entries import RowStream
 from cluster.core.ordered.commands.keys import KeyRows, KeysFunction
 from cluster.core.ordered.commands.members import RowSortedSet
 from cluster.core.ordered.rows import Rows
-from cluster.core.redis.answers import OK, Answer, Problem
+from cluster.core.redis.answers import OK, Answer
 from cluster.core.redis.cell import CommandError
 from cluster.core.redis.hashes import pairs_of
 from cluster.core.redis.table import Join, RedisCommand
@@ -95,7 +95,7 @@ class Database:
                 self.changed.popitem()
             for key in keys.expired.copy():  # the error may tell that they are gone
                 keys.cell(key)
-            return Problem(error)
+            return error.problem
 
     def _execute(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
         keys = self._keys

@@ -15,7 +15,7 @@ from cluster.core.ordered.commands.entries import RowStream
 from cluster.core.ordered.commands.layout import EXPIRY, HEAD, KEY, TEXT, number_bytes
 from cluster.core.ordered.commands.members import RowHash, RowSet, RowSortedSet
 from cluster.core.ordered.rows import Rows
-from cluster.core.redis.answers import Answer
+from cluster.core.redis.answers import Answer, Problem
 from cluster.core.redis.cell import TOO_LONG, WRONG_TYPE, CommandError
 from cluster.core.redis.packed import Hash, List, Set, SortedSet
 from cluster.core.values import KEY_BYTES_MAX
@@ -220,7 +220,8 @@ class RowCell:
         """Write the row of the key, and keep the number of keys and the index by expiry right."""
         rows, key, digest = self._rows, self.key, self._digest
         if len(key) > KEY_BYTES_MAX:
-            raise CommandError(f"ERR a key has at most {KEY_BYTES_MAX} bytes here, not {len(key)}")
+            text = f"ERR a key has at most {KEY_BYTES_MAX} bytes here, not {len(key)}"
+            raise CommandError(Problem(text, is_limit=True))
         if letter == _ABSENT:
             rows.delete(KEY + digest)
         else:

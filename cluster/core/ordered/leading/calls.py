@@ -11,7 +11,7 @@ from cluster.core.ordered.flows import Flows
 from cluster.core.ordered.rows import Rows, TooManyRowsError
 from cluster.core.ordered.transactions import Transaction, Words, command_of
 from cluster.core.redis.answers import Answer, Problem, encoded
-from cluster.core.redis.calls import SCRIPT_LIMITS, command_in_script, keyless_in_script, limit_in
+from cluster.core.redis.calls import command_in_script, keyless_in_script
 from cluster.core.redis.cell import CommandError, keys_of_script
 from cluster.core.redis.table import RedisCommand
 
@@ -25,7 +25,6 @@ SCRIPTS_S: Final = 2.0
 """No script of a transaction begins later than this after the first one."""
 
 _SEED_BITS: Final = 48
-_LIMITS: Final = (*SCRIPT_LIMITS, "a key has at most")
 
 
 class LimitMetError(TooManyRowsError):
@@ -90,7 +89,7 @@ class TransactionCalls:
     def call(self, words: Words, *, is_full: bool) -> Answer:
         """Execute a command of the client."""
         answer = self._answer_to(words, is_full=is_full)
-        if isinstance(answer, Problem) and limit_in([answer], _LIMITS):
+        if isinstance(answer, Problem) and answer.is_limit:
             raise LimitMetError(answer)
         return answer
 
@@ -116,7 +115,7 @@ class TransactionCalls:
             seed = self._flows.rng.getrandbits(_SEED_BITS)
             return self._flows.run_script(words[1], keys, arguments, call, seed)
         except CommandError as error:
-            return Problem(error)
+            return error.problem
 
     def _call_on_keys(self, command: RedisCommand, words: Words, *, is_full: bool) -> Answer:
         if self._transaction.key_prefixes and not (

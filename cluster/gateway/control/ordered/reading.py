@@ -11,6 +11,7 @@ import attrs
 import trio
 
 from cluster.core.identity.identity import Identity
+from cluster.core.messages.operations import FailureDetail
 from cluster.core.ordered.names import DATABASES
 from cluster.core.ordered.pieces import name_of, weight_max
 from cluster.core.ordered.snapshots import Loading, Snapshot
@@ -117,7 +118,8 @@ class OrderedTopics:
         try:
             return {"database": database, **await self.at_last_commit(database, read, timeout_s)}
         except ClusterError as error:
-            return {"database": database, "error": str(error), "is_damaged": LOST in str(error)}
+            is_damaged = error.detail == FailureDetail.LASTING
+            return {"database": database, "error": str(error), "is_damaged": is_damaged}
 
     async def _export(self, given: Arguments, timeout_s: float) -> Any:
         """The next `pieces` of a `database`, of the keys whose names have a `prefix`.
@@ -173,7 +175,8 @@ class OrderedTopics:
                 return await self._loaded(database, cache, read(snapshot), timeout_s)
             except _PageGoneError as error:
                 if error.args[0] in gone:
-                    raise Unavailable(f"ordered database {database} {LOST}") from None
+                    text = f"ordered database {database} {LOST}"
+                    raise Unavailable(text).with_detail(FailureDetail.LASTING) from None
                 gone.add(error.args[0])
         raise Unavailable(f"ordered database {database} changes faster than this node reads it")
 

@@ -123,8 +123,8 @@ class OrderedImport:
         if outcome.ending is Ending.CHANGED:
             raise Unavailable(f"ordered database {database}: its leader has changed")
         if outcome.ending is not Ending.DONE:
-            text = str(decoded(outcome.answers[0]))
-            kind = StoreFull if text.startswith("OOM") else InvalidValue
+            text = Problem(decoded(outcome.answers[0]))
+            kind = StoreFull if text.code == "OOM" else InvalidValue
             raise kind(f"ordered database {database}: {text}")
         return outcome
 

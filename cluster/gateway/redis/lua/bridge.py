@@ -26,6 +26,10 @@ class LibraryError(Exception):
     """Raised by a function that a script has called; the script gets it as an error of Lua."""
 
 
+class ScriptLimitError(LibraryError):
+    """Raised for a limit that Redis lacks."""
+
+
 class ArgumentError(LibraryError):
     """Raised for a wrong argument; `at` counts from 0."""
 
@@ -84,12 +88,14 @@ class Bridge:
         if type(value) is bytes:
             self._left_bytes -= len(value)
             if self._left_bytes < 0:
-                raise LibraryError(f"the texts of one call have more than {self._bytes_max} bytes")
+                raise ScriptLimitError(
+                    f"the texts of one call have more than {self._bytes_max} bytes"
+                )
 
     def check_time(self) -> None:
         """Raise `LibraryError` if the time is over."""
         if process_time() > self._until_s:
-            raise LibraryError(TOO_SLOW)
+            raise ScriptLimitError(TOO_SLOW)
 
     def type_of(self, value: Any) -> str:
         """The type of a value, as Lua names it."""

@@ -19,7 +19,7 @@ from cluster.gateway.redis.lua.bridge import (
     VALUES_AT_ONCE,
     Bridge,
     Library,
-    LibraryError,
+    ScriptLimitError,
     truncated,
 )
 
@@ -113,7 +113,7 @@ def _parsed(bridge: Bridge, pattern: bytes) -> list[_Item]:
         )
         choices += bool(parts[-1][0])
         if choices > CHOICES_MAX:
-            raise LibraryError("the pattern is too much work: it has too many quantifiers")
+            raise ScriptLimitError("the pattern is too much work: it has too many quantifiers")
     items, first = list[_Item](), _EVERY
     for kind, text in reversed(parts):
         bridge.check_time()  # an item takes much longer than a value
@@ -175,7 +175,7 @@ class Trial:
             self._bridge.check_time()
         self._left_places -= places
         if self._left_places < 0:
-            raise LibraryError(TOO_MUCH)
+            raise ScriptLimitError(TOO_MUCH)
         self._tries += 1
         if self._tries == TRIES_MAX and self._most_places() <= self._left_places:
             raise _HarmlessError
@@ -289,7 +289,7 @@ def _check(bridge: Bridge, arguments: Sequence[Any]) -> list[Any]:
     name, text, pattern, start, is_plain = arguments
     if name == b"find" and (is_plain or not _SPECIALS.search(pattern.partition(b"\0")[0])):
         if text.count(pattern[:1]) * len(pattern) > WORK_MAX:
-            raise LibraryError(TOO_MUCH)
+            raise ScriptLimitError(TOO_MUCH)
         return []
     pattern = pattern.partition(b"\0")[0]
     is_anchored = pattern.startswith(b"^") and name != b"gmatch"

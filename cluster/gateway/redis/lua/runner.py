@@ -22,6 +22,7 @@ from cluster.gateway.redis.lua.bridge import (
     Bridge,
     Library,
     LibraryError,
+    ScriptLimitError,
     truncated,
 )
 from cluster.gateway.redis.lua.replies import fields_of, from_lua, to_lua
@@ -66,10 +67,6 @@ _WRONG_ARGUMENTS: Final = Problem("ERR wrong number or type of arguments")
 _RANDOM_MAX: Final = 2**31 - 1
 
 
-class ScriptError(Exception):
-    """A script cannot be compiled or has failed; the message is the answer of Redis."""
-
-
 def run_script(
     source: bytes,
     keys: Sequence[bytes],
@@ -81,7 +78,7 @@ def run_script(
     only_compiles: bool = False,
     limits: ScriptLimits = ON_ONE_KEY,
 ) -> Answer:
-    """Run a script; returns its result as an answer.
+    """Run a script; returns its result or error. An error after it has met a limit `is_limit`.
 
     Args:
         source: the script.
@@ -92,12 +89,11 @@ def run_script(
         seed: of `math.random`.
         only_compiles: whether it is checked, and not run.
         limits: of this run.
-
-    Raises:
-        ScriptError: it cannot be compiled, fails, or reaches a limit.
     """
-    from lupa import lua51  # noqa: PLC0415 - an extra
-
+    try:
+        from lupa import lua51  # noqa: PLC0415 - an extra
+    except ImportError:
+        return Problem("ERR scripts need the extra `lua` at this node: pip install lupa")
     memory_max = max(MEMORY_BYTES_MIN, MEMORY_VALUES * value_max)
     lua = lua51.LuaRuntime(
         encoding=None,
@@ -109,34 +105,38 @@ def run_script(
     )
     bridge = Bridge(lua, lua51.lua_type, memory_max)
     host, name = _Host(bridge, call, seed, limits.calls), sha_of(source)
-    too_large = f"OOM the script needs more than {memory_max} bytes"
+    too_large = Problem(f"OOM the script needs more than {memory_max} bytes", is_limit=True)
     if len(source) + sum(map(len, arguments)) > memory_max:
-        raise ScriptError(too_large)
+        return too_large
 
     try:
         most = (limits.steps, STEPS_AT_ONCE, limits.time_s, patterns.WORK_MAX, memory_max // 4)
-        run, bridge.null = lua.execute(_sandbox(), host.call, bridge.limit_memory, *most)
+        functions = host.call, bridge.limit_memory, host.note_limit
+        run, bridge.null = lua.execute(_sandbox(), *functions, *most)
         lists = bridge.sequence(keys), bridge.sequence(arguments)
         bridge.allow(limits.time_s)
         outcome, result, line = run(source, *lists, only_compiles)
         if outcome == b"compile":
-            raise ScriptError(f"ERR Error compiling script (new function): {_words(result)}")
+            return Problem(f"ERR Error compiling script (new function): {_words(result)}")
         bridge.allow(limits.time_s)
         bridge.begin()
         if outcome == b"done":
-            return from_lua(bridge, result, host.protocol)
-        if result == b"not enough memory":
-            raise ScriptError(too_large)
-        raise ScriptError(f"{_failure(bridge, result)} script: {name}, on @user_script:{line}.")
+            answer = from_lua(bridge, result, host.protocol)
+        elif result == b"not enough memory":  # Lua reports it in no other way
+            return too_large
+        else:
+            answer = Problem(f"{_failure(bridge, result)} script: {name}, on @user_script:{line}.")
     except lua51.LuaMemoryError:
-        raise ScriptError(too_large) from None
+        return too_large
     except (lua51.LuaError, LibraryError) as error:
         first, *_ = str(error).splitlines() or ("",)  # without the stack
-        raise ScriptError(f"ERR {first} script: {name}") from None
+        answer = Problem(f"ERR {first} script: {name}")
+        host.has_met_limit |= isinstance(error, ScriptLimitError)
     finally:
         bridge.close()
         if host.fault is not None:
             raise host.fault
+    return Problem(answer, is_limit=host.has_met_limit) if isinstance(answer, Problem) else answer
 
 
 def sha_of(source: bytes) -> str:
@@ -169,6 +169,11 @@ class _Host:
         self._random = seed
         self.protocol = RESP2
         self.fault: Exception | None = None
+        self.has_met_limit = False
+
+    def note_limit(self) -> None:
+        """Note that the script has met a limit."""
+        self.has_met_limit = True
 
     def call(self, library: bytes, name: bytes, *arguments: Any) -> tuple[Any, ...]:
         """Call a function; returns True and its results, or False and its error."""
@@ -182,6 +187,7 @@ class _Host:
         except ArgumentError as error:
             return False, f"bad argument #{error.at + 1} to '{name.decode()}' ({error})".encode()
         except LibraryError as error:
+            self.has_met_limit |= isinstance(error, ScriptLimitError)
             return False, str(error).encode()
         except Exception as error:  # noqa: BLE001 - `run_script` raises it
             self.fault = error
@@ -189,6 +195,7 @@ class _Host:
         return (True, *results) if len(results) <= RESULTS_MAX else (False, b"too many results")
 
     def _told(self, answer: Answer) -> list[Any]:
+        self.has_met_limit |= isinstance(answer, Problem) and answer.is_limit
         return [to_lua(self._bridge, answer, self.protocol)]
 
     def names(self, arguments: Sequence[Any]) -> list[bytes]:
@@ -207,7 +214,7 @@ class _Host:
         else:
             texts = [word if type(word) is bytes else number_text(float(word)) for word in words]
             return self._told(self._execute(texts))
-        return self._told(Problem(f"ERR {problem}"))
+        return self._told(Problem(f"ERR {problem}", is_limit=self._calls > self._calls_max))
 
     def setresp(self, arguments: Sequence[Any]) -> list[Any]:
         """Choose the version of RESP for the answers of commands: `redis.setresp`."""

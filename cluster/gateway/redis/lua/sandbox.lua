@@ -1,8 +1,8 @@
 -- What a script sees of Lua and Redis. `runner.py` runs this first, in each new state.
 --
 -- python(library, name, ...) calls a function in Python; it returns true and the results, or false
--- and an error. limit_memory(is_limited) switches the limit.
-local python, limit_memory, steps, steps_at_once, time, work, size = ...
+-- and an error. limit_memory(is_limited) switches the limit; note_limit() reports that any is met.
+local python, limit_memory, note_limit, steps, steps_at_once, time, work, size = ...
 local clock, getinfo, sethook = os.clock, debug.getinfo, debug.sethook
 local error, pcall, type, select, tonumber, tostring = error, pcall, type, select, tonumber, tostring
 local find, gsub = string.find, string.gsub
@@ -22,8 +22,10 @@ local function fail(problem)
   error('user_script:' .. line() .. ': ' .. problem, 0)
 end
 
+local function refuse(problem) note_limit() fail(problem) end
+
 local function check_time()
-  if clock() - began > time then fail('the script takes too long') end
+  if clock() - began > time then refuse('the script takes too long') end
 end
 
 -- Functions in Python ------------------------------------------------------------------------------
@@ -42,7 +44,7 @@ local function call(library, name, ...)
     for at = 1, select('#', ...) do
       if type(given[at]) == 'string' then bytes = bytes + #given[at] end
     end
-    if bytes > 4 * size then fail('the arguments of one call have too many bytes') end
+    if bytes > 4 * size then refuse('the arguments of one call have too many bytes') end
   end
   limit_memory(false)
   return results(pcall(python, library, name, ...))
@@ -101,7 +103,7 @@ string.dump, string.gfind = nil, string.gmatch
 
 local rep = string.rep
 string.rep = function(text, count)
-  if #tostring(text) * count > size then fail('the text of string.rep is too long') end
+  if #tostring(text) * count > size then refuse('the text of string.rep is too long') end
   return text == '' and text or rep(text, count)
 end
 
@@ -111,7 +113,7 @@ table.sort = function(list, ...)
   for at = 1, #list do
     if type(list[at]) == 'string' and #list[at] > longest then longest = #list[at] end
   end
-  if #list * longest > work then fail('the list is too much work to sort') end
+  if #list * longest > work then refuse('the list is too much work to sort') end
   return sort(list, ...)
 end
 table.insert = function(list, at, ...)
@@ -190,6 +192,7 @@ local function run(source, keys, arguments, only_compiles)
     steps = steps - steps_at_once
     if steps <= 0 or clock() - began > time then
       sethook(stop, '', 1)  -- so that no pcall of the script can go on
+      note_limit()
       stop()
     end
   end, '', steps_at_once)

@@ -38,6 +38,7 @@ from cluster.core.messages.operations import (
     DirectRequest,
     EarlyWriteReply,
     FailureCode,
+    FailureDetail,
     Read,
     ReadReply,
     Refused,
@@ -112,7 +113,6 @@ _NOTHING_DONE: Final = frozenset(
 _HEADER: Final = FrameHeader(0, 0, 0)
 _CONNECTION: Final = 1
 """Each incarnation of the port has a session of its own, which has one connection."""
-_NOT_BEGUN: Final = "the deadline had passed when the request was read"
 _LOST: Final = "this node had no answer in time: it may or may not have taken effect"
 
 
@@ -121,14 +121,19 @@ class LocalCall:
     """Some keys that are read or written for one caller.
 
     Attributes:
+        kind: the type of its request, which has the next five fields.
         outcomes: one for each key; None until they are known.
         has_all: whether each outcome is a record, None or a stamp; then no look at them is needed.
         deadline: of the request, if some of its keys have failed.
         on_done: called when the outcomes are known, for a caller that does not wait.
     """
 
+    kind: _Kind
+    level: Level
     keys: Sequence[bytes]
     bodies: Sequence[bytes] = ()
+    ttl_ms: int = 0
+    conditions: Sequence[bytes] = ()
     deadline: float = 0.0
     has_all: bool = False
     outcomes: Sequence[Outcome] | None = None
@@ -153,6 +158,11 @@ class LocalCall:
         elif self.on_done is not None:
             self.on_done(self)
 
+    def elsewhere(self) -> "LocalCall":
+        """Leave all keys to another coordinator."""
+        self.outcomes = [ELSEWHERE] * len(self.keys)
+        return self
+
     def _leave(self, _: Any) -> trio.lowlevel.Abort:
         self._task = None
         return trio.lowlevel.Abort.SUCCEEDED
@@ -175,7 +185,6 @@ class _Request:
     bodies: list[bytes] = attrs.field(factory=list)
     size_bytes: int = 0
     deadline: float = 0.0
-    conditions: Sequence[bytes] = ()
     is_part: bool = False
     """Whether it comes from a slow request, so that its reads are asked for the second time."""
     left_at: float = inf
@@ -214,7 +223,7 @@ class _Request:
         if self.kind is Write:
             return Write(*head, self.bodies, self.ttl_ms)
         if self.kind is Atomic:
-            return Atomic(*head, AtomicKind.COMMAND, self.bodies, list(self.conditions))
+            return Atomic(*head, AtomicKind.COMMAND, self.bodies, list(self.calls[0].conditions))
         return Delete(*head)
 
     def complete(self, outcomes: Sequence[Outcome]) -> None:
@@ -251,7 +260,7 @@ class LocalRequests:
         now: the clock of the node.
         session_id: random bits that no client has.
         timeout_s: for each request.
-        front_door: learns which keys are used most; None does without that.
+        front_door: learns which keys are used most.
         own: learns the outcomes of writes.
         registry: for the metric.
 
@@ -265,7 +274,7 @@ class LocalRequests:
         now: Callable[[], float],
         session_id: int,
         timeout_s: float,
-        front_door: Ref[Any] | None = None,
+        front_door: Ref[Any],
         *,
         own: LocalReads,
         registry: Registry,
@@ -303,7 +312,7 @@ class LocalRequests:
         """Requests without a reply, by id."""
         self._worker: trio.lowlevel.Task | None = None
         """The task of `run` while it waits."""
-        self._contended: Final[dict[bytes, float]] = {}
+        self.contended: Final[dict[bytes, float]] = {}
         """Keys that other coordinators write, too, and until when they are remembered."""
         self.is_closed = False
 
@@ -412,61 +421,24 @@ class LocalRequests:
         self._is_held = False
         self._send()
 
-    def read(self, keys: Sequence[bytes], level: Level) -> LocalCall:
-        """Begin to read the keys of one request."""
-        return self._begin(Read, LocalCall(keys), level)
-
-    def read_alone(self, keys: Sequence[bytes], level: Level, deadline: float = 0.0) -> LocalCall:
-        """Begin to read keys with large records, in a request of their own that leaves at once.
-
-        Args:
-            keys: those of one request. The record of the first one has room in the reply.
-            level: consistency.
-            deadline: of the request; 0: as for all requests.
-        """
-        return self._begin_alone(_Request(Read, level, 0, deadline=deadline), LocalCall(keys))
-
-    def write(
-        self, keys: Sequence[bytes], bodies: Sequence[bytes], ttl_ms: int, level: Level
-    ) -> LocalCall:
-        """Begin to store a value for each of the keys of one request."""
-        return self._begin(Write, LocalCall(keys, bodies), level, ttl_ms)
-
-    def delete(self, keys: Sequence[bytes], level: Level) -> LocalCall:
-        """Begin to delete keys, in a request of their own that leaves at once."""
-        return self._begin_alone(_Request(Delete, level, 0), LocalCall(keys))
-
-    def execute(self, bodies: Mapping[bytes, bytes], conditions: Sequence[bytes]) -> LocalCall:
-        """Begin calls of commands, see `RecordStore.execute`, if this node is first for all keys.
-
-        All nodes send such calls to the first owner of the key, so that they do not compete.
-        """
-        call = LocalCall([*bodies], [*bodies.values()])
-        if len(bodies) <= REDIS_REQUEST_KEYS_MAX and all(
-            map(self.own.reader.is_first_owner, bodies)
-        ):
-            request = _Request(Atomic, Level.LINEARIZABLE, 0, conditions=conditions)
-            return self._begin_alone(request, call)
-        call.outcomes = [ELSEWHERE] * len(bodies)
-        return call
-
-    def _begin_alone(self, request: _Request, call: LocalCall) -> LocalCall:
-        is_fit = request.level in LEVELS or request.kind is Atomic
+    def begin_alone(self, call: LocalCall, deadline: float = 0.0) -> LocalCall:
+        """Begin a call as a request of its own, which leaves at once; 0 is the usual deadline."""
+        is_fit = call.level in LEVELS or call.kind is Atomic
         if self._reply_to is None or self.is_closed or not is_fit:
-            call.outcomes = [ELSEWHERE] * len(call.keys)
-        else:
-            request.add(call)
-            self._hand_over([request])
+            return call.elsewhere()
+        request = _Request(call.kind, call.level, call.ttl_ms, deadline=deadline)
+        request.add(call)
+        self._hand_over([request])
         return call
 
-    def _begin(self, kind: _Kind, call: LocalCall, level: Level, ttl_ms: int = 0) -> LocalCall:
-        """Add a call to a waiting request of the same kind, or else to a new one."""
-        if self._reply_to is None or self.is_closed or level not in LEVELS:
-            call.outcomes = [ELSEWHERE] * len(call.keys)
-            return call
-        request = self._joinable.get((kind, level, ttl_ms))
+    def begin(self, call: LocalCall) -> LocalCall:
+        """Add a read or write to a waiting request of the same kind, or else to a new one."""
+        if self._reply_to is None or self.is_closed or call.level not in LEVELS:
+            return call.elsewhere()
+        slot = call.kind, call.level, call.ttl_ms
+        request = self._joinable.get(slot)
         if request is None or not request.takes(call) or (self._apart_until and self._is_apart()):
-            request = self._joinable[kind, level, ttl_ms] = _Request(kind, level, ttl_ms)
+            request = self._joinable[slot] = _Request(*slot)
             self._gathered.append(request)
         request.add(call)
         if not self._is_held:
@@ -498,7 +470,8 @@ class LocalRequests:
         ids = []
         for request in requests:
             if self._is_sampled():
-                self._report([key for call in request.calls for key in call.keys], request.kind)
+                keys = [key for call in request.calls for key in call.keys]
+                self._front_door.tell(KeysUsed(keys, is_write=request.kind is not Read))
             request_id = self._new_id()
             ids.append(request_id)
             request.deadline = request.deadline or deadline
@@ -529,7 +502,7 @@ class LocalRequests:
                 continue
             self._answered = max(self._answered, reply.request_id)
             if isinstance(reply, Refused):
-                request.fail(_failed(request, reply.code, reply.message))
+                request.fail(_failed(request, reply.code, reply.message, reply.detail))
                 continue
             if not isinstance(reply, AtomicReply) and reply.contended:
                 self._note_contended([*request.places], reply.contended)
@@ -554,8 +527,8 @@ class LocalRequests:
         if records is None:
             return None
         if self._is_sampled():
-            self._report([*keys], Read)
-        return LocalCall(keys, has_all=True, outcomes=records)
+            self._front_door.tell(KeysUsed([*keys], is_write=False))
+        return LocalCall(Read, Level.ONE, keys, has_all=True, outcomes=records)
 
     def _is_sampled(self) -> bool:
         """Count a request; returns whether its keys stand for those of the requests before."""
@@ -565,24 +538,15 @@ class LocalRequests:
         self._until_noted = self._distances.next_wait()
         return True
 
-    def _report(self, keys: list[bytes], kind: _Kind) -> None:
-        if self._front_door is not None:
-            self._front_door.tell(KeysUsed(keys, is_write=kind is not Read))
-
-    @property
-    def has_contended(self) -> bool:
-        """Whether `is_contended` may hold for any key."""
-        return bool(self._contended)
-
     def is_contended(self, key: bytes) -> bool:
         """Whether another coordinator writes a key, too; then they take turns at a cost."""
-        return self._contended.get(key, 0.0) > self._now()
+        return self.contended.get(key, 0.0) > self._now()
 
     def _note_contended(self, keys: Sequence[bytes], places: Sequence[int]) -> None:
         for place in places:
-            self._contended[keys[place]] = self._now() + CONTENDED_S
-        while len(self._contended) > CONTENDED_MAX:
-            del self._contended[next(iter(self._contended))]
+            self.contended[keys[place]] = self._now() + CONTENDED_S
+        while len(self.contended) > CONTENDED_MAX:
+            del self.contended[next(iter(self.contended))]
 
     def lose(self) -> None:
         """Fail all open requests, since replies to them were dropped for lack of room."""
@@ -611,9 +575,9 @@ def _outcomes(request: _Request, reply: ReadReply | WriteReply | AtomicReply) ->
     return outcomes
 
 
-def _failed(request: _Request, code: FailureCode, message: str) -> Outcome:
+def _failed(request: _Request, code: FailureCode, message: str, detail: int = 0) -> Outcome:
     if code in _NOTHING_DONE or (request.kind is Read and code is FailureCode.INTERNAL):
         return ELSEWHERE
-    if code is FailureCode.TIMEOUT and message.startswith(_NOT_BEGUN):
+    if detail == FailureDetail.NOT_BEGUN:
         return Overloaded(message)  # it was sent only once, so its outcome is certain
     return error_for(code, message)

@@ -6,8 +6,8 @@ client of the cluster (`own_client`), which finds the owners of each key. So the
 for all other clients.
 """
 
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
 from itertools import count
 from typing import Any, Final
 
@@ -15,16 +15,15 @@ from cluster.client import Consistency
 from cluster.client.drivers.base import Driver
 from cluster.client.machine.operation import (
     AtomicOperation,
-    ControlOperation,
+    BatchOperation,
     DeleteOperation,
     ReadOperation,
     WriteOperation,
 )
 from cluster.core.key_limits import REDIS_REQUEST_KEYS_MAX
-from cluster.core.messages.operations import AtomicKind
-from cluster.core.redis.answers import Answer, AnswerError, Problem, decoded
-from cluster.core.redis.calls import Call, body_of_calls
-from cluster.core.storage.record import value_of
+from cluster.core.messages.operations import Atomic, AtomicKind, Delete, Read, Write
+from cluster.core.redis.answers import Problem
+from cluster.core.redis.calls import Call, answers_in, body_of_calls
 from cluster.errors import (
     ClusterError,
     Draining,
@@ -35,6 +34,7 @@ from cluster.errors import (
     Unavailable,
     ValueTooLarge,
 )
+from cluster.gateway.own_client import ClientStore
 from cluster.gateway.redis.records.local_requests import (
     ELSEWHERE,
     LEFT_OUT,
@@ -44,8 +44,6 @@ from cluster.gateway.redis.records.local_requests import (
 from cluster.gateway.redis.records.shared_steps import SharedSteps, StepOutcome
 from cluster.services.messages.peers import Members
 
-LOOKED_AT_ONCE: Final = 16
-"""Keys that are read at a time, if only something about each value matters."""
 _ANY_SIZE: Final = 1 << 62
 """The largest value, if the coordinator knows no lower limit."""
 
@@ -64,204 +62,96 @@ def problem_of(error: ClusterError) -> Problem:
     """The answer to a command that the cluster could not execute."""
     if isinstance(error, ValueTooLarge):
         return Problem(f"ERR string exceeds maximum allowed size (proto-max-bulk-len): {error}")
-    return Problem(f"{CODES.get(type(error), 'ERR')} {error}")
+    return Problem(f"{CODES.get(type(error), 'ERR')} {error}", error.effect)
 
 
-class RecordStore:
-    """Executes operations; each outcome is a result or a `ClusterError`.
+class RecordStore(ClientStore):
+    """A store whose node coordinates what it can. Pass each call that was begun to `finish`.
 
     Args:
-        driver: returns the driver of a connected client.
-        timeout_s: for each operation.
+        driver: see `ClientStore`, also for `timeout_s` and `members`.
         read_level: consistency of reads.
         write_level: consistency of writes that do not depend on what a key holds.
-        local: coordinates requests at this node; None: the client does everything.
-        members: returns the nodes that this one knows, so that those outside the ring can be asked.
+        local: coordinates requests at this node.
     """
 
     def __init__(
         self,
         driver: Callable[[], Awaitable[Driver]],
         timeout_s: float,
-        read_level: Consistency = Consistency.QUORUM,
-        write_level: Consistency = Consistency.QUORUM,
-        local: LocalRequests | None = None,
-        members: Callable[[], Awaitable[Members]] | None = None,
+        read_level: Consistency,
+        write_level: Consistency,
+        local: LocalRequests,
+        members: Callable[[], Awaitable[Members]],
     ) -> None:
-        self._members: Final = members
-        self._driver: Final = driver
-        self.timeout_s: Final = timeout_s
+        super().__init__(driver, timeout_s, members)
         self._read_level: Final = read_level
         self._write_level: Final = write_level
-        self._local: Final = local
-        self._for_steps: Final = None if read_level is Consistency.ONE else local
+        self.local: Final = local
+        self._has_steps: Final = read_level is not Consistency.ONE
         """A read at ONE sees only the writes that the session of the client knows."""
-        self._steps: Final = SharedSteps(self._execute_step)
+        self.steps: Final = SharedSteps(self._execute_step)
         self.seeds: Final = count()
         """For the cells of keys that are read here; see `KeyCell.seed`."""
 
     async def read(self, keys: Sequence[bytes]) -> Sequence[Any]:
         """The record of each key, or None; keys are distinct."""
         records = list[Any]()
-        for some in self._pieces(keys):
-            records += await self.records(some, self.begin_read(some))
+        for at in range(0, len(keys), REDIS_REQUEST_KEYS_MAX):
+            records += await self.finish(self.begin_read(keys[at : at + REDIS_REQUEST_KEYS_MAX]))
         return records
-
-    async def read_to_change(self, keys: Sequence[bytes]) -> Sequence[Any]:
-        """The same for scripts and transactions: their clients never read anything older again."""
-        records = await self.read(keys)
-        if self._local is not None:
-            self._local.own.saw(keys, records)
-        return records
-
-    def expect_own_reads(self) -> None:
-        """Note that a client wants to read the own copy of this node; see `LocalReads.expect`."""
-        if self._local is not None:
-            self._local.own.expect()
-
-    def together(self) -> AbstractContextManager[None]:
-        """Return a block whose reads and writes share one round of messages."""
-        return self._local or nullcontext()
-
-    async def look_at(self, keys: Sequence[bytes]) -> AsyncGenerator[tuple[bytes, Any], None]:
-        """The record of each key, or None; few are held at a time, since values may be large.
-
-        Raises:
-            ClusterError: a key cannot be read.
-        """
-        for at in range(0, len(keys), LOOKED_AT_ONCE):
-            some = keys[at : at + LOOKED_AT_ONCE]
-            records = await self.records(some, self.begin_read(some))
-            for key, record in zip(some, records, strict=True):
-                if isinstance(record, ClusterError):
-                    raise record
-                yield key, record
-
-    async def write(self, values: Mapping[bytes, bytes], ttl_ms: int) -> Sequence[Any]:
-        """Store a value for each key; returns stamps."""
-        stamps = list[Any]()
-        for some in self._pieces([*values]):
-            piece = {key: values[key] for key in some}
-            stamps += await self.stamps(piece, ttl_ms, self.begin_write(piece, ttl_ms))
-        return stamps
 
     def begin_read(
         self, keys: Sequence[bytes], *, is_alone: bool = False, own_since: float | None = None
-    ) -> LocalCall | None:
-        """Begin to read keys at this node, if it can coordinate that; see `records`.
+    ) -> LocalCall:
+        """Begin to read keys; the outcomes are records, or None.
 
         Args:
-            keys: those of one request, as for `begin_write`.
+            keys: those of one request.
             is_alone: whether their records are large, so that small ones should not wait for them.
             own_since: when the client has connected, if the own copy may answer it.
         """
-        if self._local is None:
-            return None
-        if own_since is not None and (call := self._local.read_own(keys, own_since)) is not None:
+        if own_since is not None and (call := self.local.read_own(keys, own_since)) is not None:
             return call
-        read = self._local.read_alone if is_alone else self._local.read
-        return read(keys, self._read_level)
+        call = LocalCall(Read, self._read_level, keys)
+        return self.local.begin_alone(call) if is_alone else self.local.begin(call)
 
-    def begin_write(self, values: Mapping[bytes, bytes], ttl_ms: int) -> LocalCall | None:
-        """Begin to store values at this node, if it can coordinate that; see `stamps`."""
-        if self._local is None:
-            return None
-        return self._local.write([*values], [*values.values()], ttl_ms, self._write_level)
+    def begin_write(self, values: Mapping[bytes, bytes], ttl_ms: int) -> LocalCall:
+        """Begin to store the values of one request; the outcomes are stamps."""
+        call = LocalCall(Write, self._write_level, [*values], [*values.values()], ttl_ms)
+        return self.local.begin(call)
 
-    @property
-    def has_contended(self) -> bool:
-        """Whether `is_contended` may hold for any key."""
-        return self._local is not None and self._local.has_contended
+    def begin_delete(self, keys: Sequence[bytes]) -> LocalCall:
+        """Begin to delete the keys of one request; the outcomes are stamps."""
+        return self.local.begin_alone(LocalCall(Delete, self._write_level, keys))
 
-    def is_contended(self, key: bytes) -> bool:
-        """Whether the coordinator of a key should store its values, since others write it, too."""
-        return self._local is not None and self._local.is_contended(key)
+    async def finish(self, call: LocalCall, *, leaves_out: bool = False) -> Sequence[Any]:
+        """Wait for the outcomes of a call; the client does what this node could not.
 
-    async def records(
-        self, keys: Sequence[bytes], begun: LocalCall | None, *, leaves_out: bool = False
-    ) -> Sequence[Any]:
-        """Wait for a call of `begin_read`; the driver reads the keys that this node could not.
-
-        Args:
-            keys: as passed to `begin_read`.
-            begun: the call; None: this node cannot coordinate it.
-            leaves_out: whether some outcomes may be `LEFT_OUT`. If not, these keys are read again.
+        Records that are `LEFT_OUT` are read again one after the other, unless `leaves_out` is set.
         """
-        outcomes = () if begun is None else begun.outcomes or await begun.wait()
-        if begun is not None and not begun.has_all and not leaves_out and LEFT_OUT in outcomes:
-            outcomes = await self._with_left_out(begun, outcomes)
-        if _is_done(begun, outcomes):
+        outcomes = call.outcomes or await call.wait()
+        if call.has_all:
             return outcomes
-        driver = await self._driver()
-        deadline = driver.deadline(self.timeout_s)
-        operation = ReadOperation(self._read_level, deadline, _left(keys, outcomes))
-        await driver.run(operation)
-        return _filled(outcomes, operation.outcomes)
-
-    async def _with_left_out(self, begun: LocalCall, outcomes: Sequence[Any]) -> Sequence[Any]:
-        """Read the records for which the reply had no room, one after the other."""
-        found = list(outcomes)
-        for at, key in enumerate(begun.keys):
-            if found[at] is LEFT_OUT and self._local is not None:
-                call = self._local.read_alone((key,), self._read_level, begun.deadline)
-                (found[at],) = await call.wait()
-        return found
-
-    async def stamps(
-        self, values: Mapping[bytes, bytes], ttl_ms: int, begun: LocalCall | None
-    ) -> Sequence[Any]:
-        """Wait for a call of `begin_write`; the driver stores what this node could not."""
-        outcomes = () if begun is None else begun.outcomes or await begun.wait()
-        if _is_done(begun, outcomes):
-            return outcomes
-        keys = _left([*values], outcomes)
-        try:
-            driver = await self._driver()
-        except ClusterError as error:  # this node does not take part now
-            return _filled(outcomes, [error] * len(keys))
-        deadline = driver.deadline(self.timeout_s)
-        bodies = [values[key] for key in keys]
-        operation = WriteOperation(self._write_level, deadline, keys, bodies, ttl_ms)
-        await driver.run(operation)
-        self._wrote(keys, operation.outcomes)
-        return _filled(outcomes, operation.outcomes)
-
-    def begin_delete(self, keys: Sequence[bytes]) -> LocalCall | None:
-        """Begin to delete the keys of one request at this node, if it can coordinate that."""
-        return None if self._local is None else self._local.delete(keys, self._write_level)
-
-    async def delete(self, keys: Sequence[bytes], begun: LocalCall | None = None) -> Sequence[Any]:
-        """Wait for a call of `begin_delete`; the driver deletes what this node could not.
-
-        Returns stamps, whether or not the keys existed.
-        """
-        outcomes = () if begun is None else begun.outcomes or await begun.wait()
-        if _is_done(begun, outcomes):
-            return outcomes
-        driver = await self._driver()
-        deadline = driver.deadline(self.timeout_s)
-        operation = DeleteOperation(self._write_level, deadline, _left(keys, outcomes))
-        await driver.run(operation)
-        self._wrote(operation.keys, operation.outcomes)
-        return _filled(outcomes, operation.outcomes)
-
-    def _wrote(self, keys: Sequence[bytes], stamps: Sequence[Any]) -> None:
-        if self._local is not None:
-            self._local.own.wrote(keys, stamps)
-
-    def _pieces(self, keys: Sequence[bytes]) -> Sequence[Sequence[bytes]]:
-        """Split keys into as many as this node coordinates at a time; the driver takes all."""
-        if self._local is None or len(keys) <= REDIS_REQUEST_KEYS_MAX:
-            return (keys,)
-        return [
-            keys[at : at + REDIS_REQUEST_KEYS_MAX]
-            for at in range(0, len(keys), REDIS_REQUEST_KEYS_MAX)
-        ]
+        outcomes = list(outcomes)
+        for at, key in enumerate(call.keys):
+            if outcomes[at] is LEFT_OUT and not leaves_out:
+                again = self.local.begin_alone(LocalCall(Read, call.level, (key,)), call.deadline)
+                (outcomes[at],) = await again.wait()
+        if left := [at for at, outcome in enumerate(outcomes) if outcome is ELSEWHERE]:
+            found = await self._by_client(partial(_operation, call, left), len(left))
+            if call.kind in (Write, Delete):
+                self.local.own.wrote([call.keys[at] for at in left], found)
+            for at, outcome in zip(left, found, strict=True):
+                outcomes[at] = outcome
+        return outcomes
 
     async def execute(
         self, bodies: Mapping[bytes, bytes], conditions: Sequence[bytes] = ()
-    ) -> list[list[Answer] | ClusterError | None]:
+    ) -> list[StepOutcome | None]:
         """Execute the calls for each key in one step of the key's order.
+
+        All nodes send them to the first owner of the key, so that they do not compete.
 
         Args:
             bodies: the calls, see `calls.body_of_calls`, by key.
@@ -270,116 +160,53 @@ class RecordStore:
         Returns:
             The answers or the error for each key; None if it does not meet its condition.
         """
-        keys = [*bodies]
-        local = self._for_steps
-        begun = None if local is None else local.execute(bodies, conditions)
-        outcomes = () if begun is None else begun.outcomes or await begun.wait()
-        if not _is_done(begun, outcomes):
-            left = _left(keys, outcomes)
-            try:
-                driver = await self._driver()
-            except ClusterError as error:  # this node does not take part now
-                outcomes = _filled(outcomes, [error] * len(left))
-            else:
-                operation = AtomicOperation(
-                    Consistency.LINEARIZABLE,
-                    driver.deadline(self.timeout_s),
-                    left,
-                    AtomicKind.COMMAND,
-                    [bodies[key] for key in left],
-                    _left(conditions, outcomes) if conditions else [],
-                )
-                await driver.run(operation)
-                outcomes = _filled(outcomes, operation.outcomes)
+        keys, local = [*bodies], self.local
+        call = LocalCall(Atomic, Consistency.LINEARIZABLE, keys, [*bodies.values()], 0, conditions)
+        is_own = len(keys) <= REDIS_REQUEST_KEYS_MAX and all(map(self._coordinates, keys))
+        outcomes = await self.finish(local.begin_alone(call) if is_own else call.elsewhere())
         return self._answers_of(keys, outcomes)
 
-    def _answers_of(
-        self, keys: Sequence[bytes], outcomes: Sequence[Any]
-    ) -> list[list[Answer] | ClusterError | None]:
-        self._wrote(keys, [each[0] if type(each) is tuple else each for each in outcomes])
-        return [_answers(outcome) for outcome in outcomes]
+    def _coordinates(self, key: bytes) -> bool:
+        return self._has_steps and self.local.own.reader.is_first_owner(key)
 
-    async def execute_together(self, key: bytes, calls: Sequence[Call]) -> StepOutcome:
-        """Execute calls on a key in one step, maybe with those of other clients."""
-        return await self._steps.execute(key, calls)
+    def _answers_of(self, keys: Sequence[bytes], outcomes: Sequence[Any]) -> list[Any]:
+        self.local.own.wrote(keys, [each[0] if type(each) is tuple else each for each in outcomes])
+        return [
+            each if isinstance(each, ClusterError) else each[1] and answers_in(each[1])
+            for each in outcomes
+        ]
 
     def begin_step(self, key: bytes, call: Call) -> LocalCall | None:
         """Begin a call as a step of its own, if this node coordinates the key and has none for it.
 
         Pass the result to `end_step` once it has outcomes.
         """
-        local = self._for_steps
-        if local is None or not (
-            local.own.reader.is_first_owner(key) and self._steps.try_begin(key)
-        ):
+        if not (self._coordinates(key) and self.steps.try_begin(key)):
             return None
-        return local.execute({key: body_of_calls([call], _ANY_SIZE)}, ())
+        body = body_of_calls([call], _ANY_SIZE)
+        return self.local.begin_alone(LocalCall(Atomic, Consistency.LINEARIZABLE, [key], [body]))
 
     def end_step(self, begun: LocalCall) -> StepOutcome | None:
         """Let the next step of the key begin; returns the outcome, or None if nothing was done."""
         assert begun.outcomes is not None, "the call is done"
-        self._steps.let_next_begin(begun.keys[0])
-        if begun.outcomes[0] is ELSEWHERE:
-            return None
-        return self._answers_of(begun.keys, begun.outcomes)[0]
+        self.steps.let_next_begin(begun.keys[0])
+        is_done = begun.outcomes[0] is not ELSEWHERE
+        return self._answers_of(begun.keys, begun.outcomes)[0] if is_done else None
 
     async def _execute_step(self, key: bytes, calls: Sequence[Call]) -> StepOutcome:
         (outcome,) = await self.execute({key: body_of_calls(calls, _ANY_SIZE)})
         assert outcome is not None, "it has no condition"
         return outcome
 
-    async def ask(
-        self,
-        topic: str,
-        node: str | None = None,
-        *,
-        timeout_s: float | None = None,
-        **arguments: str | int,
-    ) -> Any:
-        """Ask a node a control topic, or any node.
 
-        Raises:
-            ClusterError: there is no answer.
-        """
-        driver = await self._driver()
-        if node is not None and self._members is not None and not driver.core.seeks(node):
-            for each in await self._members():
-                if each.id == node:
-                    driver.core.seek(node, each.address, driver.deadline(0.0))
-        deadline = driver.deadline(self.timeout_s if timeout_s is None else timeout_s)
-        operation = ControlOperation(
-            Consistency.ONE, deadline, [b"control"], topic, arguments, node
-        )
-        await driver.run(operation)
-        outcome = operation.outcomes[0]
-        if isinstance(outcome, ClusterError):
-            raise outcome
-        return outcome
-
-
-def _is_done(begun: LocalCall | None, outcomes: Sequence[Any]) -> bool:
-    """Whether this node has executed a call for all keys."""
-    return begun is not None and (begun.has_all or ELSEWHERE not in outcomes)
-
-
-def _left(keys: Sequence[bytes], outcomes: Sequence[Any]) -> list[bytes]:
-    """The keys without an outcome: all if there are no outcomes."""
-    if not outcomes:
-        return list(keys)
-    return [key for key, outcome in zip(keys, outcomes, strict=True) if outcome is ELSEWHERE]
-
-
-def _filled(outcomes: Sequence[Any], rest: Sequence[Any]) -> Sequence[Any]:
-    """The outcomes of all keys, given those of the keys that had none."""
-    others = iter(rest)
-    return [next(others) if each is ELSEWHERE else each for each in outcomes] or rest
-
-
-def _answers(outcome: Any) -> list[Answer] | ClusterError | None:
-    if isinstance(outcome, ClusterError):
-        return outcome
-    _, record = outcome
-    answers = None if record is None else decoded(value_of(record))
-    if answers is None or isinstance(answers, list):
-        return answers
-    raise AnswerError("a node answered calls without a list")
+def _operation(call: LocalCall, places: Sequence[int], deadline: float) -> BatchOperation:
+    """The client's operation for the keys at some places of a call."""
+    keys, bodies, conditions = [
+        [column[at] for at in places] if column else []
+        for column in (call.keys, call.bodies, call.conditions)
+    ]
+    if call.kind is Write:
+        return WriteOperation(call.level, deadline, keys, bodies, call.ttl_ms)
+    if call.kind is Atomic:
+        return AtomicOperation(call.level, deadline, keys, AtomicKind.COMMAND, bodies, conditions)
+    return (ReadOperation if call.kind is Read else DeleteOperation)(call.level, deadline, keys)

@@ -1,4 +1,4 @@
-"""MULTI, EXEC, DISCARD, WATCH and UNWATCH: the transaction of one connection."""
+"""MULTI, EXEC, DISCARD, WATCH, UNWATCH and EVAL: the transactions of one connection."""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from itertools import count
@@ -11,21 +11,23 @@ import trio
 from cluster.core.identity.identity import Identity
 from cluster.core.ordered.names import DATABASES
 from cluster.core.redis.answers import NO_LIST, OK, Answer, Problem
-from cluster.core.redis.calls import SCRIPT_LIMITS, discarded, limit_in
-from cluster.core.redis.cell import CommandError
+from cluster.core.redis.calls import discarded
+from cluster.core.redis.cell import CommandError, keys_of_script
 from cluster.core.redis.syntax import measured_key
-from cluster.core.redis.table import RedisCommand
-from cluster.errors import ClusterError
+from cluster.core.redis.table import SCRIPT, RedisCommand, kind_of
+from cluster.errors import ClusterError, Effect
 from cluster.gateway.redis.batches import AnswerRoom, answer_of
 from cluster.gateway.redis.client import RespClient
-from cluster.gateway.redis.handlers import Services, script_of
+from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.keyspace import Keyspace, ScanResult, prefix_of
 from cluster.gateway.redis.ordered import OTHER_DATABASE, OrderedCommands
 from cluster.gateway.redis.parsing import WORDS_MAX, bytes_max
 from cluster.gateway.redis.records.store import problem_of
+from cluster.gateway.redis.scripts import Script, not_one_key
 from cluster.gateway.redis.transactions.execution import (
     IN_PART,
     Execution,
+    ScriptExecution,
     StoppedError,
     Transactions,
 )
@@ -52,7 +54,6 @@ _UNQUEUEABLE: Final = frozenset(("psubscribe", "punsubscribe", "subscribe", "uns
 _AT_ONCE: Final = frozenset(("script", "select"))
 """Commands that are executed while the plan is made, since those behind them depend on them."""
 
-_FLUSHED_IN_PART: Final = "ERR the command was executed in part"
 _RETRIED: Final = ("CLUSTERDOWN", "TRYAGAIN")
 """Errors after which programs send a whole transaction again."""
 
@@ -212,8 +213,7 @@ class TransactionCommands:
             return problem
 
         async def handle(name: str, arguments: Sequence[bytes]) -> Answer:
-            answer = await self._handle(name, arguments, self._services)
-            return _after_execution(answer) if isinstance(answer, Problem) else answer
+            return _after_execution(await self._handle(name, arguments, self._services))
 
         try:
             if self._watch.until == -inf:
@@ -231,21 +231,32 @@ class TransactionCommands:
             return problem
         queued, watched, until = self._queued, self._watch.versions, self._watch.until
         self.reset()
-        client, plan, outcome = self._client, TransactionPlan(), "done"
+        client, plan = self._client, TransactionPlan()
         database = client.database
         try:
             if trio.current_time() > until:
-                raise StoppedError(NO_LIST, "changed")  # noqa: TRY301 - counted as all others
+                raise StoppedError(NO_LIST)  # noqa: TRY301 - counted as all others
             await self._plan(plan, queued.commands)
             selected = client.database
             answer: Answer = await self._run(plan, watched, room)
             database = selected
         except StoppedError as stopped:
-            answer, outcome = stopped.answer, stopped.outcome
+            answer = stopped.answer
         client.database = database
         names = [command.name for command, _ in queued.commands]
-        self._shared.note(plan.scope(watched), outcome, client.remote, names)
+        self._shared.note(plan.scope(watched), answer, client.remote, names)
         return answer
+
+    async def evaluate(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
+        """EVAL or a similar command, outside of MULTI."""
+        try:
+            script = await self._script_of(command, words)
+            entry = TransactionPlan().add_script(script, self._client.database)
+            return await ScriptExecution(self._shared, AnswerRoom(inf)).evaluate(entry)
+        except CommandError as error:
+            return error.problem
+        except StoppedError as stopped:
+            return stopped.answer
 
     async def _plan(self, plan: TransactionPlan, queue: _Queue) -> None:
         handled = count(1)
@@ -257,24 +268,26 @@ class TransactionCommands:
                 for _ in plan.add(command, words, database):
                     if not next(handled) % HANDLED_AT_ONCE:
                         await trio.lowlevel.checkpoint()
-            elif "movablekeys" in command.flags:
-                await self._plan_script(plan, command, words)
+            elif kind_of(command.word) is SCRIPT:
+                try:
+                    plan.add_script(await self._script_of(command, words), database)
+                except CommandError as error:
+                    if error.problem.is_limit:
+                        raise StoppedError(discarded(error.problem)) from None
+                    plan.add_answer(error.problem)
             else:
                 await self._plan_other(plan, command.name, words[1:])
             if not next(handled) % HANDLED_AT_ONCE:
                 await trio.lowlevel.checkpoint()
 
-    async def _plan_script(
-        self, plan: TransactionPlan, command: RedisCommand, words: Sequence[bytes]
-    ) -> None:
-        try:
-            script = await script_of(self._services, self._client, command.name, words[1:])
-        except CommandError as error:
-            if limit := limit_in([Problem(error)], SCRIPT_LIMITS):
-                raise StoppedError(discarded(limit), "refused") from None
-            plan.add_answer(Problem(error))
-        else:
-            plan.add_script(script, self._client.database)
+    async def _script_of(self, command: RedisCommand, words: Sequence[bytes]) -> Script:
+        """Raises `CommandError` if the arguments are wrong, or no such script was loaded."""
+        source = await self._services.scripts.source_of(command, words[1])
+        keys, others = keys_of_script(words[2:])
+        if len(keys) > 1:
+            raise CommandError(not_one_key(f"not {len(keys)}"))
+        publish = self._services.publisher.publish
+        return Script(source, keys, others, self._refusal, publish, command.is_write)
 
     async def _plan_other(
         self, plan: TransactionPlan, name: str, arguments: Sequence[bytes]
@@ -310,7 +323,7 @@ class TransactionCommands:
                 answers.append(entry.answer if isinstance(entry, Answered) else answer_of(entry))
             if not number % HANDLED_AT_ONCE:
                 await trio.lowlevel.checkpoint()
-        return [_after_execution(each) if isinstance(each, Problem) else each for each in answers]
+        return [*map(_after_execution, answers)]
 
     async def _with_all_keys(self, part: Part, room: AnswerRoom) -> list[Entry]:
         """Answer the commands of a part that concern all keys; returns its entries."""
@@ -324,8 +337,8 @@ class TransactionCommands:
                 entries[at] = Answered(await self._answer(entry, services, room))
             elif isinstance(entry, Keyless) and entry.name in FLUSHES:
                 answer = await self._answer(entry, self._services, room)
-                if isinstance(answer, Problem) and answer.startswith(_FLUSHED_IN_PART):
-                    raise StoppedError(Problem(IN_PART + answer.removeprefix("ERR ")), "partial")
+                if isinstance(answer, Problem) and answer.effect is Effect.PARTIAL:
+                    raise StoppedError(answer.after(IN_PART, Effect.PARTIAL))
                 entries[at] = Answered(answer)
         return entries
 
@@ -337,11 +350,11 @@ class TransactionCommands:
         return answer if is_short or room.problem is None else room.problem
 
 
-def _after_execution(problem: Problem) -> Problem:
-    """The error of one command, as it stands among the answers of an executed transaction."""
-    if problem.startswith(_RETRIED):
-        return Problem(f"ERR the transaction was executed, but not this command: {problem}")
-    return problem
+def _after_execution(answer: Answer) -> Answer:
+    """The answer to one command, as it stands among those of an executed transaction."""
+    if isinstance(answer, Problem) and answer.code in _RETRIED:
+        return answer.after("ERR the transaction was executed, but not this command: ")
+    return answer
 
 
 class EarlierKeyspace(Keyspace):

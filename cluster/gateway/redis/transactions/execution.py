@@ -10,6 +10,7 @@ Commands on a key that are too much for one step of its coordinator are treated 
 run here, and only their outcome is written.
 
 The answer is nil only if nothing was written. A failure after a write is an error that says so.
+A script outside of MULTI is a transaction of its own (`ScriptExecution`).
 """
 
 import random
@@ -24,26 +25,23 @@ from cluster.core.redis.calls import (
     CALLS_MAX,
     DISCARDED,
     OVERHEAD_BYTES_MAX,
-    SCRIPT_LIMITS,
     TOO_MUCH,
     Call,
     calls_that_store,
-    discarded,
     execute,
     has_version,
-    is_discarded,
     limit_in,
     version_of,
+    why_discarded,
 )
 from cluster.core.redis.cell import KeyCell, cell_of
 from cluster.core.redis.table import SEVERAL_KEYS
 from cluster.core.storage.record import HEADER_BYTES
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.telemetry.metrics import Registry
-from cluster.errors import ClusterError, Contended, StoreFull
+from cluster.errors import ClusterError, Effect, StoreFull
 from cluster.gateway.redis.batches import (
     KEYS_AT_ONCE,
-    NO_ROOM,
     READ_AT_ONCE_BYTES,
     READS_AT_ONCE,
     SMALL_BYTES,
@@ -54,10 +52,11 @@ from cluster.gateway.redis.batches import (
 )
 from cluster.gateway.redis.handlers import Services, usage_of
 from cluster.gateway.redis.records.store import problem_of
-from cluster.gateway.redis.scripts import PAUSE_FIRST_S, PAUSE_MAX_S, call_on
+from cluster.gateway.redis.scripts import call_on
 from cluster.gateway.redis.transactions.plan import (
     USAGE,
     Part,
+    Scripted,
     TransactionStep,
     waves,
     why_invalid,
@@ -67,7 +66,11 @@ from cluster.net.throttled_log import ThrottledLog
 
 TRANSACTIONS_TOTAL: Final = "hypercache_dist_resp_transactions_total"
 IN_PART: Final = "ERR the transaction was executed in part, so that some keys are written: "
+PAUSE_FIRST_S: Final = 0.002
+PAUSE_MAX_S: Final = 0.1
+"""Pauses after others have changed the key of a script."""
 
+_OUTCOMES: Final = {Effect.NONE: "refused", Effect.UNKNOWN: "unknown", Effect.PARTIAL: "partial"}
 _DELETES: Final = frozenset((b"del", b"unlink"))
 _WARNINGS: Final = {
     "several_keys": "uses several keys: others can see one of them changed before the next",
@@ -77,17 +80,11 @@ _WARNINGS: Final = {
 
 
 class StoppedError(Exception):
-    """Raised when a transaction cannot continue.
+    """Raised with the answer of a transaction that cannot continue."""
 
-    Attributes:
-        answer: to EXEC.
-        outcome: the label of its metric.
-    """
-
-    def __init__(self, answer: Answer, outcome: str) -> None:
+    def __init__(self, answer: Answer) -> None:
         super().__init__(answer)
         self.answer: Final = answer
-        self.outcome: Final = outcome
 
 
 class Transactions:
@@ -96,25 +93,19 @@ class Transactions:
     Args:
         services: of the node.
         registry: for the metric.
-        timeout_s: how long scripts may run again while others change their key.
-        rng: for the pauses between such attempts.
+        rng: for the pauses before scripts run again.
         may_fill: whether nodes refuse writes when their memory is full.
     """
 
     def __init__(
-        self,
-        services: Services,
-        registry: Registry,
-        timeout_s: float,
-        rng: random.Random,
-        *,
-        may_fill: bool = False,
+        self, services: Services, registry: Registry, rng: random.Random, *, may_fill: bool
     ) -> None:
         self.services: Final = services
-        self.timeout_s: Final = timeout_s
         self.rng: Final = rng
         self.may_fill: Final = may_fill
         self.watches: Final = Watches(services)
+        self.locks: Final[dict[bytes, trio.Lock]] = {}
+        """Scripts of this node on the same key run one after the other."""
         self._log: Final = ThrottledLog()
         self._has_warned = False
         self._ended: Final = registry.counter(
@@ -123,11 +114,13 @@ class Transactions:
             ("scope", "outcome"),
         )
 
-    def note(self, scope: str, outcome: str, remote: str, names: Sequence[str]) -> None:
+    def note(self, scope: str, answer: Answer, remote: str, names: Sequence[str]) -> None:
         """Count a transaction, and log it if it needs an order between keys.
 
         Several keys without WATCH are logged only once: most such programs do not need that order.
         """
+        outcome = "changed" if answer is NO_LIST else "done"
+        outcome = _OUTCOMES[answer.effect] if isinstance(answer, Problem) else outcome
         self._ended.labels(scope, outcome).add()
         subject = outcome if outcome in _WARNINGS else scope
         if subject == "several_keys":
@@ -147,6 +140,10 @@ class Execution:
         shared: of the node.
         room: for the answers.
     """
+
+    _discarded, _in_part = DISCARDED, IN_PART
+    _contended = "ERR others changed a key at every attempt"
+    _is_one_script = False
 
     def __init__(self, shared: Transactions, room: AnswerRoom) -> None:
         self._shared: Final = shared
@@ -177,22 +174,17 @@ class Execution:
                 await self._write(wave[at : at + KEYS_AT_ONCE])
         self._has_written = True  # a further part follows a flush
 
-    def _stop(self, why: Problem | ClusterError | None) -> StoppedError:
+    def _stop(self, why: Problem | None) -> StoppedError:
         """The error for a limit, a failure, or a watched key that has changed (None)."""
-        if isinstance(why, ClusterError):
-            if why.executed is not False and not self._has_written:
-                return StoppedError(problem_of(why), "unknown")
-            why = problem_of(why)
-        elif why is not None and why != NO_ROOM and not self._has_written:
-            why = why if why.startswith(DISCARDED) else discarded(why)
         if self._has_written:
-            text = (why or f"a watched key has changed; {SEVERAL_KEYS}").removeprefix(DISCARDED)
-            return StoppedError(Problem(IN_PART + text.removeprefix("ERR ")), "partial")
-        return StoppedError(NO_LIST, "changed") if why is None else StoppedError(why, "refused")
+            why = why or Problem(f"a watched key has changed; {SEVERAL_KEYS}")
+            return StoppedError(why.after(self._in_part, Effect.PARTIAL))
+        return StoppedError(why.after(self._discarded) if why and why.is_limit else why or NO_LIST)
 
-    def _check(self, problem: str | None) -> None:
-        if problem:
-            raise self._stop(Problem(problem))
+    def _check(self, why: str | None) -> None:
+        """Stop for a problem, or for the text of a limit."""
+        if why:
+            raise self._stop(why if isinstance(why, Problem) else Problem(why, is_limit=True))
 
     # ------------------------------------------------------------------ before the first write
 
@@ -218,7 +210,7 @@ class Execution:
         services = self._services
         if step.version:
             return False
-        if not services.store.is_contended(step.key):
+        if not services.store.local.is_contended(step.key):
             step.value = replaced(step, services.wall_ms, services.value_max)
         if step.answers:
             if step.answers != (OK,):  # else a plain SET, as most are
@@ -241,8 +233,6 @@ class Execution:
                 await trio.lowlevel.checkpoint()
             records, read_bytes = await self._records(some), 0
             for key, record in zip(some, records, strict=True):
-                self._check_watched(key, record)
-            for key, record in zip(some, records, strict=True):
                 if key in steps:
                     await self._rehearse(steps[key], record)
                     self._count(steps[key])
@@ -254,22 +244,17 @@ class Execution:
             is_small = all(len(record or b"") <= SMALL_BYTES for record in records)
             size = KEYS_AT_ONCE if is_small else READS_AT_ONCE
 
-    def _check_watched(self, key: bytes, record: bytes | None) -> None:
-        version = self._watched.get(key)
-        if version and not has_version(record, version, self._services.wall_ms()):
-            raise self._stop(None)
-
     async def _records(self, keys: Sequence[bytes]) -> Sequence[bytes | None]:
-        records: Sequence[Any]
-        try:
-            records = await self._services.store.read_to_change(keys)
-        except ClusterError as error:  # this node does not take part now
-            records = [error]
+        """Read keys, and check the watched ones. The client never reads anything older again."""
+        records = await self._services.store.read(keys)
+        self._services.store.local.own.saw(keys, records)
         for record in records:
             if isinstance(record, ClusterError):
-                stopped = self._stop(record)
-                is_read = stopped.outcome == "unknown"  # a read has no effect
-                raise StoppedError(stopped.answer, "refused") if is_read else stopped
+                raise self._stop(Problem(problem_of(record), Effect.NONE))
+        for key, record in zip(keys, records, strict=True):
+            version = self._watched.get(key)
+            if version and not has_version(record, version, self._services.wall_ms()):
+                raise self._stop(None)
         return records
 
     async def _rehearse(self, step: TransactionStep, record: bytes | None) -> None:
@@ -285,11 +270,11 @@ class Execution:
         else:
             step.answers = await read_with(step.calls, cell, self._room)
         invalid = why_invalid(step, services.value_max) if step.sent else ""
-        is_too_much = invalid or (not step.is_local and step.answers[-1] == TOO_MUCH)
+        is_too_much = invalid or (not step.is_local and step.answers[-1] is TOO_MUCH)
         if is_too_much and _becomes_heavy(step):
             await self._rehearse(step, record)
             return
-        self._check(limit_in(step.answers, SCRIPT_LIMITS) or invalid)
+        self._check(invalid if self._is_one_script else limit_in(step.answers) or invalid)
         if step.sent:
             step.size_bytes = len(cell.body or b"")
             step.growth_bytes = step.size_bytes - before_bytes
@@ -308,7 +293,8 @@ class Execution:
             step.is_heavy |= written_bytes > cell.value_max + OVERHEAD_BYTES_MAX
             if not step.is_heavy:
                 written += calls
-            await trio.lowlevel.checkpoint()
+            if not self._is_one_script:
+                await trio.lowlevel.checkpoint()
         if step.is_heavy and cell.is_changed:
             written = calls_that_store(cell, before)
             self._check(None if written else TOO_MUCH)
@@ -354,22 +340,20 @@ class Execution:
         question = [[b"hexists", bytes(min(size_bytes, value_max))]]
         (outcome,) = await execute_each(self._services.store, {most.key: question}, value_max)
         if isinstance(outcome, StoreFull):  # the writes report other errors themselves
-            raise self._stop(outcome)
+            raise self._stop(problem_of(outcome))
 
     # ------------------------------------------------------------------ writes
 
     async def _write(self, steps: Sequence[TransactionStep]) -> None:
         """Write steps at the same time; local ones run again while others change their keys."""
-        shared = self._shared
-        delays = RetryDelays(PAUSE_FIRST_S, PAUSE_MAX_S, shared.rng)
-        until = trio.current_time() + shared.timeout_s
+        delays = RetryDelays(PAUSE_FIRST_S, PAUSE_MAX_S, self._shared.rng)
+        until = trio.current_time() + self._services.store.timeout_s
         while overtaken := await self._attempt(steps):
             if trio.current_time() > until:
-                raise self._stop(Contended("others changed a key at every attempt"))
+                raise self._stop(Problem(self._contended))
             await trio.sleep(delays.next_delay())
             for step in overtaken:
                 (record,), is_counted = await self._records([step.key]), bool(step.answers)
-                self._check_watched(step.key, record)
                 await self._rehearse(step, record)
                 if not is_counted:
                     self._count(step)
@@ -378,25 +362,28 @@ class Execution:
     async def _attempt(self, steps: Sequence[TransactionStep]) -> list[TransactionStep]:
         """Write steps once; returns those that have to be executed here again."""
         outcomes, overtaken = await self._outcomes(steps), list[TransactionStep]()
-        failures = list[Problem | ClusterError | None]()
+        failures = list[Problem | None]()
         for step in steps:
             outcome = outcomes[step.key]
             if outcome is None and step.key not in self._watched:
                 overtaken.append(step)
             elif outcome is None or isinstance(outcome, ClusterError):
-                failures.append(outcome)
-            elif outcome == [discarded(TOO_MUCH)] and _becomes_heavy(step):
-                overtaken.append(step)
-            elif step.value is None and is_discarded(outcome[0]):
-                failures.append(outcome[0])
+                failures.append(None if outcome is None else problem_of(outcome))
+            elif step.value is None and (limit := why_discarded(outcome[0])):
+                if limit is TOO_MUCH and _becomes_heavy(step):
+                    overtaken.append(step)
+                else:
+                    failures.append(limit)
             else:
                 self._has_written = True
-                if step.value is None and not step.is_local:
+                if step.is_local and (limit := limit_in(outcome)):
+                    failures.append(limit)  # a node of release 0.1.0 keeps the writes before it
+                elif step.value is None and not step.is_local:
                     for answer in () if step.answers else outcome:
                         self._room.add(answer)
                     step.answers = outcome
         if failures:  # a write that may have taken effect matters most
-            raise self._stop(max(failures, key=lambda why: getattr(why, "executed", 0) is None))
+            raise self._stop(max(failures, key=lambda why: why.effect if why else Effect.NONE))
         return overtaken
 
     async def _outcomes(self, steps: Sequence[TransactionStep]) -> dict[bytes, Any]:
@@ -406,16 +393,41 @@ class Execution:
         for step in steps:
             if step.value is not None:
                 values.setdefault(step.value[0], {})[step.key] = step.value[1]
-        with store.together():
-            begun = {ttl_ms: store.begin_write(new, ttl_ms) for ttl_ms, new in values.items()}
+        with store.local:
+            begun = [store.begin_write(new, ttl_ms) for ttl_ms, new in values.items()]
         if calls := {step.key: step.sent for step in steps if step.value is None}:
             versions = {step.key: step.version for step in steps}
             found = await execute_each(store, calls, self._services.value_max, versions)
             outcomes.update(zip(calls, found, strict=True))
-        for ttl_ms, new in values.items():
-            found = await store.stamps(new, ttl_ms, begun[ttl_ms])
-            outcomes.update(zip(new, found, strict=True))
+        for call in begun:
+            outcomes.update(zip(call.keys, await store.finish(call), strict=True))
         return outcomes
+
+
+class ScriptExecution(Execution):
+    """A transaction of one script. As in Redis, the writes before a failure of the script stay."""
+
+    _discarded = "ERR the script has written nothing: "
+    _in_part = "ERR the script was executed in part: "
+    _contended = "ERR others changed the key at every attempt; nothing was written"
+    _is_one_script = True
+
+    async def evaluate(self, entry: Scripted) -> Answer:
+        """Return the answer of the script; raises as `run`."""
+        step, locks = entry.step, self._shared.locks
+        if not step.scripts[entry.at].keys:
+            await self._rehearse(step, None)
+            return await entry.finish()
+        lock = locks.setdefault(step.key, trio.Lock())
+        try:
+            async with lock:
+                await self._rehearse(step, *await self._records([step.key]))
+                if step.sent:
+                    await self._write([step])
+                return await entry.finish()
+        finally:
+            if not lock.locked():
+                locks.pop(step.key, None)
 
 
 def _becomes_heavy(step: TransactionStep) -> bool:

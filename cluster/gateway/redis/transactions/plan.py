@@ -13,13 +13,7 @@ from typing import Final, TypeAlias
 import attrs
 
 from cluster.core.redis.answers import Answer
-from cluster.core.redis.calls import (
-    CALLS_MAX,
-    OVERHEAD_BYTES_MAX,
-    WORDS_MAX,
-    Call,
-    body_of_calls,
-)
+from cluster.core.redis.calls import CALLS_MAX, OVERHEAD_BYTES_MAX, WORDS_MAX, Call, body_of_calls
 from cluster.core.redis.table import Join, RedisCommand
 from cluster.core.values import KEY_BYTES_MAX
 from cluster.gateway.redis.batches import Job, KeyStep, Place, Several
@@ -161,7 +155,7 @@ class TransactionPlan:
         if name in FLUSHES:
             self.parts.append(Part())
 
-    def add_script(self, script: Script, database: int) -> None:
+    def add_script(self, script: Script, database: int) -> Scripted:
         """Add a script with at most one key."""
         part = self.parts[-1]
         if script.keys:
@@ -170,7 +164,8 @@ class TransactionPlan:
             step, at = TransactionStep(b"", [_SCRIPT]), 0
             part.scripts.append(step)
         step.scripts[at], step.is_local = script, True
-        part.entries.append(Scripted(step, at))
+        part.entries.append(entry := Scripted(step, at))
+        return entry
 
     def add_usage(self, name: bytes, database: int) -> None:
         """Add MEMORY USAGE of a key."""
@@ -181,10 +176,8 @@ class TransactionPlan:
     def add(self, command: RedisCommand, words: Sequence[bytes], database: int) -> Iterator[None]:
         """Add a command on keys; yields after each key, so that the caller can pause."""
         part, places = self.parts[-1], list[Place]()
-        size = len(words) - 1 if command.join is Join.ONE else command.step
-        for at in range(command.first, len(words), size):
-            call = [command.word, *words[at + 1 : at + size]]
-            places.append(part.place(database, words[at], call, is_write=command.is_write))
+        for key, call in command.calls_of(words):
+            places.append(part.place(database, key, call, is_write=command.is_write))
             yield
         is_one = command.join is Join.ONE
         part.entries.append(places[0] if is_one else Several(command, places))

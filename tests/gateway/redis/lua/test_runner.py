@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.core.redis.answers import Problem
-from cluster.gateway.redis.lua.runner import ScriptError, run_script
+from cluster.gateway.redis.lua.runner import run_script
 
 ANSWERS = {b"get": b"v", b"set": "OK", b"absent": None, b"many": [b"a", 1], b"five": 5}
 VALUE_MAX = 1 << 20
@@ -89,10 +89,17 @@ def test_a_script_returns_the_expected_value_and_type(source, answer):
     ],
 )
 def test_errors_and_limits(source, error):
-    with pytest.raises(ScriptError) as caught:
-        run(source)
-    assert error in str(caught.value)
-    assert "\n" not in str(caught.value)
+    problem = run(source)
+    assert error in problem
+    assert "\n" not in problem
+    limits = ("too long", "more than", "too many bytes", "too much work", "at most")
+    assert problem.is_limit == any(each in problem for each in limits)
+
+
+def test_a_limit_is_known_by_what_happened_and_not_by_words():
+    assert not run("error('the script takes too long')").is_limit
+    assert run("pcall(string.rep, 'x', 10^9) return {err = 'my words'}").is_limit
+    assert run("pcall(string.rep, 'x', 10^9) return 1") == 1
 
 
 @pytest.mark.parametrize(
@@ -106,8 +113,7 @@ def test_errors_and_limits(source, error):
     ],
 )
 def test_patterns_that_would_take_long_are_refused(source):
-    with pytest.raises(ScriptError, match=r"too much work|takes too long"):
-        run(source)
+    assert run(source).is_limit
 
 
 def test_a_script_cannot_hide_a_fault_of_the_node():
@@ -117,7 +123,6 @@ def test_a_script_cannot_hide_a_fault_of_the_node():
 
 def test_nothing_of_python_or_the_machine_is_within_reach():
     for name in ("python", "os", "io", "debug", "package", "require", "load", "_G", "getfenv"):
-        with pytest.raises(ScriptError, match="nonexistent global variable"):
-            run(f"return {name}")
+        assert "nonexistent global variable" in run(f"return {name}")
     for source in ("return getmetatable(redis.call)", "return ('').dump"):
         assert run(source) is None

@@ -12,7 +12,7 @@ from cluster.gateway.redis.lua.runner import ON_ALL_KEYS
 from tests.gateway.kit.identities import rules
 from tests.gateway.redis.ordered.kit import ask, counted, ordered
 from tests.gateway.redis.ports import say
-from tests.gateway.redis.talk import Talker, services_on
+from tests.gateway.redis.talk import redis_cluster, talker
 
 
 @virtual()
@@ -222,17 +222,16 @@ async def test_an_identity_reaches_only_its_keys_also_by_scripts():
 
 @virtual()
 async def test_single_commands_of_the_same_moment_share_a_pipeline_and_get_their_own_answers():
-    async with ordered(1) as (cluster, connect):
-        link, services, found = await connect("n1"), services_on(cluster, None), {}
-        clients = [Talker(services, number) for number in range(20)]
+    async with redis_cluster(1) as cluster:
+        clients, found = [await talker(cluster) for _ in range(20)], {}
         for number, client in enumerate(clients):  # the leader answers only a few at a time
-            await ask(link, "SET", f"k{number}", str(number) * 200_000)
-            await client.client.enter()
             await client("SELECT 16")
+            await client(f"SET k{number}", b"%d" % number * 200_000)
         before = counted(cluster, "transactions_total")
 
         async def get(number):
-            found[number] = await clients[number](f"GET k{number}")
+            await clients[number].connection.answer([[b"GET", b"k%d" % number]])  # without jitter
+            found[number] = await clients[number].receive()
 
         async with trio.open_nursery() as nursery:
             for number in range(20):

@@ -1,29 +1,30 @@
 """Plain reads and writes, which the node of a Redis client coordinates itself."""
 
+from copy import copy
+
 import trio
 import trio.lowlevel
 
 from actors import ActorSystem, Behaviour, ChildSpec, SupervisorSpec
 from actors.testing import virtual
-from cluster.core.messages.operations import Failure, FailureCode, ReadReply
+from cluster.core.messages.operations import Failure, FailureCode, Read, ReadReply, Write
 from cluster.core.storage.record import value_of
 from cluster.core.values import Level
-from cluster.errors import Timeout
-from cluster.gateway.redis.records.local_requests import ELSEWHERE, LEFT_OUT
-from tests.cluster.kit.memory_cluster import generator, memory_cluster
+from cluster.errors import Effect, Timeout
+from cluster.gateway.redis.records.local_requests import ELSEWHERE, LEFT_OUT, LocalCall
+from tests.cluster.kit.memory_cluster import generator
 from tests.gateway.redis.ports import requests_at
-from tests.gateway.redis.talk import local_requests, requests_to, services_on, talker
+from tests.gateway.redis.talk import redis_cluster, requests_to, services_of, talker
+
+
+def read(local, keys):
+    return local.begin(LocalCall(Read, Level.QUORUM, keys))
 
 
 @virtual()
 async def test_commands_of_both_kinds_share_a_pipeline_and_the_store():
-    async with (
-        memory_cluster(3) as cluster,
-        cluster.client() as own,
-        cluster.client() as cache,
-        local_requests(cluster) as local,
-    ):
-        say = await talker(services_on(cluster, own, local=local))
+    async with redis_cluster(3) as cluster, cluster.client() as cache:
+        say = await talker(cluster)
         await cache.set("text", "é")
         words = [b"SET a 1", b"GET text", b"INCR n", b"SET b 2 EX 9", b"GET a", b"MGET a b n"]
         answers = await say.many(*(line.split() for line in words))
@@ -37,13 +38,8 @@ async def test_commands_of_both_kinds_share_a_pipeline_and_the_store():
 
 @virtual()
 async def test_commands_of_many_clients_leave_together():
-    async with (
-        memory_cluster(3) as cluster,
-        cluster.client() as own,
-        local_requests(cluster) as local,
-    ):
-        services = services_on(cluster, own, local=local)
-        clients = [await talker(services, number) for number in range(1, 51)]
+    async with redis_cluster(3) as cluster:
+        clients = [await talker(cluster) for _ in range(50)]
         before = await requests_at(cluster, "n1")
 
         async def use(number, say):
@@ -57,41 +53,33 @@ async def test_commands_of_many_clients_leave_together():
 
 
 @virtual()
-async def test_a_partitioned_node_passes_requests_to_another_coordinator():
-    async with (
-        memory_cluster(3) as cluster,
-        cluster.client("n2", "n3") as own,
-        local_requests(cluster) as local,
-    ):
-        say = await talker(services_on(cluster, own, local=local))
+async def test_a_node_that_cannot_coordinate_passes_requests_to_another_one():
+    async with redis_cluster(3) as cluster:
+        local = services_of(cluster).store.local
+        say = await talker(cluster)
         assert await say("SET k 1") == "OK"
-        hosts = [cluster.lives[name].host for name in cluster.names]
-        faults = cluster.network.faults.partition(hosts[0], hosts[1:])
-        await trio.sleep(10)  # until it knows
-        assert await local.read([b"k"], Level.QUORUM).wait() == [ELSEWHERE]
+        await say("DBSIZE")  # its inner client connects
+        settings = cluster["n1"].node._wiring.copy_reader._context.settings
+        object.__setattr__(settings, "clock_doubt", lambda: "its clock is wrong")
+        assert await read(local, [b"k"]).wait() == [ELSEWHERE]
         assert [await say("GET k"), await say("SET k 2"), await say("GET k")] == [b"1", "OK", b"2"]
-        for fault in faults:
-            fault.stop()
 
 
 @virtual()
 async def test_a_node_that_stops_coordinates_nothing_more():
-    async with (
-        memory_cluster(3) as cluster,
-        cluster.only("n2") as own,
-        local_requests(cluster) as local,
-    ):
-        say = await talker(services_on(cluster, own, local=local))
-        before = await requests_at(cluster, "n1")
+    async with redis_cluster(3) as cluster:
+        local = services_of(cluster).store.local
+        say = await talker(cluster)
         local.is_closed = True
+        assert await read(local, [b"k"]).wait() == [ELSEWHERE]
         assert [await say("SET k 1"), await say("GET k")] == ["OK", b"1"]
-        assert await requests_at(cluster, "n1") == before
 
 
 @virtual()
 async def test_lost_replies_end_the_calls_that_wait_for_them():
-    async with memory_cluster(3) as cluster, local_requests(cluster) as local:
-        call = local.write([b"k"], [b"\x011"], 0, Level.QUORUM)
+    async with redis_cluster(3) as cluster:
+        local = services_of(cluster).store.local
+        call = local.begin(LocalCall(Write, Level.QUORUM, [b"k"], [b"\x011"]))
         local.lose()
         (outcome,) = await call.wait()
         assert isinstance(outcome, Timeout)
@@ -114,7 +102,7 @@ async def test_a_call_without_a_reply_ends_after_its_deadline():
         await nursery.start(system.run)
         nursery.start_soon(local.run, system.ref("/mute/replicator"))
         await trio.sleep(1)
-        (outcome,) = await local.read([b"k"], Level.QUORUM).wait()
+        (outcome,) = await read(local, [b"k"]).wait()
         assert isinstance(outcome, Timeout)
         assert 6 <= trio.current_time() <= 8
         assert not local._open
@@ -123,12 +111,9 @@ async def test_a_call_without_a_reply_ends_after_its_deadline():
 
 @virtual()
 async def test_values_of_a_key_that_others_write_are_stored_by_its_coordinator():
-    async with (
-        memory_cluster(3) as cluster,
-        cluster.only("n2") as own,
-        local_requests(cluster) as local,
-    ):
-        say = await talker(services_on(cluster, own, local=local))
+    async with redis_cluster(3) as cluster:
+        local = services_of(cluster).store.local
+        say = await talker(cluster)
         assert (await cluster.ask("n1", "ring", key="n"))["owners"][0] != "n1"
         assert await say("SET n 1") == "OK"
         local._note_contended([b"n"], [0])
@@ -143,12 +128,8 @@ async def test_values_of_a_key_that_others_write_are_stored_by_its_coordinator()
 
 @virtual()
 async def test_keys_that_redis_clients_use_most_are_known():
-    async with (
-        memory_cluster(3) as cluster,
-        cluster.client() as own,
-        local_requests(cluster) as local,
-    ):
-        say = await talker(services_on(cluster, own, local=local))
+    async with redis_cluster(3) as cluster:
+        say = await talker(cluster)
         for _ in range(200):
             await say("GET hot")
         (most, *_) = (await cluster["n1"].node.control.answer("hot_keys", {}, 5.0))["keys"]
@@ -158,12 +139,8 @@ async def test_keys_that_redis_clients_use_most_are_known():
 
 @virtual()
 async def test_commands_on_thousands_of_keys_let_others_run_in_between():
-    async with (
-        memory_cluster(1) as cluster,
-        cluster.client() as own,
-        local_requests(cluster) as local,
-    ):
-        say = await talker(services_on(cluster, own, local=local))
+    async with redis_cluster(1) as cluster:
+        say = await talker(cluster)
         words = [b"%d" % number for number in range(10_000)]
         before, turns = await requests_at(cluster, "n1"), 0
 
@@ -175,10 +152,11 @@ async def test_commands_on_thousands_of_keys_let_others_run_in_between():
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(take_turns)
-            assert await say("MSET", *words) == "OK"
+            await say.connection.take([[b"MSET", *words]])  # no time passes meanwhile
             assert turns > 5
             assert await requests_at(cluster, "n1") - before <= 10
             nursery.cancel_scope.cancel()
+        assert await say.receive() == "OK"
         before = await requests_at(cluster, "n1")
         assert await say("FLUSHDB") == "OK"
         assert await requests_at(cluster, "n1") - before <= 30
@@ -187,22 +165,19 @@ async def test_commands_on_thousands_of_keys_let_others_run_in_between():
 
 @virtual()
 async def test_a_reply_leaves_out_large_records_not_small_ones():
-    async with (
-        memory_cluster(3) as cluster,
-        cluster.client("n2") as own,
-        local_requests(cluster) as local,
-    ):
-        services = services_on(cluster, own, local=local)
-        say, names = await talker(services), [b"%d" % number for number in range(9)]
+    async with redis_cluster(3) as cluster:
+        local = services_of(cluster).store.local
+        services = services_of(cluster)
+        say, names = await talker(cluster), [b"%d" % number for number in range(9)]
         for name in names:
             await say("SET", name, bytes(700_000))
         await say("SET small 1")
         before = await requests_at(cluster, "n2")
-        first = local.read([b"small"], Level.QUORUM)  # the others wait for its reply
-        calls = [local.read(names, Level.QUORUM), local.read([b"small"], Level.QUORUM)]
+        first = read(local, [b"small"])  # the others wait for its reply
+        calls = [read(local, names), read(local, [b"small"])]
         assert len(*await first.wait()) == len(*await calls[1].wait()) == 18
         assert (await calls[0].wait()).count(LEFT_OUT) == 7
-        records = await services.store.records(names, calls[0])
+        records = await services.store.finish(calls[0])
         assert [len(record) for record in records] == [700_017] * 9
         assert await requests_at(cluster, "n2") == before, "this node reads the rest, too"
 
@@ -210,13 +185,9 @@ async def test_a_reply_leaves_out_large_records_not_small_ones():
 @virtual()
 async def test_only_the_values_without_room_are_refused():
     options = {"memory_max_bytes": 1_000_000, "value_max_bytes": 60_000, "eviction": "none"}
-    async with (
-        memory_cluster(3, **options) as cluster,
-        cluster.client() as own,
-        local_requests(cluster) as local,
-    ):
-        services = services_on(cluster, own, local=local)
-        one, other = await talker(services), await talker(services, 2)
+    async with redis_cluster(3, **options) as cluster:
+        local = services_of(cluster).store.local
+        one, other = await talker(cluster), await talker(cluster)
         large = bytes(50_000)
         answers = await one.many(*([b"SET", b"%d" % number, large] for number in range(25)))
         assert answers[0] == "OK"
@@ -229,7 +200,7 @@ async def test_only_the_values_without_room_are_refused():
             found[size] = await say("SET", b"of %d" % size, bytes(size))
 
         async with trio.open_nursery() as nursery:
-            call = local.read([b"0"], Level.QUORUM)  # while it is under way, the others gather
+            call = read(local, [b"0"])  # while it is under way, the others gather
             nursery.start_soon(store, one, 10)
             nursery.start_soon(store, other, 50_000)
             await call.wait()
@@ -255,14 +226,15 @@ class Replicator:
 async def test_keys_left_out_of_a_full_reply_are_read_with_the_same_deadline():
     replicator, keys = Replicator(), (b"a", b"b")
     full = [Failure(1, FailureCode.OVERLOADED, "the reply is full")]
-    async with memory_cluster(3) as cluster, cluster.client() as cache:
+    async with redis_cluster(3) as cluster, cluster.client() as cache:
         local = requests_to(replicator)
-        store = services_on(cluster, cache, local=local).store
+        store = copy(services_of(cluster).store)
+        store.local = local
         await cache.set("b", b"1")
         async with trio.open_nursery() as nursery:
             nursery.start_soon(local.run, "port")
             await trio.sleep(0.1)
-            nursery.start_soon(store.records, keys, store.begin_read(keys))
+            nursery.start_soon(store.finish, store.begin_read(keys))
             await trio.sleep(3)
             local.take([ReadReply(1, [None, None], full, 3, 2)])
             await trio.sleep(0.1)
@@ -272,5 +244,13 @@ async def test_keys_left_out_of_a_full_reply_are_read_with_the_same_deadline():
             begun = store.begin_read(keys)
             nursery.cancel_scope.cancel()
         local.take([ReadReply(3, [None, None], full, 3, 2)])  # the port has ended
-        _, record = await store.records(keys, begun)
+        _, record = await store.finish(begun)
         assert value_of(record) == b"1", "another node was asked"
+
+
+@virtual()
+async def test_a_write_that_was_read_after_its_deadline_has_no_effect():
+    async with redis_cluster(1) as cluster:
+        call = LocalCall(Write, Level.QUORUM, [b"k"], [b"\x011"])
+        (error,) = await services_of(cluster).store.local.begin_alone(call, -1.0).wait()
+        assert error.effect is Effect.NONE

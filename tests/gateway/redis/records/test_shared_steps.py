@@ -6,8 +6,8 @@ from actors.testing import virtual
 from cluster.errors import Timeout
 from cluster.gateway.redis.records import shared_steps
 from cluster.gateway.redis.records.shared_steps import SharedSteps
-from tests.cluster.kit.memory_cluster import memory_cluster
-from tests.gateway.redis.talk import services_on, talker
+from tests.gateway.redis.ports import requests_at
+from tests.gateway.redis.talk import redis_cluster, talker
 
 
 class Coordinator:
@@ -77,10 +77,9 @@ async def test_those_who_joined_a_client_that_is_interrupted(monkeypatch):
 
 @virtual()
 async def test_many_clients_count_with_few_requests():
-    async with memory_cluster(3) as cluster, cluster.client() as own:
-        services = services_on(cluster, own)
-        clients = [await talker(services, number) for number in range(1, 31)]
-        before, sums = own._driver.statistics().completed, []
+    async with redis_cluster(3) as cluster:
+        clients = [await talker(cluster) for _ in range(30)]
+        before, sums = await requests_at(cluster), []
 
         async def count(say):
             sums.extend([await say("INCR n") for _ in range(5)])
@@ -89,4 +88,4 @@ async def test_many_clients_count_with_few_requests():
             for say in clients:
                 nursery.start_soon(count, say)
         assert sorted(sums) == list(range(1, 151))
-        assert own._driver.statistics().completed - before < 20
+        assert await requests_at(cluster) - before < 20
