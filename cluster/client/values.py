@@ -432,7 +432,12 @@ def _plain(value: Any) -> Any:
         return value.value
     if type(value) is int:
         raise OverflowError("Integer value out of range")
-    raise TypeError(f"can not serialize {type(value).__name__!r} object")
+    kind = _TupleError if type(value) is tuple else TypeError
+    raise kind(f"can not serialize {type(value).__name__!r} object")
+
+
+class _TupleError(TypeError):
+    """Raised for a value that is or holds a tuple."""
 
 
 def dumped(serializer: Serializer, value: Any) -> bytes:
@@ -462,7 +467,7 @@ def _cannot_encode(value: Any, error: Exception) -> str:
 
 def _advice(value: Any, error: Exception) -> str:
     """Return a hint for an error message: what to store in place of this value."""
-    if "tuple" in str(error):
+    if isinstance(error, _TupleError):
         return " (a tuple would come back as a list: store a list)"
     if hasattr(type(value), "model_dump"):  # a pydantic model
         return " (store its model_dump())"

@@ -30,7 +30,6 @@ T = TypeVar("T")
 
 SHOWN_CHARS: Final = 80
 """Characters that a message shows of a received key or value."""
-_UNKNOWN: Final = "unknown field"
 
 
 class FieldError(ValueError):
@@ -46,9 +45,16 @@ def structure(converter: Converter, value: Any, kind: type[T]) -> T:
     try:
         return converter.structure(value, kind)
     except BaseValidationError as error:
-        found = transform_error(error, "", lambda each, _: f"{_reason(each)}\n")
-        misspelt = (each for each in found if each.startswith(_UNKNOWN))  # also reported as missing
-        reason, _, path = next(misspelt, found[0]).partition("\n @ ")
+        causes = list[type]()
+
+        def describe(cause: BaseException, _: object) -> str:
+            causes.append(type(cause))
+            return f"{_reason(cause)}\n"
+
+        found = transform_error(error, "", describe)
+        misspelt = ForbiddenExtraKeysError  # such a field is also reported as missing
+        at = causes.index(misspelt) if misspelt in causes else 0
+        reason, _, path = found[at].partition("\n @ ")
         raise FieldError(f"{path.removeprefix('.')}: {reason}" if path else reason) from None
 
 
@@ -59,7 +65,7 @@ def _reason(error: BaseException) -> str:
     if isinstance(error, ForbiddenExtraKeysError):
         known = ", ".join(outside(field) for field in attrs.fields(error.cl))
         unknown = min(map(str, error.extra_fields))
-        return f"{_UNKNOWN} {unknown!r:.{SHOWN_CHARS}}; known: {known}"
+        return f"unknown field {unknown!r:.{SHOWN_CHARS}}; known: {known}"
     if isinstance(error, ValueError):
         return str(error)
     raise error

@@ -293,7 +293,10 @@ def answers_in(record: bytes) -> list[Answer]:
     answers = decoded(rec.value_of(record))
     if not isinstance(answers, list):
         raise AnswerError("a node answered calls without a list")
-    return [_LIMITS.get(each, each) if type(each) is Problem else each for each in answers]
+    for at, answer in enumerate(answers):
+        if type(answer) is Problem:
+            answers[at] = _LIMITS.get(answer, answer)
+    return answers
 
 
 def answer_body(answers: list[Answer]) -> bytes:

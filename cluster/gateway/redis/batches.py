@@ -492,15 +492,16 @@ async def execute_each(
         found = await store.execute(bodies, [*map(condition_of, wanted.values())])
         outcomes.update(zip(bodies, found, strict=True))
 
-    together = list[bytes]()
-    async with trio.open_nursery() as nursery:
-        for key, own in calls.items():
-            if len(calls) > 1 and any(kind_of(call[0], call) in (READ, TAKE) for call in own):
+    much = READ, TAKE
+    apart = {key: None for key in calls for call in calls[key] if kind_of(call[0], call) in much}
+    if len(calls) == 1:
+        await ask([*calls])
+    else:
+        async with trio.open_nursery() as nursery:
+            for key in apart:
                 nursery.start_soon(ask, (key,))
-            else:
-                together.append(key)
-        if together:
-            await ask(together)
+            if together := [key for key in calls if key not in apart]:
+                await ask(together)
     return [outcomes[key] for key in calls]
 
 

@@ -26,7 +26,6 @@ from cluster.core.storage.clock import STAMP_BYTES, is_ballot
 from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.storage.record import as_seen
 from cluster.core.telemetry.metrics import Registry
-from cluster.errors import ClusterError
 from cluster.services.replicator.copy_reader import CopyReader
 
 OWN_READS_TOTAL: Final = "hypercache_dist_resp_own_reads_total"
@@ -169,11 +168,7 @@ class LocalReads:
     ) -> None:
         unsure = self._unsure
         unsure.update(dict.fromkeys(keys, True))
-        try:
-            outcomes = await read(keys) if keys else ()
-        except ClusterError:  # this node does not take part now, so they stay unsure
-            return
-        for key, outcome in zip(keys, outcomes, strict=True):
+        for key, outcome in zip(keys, await read(keys), strict=True):
             if not unsure.get(key):  # it was written again meanwhile
                 continue
             if self._holds(key, outcome):
