@@ -119,8 +119,8 @@ class Life:
 
     def has_saved(self, since_s: float) -> bool:
         """Whether the disk has all that the node held at this time, or fails."""
-        journal = self.node.journal
-        return journal is None or journal.ledger.saved_at > since_s or bool(journal.ledger.failure)
+        saved = None if self.node.journal is None else self.node.journal.upkeep.saved
+        return saved is None or saved.at > since_s or bool(saved.failure)
 
     def fence(self) -> None:
         """Mark the node as killed, so that its cleanup leaves no records in the trace."""

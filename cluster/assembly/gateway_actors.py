@@ -12,6 +12,7 @@ from cluster.assembly.membership_actors import is_first
 from cluster.assembly.ordered_actor import ordered_spec
 from cluster.assembly.wiring import Wiring, advertised
 from cluster.client.drivers.limits import SESSION_ID_BITS
+from cluster.core.owners.known_boots import BootRows, KnownBoots
 from cluster.core.values import Level
 from cluster.environment import Environment
 from cluster.gateway.access.client_slots import ClientSlots
@@ -72,11 +73,13 @@ class GatewayParts:
     client_environment: Callable[[], Environment]
 
 
-def gateway_spec(wiring: Wiring, gateway: GatewayParts) -> SupervisorSpec:
+def gateway_spec(wiring: Wiring, gateway: GatewayParts, saved: BootRows) -> SupervisorSpec:
     """Return the specification of those of these actors that this node has."""
+    boots = KnownBoots()
+    boots.restore(saved)
     specs = [
         ordered_spec(wiring, gateway.bind, gateway.client_environment),
-        ChildSpec("front_door", lambda: _front_door(wiring, gateway)),
+        ChildSpec("front_door", lambda: _front_door(wiring, gateway, boots)),
     ]
     if "history" not in wiring.absent:
         specs.append(ChildSpec("history", lambda: HistoryKeeper(wiring.node)))
@@ -202,7 +205,7 @@ def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort) -> RedisActor:
     )
 
 
-def _front_door(wiring: Wiring, gateway: GatewayParts) -> FrontDoor:
+def _front_door(wiring: Wiring, gateway: GatewayParts, boots: KnownBoots) -> FrontDoor:
     return FrontDoor(
         wiring.node,
         FrontDoorOptions(
@@ -211,7 +214,7 @@ def _front_door(wiring: Wiring, gateway: GatewayParts) -> FrontDoor:
             limits=wiring.limits,
             access_control=wiring.access_control,
             answer=gateway.control().answer_to,
-            known_boots=wiring.known_boots,
+            known_boots=boots,
             on_bound=gateway.on_bound,
             clients_max=gateway.budget.clients,
             ring_within_s=FIRST_STARTUP_WAIT_S if is_first(wiring.config) else 0.0,

@@ -6,10 +6,11 @@ from typing import Final
 from actors import ChildSpec, MailboxSpec, Overflow, SupervisorSpec
 from cluster.assembly.wiring import Wiring
 from cluster.config import Config
+from cluster.core.journal.ledger import JournalLedger
 from cluster.core.membership.members import SwimSettings
 from cluster.core.membership.peer_directory import MemberEntry
 from cluster.core.ring.ring_consensus import RingConsensus
-from cluster.core.ring.ring_spec import RingMember
+from cluster.core.ring.ring_spec import RingMember, RingSpec
 from cluster.core.ring.ring_tracker import RingTracker
 from cluster.core.values import BootId
 from cluster.net.addresses import parse_address
@@ -27,22 +28,24 @@ DETECTOR_MESSAGES: Final = 1024
 
 
 def members_spec(
-    wiring: Wiring, on_outdated: Callable[[BootId, str], None], look_up: LookUp | None
+    wiring: Wiring,
+    journal: JournalLedger | None,
+    on_outdated: Callable[[BootId, str], None],
+    look_up: LookUp | None,
 ) -> SupervisorSpec:
     """Return the specification of the actors that maintain the ring and the list of peers.
 
     Args:
         wiring: the wiring of the node.
+        journal: has the ring and the vote that were loaded; None: the node has no disk.
         on_outdated: called with a later boot of this node that a peer knows, and the reason why the
             peer refuses this one.
         look_up: finds the machines behind a name; None: each name is one machine, as in simulation.
     """
-    journal = wiring.journal
+    used = None if journal is None else journal.ring_found
     register = RingConsensus(
         wiring.config.node_id, wiring.boot, None if journal is None else journal.vote_found
     )
-    if journal is not None:
-        journal.vote = register.vote_row
     names = [seed for seed in wiring.config.seeds if is_name(seed)]
     seed_names = []
     if look_up is not None and names:
@@ -51,7 +54,7 @@ def members_spec(
     return SupervisorSpec(
         "",
         (
-            ChildSpec("ring_keeper", lambda: _ring_keeper(wiring, register)),
+            ChildSpec("ring_keeper", lambda: _ring_keeper(wiring, register, used)),
             ChildSpec("peers", lambda: _peers(wiring, on_outdated)),
             *seed_names,
         ),
@@ -77,9 +80,8 @@ def is_first(config: Config) -> bool:
     return config.bootstrap_expect is None and not config.seeds and any(places[:1])
 
 
-def _ring_keeper(wiring: Wiring, register: RingConsensus) -> RingKeeper:
+def _ring_keeper(wiring: Wiring, register: RingConsensus, used: RingSpec | None) -> RingKeeper:
     config = wiring.config
-    used = None if wiring.journal is None else wiring.journal.ring_found
     saved = max(
         filter(None, (used, register.ring_found)), key=lambda ring: ring.epoch, default=None
     )
@@ -99,13 +101,7 @@ def _ring_keeper(wiring: Wiring, register: RingConsensus) -> RingKeeper:
         )
 
     return RingKeeper(
-        wiring.node,
-        state,
-        register,
-        expected=expected,
-        founds_alone=alone,
-        saved=saved,
-        journal=wiring.journal,
+        wiring.node, state, register, expected=expected, founds_alone=alone, saved=saved
     )
 
 

@@ -9,6 +9,7 @@ import math
 import random
 import socket
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 import trio
@@ -32,6 +33,7 @@ from cluster.assembly.replicator_actor import journal_spec, replicator_spec
 from cluster.assembly.wiring import Wiring
 from cluster.client.drivers.trio_block import real_environment
 from cluster.config import Config
+from cluster.core.journal.ledger import JournalLedger
 from cluster.core.telemetry.spans import EndedSpan
 from cluster.core.values import BootId, fence_above, is_fence, new_boot_id
 from cluster.environment import Environment, SimulatedEnvironment
@@ -49,7 +51,7 @@ from cluster.services.journal.loading import LoadedJournal
 from cluster.services.loop_lag import LoopLag
 from cluster.services.messages.failure_detector import Leave
 from cluster.services.messages.front_door import DisconnectClients, Drain
-from cluster.services.messages.hint_queue import WaitDrained
+from cluster.services.messages.hint_queue import GetHints, WaitDrained
 from cluster.services.messages.peers import STATE_ALIVE, GetMembers
 from cluster.services.messages.replicator import WaitIdle
 from cluster.services.messages.ring_keeper import WaitRingHeard
@@ -150,6 +152,7 @@ class Node:
         self._bind = config.bind
         self.system: Final = self._make_system(rng)
         self._wiring.system = self.system
+        self._replicator: Final = self.system.cell("replicator")
         self.control: Final = self._make_control()
 
     def _make_system(self, rng: random.Random) -> ActorSystem:
@@ -215,13 +218,13 @@ class Node:
     @property
     def unsaved(self) -> str:
         """Why the disk lacks changes of a node that has ended; empty if it has all, or is none."""
-        if self.journal is None or not len(self.journal.ledger.unsaved):
+        if self.journal is None or self.journal.ledger.unsaved.is_empty:
             return ""
-        ledger = self.journal.ledger
-        behind_s = self.environment.now() - ledger.saved_at
+        saved = self.journal.upkeep.saved
+        behind_s = self.environment.now() - saved.at
         return (
             f"--data-dir: the changes of the last {behind_s:.0f} s are not saved "
-            f"({ledger.failure or 'the disk does not answer'}): they are lost unless other nodes "
+            f"({saved.failure or 'the disk does not answer'}): they are lost unless other nodes "
             "have them"
         )
 
@@ -247,7 +250,7 @@ class Node:
         await self._asked("ordered", Drain(), DRAIN_TIMEOUT_S)
         idle = await self._asked("replicator", WaitIdle(), DRAIN_TIMEOUT_S)
         await self._asked("front_door", DisconnectClients(idle=drained and idle), PART_TIMEOUT_S)
-        if self._wiring.hint_ledger.held:
+        if "hint_queue" not in self._wiring.absent:
             await self._hand_over_hints()
         await self._asked("ring_keeper", WaitRingHeard(), RING_TIMEOUT_S)
         if "failure_detector" not in self._wiring.absent:
@@ -258,12 +261,13 @@ class Node:
         """Wait until the reachable peers have their hints; the others cannot get any now."""
         with trio.move_on_after(HINTS_TIMEOUT_S):
             try:
-                members = await self._wiring.actor("peers").ask(GetMembers())
+                hints = await self._wiring.actor("hint_queue").ask(GetHints())
+                members = await self._wiring.actor("peers").ask(GetMembers()) if hints.total else ()
             except (AskError, NoSuchActor) as error:
                 self._log.warning("stopping with hints: {}", error)
                 return
             for each in members:
-                if each.state == STATE_ALIVE and each.id in self._wiring.hint_ledger.buckets:
+                if each.state == STATE_ALIVE and each.id in hints.targets:
                     await self._asked("hint_queue", WaitDrained(each.id), HINTS_TIMEOUT_S)
 
     async def _asked(self, actor: str, request: Request[None], timeout_s: float) -> bool:
@@ -281,10 +285,12 @@ class Node:
 
     def _tree(self) -> SupervisorSpec:
         """Return the tree. Its children start in this order, and stop in reverse."""
-        wiring = self._wiring
+        wiring, journal = self._wiring, self.journal
+        ledger = None if journal is None else journal.ledger
+        look_up, on_failure = addresses_of if self._threads else None, partial(self._on_outdated, 0)
         gateway = GatewayParts(
             control=lambda: self.control,
-            bind=lambda: self._bind,
+            bind=self._bind_address,
             on_bound=self._on_bound,
             http_listeners=self._http_listeners,
             resp_port=self._resp_port,
@@ -296,29 +302,32 @@ class Node:
         return SupervisorSpec(
             "",
             (
-                members_spec(wiring, self._on_outdated, addresses_of if self._threads else None),
+                members_spec(wiring, ledger, self._on_outdated, look_up),
                 *(() if "failure_detector" in wiring.absent else (detector_spec(wiring),)),
-                *(() if self.journal is None else (self._journal_spec(self.journal),)),
-                replicator_spec(wiring, self.serving.set, self._on_fenced),
+                *((journal_spec(wiring, journal, on_failure, self._inherit),) if journal else ()),
+                replicator_spec(wiring, ledger, self.serving.set, self._on_fenced),
                 repair_spec(wiring),
-                gateway_spec(wiring, gateway),
+                gateway_spec(wiring, gateway, ledger.known_boots.as_rows() if ledger else ()),
             ),
             intensity=0,
         )
 
-    def _journal_spec(self, journal: LoadedJournal) -> SupervisorSpec:
-        def on_failure(reason: str) -> None:
-            self._on_outdated(0, reason)
-
-        return journal_spec(self._wiring, journal.files, on_failure)
-
     # ------------------------------------------------------------------ what the tree tells
+
+    def _inherit(self) -> JournalLedger:
+        """Pass on the replicator's ledger. A message would be missing if that has crashed."""
+        assert self.journal is not None, "only the journal asks"
+        assert self._replicator.current is None, "it ends before the journal"
+        return self.journal.ledger
+
+    def _bind_address(self) -> str:
+        return self._bind
 
     def _client_environment(self) -> Environment:
         if isinstance(self.environment, SimulatedEnvironment):
             return self.environment.with_new_seed()
         own = self._certificates
-        return real_environment(None if own is None else TrustInItself(own, lambda: self._bind))
+        return real_environment(None if own is None else TrustInItself(own, self._bind_address))
 
     def _on_bound(self, address: str) -> None:
         self.address = self._bind = address

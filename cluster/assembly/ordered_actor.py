@@ -68,7 +68,6 @@ def ordered_spec(
             limits,
             run_lua,
             list_keys,
-            wiring.copy_reader.owners_of,
             has_port=bool(config.resp),
             has_lua=find_spec("lupa") is not None,
         ),

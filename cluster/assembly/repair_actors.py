@@ -5,7 +5,7 @@ from typing import Final
 from actors import ChildSpec, MailboxSpec, Overflow, SupervisorSpec
 from cluster.assembly.wiring import Wiring
 from cluster.core.anti_entropy.differences import PurgeAges
-from cluster.core.hints.store import HintLimits
+from cluster.core.hints.store import HintLedger, HintLimits
 from cluster.core.transfer.source import PAGE_BYTES_MAX
 from cluster.services.anti_entropy.anti_entropy import AntiEntropy, AntiEntropyOptions
 from cluster.services.hints.hint_queue import HintQueue, weigh
@@ -31,7 +31,8 @@ def repair_spec(wiring: Wiring) -> SupervisorSpec:
             weigh=weigh,
             weight_max=HINT_MISSES_BYTES,
         )
-        specs.append(ChildSpec("hint_queue", lambda: _hint_queue(wiring), mailbox=mailbox))
+        ledger = HintLedger()
+        specs.append(ChildSpec("hint_queue", lambda: _hint_queue(wiring, ledger), mailbox=mailbox))
     return SupervisorSpec("", tuple(specs))
 
 
@@ -56,12 +57,11 @@ def _anti_entropy(wiring: Wiring) -> AntiEntropy:
             interval_s=config.sync_interval_s,
             ages=PurgeAges(config.tombstone_ttl_ms, config.clock_offset_max_ms),
             marks_missed=config.no_hints,
-            hinted=lambda node: node in wiring.hint_ledger.buckets,
         ),
     )
 
 
-def _hint_queue(wiring: Wiring) -> HintQueue:
+def _hint_queue(wiring: Wiring, ledger: HintLedger) -> HintQueue:
     config = wiring.config
     limits = HintLimits(
         config.hint_count_max,
@@ -70,9 +70,4 @@ def _hint_queue(wiring: Wiring) -> HintQueue:
         config.hint_ttl_s,
         config.hint_node_bytes_max,
     )
-    return HintQueue(
-        wiring.node,
-        wiring.hint_ledger,
-        partitions=config.virtual_nodes,
-        limits=limits,
-    )
+    return HintQueue(wiring.node, ledger, partitions=config.virtual_nodes, limits=limits)

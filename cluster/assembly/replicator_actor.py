@@ -1,13 +1,14 @@
 """The replicator, which owns the records, and the journal, which keeps them on a disk."""
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from typing import Final
 
 from actors import ChildSpec, MailboxSpec, Overflow, SupervisorSpec
 from cluster.assembly.wiring import Wiring
+from cluster.core.journal.ledger import JournalLedger
 from cluster.core.replication.context import Settings
-from cluster.services.journal.files import JournalFiles
 from cluster.services.journal.journal import Journal, JournalOptions
+from cluster.services.journal.loading import LoadedJournal
 from cluster.services.replicator.options import ReplicatorOptions
 from cluster.services.replicator.replicator import Replicator, weigh
 
@@ -23,30 +24,39 @@ ROUND_BYTES: Final = 1 << 20
 
 
 def journal_spec(
-    wiring: Wiring, files: JournalFiles, on_failure: Callable[[str], None]
+    wiring: Wiring,
+    journal: LoadedJournal,
+    on_failure: Callable[[str], None],
+    inherit: Callable[[], JournalLedger],
 ) -> SupervisorSpec:
     """Return the specification of the journal. It starts before the replicator and ends after.
 
-    `on_failure` is called if the node has to end because its disk fails.
+    For the two functions, see `JournalOptions`.
     """
-    assert wiring.journal is not None, "it was loaded from these files"
-    ledger, config = wiring.journal, wiring.config
+    ledger, upkeep, config = journal.ledger, journal.upkeep, wiring.config
     ledger.is_strict = not config.fsync_interval_s
     options = JournalOptions(
         cluster=config.cluster_name,
         partitions=config.virtual_nodes,
         interval_s=config.fsync_interval_s,
-        files=files,
+        files=journal.files,
+        boots=wiring.journal_boots,
+        end_ms=wiring.journal_end_ms,
+        is_damaged=ledger.found is not None and not ledger.found.is_whole,
+        inherit=inherit,
         on_failure=on_failure,
     )
     return SupervisorSpec(
         "",
-        (ChildSpec("journal", lambda: Journal(wiring.node, ledger, options), grace_s=LAST_SAVE_S),),
+        (ChildSpec("journal", lambda: Journal(wiring.node, upkeep, options), grace_s=LAST_SAVE_S),),
     )
 
 
 def replicator_spec(
-    wiring: Wiring, on_serving: Callable[[], None], on_fenced: Callable[[str, int], None]
+    wiring: Wiring,
+    journal: JournalLedger | None,
+    on_serving: Callable[[], None],
+    on_fenced: Callable[[str, int], None],
 ) -> ChildSpec:
     """Return the specification of the replicator.
 
@@ -55,7 +65,7 @@ def replicator_spec(
     """
     return ChildSpec(
         "replicator",
-        lambda: _replicator(wiring, on_serving, on_fenced),
+        lambda: _replicator(wiring, journal, on_serving, on_fenced),
         mailbox=MailboxSpec(
             capacity=REPLICATOR_BATCHES,
             overflow=Overflow.REJECT,
@@ -65,19 +75,11 @@ def replicator_spec(
     )
 
 
-def _hinted(wiring: Wiring) -> Collection[int]:
-    """Return the partitions in which no owner may purge anything: this node queues hints for them.
-
-    If its journal is far behind, these are all: a purged delete could be undone by a crash.
-    """
-    journal = wiring.journal
-    if journal is not None and journal.is_behind(wiring.environment.now()):
-        return range(wiring.config.virtual_nodes)
-    return wiring.hint_ledger.partitions
-
-
 def _replicator(
-    wiring: Wiring, on_serving: Callable[[], None], on_fenced: Callable[[str, int], None]
+    wiring: Wiring,
+    journal: JournalLedger | None,
+    on_serving: Callable[[], None],
+    on_fenced: Callable[[str, int], None],
 ) -> Replicator:
     config = wiring.config
     settings = Settings(
@@ -99,12 +101,10 @@ def _replicator(
             partitions=config.virtual_nodes,
             clock_offset_max_ms=config.clock_offset_max_ms,
             tombstone_ttl_ms=config.tombstone_ttl_ms,
-            hinted=lambda: _hinted(wiring),
             on_serving=on_serving,
             on_fenced=on_fenced,
-            known_boots=wiring.known_boots,
             sync_interval_ms=0 if config.no_anti_entropy else round(config.sync_interval_s * 1000),
-            journal=wiring.journal,
+            journal=journal,
             copy_reader=wiring.copy_reader,
         ),
     )

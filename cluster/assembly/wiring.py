@@ -8,9 +8,7 @@ from loguru import logger
 
 from actors import ActorSystem, Ref
 from cluster.config import Config
-from cluster.core.hints.store import HintLedger
 from cluster.core.journal.ledger import JournalLedger
-from cluster.core.owners.known_boots import KnownBoots
 from cluster.core.telemetry.events import EventLog
 from cluster.core.telemetry.log_throttle import LogThrottle
 from cluster.core.telemetry.metrics import Registry
@@ -50,9 +48,10 @@ class Wiring:
         self._threads: Final = threads
         self.registry: Final = Registry()
         self.events: Final = EventLog()
-        self.hint_ledger: Final = HintLedger()
-        self.journal: Final = journal
-        self.known_boots: Final = KnownBoots() if journal is None else journal.known_boots
+        found = None if journal is None else journal.found
+        self._has_journal: Final = journal is not None
+        self.journal_boots: Final = () if found is None else tuple(found.boots)
+        self.journal_end_ms: Final = 0 if found is None else found.end_ms
         self.copy_reader: Final = CopyReader()
         self.limits: Final = FrameLimits(frame_bytes_max=config.frame_max_bytes)
         self.log: Final = logger.bind(node=config.node_id)
@@ -110,7 +109,7 @@ class Wiring:
             "failure_detector": config.membership != "swim",
             "anti_entropy": config.no_anti_entropy,
             "hint_queue": config.no_hints,
-            "journal": self.journal is None,
+            "journal": not self._has_journal,
             "history": not self._threads,  # people watch real nodes only
             "resp": config.resp is None,
         }
@@ -119,7 +118,6 @@ class Wiring:
     def local(self, bound: str) -> LocalNode:
         """Return how this node describes itself in handshakes when it listens at this address."""
         config = self.config
-        found = None if self.journal is None else self.journal.found
         return LocalNode(
             cluster=config.cluster_name,
             node_id=config.node_id,
@@ -132,8 +130,8 @@ class Wiring:
             address=advertised(config.advertise, bound),
             machine_ms=self.environment.machine_ms,
             compression="" if config.compression == "none" else config.compression,
-            journal_boots=() if found is None else found.boots,
-            journal_end_ms=0 if found is None else found.end_ms,
+            journal_boots=self.journal_boots,
+            journal_end_ms=self.journal_end_ms,
         )
 
     def happened(self, kind: str, subject: str, text: str) -> None:

@@ -8,7 +8,10 @@ from cluster.gateway.access.identity_file import Identities
 from cluster.services.node_clock import NodeClock
 from cluster.services.node_context import NodeContext
 
-OPTIONAL = ("rebalancer", "failure_detector", "anti_entropy", "hint_queue", "history", "resp")
+OPTIONAL = (
+    *("rebalancer", "failure_detector", "anti_entropy", "hint_queue"),
+    *("history", "resp", "journal"),
+)
 
 
 def open_gatekeeper(context):

@@ -59,12 +59,14 @@ class HintLedger:
     Attributes:
         buckets: by peer, how many partitions it has hints for.
         partitions: by partition, how many peers have hints for it.
+        bitmap: of these partitions.
         held: number of hints.
         in_hand: the peer whose hints are being added at the moment; None if there is none.
     """
 
     buckets: Counter[NodeId] = attrs.field(factory=Counter)
     partitions: Counter[int] = attrs.field(factory=Counter)
+    bitmap: int = 0
     held: int = 0
     in_hand: NodeId | None = None
     _token: int = 0
@@ -73,11 +75,14 @@ class HintLedger:
         """Count the first hint of a partition for a peer."""
         self.buckets[node] += 1
         self.partitions[partition] += 1
+        self.bitmap |= 1 << partition
 
     def closed(self, node: NodeId, partition: int) -> None:
         """Count that a peer has no more hints of a partition."""
         _less(self.buckets, node)
         _less(self.partitions, partition)
+        if partition not in self.partitions:
+            self.bitmap ^= 1 << partition
 
     def lost(self) -> tuple[list[NodeId], int]:
         """Reset the counts, since the store was lost.
@@ -90,7 +95,7 @@ class HintLedger:
             nodes[self.in_hand] = None
         self.buckets.clear()
         self.partitions.clear()
-        held, self.held, self.in_hand = self.held, 0, None
+        held, self.held, self.bitmap, self.in_hand = self.held, 0, 0, None
         return list(nodes), held
 
     def new_token(self) -> int:

@@ -1,24 +1,31 @@
-"""The state that the replicator and the journal of a node share.
+"""The replicator's account of its disk: what has to be saved, and what is reported as saved.
 
-The replicator notes here which keys have changed, which costs a dict entry for each key and nothing
-at all without a journal. The journal reads the table between two messages of the replicator.
-Everything here outlives a crash of the journal, which then continues with a new segment.
+It notes here which keys have changed, which costs a dict entry for each key and nothing at all
+without a journal. From here it answers the questions of the journal (`turns`).
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
 import attrs
 
 from cluster.core.journal.replay import Replay
 from cluster.core.journal.saved_state import SavedCopies, SavedState
-from cluster.core.journal.upkeep import Upkeep
+from cluster.core.journal.turns import (
+    BeginTurn,
+    ChangesSaved,
+    ChangesToSave,
+    GetCeiling,
+    JournalQuestion,
+    TurnStart,
+)
+from cluster.core.journal.upkeep import is_due, next_partitions, saved_at_once
 from cluster.core.owners.known_boots import KnownBoots
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.table import RecordTable
-from cluster.core.storage.unsaved import Unsaved
+from cluster.core.storage.unsaved import Portion, Unsaved, next_portions
 
 BEHIND_S: Final = 30.0
 """A journal that is further behind than this keeps owners from purging.
@@ -35,15 +42,10 @@ no earlier than this after a crash; locks wait for a disk that is this far behin
 
 @attrs.define(eq=False)
 class JournalLedger:
-    """The state of a node's journal.
+    """See the module.
 
     Attributes:
         unsaved: the keys that the replicator has changed since they were last saved.
-        upkeep: the segments.
-        last: number of the last segment; 0: there is none.
-        last_bytes: how much of it is readable and known to be on the disk.
-        is_incomplete: whether segments are missing, so that everything has to be saved again.
-        failure: why the disk fails; empty while it works.
         found: the state read from the journal when the node started; None: there was none.
         loaded: the records read from the journal, until the replicator takes them over.
         known_boots: the boots of other nodes.
@@ -52,29 +54,19 @@ class JournalLedger:
         is_open: whether the replicator has taken over all that was found, so that turns may begin.
         ring: the ring that the replicator uses, as `RingSpec.as_wire` gives it.
         copies: returns the states of the replicator's copies.
-        vote: returns the ring keeper's vote on the next ring; see `SavedState`.
+        vote: the ring keeper's last `VoteCast`; see `SavedState`.
         next_ceiling: returns the ceiling to save now; 0 while the clock cannot be trusted.
-        saved: the state of the last turn of this boot that is on the disk.
-        ceiling: the highest ceiling on the disk; see `Moment`.
-        drops: how often copies were dropped. A turn does not count if that happens meanwhile.
+        saved: the journal's last report.
+        has_dropped: whether copies were dropped since the last turn began.
         sets_aside: whether the present segments are to be kept, since they have records that the
             node has discarded.
-        aside: segments that are renamed in place of being deleted, with their endings.
-        set_aside_bytes: size of the files with records that were set aside.
-        saved_at: when the latest turn that has saved everything began, on the node's clock.
         turn: number of the last turn in which the journal began to save what has changed.
-        saved_turn: the last one that is on the disk.
         awaited_turn: the last one that replies wait for.
         is_strict: whether nothing is acknowledged before it is on the disk.
         complete_at: time at which a copy was last completed with records of other owners.
     """
 
     unsaved: Unsaved
-    upkeep: Upkeep = attrs.field(factory=Upkeep)
-    last: int = 0
-    last_bytes: int = 0
-    is_incomplete: bool = False
-    failure: str = ""
     found: Replay | None = None
     loaded: RecordTable | None = None
     known_boots: KnownBoots = attrs.field(factory=KnownBoots)
@@ -83,29 +75,65 @@ class JournalLedger:
     is_open: bool = False
     ring: Sequence[Any] = ()
     copies: Callable[[], SavedCopies] = SavedCopies
-    vote: Callable[[], Sequence[Any]] = tuple
+    vote: Sequence[Any] = ()
     next_ceiling: Callable[[], int] = int
-    saved: SavedState = attrs.field(factory=SavedState)
-    ceiling: int = 0
-    drops: int = 0
+    saved: ChangesSaved = attrs.field(factory=ChangesSaved)
+    has_dropped: bool = False
     sets_aside: bool = False
-    aside: dict[int, str] = attrs.field(factory=dict)
-    set_aside_bytes: int = 0
-    saved_at: float = 0.0
     complete_at: float = 0.0
     turn: int = 0
-    saved_turn: int = 0
     awaited_turn: int = 0
     is_strict: bool = False
+    _portions: Iterator[Portion] = attrs.field(factory=lambda: iter(()))
 
     def is_behind(self, now: float) -> bool:
         """Whether the disk is so far behind the memory that no owner may purge anything."""
-        return now - self.saved_at > BEHIND_S or self.saved_at <= self.complete_at
+        return now - self.saved.at > BEHIND_S or self.saved.at <= self.complete_at
 
-    def state(self) -> SavedState:
-        """Return the state that a turn saves if it begins now."""
-        boots = self.known_boots
-        return SavedState(self.ring, self.copies(), self.vote(), boots.changes, dict(boots.fences))
+    def answer(self, question: JournalQuestion) -> ChangesToSave:
+        """Answer a question of the journal."""
+        if isinstance(question, GetCeiling):
+            return ChangesToSave(question, self.next_ceiling())
+        assert self.clock is not None, "the ledger is attached"
+        start = self._begin(question) if isinstance(question, BeginTurn) else None
+        portions, has_more = next_portions(self._portions)
+        now = self.next_ceiling(), self.clock.last, self.known_boots.as_rows()
+        return ChangesToSave(question, *now, start, portions, has_more, self.has_dropped)
+
+    def _begin(self, asked: BeginTurn) -> TurnStart:
+        """Take the unsaved keys, the partitions that are saved again, and the state, in one step.
+
+        If all partitions are saved anyway, the earlier segments are not needed any more.
+        """
+        table, unsaved, boots = self.table, self.unsaved, self.known_boots
+        assert table is not None, "the ledger is attached"
+        unsaved.failed()  # a turn that was saved has been reported before this question
+        held, retired = table.statistics(), table.retired_registers
+        sizes = held.records + retired.count, held.bytes + retired.saved_bytes, len(unsaved)
+        sets_aside = self.sets_aside and not asked.has_set_aside
+        if sets_aside or asked.is_incomplete:
+            unsaved.note_partitions(range(table.partitions))
+        again_from, begins_again = asked.again_from, False
+        if unsaved.partitions == table.partitions:
+            again_from, begins_again = table.partitions, True
+        elif again_from is None and is_due(asked.journal_bytes, *sizes, is_full=asked.is_full):
+            again_from, begins_again = 0, True
+        if again_from is not None:
+            again = next_partitions(table, again_from, saved_at_once(*sizes))
+            unsaved.note_partitions(again)
+            again_from = again.stop
+        unsaved.begin()
+        self.turn, self.has_dropped, self._portions = self.turn + 1, False, unsaved.portions(table)
+        fences = tuple(boots.fences.items())
+        state = SavedState(self.ring, self.copies(), self.vote, boots.changes, fences)
+        return TurnStart(self.turn, state, begins_again, again_from, sets_aside)
+
+    def note_saved(self, report: ChangesSaved) -> None:
+        """Take a report of the journal."""
+        assert self.saved.turn <= report.turn <= self.turn, "reports come in order"
+        self.saved = report
+        if report.turn == self.turn:
+            self.unsaved.saved()
 
     @property
     def next_saved(self) -> int:
@@ -116,7 +144,7 @@ class JournalLedger:
         """The turn after which what the node holds now of these keys is on the disk."""
         if self.unsaved.is_noted(keys):
             return self.turn + 1
-        return self.turn if self.unsaved.is_taken(keys) else self.saved_turn
+        return self.turn if self.unsaved.is_taken(keys) else self.saved.turn
 
     @property
     def ring_found(self) -> RingSpec | None:
@@ -145,7 +173,7 @@ class JournalLedger:
         found, loaded = self.found, self.loaded
         if found is not None and loaded is not None:
             clock.advance_to(found.clock)
-            self.ceiling = found.ceiling
+            self.vote = _frozen(self.vote_found)
             table.take_over(loaded)
             self.loaded = None
             for key, ballot in found.retired.items():
@@ -155,3 +183,7 @@ class JournalLedger:
                     table.watermarks.restore(partition, readings)
         self.table, self.clock = table, clock
         table.unsaved = self.unsaved
+
+
+def _frozen(row: Any) -> Any:
+    return tuple(map(_frozen, row)) if isinstance(row, list) else row

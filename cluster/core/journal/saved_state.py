@@ -65,14 +65,14 @@ class SavedState:
         vote: its vote on the next ring, as `RingConsensus.vote_row` gives it; empty: it does not
             know its vote.
         boots: how often the known boots of other nodes had changed, see `KnownBoots.changes`.
-        fences: the fences among these boots, by node.
+        fences: the fences among these boots, with their nodes.
     """
 
     ring: Sequence[Any] = ()
     copies: SavedCopies = attrs.field(factory=SavedCopies)
     vote: Sequence[Any] = ()
     boots: int = -1
-    fences: dict[NodeId, BootId] = attrs.field(factory=dict)
+    fences: tuple[tuple[NodeId, BootId], ...] = ()
 
 
 def _packed(bits: int) -> bytes:

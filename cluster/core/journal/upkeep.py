@@ -10,8 +10,11 @@ partition that was saved again. Any other order could leave a gap, and a journal
 for damaged.
 """
 
-from collections.abc import Iterable
 from typing import Final, Protocol
+
+import attrs
+
+from cluster.core.journal.turns import ChangesSaved
 
 SEGMENT_BYTES: Final = 64 << 20
 
@@ -58,85 +61,75 @@ class Sizes(Protocol):
         """Number of records in a partition."""
 
 
-class Upkeep:
-    """The segments of one journal, and how far it has been saved again."""
+def is_due(
+    journal_bytes: int, records: int, table_bytes: int, changed: int, *, is_full: bool = False
+) -> bool:
+    """Whether the journal should be saved again now; see `saved_at_once`.
 
-    def __init__(self, sizes: Iterable[tuple[int, int]] = ()) -> None:
-        """Start with the segments that are there, given by their numbers and bytes."""
-        self.sizes: Final[dict[int, int]] = dict(sorted(sizes))
-        self._next: int | None = None
-        """The next partition to save again; None if that is not under way."""
-        self._first = 0
-        """The segment in which that began."""
+    On a disk that `is_full` it should once most keys have changed, as when they were deleted: that
+    takes little more room than the changes do, and frees all the rest.
+    """
+    if is_full and 2 * changed > records and journal_bytes > table_bytes:
+        return True
+    if journal_bytes <= SMALL_BYTES:
+        return False
+    meanwhile = changed / saved_at_once(records, table_bytes, changed)
+    to_write = table_bytes * (1 + meanwhile + changed / max(1, records))
+    return journal_bytes + to_write > LIMIT * table_bytes
+
+
+def next_partitions(table: Sizes, first: int, records: int) -> range:
+    """Return the partitions from `first` on that hold so many records; see `saved_at_once`."""
+    end = first
+    while records > 0 and end < min(table.partitions, first + AGAIN_PARTITIONS):
+        records -= table.size_of(end)
+        end += 1
+    return range(first, end)
+
+
+@attrs.define(eq=False)
+class Upkeep:
+    """The segments of one journal. Its actor owns this, and finds it again after a crash.
+
+    Attributes:
+        sizes: bytes by number of the segment, ascending.
+        last: number of the last segment; 0: there is none.
+        last_bytes: how much of it is readable and known to be on the disk.
+        again_from: the next partition to save again; None if that is not under way.
+        again_in: the segment in which that began.
+        is_incomplete: see `BeginTurn`.
+        has_set_aside: see `BeginTurn`.
+        aside: segments that are renamed in place of being deleted, with their endings.
+        set_aside_bytes: size of the files with records that were set aside.
+        saved: the last report.
+    """
+
+    sizes: dict[int, int]
+    last: int = 0
+    last_bytes: int = 0
+    again_from: int | None = None
+    again_in: int = 0
+    is_incomplete: bool = False
+    has_set_aside: bool = False
+    aside: dict[int, str] = attrs.field(factory=dict)
+    set_aside_bytes: int = 0
+    saved: ChangesSaved = attrs.field(factory=ChangesSaved)
 
     @property
     def bytes(self) -> int:
         """Size of all segments."""
         return sum(self.sizes.values())
 
-    @property
-    def is_under_way(self) -> bool:
-        """Whether the journal is being saved again."""
-        return self._next is not None
-
     def is_full(self, number: int) -> bool:
         """Whether a segment is so large that the next one should begin."""
         return self.sizes[number] >= SEGMENT_BYTES
-
-    def is_due(
-        self, records: int, table_bytes: int, changed: int, *, is_full: bool = False
-    ) -> bool:
-        """Whether the journal should be saved again now; see `saved_at_once`.
-
-        On a disk that `is_full` it should once most keys have changed, as when they were deleted:
-        that takes little more room than the changes do, and frees all the rest.
-        """
-        if self.is_under_way:
-            return False
-        if is_full and 2 * changed > records and self.bytes > table_bytes:
-            return True
-        if self.bytes <= SMALL_BYTES:
-            return False
-        meanwhile = changed / saved_at_once(records, table_bytes, changed)
-        to_write = table_bytes * (1 + meanwhile + changed / max(1, records))
-        return self.bytes + to_write > LIMIT * table_bytes
-
-    def begin(self, number: int, done: int = 0) -> None:
-        """Begin to save everything again, in this segment, which has to be a new one.
-
-        Args:
-            number: of the segment.
-            done: partitions that are saved in this turn anyway.
-        """
-        self._next, self._first = done, number
-
-    def next_partitions(self, table: Sizes, records: int) -> list[int]:
-        """Return the partitions to save again in this turn.
-
-        Args:
-            table: the table that is saved.
-            records: how many records to save again; see `saved_at_once`.
-        """
-        if self._next is None:
-            return []
-        found: list[int] = []
-        left = records
-        while left > 0 and self._next < table.partitions and len(found) < AGAIN_PARTITIONS:
-            found.append(self._next)
-            left -= table.size_of(self._next)
-            self._next += 1
-        return found
 
     def obsolete(self, partitions: int) -> list[int]:
         """Return the segments to delete, in this order, if everything has been saved again.
 
         Call it once the states of the turn are on the disk.
         """
-        if self._next is None or self._next < partitions:
+        if self.again_from is None or self.again_from < partitions:
             return []
-        self._next = None
-        return [number for number in self.sizes if number < self._first]
-
-    def deleted(self, number: int) -> None:
-        """Note that a segment was deleted."""
-        del self.sizes[number]
+        self.again_from = None
+        return [number for number in self.sizes if number < self.again_in]

@@ -17,10 +17,13 @@ of the journal:
 """
 
 from collections.abc import Iterable, Sequence
-from typing import Any, Final
+from itertools import chain
+from typing import Any, Final, TypeAlias
 
 from cluster.core.ring.ring_spec import MEMBERS_MAX
-from cluster.core.values import COUNTER_BITS, JOURNAL_BOOTS_MAX, BootId, NodeId, is_fence
+from cluster.core.values import JOURNAL_BOOTS_MAX, BootId, NodeId, is_fence
+
+BootRows: TypeAlias = tuple[tuple[Any, ...], ...]
 
 BOOTS_KEPT: Final = 8
 """Boots that are kept of each node."""
@@ -39,7 +42,6 @@ class KnownBoots:
     Attributes:
         changes: how often anything was learned of boots.
         fences: the highest fence of each node that has one; see `core.values.fence_above`.
-        readings: the clock reading in the last frame of each node.
     """
 
     def __init__(self) -> None:
@@ -48,7 +50,7 @@ class KnownBoots:
         there was none."""
         self.changes = 0
         self.fences: Final[dict[NodeId, BootId]] = {}
-        self.readings: Final[dict[NodeId, int]] = {}
+        self._rows: BootRows | None = None
 
     def note(self, node: NodeId, boot: BootId) -> None:
         """Note a boot of a node, or a fence. The nodes that were noted last are kept."""
@@ -61,35 +63,24 @@ class KnownBoots:
         if len(self._boots) > MEMBERS_MAX:
             gone = next(iter(self._boots))
             del self._boots[gone]
-            self.readings.pop(gone, None)
             self.fences.pop(gone, None)
-        self.changes += 1
+        self.changes, self._rows = self.changes + 1, None
 
     def note_proven(self, node: NodeId, boot: BootId) -> None:
         """Note a boot that the current journal of a node has, unless that journal began later."""
         if self._boots.get(node, {}).get(boot, _UNPROVEN) == _UNPROVEN:
             self.note(node, boot)
-            self._set_compared(node, boot, 0)
+            self.note_comparison(node, boot, 0)
 
     def latest(self, node: NodeId) -> BootId:
         """Return the latest boot in which a node is known to have run; 0: none."""
         return max(self._boots.get(node, ()), default=0)
 
-    def note_comparison(self, node: NodeId, boot: BootId, told_ms: int = 0) -> None:
-        """Note that a comparison has ended that counts for purging.
-
-        Args:
-            node: the other owner.
-            boot: its boot.
-            told_ms: when it began by the other owner's clock; 0 if that owner has not reported it.
-        """
-        reading_ms = self.readings.get(node, 0) >> COUNTER_BITS
-        self._set_compared(node, boot, max(told_ms, reading_ms))
-
-    def _set_compared(self, node: NodeId, boot: BootId, at_ms: int) -> None:
+    def note_comparison(self, node: NodeId, boot: BootId, at_ms: int) -> None:
+        """Note a comparison that counts for purging, with its time by the other owner's clock."""
         boots = self._boots.get(node, {})
         if boot in boots:
-            boots[boot] = max(boots[boot], at_ms)
+            boots[boot], self._rows = max(boots[boot], at_ms), None
 
     def without_journal(
         self, node: NodeId, boot: BootId, journal: Sequence[BootId], end_ms: int
@@ -116,17 +107,18 @@ class KnownBoots:
         )
         return max(lacking, default=0)
 
-    def as_rows(self) -> list[list[Any]]:
-        """Return a row for each node, to be saved: its id, and its boots with their times."""
-        rows = [
-            [node, *(number for pair in boots.items() for number in pair)]
-            for node, boots in self._boots.items()
-        ]
-        return rows + [[node, fence, _UNPROVEN] for node, fence in self.fences.items()]
+    def as_rows(self) -> BootRows:
+        """Return each node with its boots and their times; the same object until any changes."""
+        if self._rows is None:
+            self._rows = (
+                *((node, *chain(*boots.items())) for node, boots in self._boots.items()),
+                *((node, fence, _UNPROVEN) for node, fence in self.fences.items()),
+            )
+        return self._rows
 
     def restore(self, rows: Iterable[Sequence[Any]]) -> None:
-        """Take over saved rows."""
+        """Add what these rows tell."""
         for node, *numbers in rows:
             for boot, compared_ms in zip(numbers[::2], numbers[1::2], strict=True):
                 self.note(node, boot)
-                self._set_compared(node, boot, compared_ms)
+                self.note_comparison(node, boot, compared_ms)

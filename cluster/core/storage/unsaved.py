@@ -27,6 +27,9 @@ PORTION_KEYS: Final = 500
 PORTION_BYTES: Final = 256 * 1024
 """Limits of one portion, except that a single record may be larger: about 0.3 ms of work."""
 
+PORTIONS_AT_ONCE: Final = 3
+"""Full portions in one message to the journal, which takes as many passes of the event loop."""
+
 
 @attrs.frozen
 class Portion:
@@ -83,6 +86,11 @@ class Unsaved:
     def __len__(self) -> int:
         """Number of unsaved keys and partitions, without those of the turn under way."""
         return len(self._keys) + len(self._partitions)
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether everything is known to be on the disk."""
+        return not (len(self) or self._taken_keys or self._taken_partitions)
 
     @property
     def partitions(self) -> int:
@@ -155,6 +163,18 @@ class Unsaved:
             self._keys.update(keys)
         else:
             self.note_partitions(partition_of(key, self._shift) for key in keys)
+
+
+def next_portions(portions: Iterator[Portion]) -> tuple[tuple[Portion, ...], bool]:
+    """Take the portions for one message. Also returns whether more may follow."""
+    taken, full = [], 0.0
+    for each in portions:
+        taken.append(each)
+        size = sum(map(len, each.keys)) + sum(map(len, each.records))
+        full += max(len(each.keys) / PORTION_KEYS, size / PORTION_BYTES, 0.1)  # empty ones, too
+        if full >= PORTIONS_AT_ONCE:
+            break
+    return tuple(taken), full >= PORTIONS_AT_ONCE
 
 
 def _parts(keys: Sequence[bytes]) -> Iterator[Sequence[bytes]]:

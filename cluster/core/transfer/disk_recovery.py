@@ -68,7 +68,6 @@ class DiskRecovery:
         """Partitions that may have lost writes, and a clock reading above those; see `DiskNews`."""
         self._lost_at: Final[dict[NodeId, tuple[BootId, int]]] = {}
         """By current owner: its boot, and the `lost` that it has announced in this ring."""
-        self._has_set_aside = False
         self._heard_in: Final[dict[NodeId, BootId]] = {}
         """By peer: the boot of its last announcement."""
         self._saving_since: float | None = None
@@ -113,13 +112,9 @@ class DiskRecovery:
 
     def note_dropped(self, partitions: Sequence[int], *, sets_aside: bool) -> None:
         """Tell the journal that copies are about to be dropped, and whether to keep its files."""
-        self._ledger.drops += bool(partitions)
-        if (
-            sets_aside
-            and not self._has_set_aside
-            and any(map(self._context.table.size_of, partitions))
-        ):
-            self._has_set_aside = self._ledger.sets_aside = True
+        self._ledger.has_dropped |= bool(partitions)
+        if sets_aside and any(map(self._context.table.size_of, partitions)):
+            self._ledger.sets_aside = True
 
     # ------------------------------------------------------------------ what others are told
 
@@ -127,8 +122,9 @@ class DiskRecovery:
         """Return the state of the journal, for an owner that pulls from this node."""
         routes, doubt_ms = self._routes, self.copies.doubt_ms
         members = () if routes.view is None else routes.view.members
+        fences = dict(self._ledger.saved.state.fences)
         absent = [
-            (node, routes.known_boots.latest(node), self._ledger.saved.fences.get(node, 0))
+            (node, routes.known_boots.latest(node), fences.get(node, 0))
             for node in (each.id for each in members)
             if node != self._own and not self._is_present(node)
         ]
@@ -144,12 +140,12 @@ class DiskRecovery:
         that fails or hangs holds up no recovery. Loaded copies wait until the node is confirmed.
         """
         ledger, now = self._ledger, self._context.now
-        if ledger.saved.boots == ledger.known_boots.changes:
+        if ledger.saved.state.boots == ledger.known_boots.changes:
             self._saving_since = None
         elif self._saving_since is None:
             self._saving_since = now
         if (
-            not ledger.failure
+            not ledger.saved.failure
             and self._saving_since is not None
             and now < self._saving_since + SAVING_S
         ):
@@ -166,14 +162,14 @@ class DiskRecovery:
     @property
     def unsaved_for_target(self) -> int:
         """The partitions of the target table that are not complete on the disk."""
-        view, saved = self._routes.view, self._ledger.saved.copies
+        view, saved = self._routes.view, self._ledger.saved.state.copies
         if view is None or not view.is_changing:
             return 0
         return saved.unsynced if saved.epoch == view.epoch else self._voting.copies.target
 
     def news(self) -> DiskNews:
         """Return the announcement about the journal."""
-        saved = self._ledger.saved
+        saved = self._ledger.saved.state
         supersedes = saved.copies.supersedes()
         return DiskNews(
             supersedes=[(*pair, bitmap_of(bits)) for pair, bits in supersedes.items()],
@@ -285,7 +281,7 @@ class DiskRecovery:
         """Let the copies vote whose states are saved by now. Returns whether there are any."""
         boot = self._context.settings.boot
         saved = sum(
-            bits for each, bits in self._ledger.saved.copies.states if each.voted_in == boot
+            bits for each, bits in self._ledger.saved.state.copies.states if each.voted_in == boot
         )
         voting = self._unsaved_votes & saved
         if voting:

@@ -51,6 +51,7 @@ from cluster.net.handshake import Ask, Seal, accept_handshake, dial_handshake
 from cluster.net.interface import AcceptedConnection, Connection, Keep
 from cluster.net.websocket.pending_handshakes import PendingHandshakes
 from cluster.services.messages.front_door import (
+    BootProven,
     Bound,
     ConnectedClient,
     DisconnectClients,
@@ -61,7 +62,7 @@ from cluster.services.messages.front_door import (
     PeerConnection,
 )
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
-from cluster.services.messages.replicator import ClientGone
+from cluster.services.messages.replicator import BootsKnown, ClientGone
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_context import NodeContext
@@ -148,7 +149,7 @@ class FrontDoorOptions:
         access_control: authenticates connections and checks permissions.
         answer: answers control requests.
         on_bound: called with the bound address.
-        known_boots: the boots of other nodes, to refuse those with an old journal.
+        known_boots: its own copy, which outlives a crash; to refuse nodes with an old journal.
         clients_max: most clients that may be connected. Further ones are refused in the handshake,
             so that peers always find room.
         ring_within_s: seconds after which a starting node has a ring, if that is known. Clients
@@ -190,7 +191,6 @@ class FrontDoor(Behaviour[Any]):
             options.access_control,
             LowPriorityQueue(node.environment, node.registry),
             RequestSamples(node),
-            readings=options.known_boots.readings,
         )
         self._connected: Final[dict[int, tuple[Principal, InFlight, float]]] = {}
         """By number: the clients, their requests in flight, and when they connected."""
@@ -242,6 +242,8 @@ class FrontDoor(Behaviour[Any]):
             reader_context.links.pop(message.node_id, None)
         elif isinstance(message, PeersReset):
             reader_context.links.clear()
+        elif isinstance(message, BootsKnown):
+            self._options.known_boots.restore(message.rows)
         elif isinstance(message, _Listening):
             self._on_listening(ctx, message.address)
         elif isinstance(message, Republish):
@@ -495,9 +497,9 @@ class FrontDoor(Behaviour[Any]):
         reader_context = self._reader_context
         self._note_boot(hello.id, hello.boot)
         # Without a journal, the node shows that no earlier journal of it is current any more.
-        self._options.known_boots.note_proven(
-            hello.id, max(hello.journal_boots, default=hello.boot)
-        )
+        proven = max(hello.journal_boots, default=hello.boot)
+        self._options.known_boots.note_proven(hello.id, proven)
+        reader_context.replicator.tell_control(BootProven(hello.id, proven))
         up = PeerConnection(
             hello.id,
             hello.boot,

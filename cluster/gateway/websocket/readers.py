@@ -136,8 +136,6 @@ class ReaderContext:
     links: dict[str, Ref[Any]] = attrs.field(factory=dict)
     """By node id: the links for answers that readers give themselves."""
     draining: bool = False
-    readings: dict[str, int] = attrs.field(factory=dict)
-    """The clock reading in the last frame of each peer; see `KnownBoots`."""
 
 
 def _slice_keys(context: ReaderContext) -> int:
@@ -420,6 +418,7 @@ class PeerReader:
         self._slice_keys: Final = _slice_keys(context)
         self._sender: Final = sender
         self._boot: Final = boot
+        self._clock = 0
         self._refuses = False
         """Whether buggify makes this reader refuse the current frame."""
 
@@ -432,7 +431,7 @@ class PeerReader:
         """
         environment, traffic = self._context.node.environment, self._traffic
         receive, decode = self._connection.receive, self._codec.decode
-        now, wall_ms, readings = environment.now, environment.wall_ms, self._context.readings
+        now, wall_ms = environment.now, environment.wall_ms
         is_buggified = environment.is_buggified
         sliced_from = SLICED_FRAME_BYTES_MIN if self._slice_keys == SLICE_KEYS else 0
         try:
@@ -448,7 +447,7 @@ class PeerReader:
                     self._refuses = environment.buggify("door_refuses_peers", BUGGIFY_REFUSE_RATE)
                 header, messages = frame.header, frame.messages
                 if header.clock:
-                    readings[self._sender] = header.clock
+                    self._clock = header.clock
                 if not _REPLICA.issuperset(map(type, messages)):
                     messages = self._sort(header, messages)
                 if messages and size_bytes < sliced_from:
@@ -498,7 +497,7 @@ class PeerReader:
             actor("ordered").hand_over(OrderedHeard(self._sender, message))
         elif isinstance(message, (DigestReply, RecordsReply, Compared)):
             for comparer in self._context.node.present("anti_entropy"):
-                comparer.tell(DigestHeard(self._sender, self._boot, message))
+                comparer.tell(DigestHeard(self._sender, self._boot, message, self._clock))
         elif isinstance(message, TransferReply):
             actor("rebalancer").tell(TransferHeard(self._sender, message))
         elif isinstance(message, RingState):

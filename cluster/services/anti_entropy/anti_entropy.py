@@ -25,6 +25,7 @@ from cluster.core.messages.digests import Compared
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.merkle import root_sum
 from cluster.core.telemetry.spans import Attribute
+from cluster.core.values import COUNTER_BITS
 from cluster.services.anti_entropy.forced_syncs import UNREACHABLE, ForcedSync, ForcedSyncs
 from cluster.services.anti_entropy.metrics import AntiEntropyMetrics
 from cluster.services.anti_entropy.repair_actions import RepairActions
@@ -35,6 +36,7 @@ from cluster.services.messages.anti_entropy import (
     SyncNow,
     SyncRow,
 )
+from cluster.services.messages.hint_queue import HintsHeld
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
 from cluster.services.messages.replicator import (
@@ -63,8 +65,6 @@ class AntiEntropyOptions:
     ages: PurgeAges
     marks_missed: bool
     """Whether to mark the partition of a write that a peer missed: this node keeps no hints."""
-    hinted: Callable[[str], bool]
-    """Whether hints for a peer wait to be replayed."""
 
 
 @attrs.frozen
@@ -78,6 +78,8 @@ class _UnderWay:
     marked: list[int]
     syncs: list[ForcedSync]
     """The forced comparisons that the session serves: they were requested before it began."""
+    their_ms: int = 0
+    """The peer's clock in its last answer."""
 
 
 _WAKE: Final = _Wake()
@@ -89,12 +91,13 @@ class AntiEntropy(Behaviour[Any]):
     def __init__(self, node: NodeContext, options: AntiEntropyOptions) -> None:
         self._node: Final = node
         self._options: Final = options
+        self._hints = HintsHeld()
         environment = node.environment
         self._schedule: Final = RepairSchedule(
             node.node_id,
             options.interval_s,
             environment.random("anti-entropy"),
-            options.hinted,
+            lambda peer: peer in self._hints.nodes,
             patient=not options.marks_missed,
         )
         self._metrics: Final = AntiEntropyMetrics(
@@ -115,6 +118,7 @@ class AntiEntropy(Behaviour[Any]):
             PeerDown: self._on_peer_down,
             PeersReset: self._on_peers_reset,
             RingChanged: self._on_ring,
+            HintsHeld: self._on_hints,
             Burst: self._on_burst,
             MarkDirty: self._on_mark,
             Missed: self._on_missed,
@@ -123,9 +127,9 @@ class AntiEntropy(Behaviour[Any]):
         }
 
     async def started(self, ctx: Context[Any]) -> None:
-        """Ask which peers are reachable, and for the ring."""
-        for source in ("peers", "ring_keeper"):
-            self._node.actor(source).tell_control(Republish(ctx.ref))
+        """Ask which peers are reachable, for the ring, and for the peers that have hints."""
+        for source in self._node.present("peers", "ring_keeper", "hint_queue"):
+            source.tell_control(Republish(ctx.ref))
 
     async def receive(self, ctx: Context[Any], message: Any) -> None:
         """Pass a message to the schedule or to a session, and carry out their output."""
@@ -223,6 +227,7 @@ class AntiEntropy(Behaviour[Any]):
             return
         under_way = self._under_way.get(heard.sender)
         if under_way is not None:
+            under_way.their_ms = heard.clock >> COUNTER_BITS
             actions = under_way.session.on_peer(heard.message, ctx.now())
             await self._do(ctx, heard.sender, actions)
 
@@ -245,7 +250,9 @@ class AntiEntropy(Behaviour[Any]):
             told = Compared(
                 result.at_ms, result.equal, result.except_leaves, result.lacking_leaves, root
             )
-            self._tell_equal(ctx, node, under_way.session.boot, told, told.at_ms, 0)
+            self._tell_equal(
+                ctx, node, under_way.session.boot, told, told.at_ms, under_way.their_ms
+            )
             self._send(ctx, node, told)
         if result.outcome in {"repaired", "partial", "full"}:
             moved = f"{result.pulled} records from it, {result.pushed} to it"
@@ -286,8 +293,8 @@ class AntiEntropy(Behaviour[Any]):
             return
         is_whole = shared == frozenset(told.partitions)  # else the peer had another ring
         self._schedule.compared_by_peer(sender, ctx.now(), told.root if is_whole else None)
-        at_ms = min(told.at_ms, wall_ms)
-        self._tell_equal(ctx, sender, heard.boot, told, at_ms, told.at_ms)
+        at_ms, their_ms = min(told.at_ms, wall_ms), max(told.at_ms, heard.clock >> COUNTER_BITS)
+        self._tell_equal(ctx, sender, heard.boot, told, at_ms, their_ms)
 
     def _tell_equal(
         self, ctx: Context[Any], node: str, boot: int, told: Compared, at_ms: int, told_ms: int
@@ -316,6 +323,9 @@ class AntiEntropy(Behaviour[Any]):
         self._stop(ctx, message.node_id, "lost", f"{message.node_id} has a new connection")
         self._links[message.node_id] = message.link
         self._schedule.peer_up(message.node_id, message.boot, ctx.now())
+
+    def _on_hints(self, _: Context[Any], hints: HintsHeld) -> None:
+        self._hints = hints
 
     def _on_peer_down(self, ctx: Context[Any], message: PeerDown) -> None:
         self._lose(ctx, message.node_id)

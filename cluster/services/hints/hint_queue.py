@@ -3,8 +3,8 @@
 A shell around `core.hints.handoff`. The replicator reports missed writes, and also delivers the
 hints (`Deliver`). `peers` reports which peers are reachable, and the ring keeper reports the
 owners. Partitions whose hints it could not keep are marked for comparison (`MarkDirty`). After a
-crash it marks all partitions for which it had hints; it knows them from the ledger, which is kept
-outside of this actor.
+crash it marks all partitions for which it had hints; it knows them from the ledger, which outlives
+an incarnation.
 """
 
 from collections.abc import Callable
@@ -20,7 +20,7 @@ from cluster.core.messages.operations import DirectMissed, FailureCode, Origin
 from cluster.core.telemetry.spans import Attribute
 from cluster.services.hints.metrics import HintMetrics
 from cluster.services.messages.anti_entropy import MarkDirty
-from cluster.services.messages.hint_queue import GetHints, HintStatus, WaitDrained
+from cluster.services.messages.hint_queue import GetHints, HintsHeld, HintStatus, WaitDrained
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp, SendTo
 from cluster.services.messages.replicator import Deliver, Delivered, Missed, UncertainWrites
 from cluster.services.messages.republish import Republish
@@ -77,6 +77,8 @@ class HintQueue(Behaviour[Any]):
         )
         self._metrics: Final = HintMetrics(node.registry, self._hints, node.environment.now)
         self._node: Final = node
+        self._ledger: Final = ledger
+        self._told: HintsHeld | None = None
         self._waiting: list[tuple[str | None, Reply[None]]] = []
         self._armed_for: float | None = None
         self._handlers: Final[dict[type, Callable[[Context[Any], Any], None]]] = {
@@ -89,6 +91,7 @@ class HintQueue(Behaviour[Any]):
             PeersReset: lambda _ctx, _message: self._hints.peers_reset(),
             RingChanged: lambda _, message: self._hints.set_view(message.view),
             UncertainWrites: lambda _ctx, _message: None,  # this concerns anti-entropy only
+            Republish: self._on_republish,
             GetHints: self._on_get,
             WaitDrained: self._on_wait,
             _Tick: self._on_tick,
@@ -139,6 +142,9 @@ class HintQueue(Behaviour[Any]):
             error = FailureCode(failure).name.lower() if failure else ""
             self._node.spans.work("HintReplay", now - end.took_s, now, told_of, error)
 
+    def _on_republish(self, _ctx: Context[Any], _: Republish) -> None:
+        self._told = None  # `settled` publishes
+
     def _on_get(self, ctx: Context[Any], _: GetHints) -> None:
         hints = self._hints
         targets = dict(sorted(hints.counts().items()))
@@ -174,6 +180,11 @@ class HintQueue(Behaviour[Any]):
             for keeper in keepers:
                 missed = DirectMissed(keys, [node])
                 self._node.actor("peers").tell(SendTo(keeper, missed))
+        held = HintsHeld(frozenset(self._ledger.buckets), self._ledger.bitmap)
+        if held != self._told:
+            self._told = held
+            for subscriber in self._node.present("replicator", "anti_entropy"):
+                subscriber.tell_control(held)
         self._tell_marks(output)
         for reason in output.counts.dropped:
             text = f"hints are dropped ({reason}): see `hints_dropped`"

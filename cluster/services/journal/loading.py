@@ -16,6 +16,7 @@ from cluster.core.journal.frames import (
 )
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.journal.replay import InvalidEntryError, Replay, SegmentHead
+from cluster.core.journal.turns import ChangesSaved
 from cluster.core.journal.upkeep import Upkeep
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.storage.table import RecordTable
@@ -33,11 +34,13 @@ class LoadedJournal:
     """The journal of a node that is about to start.
 
     Attributes:
-        ledger: what was found.
+        ledger: what was found, for the replicator.
+        upkeep: the state of the segments, for the journal.
         files: the segments.
     """
 
     ledger: JournalLedger
+    upkeep: Upkeep
     files: JournalFiles
 
 
@@ -75,10 +78,10 @@ async def load_journal(
         OSError: the disk fails.
     """
     sizes = await files.sizes()
-    ledger = JournalLedger(Unsaved(partitions), Upkeep(sizes))
-    ledger.set_aside_bytes = await files.set_aside_bytes()
+    ledger, upkeep = JournalLedger(Unsaved(partitions)), Upkeep(dict(sorted(sizes)))
+    upkeep.set_aside_bytes = await files.set_aside_bytes()
     if not sizes:
-        return LoadedJournal(ledger, files)
+        return LoadedJournal(ledger, upkeep, files)
     replay, damaged = Replay(partitions), set[int]()
     segment = await _read(files, sizes[0][0])
     for place in range(len(sizes)):
@@ -88,43 +91,44 @@ async def load_journal(
         is_damaged, end = await replay_segment(segment, following, replay)
         if following is None and segment.head is None and not is_damaged:
             # It is begun again: a second one without a head would make this one count as damaged.
-            ledger.last = segment.number - 1
+            upkeep.last = segment.number - 1
         else:
-            ledger.last, ledger.last_bytes = segment.number, end
+            upkeep.last, upkeep.last_bytes = segment.number, end
         if is_damaged:
             damaged.update(number for number, _ in sizes[: place + 1])
         if following is not None:
             segment = following
     # The next segment will record how much of this one was readable. So that part has to be on the
     # disk: a power cut must not undo it.
-    if ledger.last in ledger.upkeep.sizes:
-        await files.sync(ledger.last)
+    if upkeep.last in upkeep.sizes:
+        await files.sync(upkeep.last)
     replay.end(sizes[0][0])
     if segment.head is None and not replay.is_strict:
         replay.is_closed = False  # the node may have served while its disk took nothing
     ledger.found = replay
+    ledger.saved = upkeep.saved = ChangesSaved(ceiling=replay.ceiling)
     _check_ring(ledger.ring_found, replication_factor)
-    _note_gaps(ledger, replay, damaged, warn)
+    _note_gaps(upkeep, replay, damaged, warn)
     ledger.loaded = RecordTable(partitions)
     for _ in replay.restore_into(ledger.loaded):
         await trio.lowlevel.checkpoint()
     ledger.known_boots.restore(replay.known_boots)
-    return LoadedJournal(ledger, files)
+    return LoadedJournal(ledger, upkeep, files)
 
 
 def _note_gaps(
-    ledger: JournalLedger, replay: Replay, damaged: set[int], warn: Callable[[str], object]
+    upkeep: Upkeep, replay: Replay, damaged: set[int], warn: Callable[[str], object]
 ) -> None:
     """Plan to save everything again if segments are missing, damaged or still to be set aside."""
-    ledger.is_incomplete = not damaged and not replay.is_whole
-    if ledger.is_incomplete:
+    upkeep.is_incomplete = not damaged and not replay.is_whole
+    if upkeep.is_incomplete:
         warn(
             "--data-dir: the first files of the journal are missing: the other owners send what "
             "was in them"
         )
-    pending = {number: ending for number, ending in replay.aside if number in ledger.upkeep.sizes}
-    ledger.aside = dict.fromkeys(damaged, "damaged") | pending
-    ledger.is_incomplete = ledger.is_incomplete or bool(ledger.aside)
+    pending = {number: ending for number, ending in replay.aside if number in upkeep.sizes}
+    upkeep.aside = dict.fromkeys(damaged, "damaged") | pending
+    upkeep.is_incomplete = upkeep.is_incomplete or bool(upkeep.aside)
     if damaged:
         warn(
             f"--data-dir: segment {max(damaged)} of the journal is damaged or missing: what was "

@@ -13,6 +13,8 @@ class DigestHeard:
     sender: str
     boot: int
     message: DigestReply | RecordsReply | Compared
+    clock: int = 0
+    """The last clock reading in a frame of the sender; see `core.owners.known_boots`."""
 
 
 @attrs.frozen

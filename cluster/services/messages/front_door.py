@@ -32,6 +32,14 @@ class PeerConnection:
 
 
 @attrs.frozen
+class BootProven:
+    """Tells the replicator what a handshake has shown; see `KnownBoots.note_proven`."""
+
+    node_id: str
+    boot: int
+
+
+@attrs.frozen
 class Drain(Request[None]):
     """Asks the front door to accept no new requests, since the node is about to stop.
 

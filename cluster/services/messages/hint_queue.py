@@ -1,4 +1,4 @@
-"""Requests to the hint queue; it learns of missed writes from `replicator.Missed`."""
+"""Messages to and from the hint queue; it learns of missed writes from `replicator.Missed`."""
 
 import attrs
 
@@ -20,6 +20,14 @@ class HintStatus:
     bytes: int
     oldest_age_s: float
     targets: dict[str, int]
+
+
+@attrs.frozen
+class HintsHeld:
+    """Tells replicator and anti-entropy for which peers and partitions (a bitmap) hints wait."""
+
+    nodes: frozenset[str] = frozenset()
+    partitions: int = 0
 
 
 @attrs.frozen

@@ -1,4 +1,4 @@
-"""Messages to the journal, and from it to the actors that wait for the disk."""
+"""Messages to the journal. Those that it sends are in `core.journal.turns`."""
 
 import attrs
 
@@ -30,10 +30,3 @@ class GetJournal(Request[JournalStatus]):
 @attrs.frozen
 class SaveNow:
     """Asks the journal to save what has changed, since replies or votes wait for it."""
-
-
-@attrs.frozen
-class ChangesSaved:
-    """Tells replicator and ring keeper that a turn is on the disk; see `JournalLedger.turn`."""
-
-    turn: int

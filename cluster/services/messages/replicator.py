@@ -27,6 +27,7 @@ from cluster.core.messages.paxos import (
     RegisterPrepare,
     RegisterPromise,
 )
+from cluster.core.owners.known_boots import BootRows
 from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.core.transfer.majority import PossibleLoss
 from cluster.core.transfer.source import TransferRead, WarmBits, WarmBitsHeard
@@ -88,6 +89,13 @@ class PeerBatch:
     header: FrameHeader
     messages: list[PeerMessage]
     size_bytes: int
+
+
+@attrs.frozen
+class BootsKnown:
+    """Tells the front door the rows of `KnownBoots` that have changed."""
+
+    rows: BootRows
 
 
 @attrs.frozen
@@ -215,7 +223,7 @@ class ComparedEqual:
             counts as equal if one of the two only lacks tombstones or expired records
             (`core.anti_entropy.tombstone_gc`).
         boot: boot of the other owner; 0: unknown.
-        told_ms: `at_ms` by the clock of the other owner, if that has compared; else 0.
+        told_ms: the latest known reading of the other owner's clock; 0: none.
         lacking_leaves: of the equal leaves, those in which one of the two lacks the deleted or
             expired record of a register; None: this was not checked.
     """

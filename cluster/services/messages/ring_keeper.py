@@ -1,5 +1,6 @@
 """Messages to and from the ring keeper: the ring, votes on it and changes of it."""
 
+from collections.abc import Sequence
 from typing import Any
 
 import attrs
@@ -77,6 +78,16 @@ class RingChanged:
     """Whether it is certain that this node did not work by a later ring in an earlier boot. Until
     it is, the node coordinates and takes writes, but pulls nothing, and its copies do not vote. The
     message is sent again when this changes."""
+
+
+@attrs.frozen
+class VoteCast:
+    """Gives the replicator a `RingConsensus.vote_row`, to be saved with its ring and records.
+
+    It precedes the `RingChanged` of its ring, so no turn has a ring with the vote of an older one.
+    """
+
+    row: Sequence[Any]
 
 
 @attrs.frozen

@@ -35,6 +35,7 @@ from cluster.core.ordered.transactions import (
     TransactionKind,
     TransactionOutcome,
 )
+from cluster.core.ring.ring import RingView
 from cluster.errors import ClusterError, Draining, InvalidValue, Timeout, Unavailable
 from cluster.services.messages.front_door import CloseSlowClient, Drain, Replies
 from cluster.services.messages.link import Outgoing
@@ -50,6 +51,7 @@ from cluster.services.messages.ordered import (
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
 from cluster.services.messages.replicator import ClientBatch, ClientGone
 from cluster.services.messages.republish import Republish
+from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_context import NodeContext
 from cluster.services.ordered import metrics
 from cluster.wire.client_messages import FrameHeader
@@ -86,7 +88,6 @@ class OrderedActor(Behaviour[Any]):
         limits: of the databases.
         run_script: runs a Lua script.
         list_keys: for sweeps.
-        owners_of: see `Flows`.
         has_port: whether this node has a Redis port. If not, it may lack what scripts need.
         has_lua: whether it can run scripts.
     """
@@ -99,12 +100,11 @@ class OrderedActor(Behaviour[Any]):
         limits: OrderedLimits,
         run_script: ScriptRunner,
         list_keys: KeyLister,
-        owners_of: Callable[[bytes], Sequence[str]],
         *,
         has_port: bool,
         has_lua: bool,
     ) -> None:
-        self._owners_of: Final = owners_of
+        self._view: RingView | None = None
         self._has_port: Final = has_port
         self._has_lua: Final = has_lua
         self._node: Final = node
@@ -135,6 +135,7 @@ class OrderedActor(Behaviour[Any]):
             KeysListed: lambda _, reply: self._flows.on_reply(reply),
             Refused: lambda _, reply: self._flows.on_reply(reply),
             CloseSlowClient: lambda _ctx, _: None,  # replies were dropped: their requests time out
+            RingChanged: self._on_ring,
             PeerUp: self._on_up,
             PeerDown: lambda _, down: self._on_down(down.node_id),
             PeersReset: lambda _ctx, _: [*map(self._on_down, [*self._links, *self._earlier])],
@@ -163,8 +164,15 @@ class OrderedActor(Behaviour[Any]):
         return self._core.flows
 
     async def started(self, ctx: Context[Any]) -> None:
-        """Ask for the peers that can be reached."""
-        self._node.actor("peers").tell_control(Republish(ctx.ref))
+        """Ask for the peers that can be reached, and for the ring."""
+        for source in self._node.present("peers", "ring_keeper"):
+            source.tell_control(Republish(ctx.ref))
+
+    def _on_ring(self, _: Context[Any], message: RingChanged) -> None:
+        self._view = message.view
+
+    def _owners_of(self, key: bytes) -> Sequence[str]:
+        return () if self._view is None or self._view.is_changing else self._view.owners_of(key)
 
     async def stopping(self, ctx: Context[Any]) -> None:
         """Let the replicator forget this session."""

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.replication.context import CoordinatorContext
 from cluster.core.reserved_keys import any_reserved
-from cluster.core.values import KEY_BYTES_MAX, NodeId, partition_of
+from cluster.core.values import KEY_BYTES_MAX
 from cluster.services.replicator.metrics import ReplicatorMetrics
 
 
@@ -29,7 +29,7 @@ class CopyReader:
         Like a reply, this reveals nothing that a strict disk does not have yet.
         """
         context, strict = self._context, self._strict
-        if not context.is_clock_sure or (strict and strict.next_saved > strict.saved_turn):
+        if not context.is_clock_sure or (strict and strict.next_saved > strict.saved.turn):
             return None
         if any_reserved(keys):
             return None
@@ -53,14 +53,7 @@ class CopyReader:
         routes = self._context.routes
         return routes.view is None or routes.of_key(key).local
 
-    def owners_of(self, key: bytes) -> Sequence[NodeId]:
-        """Return the owners of a key; none without a ring, or while it changes."""
-        view = self._context.routes.view
-        if view is None or view.is_changing:
-            return ()
-        return view.table.rows[partition_of(key, view.shift)]
-
     def is_first_owner(self, key: bytes) -> bool:
         """Whether clients choose this node to coordinate a key that they share."""
-        owners = self.owners_of(key)
-        return bool(owners) and owners[0] == self._context.settings.node_id
+        view, own = self._context.routes.view, self._context.settings.node_id
+        return view is not None and not view.is_changing and view.owners_of(key)[0] == own

@@ -150,7 +150,7 @@ class CopyRecovery:
         """The state for which the journal was last asked to save now."""
         if journal is not None and not journal.is_strict:
             journal.next_ceiling = self._next_ceiling
-            coordinator.context.ceiling = journal.ceiling
+            coordinator.context.ceiling = journal.saved.ceiling
         self._view: RingView | None = None
         self._keeper: Final = node.actor("ring_keeper")
         self._progress: Final[dict[str, TargetProgress]] = {}
@@ -199,9 +199,9 @@ class CopyRecovery:
         journal, context = self._journal, self._coordinator.context
         assert journal is not None, "else nothing is saved"
         if context.ceiling is not None:
-            context.ceiling = journal.ceiling
-        if journal.saved != self._saved:
-            self._saved = journal.saved
+            context.ceiling = journal.saved.ceiling
+        if journal.saved.state != self._saved:
+            self._saved = journal.saved.state
             self.recovery.on_saved()
             self._tell_progress()
             self._on_change()

@@ -18,11 +18,12 @@ from cluster.core.anti_entropy.digest_responder import DigestResponder
 from cluster.core.anti_entropy.tombstone_gc import TombstoneGc
 from cluster.core.messages.digests import DigestReply, DigestRequest, RecordsReply, RecordsRequest
 from cluster.core.messages.operations import FailureCode
-from cluster.core.owners.voting_copies import VotingCopies
+from cluster.core.owners.voting_copies import VotingCopies, bits_of
 from cluster.core.replication.context import CoordinatorContext
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.merkle import BURST_CHECK_S, FAN_OUT, root_sum
 from cluster.services.messages.anti_entropy import Burst
+from cluster.services.messages.hint_queue import HintsHeld
 from cluster.services.messages.replicator import (
     ComparedEqual,
     DigestQuestion,
@@ -131,13 +132,15 @@ class DigestAnswers:
         self._context: Final = context
         self._table: Final = table
         self._answer: Final = mail.answer
+        self._journal: Final = options.journal
+        self._hints = HintsHeld()
         self._responder: Final = DigestResponder(
             settings.node_id,
             settings.boot,
             table,
             reply_bytes_max=settings.reply_bytes_max,
             warming=lambda: voting.incomplete,
-            hinted=options.hinted,
+            hinted=lambda: bits_of(self._hinted()),
             interval_ms=options.sync_interval_ms,
         )
         self.purge: Final = TombstoneGc(
@@ -146,7 +149,7 @@ class DigestAnswers:
             context.promises,
             tombstone_ttl_ms=options.tombstone_ttl_ms,
             offset_ms=context.clock.offset_max_ms,
-            is_hinted=lambda partition: partition in options.hinted(),
+            is_hinted=lambda partition: bool(self._hinted() >> partition & 1),
             is_current=context.routes.is_current,
         )
         tombstones = registry.gauge(
@@ -168,6 +171,7 @@ class DigestAnswers:
 
     def _all_handlers(self) -> Mapping[type, Callable[[Context[Any], Any], None]]:
         return {
+            HintsHeld: self._on_hints,
             _Calm: self._on_calm,
             _Build: self._on_build,
             _Purge: self._on_purge,
@@ -257,6 +261,18 @@ class DigestAnswers:
         self._purge_is_set = more or not self.purge.idle
         if self._purge_is_set:
             ctx.set_timer("purge", 0.0 if more else self._purge_interval_s(), _PURGE)
+
+    def _on_hints(self, _: Context[Any], hints: HintsHeld) -> None:
+        self._hints = hints
+
+    def _hinted(self) -> int:
+        """Return a bitmap of the partitions in which no owner may purge: this node has hints.
+
+        If its journal is far behind, these are all: a purged delete could be undone by a crash.
+        """
+        if self._journal is not None and self._journal.is_behind(self._node.environment.now()):
+            return (1 << self._table.partitions) - 1
+        return self._hints.partitions
 
     def _purge_interval_s(self) -> float:
         often = self._node.environment.buggify("purge_often")

@@ -69,7 +69,9 @@ class HeldReplies:
 
     def is_stuck(self, now: float) -> bool:
         """Whether the disk fails, or replies have waited for it too long."""
-        return bool(self._ledger.failure or (self._held and now - self._held[0].at >= STUCK_S))
+        return bool(
+            self._ledger.saved.failure or (self._held and now - self._held[0].at >= STUCK_S)
+        )
 
     def hold_all(
         self, answers: dict[str, list[Any]], replies: dict[int, list[Any]], now: float
@@ -83,7 +85,7 @@ class HeldReplies:
         self, turn: int, answers: dict[str, list[Any]], replies: dict[int, list[Any]], now: float
     ) -> bool:
         """Hold replies if a turn is not on the disk yet. Returns whether they are held."""
-        if turn <= self._ledger.saved_turn:
+        if turn <= self._ledger.saved.turn:
             return False
         self.save(turn)
         while self._held and now - self._held[0].at > HELD_MAX_S:
@@ -97,7 +99,7 @@ class HeldReplies:
         This is done before messages leave, so that all owners of a key save at the same time.
         """
         ledger = self._ledger
-        if turn > max(ledger.awaited_turn, ledger.saved_turn):
+        if turn > max(ledger.awaited_turn, ledger.saved.turn):
             ledger.awaited_turn = turn
             if turn > ledger.turn:  # else it is under way
                 self._journal.tell_control(SaveNow())

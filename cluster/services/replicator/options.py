@@ -1,12 +1,11 @@
 """Options of the replicator, and the unusual but legal limits that buggify gives it."""
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from typing import Any, Final
 
 import attrs
 
 from cluster.core.journal.ledger import JournalLedger
-from cluster.core.owners.known_boots import KnownBoots
 from cluster.core.replication.context import Settings
 from cluster.environment import Environment
 from cluster.services.replicator.copy_reader import CopyReader
@@ -26,11 +25,9 @@ class ReplicatorOptions:
         partitions: number of partitions of the ring.
         clock_offset_max_ms: how far two clocks may differ.
         tombstone_ttl_ms: least age at which a tombstone may be purged.
-        hinted: returns the partitions for which this node queues hints.
         on_serving: called once, when a quorum is reachable for every key.
         on_fenced: called with a peer that has fenced this boot, and the fence; the node has to
             start again in a later boot.
-        known_boots: takes the boots of other nodes that this one learns of.
         journal: what was on this node's disk, and what has to be saved there; None: there is none.
         sync_interval_ms: the interval of this node's comparisons of copies; 0: it begins none.
         copy_reader: gets access to the records.
@@ -40,10 +37,8 @@ class ReplicatorOptions:
     partitions: int
     clock_offset_max_ms: int
     tombstone_ttl_ms: int
-    hinted: Callable[[], Collection[int]]
     on_serving: Callable[[], None]
     on_fenced: Callable[[str, int], None] = lambda *_: None
-    known_boots: KnownBoots = attrs.field(factory=KnownBoots)
     sync_interval_ms: int = 0
     journal: JournalLedger | None = None
     copy_reader: CopyReader = attrs.field(factory=CopyReader)

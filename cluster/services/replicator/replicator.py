@@ -15,6 +15,13 @@ import attrs
 
 from actors import Behaviour, Context, Reply
 from cluster.core.dispatch import Dispatcher
+from cluster.core.journal.turns import (
+    BeginTurn,
+    ChangesSaved,
+    ContinueTurn,
+    GetCeiling,
+    JournalQuestion,
+)
 from cluster.core.messages.operations import (
     UNANSWERED,
     ClientRequest,
@@ -36,11 +43,12 @@ from cluster.core.ring.ring import RingView
 from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.memory.limit import make_memory_limit, make_table
 from cluster.services.messages.failure_detector import ProbeNow
-from cluster.services.messages.front_door import CloseSlowClient, Replies
-from cluster.services.messages.journal import ChangesSaved
+from cluster.services.messages.front_door import BootProven, CloseSlowClient, Replies
+from cluster.services.messages.journal import SaveNow
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
 from cluster.services.messages.replicator import (
+    BootsKnown,
     ClientBatch,
     ClientGone,
     Deliver,
@@ -52,7 +60,7 @@ from cluster.services.messages.replicator import (
     WaitIdle,
 )
 from cluster.services.messages.republish import Republish
-from cluster.services.messages.ring_keeper import FrameObserved, RingChanged, RingHeard
+from cluster.services.messages.ring_keeper import FrameObserved, RingChanged, RingHeard, VoteCast
 from cluster.services.node_context import NodeContext
 from cluster.services.replicator.copy_recovery import CopyRecovery
 from cluster.services.replicator.digest_answers import DigestAnswers
@@ -120,7 +128,12 @@ class Replicator(Behaviour[Any]):
             settings, self._clock, self._table, node.new_id, memory_limit
         )
         self._context: Final = self._coordinator.context
-        self._context.routes.known_boots = options.known_boots
+        if self._journal is not None:
+            self._context.routes.known_boots = self._journal.known_boots
+        self._boots: Final = self._context.routes.known_boots
+        self._boots_told = self._boots.as_rows()
+        self._question: tuple[JournalQuestion, int] | None = None
+        """The journal's open question, and the id of that message."""
         self._is_timed = False
         """Whether the context has the time of the current batch of mail."""
         self._mail: Final = PeerMail(self._context)
@@ -194,6 +207,9 @@ class Replicator(Behaviour[Any]):
             RingChanged: self._on_ring,
             WaitIdle: self._on_wait_idle,
             ChangesSaved: self._on_saved,
+            **dict.fromkeys((BeginTurn, ContinueTurn, GetCeiling), self._on_question),
+            VoteCast: self._on_vote,
+            BootProven: lambda _, told: self._boots.note_proven(told.node_id, told.boot),
         }
 
     async def started(self, ctx: Context[Any]) -> None:
@@ -231,6 +247,13 @@ class Replicator(Behaviour[Any]):
         self._let_out(ctx)
         if self._recovery.has_news:
             self._recovering.settled(ctx)
+        if self._question is not None and self._journal is not None:
+            (question, cause), self._question = self._question, None
+            self._node.actor("journal").tell_control(self._journal.answer(question), cause=cause)
+        if (rows := self._boots.as_rows()) is not self._boots_told:
+            told, self._boots_told = set(self._boots_told), rows
+            news = tuple(row for row in rows if row not in told)
+            self._node.actor("front_door").tell_control(BootsKnown(news))
         self._arm(ctx)
         if not self._digests.watches and self._table.digests.has_news:
             self._digests.watch(ctx)
@@ -261,10 +284,24 @@ class Replicator(Behaviour[Any]):
         for node, some in answers.items():
             mail.send(node, Outgoing(header, some))
 
+    def _on_question(self, ctx: Context[Any], question: JournalQuestion) -> None:
+        """Keep the question for `settled`, so that the journal never sees half of a batch."""
+        self._question = question, ctx.message_id
+
+    def _on_vote(self, ctx: Context[Any], vote: VoteCast) -> None:
+        assert self._journal is not None, "else no vote is saved"
+        self._journal.vote = vote.row
+        self._node.actor("journal").tell_control(SaveNow(), cause=ctx.message_id)
+
     def _on_saved(self, _ctx: Context[Any], message: ChangesSaved) -> None:
         """Send the replies and reports that waited for the disk."""
+        assert self._journal is not None, "else nothing is saved"
+        assert self._held is not None, "there is a journal"
+        self._journal.note_saved(message)
         self._recovering.on_saved()
-        for batch in () if self._held is None else self._held.release(message.turn):
+        if self._journal.is_strict:
+            self._held.save(self._journal.next_saved)
+        for batch in self._held.release(message.turn):
             header = self._mail.header()
             for node, answers in batch.answers.items():
                 self._mail.send(node, Outgoing(header, answers))

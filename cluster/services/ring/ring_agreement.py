@@ -14,7 +14,7 @@ import attrs
 
 from actors import Context, Reply
 from cluster.core.backoff import RetryDelays
-from cluster.core.journal.ledger import JournalLedger
+from cluster.core.journal.turns import ChangesSaved
 from cluster.core.ring.change_driver import ChangeDriver
 from cluster.core.ring.decisions import begin, cancel
 from cluster.core.ring.messages import RingAccept, RingPrepare
@@ -23,7 +23,6 @@ from cluster.core.ring.ring_propagation import RingPropagation
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.ring.waiting import DISK_ADVICE
 from cluster.core.values import CoreError, NodeId, quorum
-from cluster.services.messages.journal import SaveNow
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import PeerDown, PeerUp
 from cluster.services.messages.ring_keeper import (
@@ -31,6 +30,7 @@ from cluster.services.messages.ring_keeper import (
     ChangeAnswer,
     ChangeRing,
     TargetProgress,
+    VoteCast,
     VoteHeard,
 )
 from cluster.services.node_context import NodeContext
@@ -75,7 +75,6 @@ class RingAgreement:
         node: NodeContext,
         register: RingConsensus,
         adopt: Callable[[Context[Any], RingSpec, NodeId], None],
-        journal: JournalLedger | None = None,
     ) -> None:
         """Start without a ring.
 
@@ -85,13 +84,12 @@ class RingAgreement:
             adopt: called with a ring that was decided; has to call `enter`. The last argument is
                 the id of this node if the ring begins a change that this node was asked for, or
                 else empty.
-            journal: saves the votes; None: this node has no disk.
         """
-        self._journal: Final = journal
+        self._disk_failure = ""
         self._unanswered: dict[NodeId, VoteHeard] = {}
         """By node: its last question, while the answer waits for the disk."""
-        self._vote_to_save: Any = ()
-        """The last vote for which the journal was asked to save now."""
+        self._vote_cast: Any = None
+        """The last `VoteCast`."""
         self._node: Final = node
         self.register: Final = register
         self._adopt: Final = adopt
@@ -202,10 +200,16 @@ class RingAgreement:
             register.on_answer(message.sender, said)
         self._go_on(ctx)
 
-    def on_saved(self, ctx: Context[Any]) -> None:
+    def save_vote(self, ctx: Context[Any]) -> None:
+        """Have the vote of this node saved, if it has changed."""
+        if self._node.present("journal") and (row := self.register.vote_row()) != self._vote_cast:
+            self._vote_cast = row
+            self._node.actor("replicator").tell_control(VoteCast(row), cause=ctx.message_id)
+
+    def on_saved(self, ctx: Context[Any], saved: ChangesSaved) -> None:
         """Answer the questions whose answers have waited for the disk."""
-        assert self._journal is not None, "else nothing is saved"
-        self.register.note_saved(self._journal.saved.vote)
+        self._disk_failure = saved.failure
+        self.register.note_saved(saved.state.vote)
         waiting, self._unanswered = self._unanswered, {}
         for message in waiting.values():
             self.on_vote(ctx, message)
@@ -222,9 +226,7 @@ class RingAgreement:
         for up in self._links.values():
             if not up.changes_ring and not register.has_read:
                 register.note_old_release(up.node_id, up.boot)
-        if self._journal is not None and (row := register.vote_row()) != self._vote_to_save:
-            self._vote_to_save = row
-            self._node.actor("journal").tell_control(SaveNow())
+        self.save_vote(ctx)
         decided = register.decided
         if decided is not None and self._are_ready(ctx):
             wish = self._pending_change
@@ -349,10 +351,10 @@ class RingAgreement:
                     f"the plan is for epoch {message.epoch}, but the ring has epoch {ring.epoch}: "
                     "plan again"
                 )
-            if self._journal is not None and self._journal.failure:
+            if self._disk_failure:
                 return (
                     f"the disk of {self._node.node_id} cannot take the change "
-                    f"({self._journal.failure}): {DISK_ADVICE}, or ask another node"
+                    f"({self._disk_failure}): {DISK_ADVICE}, or ask another node"
                 )
             earlier = [
                 node

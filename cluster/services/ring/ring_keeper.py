@@ -11,7 +11,7 @@ from typing import Any, Final
 import attrs
 
 from actors import Behaviour, Context
-from cluster.core.journal.ledger import JournalLedger
+from cluster.core.journal.turns import ChangesSaved
 from cluster.core.membership.peer_directory import MemberEntry
 from cluster.core.ring.messages import RingAccept
 from cluster.core.ring.ring import RingView
@@ -21,7 +21,6 @@ from cluster.core.ring.ring_tracker import RingOutput, RingTracker
 from cluster.core.values import CoreError
 from cluster.services.background_work import run_in_slices
 from cluster.services.messages.front_door import Bound
-from cluster.services.messages.journal import ChangesSaved
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp, SendTo
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import (
@@ -48,7 +47,7 @@ WAITING_S: Final = 10.0
 
 RING_SUBSCRIBERS: Final = (
     *("replicator", "front_door", "failure_detector", "peers"),
-    *("hint_queue", "anti_entropy"),
+    *("hint_queue", "anti_entropy", "ordered"),
 )
 """The actors that are notified of every new ring. The failure detector comes before `peers`, so
 that its frames do not name an older ring than those of `peers`."""
@@ -117,7 +116,6 @@ class RingKeeper(Behaviour[Any]):
         expected: int,
         founds_alone: bool = False,
         saved: RingSpec | None = None,
-        journal: JournalLedger | None = None,
     ) -> None:
         """Start without a ring.
 
@@ -130,7 +128,6 @@ class RingKeeper(Behaviour[Any]):
                 this one in time: other nodes may know a first node without seeds from an earlier
                 boot.
             saved: the ring that this node used in its last boot, from its disk; None: unknown.
-            journal: saves this node's votes; None: it has no disk.
         """
         self._saved: Final = saved
         self._node: Final = node
@@ -154,7 +151,7 @@ class RingKeeper(Behaviour[Any]):
             "hypercache_dist_rings_refused_total", "Malformed rings received."
         ).labels()
         self._state: RingTracker | None = None
-        self._agreement: Final = RingAgreement(node, register, self._adopt, journal)
+        self._agreement: Final = RingAgreement(node, register, self._adopt)
         self._last_read: tuple[Any, RingSpec] | None = None
         """The last ring that was heard, as sent and as read: each peer that connects sends it."""
         self._placing: Final[dict[int, dict[tuple[type, str], Any]]] = {}
@@ -200,8 +197,8 @@ class RingKeeper(Behaviour[Any]):
         ctx.set_timer("waiting", WAITING_S, _StillWaiting())
 
     def _ask_sources(self, ctx: Context[Any]) -> None:
-        for source in ("front_door", "replicator", "peers"):
-            self._node.actor(source).tell_control(Republish(ctx.ref), cause=ctx.message_id)
+        for source in self._node.present("front_door", "replicator", "peers", "journal"):
+            source.tell_control(Republish(ctx.ref), cause=ctx.message_id)
 
     def receive(self, ctx: Context[Any], message: Any) -> None:
         """Pass a message to the core, and publish its output."""
@@ -316,7 +313,7 @@ class RingKeeper(Behaviour[Any]):
         elif isinstance(message, AskAgain):
             deciding.on_ask_again(ctx)
         elif isinstance(message, ChangesSaved):
-            deciding.on_saved(ctx)
+            deciding.on_saved(ctx, message)
 
     def _on_ring(self, ctx: Context[Any], state: RingTracker, message: RingHeard) -> None:
         try:
@@ -406,6 +403,7 @@ class RingKeeper(Behaviour[Any]):
     def _do(self, ctx: Context[Any], output: RingOutput, other: str, driver: str = "") -> None:
         if output.doubt:
             self._agreement.register.mark_restarted()
+            self._agreement.save_vote(ctx)
         if output.changed is not None:
             is_own = other in ("", self._node.node_id)
             self._publish(ctx, output.changed, driver, is_own=is_own)

@@ -25,7 +25,7 @@ def changes_wait_for_no_disk() -> Iterator[None]:
     refusal = RingAgreement._refusal
 
     def blind(agreement, *arguments):
-        with patch.object(agreement, "_journal", None):
+        with patch.object(agreement, "_disk_failure", ""):
             return refusal(agreement, *arguments)
 
     with (
@@ -93,7 +93,7 @@ def every_boot_has_to_be_saved() -> Iterator[None]:
 
     def proven(boots, node, boot):
         note(boots, node, boot)
-        boots._set_compared(node, boot, 0)
+        boots.note_comparison(node, boot, 0)
 
     with patch.object(KnownBoots, "note", proven):
         yield

@@ -81,7 +81,7 @@ async def test_a_new_member_that_was_left_behind_gets_the_ring_after_the_announc
         await cluster.ask("n1", "change", join=["n4"])
         while (await ring_of(cluster, "n1")).epoch < 3:  # noqa: ASYNC110 - virtual
             await trio.sleep(0.01)
-        assert cluster["n4"].node.journal.ledger.saved.copies.epoch == 2
+        assert cluster["n4"].node.journal.upkeep.saved.state.copies.epoch == 2
         cut(cluster)
         await back(cluster, *NAMES)
         await trio.sleep(10)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.core.journal.upkeep import Upkeep, saved_at_once
+from cluster.core.journal.upkeep import Upkeep, is_due, next_partitions, saved_at_once
 
 PARTITIONS = 1024
 HEADERS_BYTES = 5
@@ -26,26 +26,34 @@ class Sparse(Table):
         return partition * self.records // PARTITIONS < (partition + 1) * self.records // PARTITIONS
 
 
+def go_on(upkeep, table, records):
+    if upkeep.again_from is None:
+        return ()
+    again = next_partitions(table, upkeep.again_from, records)
+    upkeep.again_from = again.stop
+    return again
+
+
 @pytest.mark.parametrize("changed", [100, 10_000, 40_000])
 @pytest.mark.parametrize("size", [133, 10_033])
 def test_the_old_and_the_new_segments_take_two_and_a_half_times_the_table(size, changed):
     records = 200 * PARTITIONS
-    table, upkeep, last, passes, saved_again = Table(records), Upkeep({1: 0}.items()), 1, 0, 0
+    table, upkeep, last, passes, saved_again = Table(records), Upkeep({1: 0}), 1, 0, 0
     most = 0
     for _ in range(20 * records // changed):
-        if upkeep.is_due(records, records * size, changed):
+        if upkeep.again_from is None and is_due(upkeep.bytes, records, records * size, changed):
             last += 1
             passes += 1
             upkeep.sizes[last] = 0
-            upkeep.begin(last)
+            upkeep.again_from, upkeep.again_in = 0, last
         again = saved_at_once(records, records * size, changed)
-        partitions = len(upkeep.next_partitions(table, again))
+        partitions = len(go_on(upkeep, table, again))
         saved_again += partitions
         others = changed * (PARTITIONS - partitions) // PARTITIONS  # the rest is among these
         upkeep.sizes[last] += (partitions * 200 + others) * (size + HEADERS_BYTES)
         most = max(most, upkeep.bytes)
         for number in upkeep.obsolete(PARTITIONS):
-            upkeep.deleted(number)
+            del upkeep.sizes[number]
     assert passes > 10
     assert saved_again < 6 * 20 * PARTITIONS, "each change costs a limited amount of work"
     assert most < 2.5 * records * size
@@ -53,18 +61,18 @@ def test_the_old_and_the_new_segments_take_two_and_a_half_times_the_table(size, 
 
 @pytest.mark.parametrize(("records", "size"), [(20, 8 << 20), (100, 1 << 20), (500, 1 << 20)])
 def test_a_few_large_values_take_no_more(records, size):
-    table, upkeep, last, most = Sparse(records), Upkeep({1: 0}.items()), 1, 0
+    table, upkeep, last, most = Sparse(records), Upkeep({1: 0}), 1, 0
     for _ in range(20 * records):
-        if upkeep.is_due(records, records * size, 1):
+        if upkeep.again_from is None and is_due(upkeep.bytes, records, records * size, 1):
             last += 1
             upkeep.sizes[last] = 0
-            upkeep.begin(last)
+            upkeep.again_from, upkeep.again_in = 0, last
         again = saved_at_once(records, records * size, 1)
-        saved = sum(map(table.size_of, upkeep.next_partitions(table, again)))
+        saved = sum(map(table.size_of, go_on(upkeep, table, again)))
         upkeep.sizes[last] += (saved + 1) * size
         most = max(most, upkeep.bytes)
         for number in upkeep.obsolete(PARTITIONS):
-            upkeep.deleted(number)
+            del upkeep.sizes[number]
     assert last > 10
     assert most <= 2.5 * records * size
 

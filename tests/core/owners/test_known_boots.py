@@ -1,6 +1,5 @@
 from cluster.core.owners.known_boots import BOOTS_KEPT, LAG_MS, KnownBoots
 from cluster.core.ring.ring_spec import MEMBERS_MAX
-from cluster.core.values import COUNTER_BITS
 
 NOW_MS = 1_700_000_000_000
 
@@ -49,8 +48,7 @@ def test_some_boots_of_the_latest_nodes_are_kept():
 
 def test_saved_boots_are_known_again():
     boots, restored = known(10, 20), KnownBoots()
-    boots.readings["n1"] = 7 << COUNTER_BITS
-    boots.note_comparison("n1", 20)
+    boots.note_comparison("n1", 20, 7)
     restored.restore(boots.as_rows())
     assert restored.as_rows() == boots.as_rows()
     assert restored.changes > 0
@@ -58,11 +56,9 @@ def test_saved_boots_are_known_again():
 
 def test_a_journal_that_ends_long_before_a_comparison_is_an_old_copy():
     boots = known(10)
-    boots.readings["n1"] = NOW_MS << COUNTER_BITS
-    boots.note_comparison("n1", 10)
+    boots.note_comparison("n1", 10, NOW_MS)
     assert boots.without_journal("n1", 20, [10], NOW_MS - LAG_MS) == 0
     assert boots.without_journal("n1", 20, [5, 10], NOW_MS - LAG_MS - 1) == 10
-    boots.readings["n1"] = (NOW_MS - 5) << COUNTER_BITS
-    boots.note_comparison("n1", 10)
+    boots.note_comparison("n1", 10, NOW_MS - 5)
     assert boots.without_journal("n1", 20, [10], NOW_MS - LAG_MS - 1) == 10
     assert boots.without_journal("n1", 10, [5], 0) == 0, "it still runs"

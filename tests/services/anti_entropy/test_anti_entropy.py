@@ -50,7 +50,6 @@ class World:
             interval_s=INTERVAL_S,
             ages=PurgeAges(1_000_000, 500),
             marks_missed=marks_missed,
-            hinted=lambda _: False,
         )
         self.harness = Harness(AntiEntropy(context, options), path="/n1/anti_entropy")
         self.harness.on_ask("replicator", self.answer)

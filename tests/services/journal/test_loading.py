@@ -54,7 +54,7 @@ async def load(files, node_id="n1", cluster="default", partitions=PARTITIONS, re
         replication_factor=replication_factor,
         warn=told.append,
     )
-    return loaded.ledger, told
+    return loaded, told
 
 
 async def written(*segments):
@@ -64,8 +64,8 @@ async def written(*segments):
     return files
 
 
-def records(ledger):
-    held = map(ledger.loaded.partition, range(ledger.loaded.partitions))
+def records(journal):
+    held = map(journal.ledger.loaded.partition, range(journal.ledger.loaded.partitions))
     return {key: record for records in held for key, record in records.items()}
 
 
@@ -83,19 +83,21 @@ def example():
 async def test_files_of_format_1_open_for_ever():
     """The first release with a journal has written these files. Never replace them."""
     files = await written(*(path.read_bytes() for path in sorted(FORMAT_1.iterdir())))
-    ledger, told = await load(files)
-    found = ledger.found
+    journal, told = await load(files)
+    found = journal.ledger.found
     assert told == []
     assert (found.boots, found.clock, found.wall_ms) == (
         [BOOT, BOOT + (1 << 20)],
         9 << 16,
         1_700_000_000_000,
     )
-    assert ledger.known_boots.as_rows() == [["n2", BOOT + 1, 0, BOOT + 2, 1_699_999_999_000]]
+    assert journal.ledger.known_boots.as_rows() == (
+        ("n2", BOOT + 1, 0, BOOT + 2, 1_699_999_999_000),
+    )
     assert (found.is_closed, found.is_whole) == (True, True)
-    assert [each.id for each in ledger.ring_found.members] == ["n1"]
+    assert [each.id for each in journal.ledger.ring_found.members] == ["n1"]
     table, clock = EvictingTable(Popularity(64), PARTITIONS), HybridClock()
-    ledger.attach(table, clock)
+    journal.ledger.attach(table, clock)
     held = {key: table.get(key) for key in (b"a", b"b", b"c", b"d", b"e")}
     assert held == {
         b"a": LATER,
@@ -113,8 +115,13 @@ async def test_files_of_format_1_open_for_ever():
 
 async def test_an_empty_directory_is_a_new_node(tmp_path):
     directory = Directory(str(tmp_path / "new" / "one"))
-    ledger, told = await load(directory)
-    assert (ledger.found, ledger.ring_found, ledger.last, told) == (None, None, 0, [])
+    journal, told = await load(directory)
+    assert (journal.ledger.found, journal.ledger.ring_found, journal.upkeep.last, told) == (
+        None,
+        None,
+        0,
+        [],
+    )
     directory.close()
 
 
@@ -122,10 +129,10 @@ async def test_records_saved_before_damage_to_the_journal_are_not_loaded():
     first, second = example()
     files = await written(first, second)
     files.damage(1, len(first) - 200)
-    ledger, told = await load(files)
-    assert records(ledger) == {b"e": VALUE}
-    assert not ledger.found.is_whole
-    assert ledger.aside == {1: "damaged"}
+    journal, told = await load(files)
+    assert records(journal) == {b"e": VALUE}
+    assert not journal.ledger.found.is_whole
+    assert journal.upkeep.aside == {1: "damaged"}
     assert "segment 1 of the journal is damaged or missing" in told[0]
 
 
@@ -134,8 +141,8 @@ async def test_a_missing_segment_is_damage():
     files = MemoryFiles()
     await files.create(1, first)
     await files.create(3, segment(head(3, len(second)), Portion([], [b"f"], [VALUE])))
-    ledger, told = await load(files)
-    assert records(ledger).keys() == {b"f"}
+    journal, told = await load(files)
+    assert records(journal).keys() == {b"f"}
     assert len(told) == 1
 
 
@@ -143,33 +150,33 @@ async def test_a_torn_end_is_no_damage_and_stays_so():
     first, _ = example()
     torn = first[:-5]
     files = await written(torn)
-    ledger, told = await load(files)
+    journal, told = await load(files)
     assert told == []
-    assert records(ledger).keys() == {b"a", b"b", b"c", b"d"}
-    known = ledger.last_bytes
+    assert records(journal).keys() == {b"a", b"b", b"c", b"d"}
+    known = journal.upkeep.last_bytes
     assert known < len(torn)
     files = await written(torn, segment(head(2, known), Portion([], [b"e"], [VALUE])))
-    ledger, told = await load(files)
+    journal, told = await load(files)
     assert told == []
-    assert records(ledger).keys() == {b"a", b"b", b"c", b"d", b"e"}
+    assert records(journal).keys() == {b"a", b"b", b"c", b"d", b"e"}
 
 
 async def test_a_boot_that_has_saved_nothing_yet_may_have_lost_something():
     first, second = example()
     closed, _ = await load(await written(first, second))
-    ledger, _ = await load(await written(first, second, segment(head(3, len(second)))))
-    assert (closed.found.is_closed, ledger.found.is_closed) == (True, False)
-    assert records(ledger) == records(closed)
+    journal, _ = await load(await written(first, second, segment(head(3, len(second)))))
+    assert (closed.ledger.found.is_closed, journal.ledger.found.is_closed) == (True, False)
+    assert records(journal) == records(closed)
 
 
 async def test_a_loaded_segment_survives_a_power_cut():
     """Before that, only the process had crashed, so the end of the segment was not synced yet."""
     first, _ = example()
     files = await written(first)
-    ledger, _ = await load(files)
+    journal, _ = await load(files)
     for seed in range(20):
         [(_, size)] = await files.after_crash(random.Random(seed)).sizes()
-        assert size == ledger.last_bytes == len(first)
+        assert size == journal.upkeep.last_bytes == len(first)
 
 
 async def test_a_partition_that_was_being_saved_again_is_there_as_it_was():
@@ -181,11 +188,11 @@ async def test_a_partition_that_was_being_saved_again_is_there_as_it_was():
     whole = packed(Moment(goes_on=True), Portion([partition_of(b"a", partition_shift(PARTITIONS))]))
     expected = {b"a": LATER, b"b": EXPIRING, b"c": DELETED}
     for data in (torn, whole):
-        ledger, told = await load(await written(first + framed(data, len(first))))
-        assert (records(ledger), told) == (expected, [])
+        journal, told = await load(await written(first + framed(data, len(first))))
+        assert (records(journal), told) == (expected, [])
     data = first + framed(whole, len(first)) + framed(packed(Moment(), Portion()), len(first))
-    ledger, _ = await load(await written(data))
-    assert b"a" not in records(ledger)
+    journal, _ = await load(await written(data))
+    assert b"a" not in records(journal)
 
 
 @pytest.mark.parametrize("at", [3, len(START) + 2, len(START) + 30])
@@ -194,22 +201,24 @@ async def test_the_last_segment_may_be_damaged_where_it_begins(at):
     second = segment(head(2, len(first)), Portion([], [b"a"], [DELETED]), Portion())
     files = await written(first, second)
     files.damage(2, at)
-    ledger, told = await load(files)
-    assert (records(ledger), set(ledger.aside), len(told)) == ({}, {1, 2}, 1)
+    journal, told = await load(files)
+    assert (records(journal), set(journal.upkeep.aside), len(told)) == ({}, {1, 2}, 1)
 
 
 @pytest.mark.parametrize("size", [0, 5, len(START), len(START) + 9])
 async def test_a_segment_that_had_just_begun_is_nothing(size):
     first, second = example()
     files = await written(first, second[:size])
-    ledger, told = await load(files)
+    journal, told = await load(files)
     assert told == []
-    assert (ledger.last, ledger.last_bytes) == (1, len(first)), "its number is used again"
-    assert records(ledger).keys() == {b"a", b"b", b"c"}
+    assert (journal.upkeep.last, journal.upkeep.last_bytes) == (1, len(first)), (
+        "its number is used again"
+    )
+    assert records(journal).keys() == {b"a", b"b", b"c"}
     files = await written(first, second[:size], segment(head(3), Portion([], [b"f"], [VALUE])))
-    ledger, told = await load(files)
+    journal, told = await load(files)
     assert told == []
-    assert records(ledger).keys() == {b"a", b"b", b"c", b"f"}
+    assert records(journal).keys() == {b"a", b"b", b"c", b"f"}
 
 
 @pytest.mark.parametrize(

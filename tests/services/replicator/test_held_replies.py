@@ -1,4 +1,5 @@
 from cluster.core.journal.ledger import JournalLedger
+from cluster.core.journal.turns import ChangesSaved
 from cluster.core.storage.unsaved import Unsaved
 from cluster.services.messages.journal import SaveNow
 from cluster.services.replicator.held_replies import HELD_MAX_S, HeldReplies
@@ -19,8 +20,7 @@ class Journal:
         self.ledger.turn += 1
 
     def end(self):
-        self.ledger.unsaved.saved()
-        self.ledger.saved_turn = self.ledger.turn
+        self.ledger.note_saved(ChangesSaved(turn=self.ledger.turn))
         return self.ledger.turn
 
 

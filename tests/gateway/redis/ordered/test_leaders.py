@@ -324,7 +324,7 @@ async def test_a_database_that_unused_pages_fill_gets_room_again():
 
 def roles(cluster):
     """The owners of the register of database 16, and the other nodes."""
-    owners = cluster["n1"].node._wiring.copy_reader.owners_of(register_key(16))
+    owners = actor_of(cluster, "n1")._owners_of(register_key(16))
     return owners, [name for name in cluster.names if name not in owners]
 
 

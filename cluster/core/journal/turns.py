@@ -1,0 +1,103 @@
+"""The messages of a turn: the journal asks the replicator what to save, and reports what is saved.
+
+They take the control lane, which refuses nothing and keeps their order. The replicator keeps the
+keys of a turn until it is reported as saved, so a question or an answer may be lost in a crash.
+"""
+
+from collections.abc import Sequence
+from typing import Any, TypeAlias
+
+import attrs
+
+from cluster.core.journal.saved_state import SavedState
+from cluster.core.storage.unsaved import Portion
+
+
+@attrs.frozen(kw_only=True)
+class BeginTurn:
+    """Asks for the state of the node and the first changes; gives up a turn that is not saved.
+
+    Attributes:
+        journal_bytes: size of all segments.
+        again_from: the next partition to save again; None if that is not under way.
+        is_full: whether the last turn failed for lack of room.
+        is_incomplete: whether segments are missing, so that everything has to be saved again.
+        has_set_aside: whether the journal has obeyed `TurnStart.sets_aside` in this boot.
+    """
+
+    journal_bytes: int = 0
+    again_from: int | None = None
+    is_full: bool = False
+    is_incomplete: bool = False
+    has_set_aside: bool = False
+
+
+@attrs.frozen
+class ContinueTurn:
+    """Asks for the next changes of the turn under way."""
+
+
+@attrs.frozen
+class GetCeiling:
+    """Asks for the ceiling alone, between two turns."""
+
+
+JournalQuestion: TypeAlias = BeginTurn | ContinueTurn | GetCeiling
+
+
+@attrs.frozen
+class TurnStart:
+    """The beginning of a turn.
+
+    Attributes:
+        turn: its number.
+        state: ring, vote and copies at the moment at which its keys were taken.
+        begins_again: whether it begins to save all partitions again, in a new segment.
+        again_from: `BeginTurn.again_from` of the next turn.
+        sets_aside: whether the earlier segments are to be kept.
+    """
+
+    turn: int
+    state: SavedState
+    begins_again: bool
+    again_from: int | None
+    sets_aside: bool
+
+
+@attrs.frozen
+class ChangesToSave:
+    """Answers `question`; for `clock`, `ceiling` and `known_boots`, see `Moment`.
+
+    Attributes:
+        start: given in the answer to `BeginTurn`.
+        has_more: whether further portions may follow.
+        is_void: whether copies were dropped since the turn began: its state would call them whole.
+    """
+
+    question: JournalQuestion
+    ceiling: int
+    clock: int = 0
+    known_boots: Sequence[Any] = ()
+    start: TurnStart | None = None
+    portions: tuple[Portion, ...] = ()
+    has_more: bool = False
+    is_void: bool = False
+
+
+@attrs.frozen(kw_only=True)
+class ChangesSaved:
+    """Tells replicator and ring keeper what is on the disk; it replaces all earlier reports.
+
+    Attributes:
+        turn: the last turn of this boot that is saved.
+        at: all changes before this time are saved; on the node's clock.
+        state: the state in that turn.
+        ceiling: the highest ceiling; see `Moment`.
+        failure: why the disk fails; empty while it works.
+    """
+
+    turn: int = 0
+    at: float = 0.0
+    state: SavedState = attrs.field(factory=SavedState)
+    ceiling: int = 0
+    failure: str = ""
