@@ -241,14 +241,19 @@ class Faults(WorldBase):
     def freeze_actor(self, node: str, path: str) -> FaultHandle:
         """Stop one actor of a node from handling messages; its mailbox fills."""
         self.node(node, UP, PAUSED)
-        return self._handle(f"freeze {node}/{path}", self._freeze(node, path), node)
+        return self._halting(f"freeze {node}/{path}", self._freeze(node, path), node, path)
 
     def slow_actor(self, node: str, path: str, ms: float) -> FaultHandle:
         """Let one actor of a node run for only one millisecond in every `ms`."""
         _positive("slow_actor", ms)
         self.node(node, UP, PAUSED)
         stop = self._slow_actor(node, path, ms)
-        return self._handle(f"slow {node}/{path} by {ms:g} ms", stop, node)
+        return self._halting(f"slow {node}/{path} by {ms:g} ms", stop, node, path)
+
+    def _halting(self, text: str, end: Stop, node: str, path: str) -> FaultHandle:
+        """Saving takes two actors: while one of them stands still, it is as in a `pause`."""
+        saves = path.rpartition("/")[2] in {"replicator", "journal"}
+        return self._stalling(text, end, node) if saves else self._handle(text, end, node)
 
     def fill_mailbox(self, node: str, path: str) -> FaultHandle:
         """Make one actor's mailbox refuse messages, as if it were full."""

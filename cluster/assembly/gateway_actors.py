@@ -1,13 +1,13 @@
 """The gateway's actors of a node, and the optional ones that use its control topics."""
 
 import socket
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import TypeVar
+from typing import Final, TypeVar
 
 import attrs
 
-from actors import ChildSpec, SupervisorSpec
+from actors import ChildSpec, MailboxSpec, SupervisorSpec
 from cluster.assembly.membership_actors import is_first
 from cluster.assembly.ordered_actor import ordered_spec
 from cluster.assembly.wiring import Wiring, advertised
@@ -16,7 +16,10 @@ from cluster.core.owners.known_boots import BootRows, KnownBoots
 from cluster.core.values import Level
 from cluster.environment import Environment
 from cluster.gateway.access.client_slots import ClientSlots
-from cluster.gateway.control.api import ControlApi
+from cluster.gateway.control.actor import ControlActor
+from cluster.gateway.control.api import ControlAccess, ControlApi
+from cluster.gateway.control.channels import Channels
+from cluster.gateway.control.fault_topic import NodeFaults
 from cluster.gateway.control.lag_injector import LAG_INJECTOR, LagInjector
 from cluster.gateway.http.actor import HttpActor
 from cluster.gateway.http.app import make_app
@@ -43,6 +46,8 @@ from cluster.services.messages.peers import GetMembers, Members
 from cluster.services.ring.automation import RING_TENDER, RingAutomation
 from cluster.services.ring.ring_keeper import FIRST_STARTUP_WAIT_S
 
+TOPICS: Final = MailboxSpec(capacity=16_384)
+
 C = TypeVar("C", HttpDataClient, OwnDriver)
 
 
@@ -56,7 +61,7 @@ class GatewayParts:
         on_bound: called with the address once the node listens.
         http_listeners: the sockets on which HTTP is served; none: HTTP is off.
         resp_port: accepts clients of Redis; None: they are not served.
-        stutters: whether the event loop can be made to lag.
+        faults: breaks the node on purpose; None: it is not broken.
         budget: limits how many connections are open.
         certificates: encrypt connections; None: connections are plain.
         client_environment: returns the environment of a new client within this node.
@@ -67,7 +72,7 @@ class GatewayParts:
     on_bound: Callable[[str], None]
     http_listeners: Sequence[socket.socket]
     resp_port: RespPort | None
-    stutters: bool
+    faults: NodeFaults | None
     budget: ConnectionBudget
     certificates: Certificates | None
     client_environment: Callable[[], Environment]
@@ -79,6 +84,7 @@ def gateway_spec(wiring: Wiring, gateway: GatewayParts, saved: BootRows) -> Supe
     boots.restore(saved)
     specs = [
         ordered_spec(wiring, gateway.bind, gateway.client_environment),
+        ChildSpec("control", lambda: ControlActor(gateway.control()), mailbox=TOPICS),
         ChildSpec("front_door", lambda: _front_door(wiring, gateway, boots)),
     ]
     if "history" not in wiring.absent:
@@ -86,28 +92,34 @@ def gateway_spec(wiring: Wiring, gateway: GatewayParts, saved: BootRows) -> Supe
     if gateway.http_listeners:
         specs.append(ChildSpec("http", lambda: _http(wiring, gateway)))
     if (port := gateway.resp_port) is not None:
-        specs.append(ChildSpec("resp", lambda: _resp(wiring, gateway, port)))
-    if gateway.stutters:
-        timeout_s = wiring.config.request_timeout_s
-        specs.append(
-            ChildSpec(LAG_INJECTOR, lambda: LagInjector(lambda: gateway.control().learn(timeout_s)))
-        )
+        channels = Channels(wiring.environment.now, wiring.config.clock_offset_max_ms)
+        specs.append(ChildSpec("resp", lambda: _resp(wiring, gateway, port, channels)))
+    if gateway.faults is not None:
+        specs.append(ChildSpec(LAG_INJECTOR, lambda: _lag_injector(wiring, gateway.faults)))
     if wiring.config.join or wiring.config.remove_dead_after_s is not None:
-        specs.append(ChildSpec(RING_TENDER, lambda: _ring_tender(wiring, gateway)))
+        specs.append(ChildSpec(RING_TENDER, lambda: _ring_tender(wiring)))
     return SupervisorSpec("", tuple(specs))
 
 
-def _ring_tender(wiring: Wiring, gateway: GatewayParts) -> RingAutomation:
+def _control(wiring: Wiring, faults: NodeFaults | None = None) -> ControlAccess:
+    return ControlAccess(wiring.node, wiring.config, wiring.events, wiring.access_control, faults)
+
+
+def _lag_injector(wiring: Wiring, faults: NodeFaults | None) -> LagInjector:
+    return LagInjector(partial(_control(wiring, faults).learn, wiring.config.request_timeout_s))
+
+
+def _ring_tender(wiring: Wiring) -> RingAutomation:
     return RingAutomation(
         wiring.node,
-        gateway.control().answer,
+        _control(wiring).answer,
         joins=wiring.config.join,
         remove_after_s=wiring.config.remove_dead_after_s,
     )
 
 
-async def _members(wiring: Wiring) -> Members:
-    return await ask(wiring.node, "peers", GetMembers(), wiring.config.request_timeout_s)
+def _members(wiring: Wiring) -> Callable[[], Awaitable[Members]]:
+    return partial(ask, wiring.node, "peers", GetMembers(), wiring.config.request_timeout_s)
 
 
 def _own_client(kind: type[C], wiring: Wiring, gateway: GatewayParts) -> C:
@@ -116,7 +128,7 @@ def _own_client(kind: type[C], wiring: Wiring, gateway: GatewayParts) -> C:
         wiring.config.request_timeout_s,
         wiring.node.token,
         environment=gateway.client_environment,
-        members=partial(_members, wiring),
+        members=_members(wiring),
     )
 
 
@@ -126,7 +138,7 @@ def _http(wiring: Wiring, gateway: GatewayParts) -> HttpActor:
     data = DataEndpoints(
         client.cache, config.value_max_bytes, config.read_consistency, config.write_consistency
     )
-    app = make_app(gateway.control(), data)
+    app = make_app(_control(wiring), data)
     return HttpActor(
         app,
         client,
@@ -137,7 +149,7 @@ def _http(wiring: Wiring, gateway: GatewayParts) -> HttpActor:
     )
 
 
-def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort) -> RedisActor:
+def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort, channels: Channels) -> RedisActor:
     config, environment = wiring.config, wiring.environment
     client = _own_client(OwnDriver, wiring, gateway)
     rng, began = environment.random("resp"), environment.now()
@@ -160,20 +172,20 @@ def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort) -> RedisActor:
         Level.QUORUM if needs_quorum else config.read_consistency,
         config.write_consistency,
         local,
-        partial(_members, wiring),
+        _members(wiring),
     )
     if reads_own:
         local.own.expect()
     places = ClientSlots(config.node_id, gateway.budget.resp, wiring.access_control.usages)
     address = advertised(config.resp or "", port.address)
-    publisher = Publisher(wiring.node, gateway.control().channels, store)
+    publisher = Publisher(wiring.node, channels, store)
     scripts = Scripts(store, rng)
     services = Services(
         store=store,
         keyspace=Keyspace(
             store,
             config.node_id,
-            lambda request: ask(wiring.node, "replicator", request, config.request_timeout_s),
+            partial(ask, wiring.node, "replicator", timeout_s=config.request_timeout_s),
             config.virtual_nodes,
             rng,
         ),
@@ -213,7 +225,7 @@ def _front_door(wiring: Wiring, gateway: GatewayParts, boots: KnownBoots) -> Fro
             local=wiring.local,
             limits=wiring.limits,
             access_control=wiring.access_control,
-            answer=gateway.control().answer_to,
+            answer=_control(wiring).answer_to,
             known_boots=boots,
             on_bound=gateway.on_bound,
             clients_max=gateway.budget.clients,

@@ -81,7 +81,7 @@ def is_first(config: Config) -> bool:
 
 
 def _ring_keeper(wiring: Wiring, register: RingConsensus, used: RingSpec | None) -> RingKeeper:
-    config = wiring.config
+    config, boot = wiring.config, wiring.boot
     saved = max(
         filter(None, (used, register.ring_found)), key=lambda ring: ring.epoch, default=None
     )
@@ -97,7 +97,7 @@ def _ring_keeper(wiring: Wiring, register: RingConsensus, used: RingSpec | None)
             virtual_nodes=config.virtual_nodes,
             replication_factor=config.replication_factor,
             bootstrap_expect=expected,
-            boot=wiring.boot,
+            boot=boot,
         )
 
     return RingKeeper(
@@ -106,18 +106,19 @@ def _ring_keeper(wiring: Wiring, register: RingConsensus, used: RingSpec | None)
 
 
 def _peers(wiring: Wiring, on_outdated: Callable[[BootId, str], None]) -> Peers:
-    config = wiring.config
+    config, node, local, limits = wiring.config, wiring.node, wiring.local, wiring.limits
+    credential = wiring.access_control.node_credential
 
     def entry(address: str) -> MemberEntry:
-        return MemberEntry(config.node_id, address, wiring.boot, config.zone, config.weight)
+        return MemberEntry(config.node_id, address, node.boot, config.zone, config.weight)
 
     def options(address: str) -> LinkOptions:
         return LinkOptions(
-            wiring.node,
-            wiring.local(address).hello(),
-            wiring.access_control.node_credential(),
-            Codec("json" if config.codec == "json" else "msgpack", wiring.limits),
-            Traffic(wiring.registry, "peer"),
+            node,
+            local(address).hello(),
+            credential(),
+            Codec("json" if config.codec == "json" else "msgpack", limits),
+            Traffic(node.registry, "peer"),
             on_outdated,
         )
 

@@ -294,7 +294,7 @@ class Node:
             on_bound=self._on_bound,
             http_listeners=self._http_listeners,
             resp_port=self._resp_port,
-            stutters=self._faults is not None,
+            faults=self._faults,
             budget=self.budget,
             certificates=self._certificates,
             client_environment=self._client_environment,

@@ -1,6 +1,7 @@
 """The actor of the ordered databases, and the parts of the gateway that it borrows."""
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from importlib.util import find_spec
 from typing import Final
 
@@ -17,6 +18,7 @@ from cluster.gateway.redis.keyspace import StoredKeys
 from cluster.gateway.redis.lua.runner import ON_ALL_KEYS, run_script
 from cluster.services.asking import ask
 from cluster.services.messages.peers import GetMembers
+from cluster.services.node_context import NodeContext
 from cluster.services.ordered.actor import OrderedActor
 
 MESSAGES_MAX: Final = 16_384
@@ -37,9 +39,9 @@ def ordered_spec(
             source, keys, others, call, limits.value_max, seed=seed, limits=ON_ALL_KEYS
         )
 
-    async def list_keys(prefix: bytes) -> list[bytes]:
+    async def list_keys(node: NodeContext, prefix: bytes) -> list[bytes]:
         """List keys by a client that is connected only meanwhile, since sweeps are rare."""
-        node, timeout_s = wiring.node, limits.timeout_s
+        timeout_s = limits.timeout_s
         client = OwnDriver(bind, timeout_s, node.token, environment=client_environment)
         keyspace = StoredKeys(
             ClientStore(
@@ -67,7 +69,7 @@ def ordered_spec(
             wiring.node,
             limits,
             run_lua,
-            list_keys,
+            partial(list_keys, wiring.node),
             has_port=bool(config.resp),
             has_lua=find_spec("lupa") is not None,
         ),

@@ -1,6 +1,6 @@
 """Answers the control topics: questions and orders to this node.
 
-Websocket sessions, HTTP and simulations all use this class, so they all get the same bodies. Each
+Websocket sessions, HTTP and simulations all use `ControlApi`, so they get the same bodies. Each
 answer is gathered from the actors; nothing is cached here. Bodies are JSON-like: None, bool, int,
 float, str, lists and mappings. Bytes that are not UTF-8 become `{"b64": ...}`.
 
@@ -8,12 +8,13 @@ The method of each topic describes its answer.
 """
 
 from collections.abc import Callable, Mapping
+from functools import cached_property
 from typing import Any, Final
 
 import attrs
 import trio
 
-from actors import ActorSystem
+from actors import ActorSystem, AskFailed, Request
 from cluster.config import Config
 from cluster.core.identity.identity import UNRESTRICTED, Identity
 from cluster.core.journal.ledger import BEHIND_S
@@ -81,6 +82,8 @@ NO_HINTS: Final = HintStatus(0, 0, 0.0, {})
 """The hints of a node that keeps none."""
 SYNC_WAIT_SHARE: Final = 0.8
 """Share of its timeout after which `sync` answers with the results so far."""
+LATE_S: Final = 1.0
+"""How long after its timeout `control` may report why a topic has failed."""
 TRACE_RECORDS_MAX: Final = 2000
 """Most records of a trace in one answer; the newest are kept."""
 
@@ -91,22 +94,150 @@ def _trouble(disk: Mapping[str, Any], interval_s: float) -> str:
     return str(disk["failure"] or ("its disk is too slow" if is_slow else ""))
 
 
-class ControlApi:
-    """Answers the control topics of one node.
+@attrs.frozen(eq=False)
+class AnswerTopic(Request[Any]):
+    """Asks `control` for the body of a topic, or `resp` for one about channels."""
 
-    The actors are found by name below the root of the system: `ring_keeper`, `peers`, `replicator`.
+    given: Arguments
+    timeout_s: float
+
+
+@attrs.frozen
+class AbandonTopic:
+    """Tells `control` that the asker of a topic has left."""
+
+    request: AnswerTopic
+
+
+class ControlAccess:
+    """Lets one actor use the control topics, which the actor `control` answers.
 
     Attributes:
         registry: metrics of the node.
         events: event log of the node.
-        records: answers the topics about the records of this node.
-        ordered: reads the ordered databases.
-        http_address: where HTTP is bound; empty if it is off.
         access_control: checks permissions.
         web_names: names under which browsers may use this node.
-        channels: the clients of Redis that listen to channels here.
         timeout_s: longest time for requests that set no limit.
         wall_ms: returns the wall clock of the node.
+    """
+
+    def __init__(
+        self,
+        node: NodeContext,
+        config: Config,
+        events: EventLog,
+        access_control: AccessControl,
+        faults: NodeFaults | None = None,
+    ) -> None:
+        self._node: Final = node
+        self._config: Final = config
+        self.registry: Final = node.registry
+        self.events: Final = events
+        self.timeout_s: Final = config.request_timeout_s
+        self.wall_ms: Final = node.environment.wall_ms
+        self.access_control: Final = access_control
+        self.web_names: Final = WebNames(config)
+        self._faults: Final = faults
+        self._log: Final = ThrottledLog()
+
+    @cached_property
+    def records(self) -> RecordTopics:
+        """Answers the topics about the records of this node."""
+        return RecordTopics(self._node, self._config.virtual_nodes)
+
+    @cached_property
+    def ordered(self) -> OrderedTopics:
+        """Reads the ordered databases."""
+        return OrderedTopics(self._node, self._config.value_max_bytes)
+
+    async def answer_to(
+        self, principal: Principal, topic: str, arguments: Mapping[str, Any], timeout_s: float
+    ) -> Any:
+        """Answer a topic, for a request from outside the node.
+
+        With the argument `member`, that member answers.
+
+        Raises:
+            ClusterError: it is invalid or has failed, see `answer`; nothing else is raised.
+            Unauthorized: the credentials are no longer valid.
+            Forbidden: the principal lacks the permission.
+        """
+        try:
+            permission = permission_of_topic(topic)
+            self.access_control.check_topic(principal, topic, permission, arguments)
+            if arguments.get(MEMBER, self._node.node_id) != self._node.node_id:
+                return await pass_on(self._node, topic, arguments, timeout_s, principal.identity)
+            own = {name: each for name, each in arguments.items() if name != MEMBER}
+            return await self.answer(topic, own, timeout_s, principal.identity)
+        except ClusterError:
+            raise
+        except Exception as error:  # noqa: BLE001 - a bug in one topic costs one answer
+            text = f"the control topic {topic:.40} failed"
+            self._log.say(f"{topic} {type(error).__name__}", text, error, peer=principal.remote)
+            raise InternalError(f"{text}; the log of the node says why") from None
+
+    async def answer(
+        self,
+        topic: str,
+        arguments: Mapping[str, Any],
+        timeout_s: float,
+        asker: Identity = UNRESTRICTED,
+    ) -> Any:
+        """Ask for the body of a topic; returns and raises as `ControlApi.answer`."""
+        request = AnswerTopic(Arguments(topic, dict(arguments), asker), timeout_s)
+        try:
+            return await ask(self._node, "control", request, timeout_s + LATE_S)
+        except InternalError as error:
+            if isinstance(error.__cause__, AskFailed):  # a bug in the topic: the caller logs it
+                raise error.__cause__.error from None
+            raise
+        except trio.Cancelled:
+            self._node.actor("control").tell_control(AbandonTopic(request))
+            raise
+
+    async def readiness(self, timeout_s: float) -> str:
+        """Why this node cannot serve requests; empty if it can."""
+        ring = await ask(self._node, "ring_keeper", GetRing(), timeout_s)
+        voting = await ask(self._node, "replicator", GetRecovery(), timeout_s)
+        silent = await ask(self._node, "peers", GetUnreachable(), timeout_s)
+        return self._reason(ring, voting, silent)
+
+    async def learn(self, timeout_s: float) -> bool:
+        """Update the known ids by address for faults; returns whether this node has a ring."""
+        members = await ask(self._node, "peers", GetMembers(), timeout_s)
+        if self._faults is not None:
+            self._faults.names.clear()
+            self._faults.names.update({each.address: each.id for each in members})
+        return (await ask(self._node, "ring_keeper", GetRing(), timeout_s)).view is not None
+
+    def _reason(
+        self, ring: RingStatus, voting: RecoveryStatus, silent: tuple[UnreachableAddress, ...]
+    ) -> str:
+        if self.events.over:
+            return "this node is stopping and takes no new requests"
+        if ring.view is None:
+            wants = (
+                f"{ring.expected} expected" if ring.expected else "looking for a cluster to join"
+            )
+            found = [f"no ring yet: {ring.known} members known, {wants}"]
+            found += [ring.conflict, ring.obstacle]
+            found += [f"no connection to {each.address}: {each.reason}" for each in silent]
+            return "; ".join(filter(None, found))
+        if ring.conflict and ring.yields:
+            advice = "start this node again with --seed of the other one"
+            return f"the ring is in conflict: {ring.conflict}; {advice}"
+        if voting.warming:
+            found = [f"recovering {voting.warming} of {voting.owned} partitions"]
+            if not ring.confirmed:  # most members have restarted, so that each of them is needed
+                found += [f"no connection to {each.address}: {each.reason}" for each in silent]
+            return "; ".join(found)
+        return ""
+
+
+class ControlApi(ControlAccess):
+    """Answers the control topics of one node, within the actor `control`.
+
+    The actors are found by name below the root of the system: `ring_keeper`, `peers`, `replicator`.
     """
 
     def __init__(
@@ -135,22 +266,11 @@ class ControlApi:
             faults: how to inject faults into this node; None if that is off.
             certificates: TLS of its connections; None if they have none.
         """
-        self._node: Final = node
-        self._config = config
+        super().__init__(node, config, events, access_control, faults)
         self._system = system
-        self.registry: Final = node.registry
-        self.events: Final = events
-        self.timeout_s: Final = config.request_timeout_s
-        self.wall_ms: Final = node.environment.wall_ms
         self.http_address: Final = http_address
-        self.access_control: Final = access_control
-        self.web_names: Final = WebNames(config)
-        self.channels: Final = Channels(node.environment.now, config.clock_offset_max_ms)
+        self._channels: Final = Channels(node.environment.now, config.clock_offset_max_ms)
         self._started_at = node.environment.now()
-        self._faults: Final = faults
-        self._log: Final = ThrottledLog()
-        self.records: Final = RecordTopics(node, config.virtual_nodes)
-        self.ordered: Final = OrderedTopics(node, config.value_max_bytes)
         self._drain: Final = DrainTopic(node, self._own_status, end)
         self._ring: Final = RingTopics(node, self._own_status)
         self._live: Final = LiveTopics(node, self.answer, config.virtual_nodes)
@@ -165,32 +285,6 @@ class ControlApi:
             "1: other machines can reach this node, and it has no access control or accepts "
             "tokens without TLS. --insecure sets it to 0.",
         ).labels().set(float(bool(config.openness())))
-
-    async def answer_to(
-        self, principal: Principal, topic: str, arguments: Mapping[str, Any], timeout_s: float
-    ) -> Any:
-        """Answer a topic, for a request from outside the node.
-
-        With the argument `member`, that member answers.
-
-        Raises:
-            ClusterError: it is invalid or has failed, see `answer`; nothing else is raised.
-            Unauthorized: the credentials are no longer valid.
-            Forbidden: the principal lacks the permission.
-        """
-        try:
-            permission = permission_of_topic(topic)
-            self.access_control.check_topic(principal, topic, permission, arguments)
-            if arguments.get(MEMBER, self._node.node_id) != self._node.node_id:
-                return await pass_on(self._node, topic, arguments, timeout_s, principal.identity)
-            own = {name: each for name, each in arguments.items() if name != MEMBER}
-            return await self.answer(topic, own, timeout_s, principal.identity)
-        except ClusterError:
-            raise
-        except Exception as error:  # noqa: BLE001 - a bug in one topic costs one answer
-            text = f"the control topic {topic:.40} failed"
-            self._log.say(f"{topic} {type(error).__name__}", text, error, peer=principal.remote)
-            raise InternalError(f"{text}; the log of the node says why") from None
 
     async def answer(
         self,
@@ -245,27 +339,18 @@ class ControlApi:
             **self._live.topics,
             **self._overview.topics,
             **self._sequence.topics,
-            **self.channels.topics,
+            **dict.fromkeys(("publish", "channels"), self._on_channels),
         }
         if self._faults is not None:
             fault_topic = FaultsTopic(self._node.node_id, self._faults, self._system, self.learn)
             topics[FAULTS] = fault_topic.answer
         return topics
 
-    async def readiness(self, timeout_s: float) -> str:
-        """Why this node cannot serve requests; empty if it can."""
-        ring = await ask(self._node, "ring_keeper", GetRing(), timeout_s)
-        voting = await ask(self._node, "replicator", GetRecovery(), timeout_s)
-        silent = await ask(self._node, "peers", GetUnreachable(), timeout_s)
-        return self._reason(ring, voting, silent)
-
-    async def learn(self, timeout_s: float) -> bool:
-        """Update the known ids by address for faults; returns whether this node has a ring."""
-        members = await ask(self._node, "peers", GetMembers(), timeout_s)
-        if self._faults is not None:
-            self._faults.names.clear()
-            self._faults.names.update({each.address: each.id for each in members})
-        return (await ask(self._node, "ring_keeper", GetRing(), timeout_s)).view is not None
+    async def _on_channels(self, given: Arguments, timeout_s: float) -> Any:
+        """Ask the Redis port, which has the listeners. Without one, messages are only counted."""
+        if "resp" in self._node.absent:
+            return self._channels.answer(given)
+        return await ask(self._node, "resp", AnswerTopic(given, timeout_s), timeout_s)
 
     async def _own_status(self, timeout_s: float) -> Any:
         return await self.answer("status", {}, timeout_s)
@@ -457,26 +542,3 @@ class ControlApi:
         if ring.view is None:
             return "none"
         return "coordinator" if ring.view.member(self._node.node_id) is None else "owner"
-
-    def _reason(
-        self, ring: RingStatus, voting: RecoveryStatus, silent: tuple[UnreachableAddress, ...]
-    ) -> str:
-        if self.events.over:
-            return "this node is stopping and takes no new requests"
-        if ring.view is None:
-            wants = (
-                f"{ring.expected} expected" if ring.expected else "looking for a cluster to join"
-            )
-            found = [f"no ring yet: {ring.known} members known, {wants}"]
-            found += [ring.conflict, ring.obstacle]
-            found += [f"no connection to {each.address}: {each.reason}" for each in silent]
-            return "; ".join(filter(None, found))
-        if ring.conflict and ring.yields:
-            advice = "start this node again with --seed of the other one"
-            return f"the ring is in conflict: {ring.conflict}; {advice}"
-        if voting.warming:
-            found = [f"recovering {voting.warming} of {voting.owned} partitions"]
-            if not ring.confirmed:  # most members have restarted, so that each of them is needed
-                found += [f"no connection to {each.address}: {each.reason}" for each in silent]
-            return "; ".join(found)
-        return ""

@@ -28,7 +28,6 @@ from cluster.core.redis.cell import CommandError
 from cluster.core.redis.patterns import glob
 from cluster.errors import InvalidValue
 from cluster.gateway.arguments import Arguments
-from cluster.gateway.control.topics import Topic
 
 WAITING_BYTES_MAX: Final = 32 << 20
 """Most bytes of messages that may wait for one client; one that reads too slowly is cut off."""
@@ -113,10 +112,6 @@ class Channels:
         self._with_patterns: Final[dict[ChannelListener, None]] = {}
         self._numbers: Final[dict[str, int]] = {}
         """By node and boot: the highest number of a message that was passed on or missed."""
-        self.topics: Final[Mapping[str, Topic]] = {
-            "publish": self._told,
-            "channels": self._asked,
-        }
 
     @property
     def has_listeners(self) -> bool:
@@ -220,7 +215,11 @@ class Channels:
             Counter(), {text for each in self._with_patterns for text in each.patterns}
         )
 
-    async def _told(self, given: Arguments, _: float) -> Any:
+    def answer(self, given: Arguments) -> Any:
+        """Answer the topic `publish` or `channels`; raises `ClusterError` for bad arguments."""
+        return self._told(given) if given.topic == "publish" else self._asked(given)
+
+    def _told(self, given: Arguments) -> Any:
         """Pass on the messages of another node (`_Message.text`), or one without a number."""
         try:
             if not given.has("origin"):
@@ -236,7 +235,7 @@ class Channels:
         origin = given.text("origin")
         return {"heard": [self.deliver_in_order(origin, *each) for each in messages]}
 
-    async def _asked(self, given: Arguments, _: float) -> Any:
+    def _asked(self, given: Arguments) -> Any:
         """The highest known numbers of messages; with `names`, what `survey` finds, in base64."""
         if not given.has("names"):
             numbers = dict([*self._numbers.items()][-ORIGINS_MAX // 2 :])

@@ -254,6 +254,8 @@ class FaultsTopic:
     def _on_actor(self, given: Arguments, fault: Callable[[str], None]) -> str:
         try:
             path = self._system.ref(given.text("actor")).path
+            if path == f"/{self._me}/control":
+                raise InvalidValue(f"{given.topic}: control has to run, since it ends faults")
             fault(path)
         except NoSuchActor as error:
             raise InvalidValue(f"{given.topic}: {error}") from None

@@ -50,7 +50,7 @@ from cluster.gateway.access.host_check import is_embedded, is_opened
 from cluster.gateway.access.permissions import permission_of_page
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import EVENT_NUMBER_MAX, error_body, stamp_text
-from cluster.gateway.control.api import ControlApi
+from cluster.gateway.control.api import ControlAccess
 from cluster.gateway.http.batch_endpoints import (
     DELETE_MANY_PATH,
     GET_MANY_PATH,
@@ -146,7 +146,7 @@ class _Anything(StringConvertor):
 register_url_convertor("any", _Anything())
 
 
-def make_app(control: ControlApi, data: DataEndpoints) -> Starlette:
+def make_app(control: ControlAccess, data: DataEndpoints) -> Starlette:
     """Create the HTTP application of one node."""
     pages, batches = _ControlEndpoints(control), BatchEndpoints(control, data)
     by_method: Mapping[str, Page] = {"GET": data.get, "PUT": data.put, "DELETE": data.delete}
@@ -208,7 +208,7 @@ def time_limit(topic: str, timeout_s: float) -> float:
 class _ControlEndpoints:
     """One function for each endpoint that has no control topic of its own."""
 
-    def __init__(self, control: ControlApi) -> None:
+    def __init__(self, control: ControlAccess) -> None:
         self._control = control
         self._timeout_s = control.timeout_s
         self._streams = EventStreams(control.events)

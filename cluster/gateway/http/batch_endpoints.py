@@ -35,7 +35,7 @@ from cluster.errors import (
 from cluster.gateway.access.access_control import Principal
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import error_body, text_or_b64
-from cluster.gateway.control.api import ControlApi
+from cluster.gateway.control.api import ControlAccess
 from cluster.gateway.control.record_topics import (
     KEYS_LIMIT_DEFAULT,
     TURN,
@@ -87,7 +87,7 @@ class BatchEndpoints:
         data: has the client of the cluster, and the levels of requests that name none.
     """
 
-    def __init__(self, control: ControlApi, data: DataEndpoints) -> None:
+    def __init__(self, control: ControlAccess, data: DataEndpoints) -> None:
         self._control: Final = control
         self._data: Final = data
         self._poll: Final = OwnerPoll()

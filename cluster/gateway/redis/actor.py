@@ -21,6 +21,7 @@ from cluster.core.redis.answers import Problem, encoded
 from cluster.core.telemetry.metrics import Registry
 from cluster.gateway.access.access_control import Principal
 from cluster.gateway.access.client_slots import ClientSlots
+from cluster.gateway.control.api import AnswerTopic
 from cluster.gateway.own_client import OwnDriver
 from cluster.gateway.redis.client import RespClient
 from cluster.gateway.redis.connection import RespConnection
@@ -83,7 +84,7 @@ class _Stranger:
 class RedisActor(Behaviour[Any]):
     """Serves clients of Redis.
 
-    It accepts the replies to local requests, `Drain` and `GetClients`.
+    It accepts the replies to local requests, `Drain`, `GetClients` and `AnswerTopic`.
 
     Args:
         services: what connections share.
@@ -167,6 +168,11 @@ class RedisActor(Behaviour[Any]):
             self._local.lose()
         elif isinstance(message, GetClients):
             ctx.reply(self._connected_clients(ctx.now()))
+        elif isinstance(message, AnswerTopic):
+            try:
+                ctx.reply(self._services.publisher.channels.answer(message.given))
+            except Exception as error:  # noqa: BLE001 - it is raised in the asker
+                ctx.fail(error)
 
     def _connected_clients(self, now: float) -> list[ConnectedClient]:
         return [

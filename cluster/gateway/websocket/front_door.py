@@ -35,6 +35,7 @@ from cluster.client.drivers.access import ClientAccess
 from cluster.core.identity.usage import InFlight
 from cluster.core.owners.known_boots import KnownBoots
 from cluster.core.ring.ring_spec import MEMBERS_MAX
+from cluster.core.telemetry.metrics import Counter
 from cluster.environment import Environment
 from cluster.errors import ClusterError, ConnectionLost
 from cluster.gateway.access.access_control import AccessControl, Principal
@@ -438,7 +439,7 @@ class FrontDoor(Behaviour[Any]):
                     self._node.environment,
                     self._metrics.clients,
                     partial(self._options.answer, principal),
-                    on_cut_off=self._on_cut_off,
+                    on_cut_off=partial(_note_cut_off, self._node, self._metrics.cut_off),
                     may_follow=partial(may_follow, principal),
                     flight=flight,
                     keep=keep,
@@ -485,10 +486,6 @@ class FrontDoor(Behaviour[Any]):
         await self._clients.close_all(self._reader_context, idle=idle)
         reply.send(None)
 
-    def _on_cut_off(self, remote: str, reason: str) -> None:
-        self._metrics.cut_off.value += 1
-        self._node.log("warning", f"client {remote} was disconnected: {reason}", peer=remote)
-
     @contextmanager
     def _peer(
         self, connection: Connection, codec: Codec, hello: Hello, number: int
@@ -531,3 +528,8 @@ class FrontDoor(Behaviour[Any]):
         for number, up in self._peer_sessions.items():
             if up.node_id == hello.id and up.boot < hello.boot:
                 self._peer_scopes[number].cancel("a later boot of this node is connected")
+
+
+def _note_cut_off(node: NodeContext, count: Counter, remote: str, reason: str) -> None:
+    count.value += 1
+    node.log("warning", f"client {remote} was disconnected: {reason}", peer=remote)

@@ -31,7 +31,7 @@ async def settled(cluster):
 
 
 @virtual()
-@pytest.mark.parametrize("actor", ["ring_keeper", "peers", "front_door", "peers/link-1"])
+@pytest.mark.parametrize("actor", ["ring_keeper", "peers", "front_door", "control", "peers/link-1"])
 async def test_the_crash_of_an_actor_leaves_data_and_service_intact(actor):
     async with memory_cluster(3) as cluster, cluster.client() as cache:
         await cache.set("key", "before", consistency=ALL)

@@ -21,9 +21,9 @@ from actors.introspection import actors
 
 LEAVES = (
     *(types.NoneType, int, float, str, bytes, range, enum.Enum, re.Pattern, PurePath),
-    *(type, types.ModuleType, types.CodeType),
-    *(trio.lowlevel.Task, trio.Nursery, trio.lowlevel.TrioToken),
+    *(type, types.ModuleType, types.CodeType, types.WrapperDescriptorType),
 )
+RUNTIME = trio.lowlevel.Task, trio.Nursery, trio.lowlevel.TrioToken
 FIXED = (
     *(tuple, frozenset, functools.partial, types.FunctionType, types.MethodType),
     *(types.BuiltinFunctionType, types.MethodWrapperType),
@@ -99,7 +99,9 @@ def walk(roots, is_end):
     found, waiting = {}, deque((way, thing, None) for way, thing in roots)
     while waiting:
         way, thing, holder = waiting.popleft()
-        is_runtime = type(thing).__module__.startswith("actors.")
+        is_runtime = isinstance(thing, RUNTIME) or type(thing).__module__.startswith(
+            ("actors.", "trio._core.")
+        )
         if id(thing) in found or is_runtime or isinstance(thing, LEAVES) or is_end(thing):
             continue
         found[id(thing)] = thing, way, holder

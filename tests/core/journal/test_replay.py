@@ -10,6 +10,7 @@ from cluster.core.storage import record as r
 from cluster.core.storage.clock import ballot, stamp
 from cluster.core.storage.table import RecordTable
 from cluster.core.storage.unsaved import Portion, Unsaved
+from tests.core.journal.test_upkeep import go_on
 
 PARTITIONS = 4
 KEYS = [b"key %d" % number for number in range(10)]
@@ -40,7 +41,7 @@ class Journalled(RuleBasedStateMachine):
         super().__init__()
         self.table = RecordTable(PARTITIONS)
         self.table.unsaved = Unsaved(PARTITIONS)
-        self.upkeep = Upkeep()
+        self.upkeep = Upkeep({})
         self.segments = {1: []}
         self.upkeep.sizes[1] = 0
         self.obsolete = []
@@ -79,10 +80,10 @@ class Journalled(RuleBasedStateMachine):
             self.is_torn = False
             last += 1
             self.segments[last], self.upkeep.sizes[last] = [], 0
-        if again and not self.upkeep.is_under_way:
-            self.upkeep.begin(last)
+        if again and self.upkeep.again_from is None:
+            self.upkeep.again_from, self.upkeep.again_in = 0, last
         unsaved = self.table.unsaved
-        unsaved.note_partitions(self.upkeep.next_partitions(self.table, 1))
+        unsaved.note_partitions(go_on(self.upkeep, self.table, 1))
         unsaved.begin()
         self.segments[last] += self.frames()
         self.segments[last].append((Moment(), Portion()))
@@ -110,7 +111,7 @@ class Journalled(RuleBasedStateMachine):
     def delete_a_segment(self, data):
         number = self.obsolete.pop(data.draw(st.integers(0, len(self.obsolete) - 1)))
         del self.segments[number]
-        self.upkeep.deleted(number)
+        del self.upkeep.sizes[number]
 
     @invariant()
     def a_crash_now_gives_the_table_of_the_last_turn(self):

@@ -37,7 +37,7 @@ def test_the_boot_under_way_is_not_in_the_journal_yet():
 
 def test_some_boots_of_the_latest_nodes_are_kept():
     boots = known(*range(1, BOOTS_KEPT + 3))
-    assert boots.as_rows() == [
+    assert [*map(list, boots.as_rows())] == [
         ["n1", *(number for boot in range(3, BOOTS_KEPT + 3) for number in (boot, 0))]
     ]
     for number in range(MEMBERS_MAX):

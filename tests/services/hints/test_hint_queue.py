@@ -17,7 +17,7 @@ from cluster.services.hints.hint_queue import (
     weigh,
 )
 from cluster.services.messages.anti_entropy import MarkDirty
-from cluster.services.messages.hint_queue import GetHints, HintStatus, WaitDrained
+from cluster.services.messages.hint_queue import GetHints, HintsHeld, HintStatus, WaitDrained
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
 from cluster.services.messages.replicator import Deliver, Delivered, Missed, UncertainWrites
 from cluster.services.messages.republish import Republish
@@ -34,7 +34,7 @@ def partition(key):
 
 class World:
     def __init__(self, *, ledger=None, limits=None, sites=(), compares=True):
-        self.log = []
+        self.log, self.held = [], {}
         self.ledger = ledger or HintLedger()
         buggify_sites = BuggifySites(1, sites)
         buggify_sites.happens = lambda site, _rate: site in sites
@@ -64,7 +64,9 @@ class World:
 
     def told(self):
         told, self.harness.world.told[:] = list(self.harness.world.told), []
-        return [(each.path.removeprefix("/n1/"), each.message) for each in told]
+        pairs = [(each.path.removeprefix("/n1/"), each.message) for each in told]
+        self.held.update(pair for pair in pairs if isinstance(pair[1], HintsHeld))
+        return [pair for pair in pairs if not isinstance(pair[1], HintsHeld)]
 
     def deliver(self, message):
         self.harness.deliver(message)
@@ -229,3 +231,16 @@ def test_it_can_misbehave_within_its_promises():
 def test_a_notice_weighs_what_it_holds():
     assert weigh(missed(b"key", b"k")) == 4 + 2 * len(RECORD)
     assert weigh(GetHints()) == 0
+
+
+def test_it_publishes_for_which_peers_and_partitions_it_has_hints():
+    world, both = World(), ("replicator", "anti_entropy")
+    world.deliver(missed(b"a"))
+    held = dict.fromkeys(both, HintsHeld(frozenset({"n3"}), 1 << partition(b"a")))
+    assert world.held == held
+    world.held.clear()
+    world.deliver(missed(b"a"))
+    assert not world.held, "nothing has changed"
+    world.deliver(Republish(world.ref("anti_entropy")))
+    assert world.held == held
+    assert World(ledger=world.ledger).held == dict.fromkeys(both, HintsHeld()), "after a crash"

@@ -22,7 +22,7 @@ from cluster.services.ring.ring_keeper import RingKeeper
 from cluster.wire.client_messages import RingRequest, RingState
 from tests.services.context import context_of
 
-SUBSCRIBERS = ("replicator", "front_door", "peers")
+SUBSCRIBERS = ("replicator", "front_door", "peers", "ordered")
 
 
 class World:
@@ -179,7 +179,7 @@ def test_the_ring_is_told_on_the_lane_that_has_no_bound():
     world = World(expected=1, bound=False)
     world.deliver(Bound("h1:1"))
     assert [(type(e.message), e.control) for e in world.harness.world.told] == [
-        *[(RingChanged, True)] * 3,
+        *[(RingChanged, True)] * 4,
         *[(Republish, True)] * 3,
     ]
     world.deliver(Republish(world.ref("replicator")))

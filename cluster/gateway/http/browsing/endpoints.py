@@ -22,7 +22,7 @@ from cluster.errors import ClusterError, InvalidKey, InvalidValue
 from cluster.gateway.access.access_control import Principal
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import error_body, stamp_text, text_or_b64
-from cluster.gateway.control.api import ControlApi
+from cluster.gateway.control.api import ControlAccess
 from cluster.gateway.http.batch_endpoints import READ_BYTES_MAX, BatchEndpoints
 from cluster.gateway.http.browsing.databases import BrowsedDatabases
 from cluster.gateway.http.browsing.ordered import BrowsedOrdered, content_of_piece, summary_of_piece
@@ -50,7 +50,9 @@ class BrowsingEndpoints:
         batches: lists the stored keys.
     """
 
-    def __init__(self, control: ControlApi, data: DataEndpoints, batches: BatchEndpoints) -> None:
+    def __init__(
+        self, control: ControlAccess, data: DataEndpoints, batches: BatchEndpoints
+    ) -> None:
         self._wall_ms: Final = control.wall_ms
         self._data: Final = data
         self._ordered: Final = BrowsedOrdered(control.ordered, control.timeout_s)

@@ -1,0 +1,33 @@
+"""The actor that answers control topics for all ports, and so owns what topics remember."""
+
+from typing import Any, Final
+
+import trio
+
+from actors import Behaviour, Context, Reply
+from cluster.gateway.control.api import AbandonTopic, AnswerTopic, ControlApi
+
+
+class ControlActor(Behaviour[Any]):
+    """Answers each topic in a task of its own, for as long as the asker waits."""
+
+    def __init__(self, api: ControlApi) -> None:
+        self._api: Final = api
+        self._open: Final[dict[AnswerTopic, trio.CancelScope]] = {}
+
+    def receive(self, ctx: Context[Any], message: AnswerTopic | AbandonTopic) -> None:
+        """Begin to answer a topic, or cancel that."""
+        if isinstance(message, AnswerTopic):
+            self._open[message] = trio.CancelScope()
+            ctx.start_task(self._answer, message, ctx.take_reply())
+        elif message.request in self._open:
+            self._open[message.request].cancel("its asker has left")
+
+    async def _answer(self, asked: AnswerTopic, reply: Reply[Any]) -> None:
+        topic, arguments, asker = asked.given.topic, asked.given.given, asked.given.asker
+        with self._open[asked]:
+            try:
+                reply.send(await self._api.answer(topic, arguments, asked.timeout_s, asker))
+            except Exception as error:  # noqa: BLE001 - it is raised in the asker
+                reply.fail(error)
+        del self._open[asked]

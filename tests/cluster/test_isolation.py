@@ -1,0 +1,121 @@
+"""Actors share nothing that changes, except what `ALLOWED` lists."""
+
+import socket
+from contextlib import asynccontextmanager
+from fnmatch import fnmatch
+from functools import cache, partial
+from types import MethodType, MethodWrapperType, SimpleNamespace
+
+import pytest
+import trio
+
+from actors.introspection import actors
+from actors.testing import virtual
+from chaos.simulated import cluster as simulated
+from cluster.assembly.node import Node
+from cluster.assembly.wiring import Wiring
+from tests.cluster.kit.reach import shared
+from tests.gateway.redis.ports import ports, say
+
+ALLOWED = {
+    # reason: actors, then classes and methods
+    "metrics: every actor counts": ("*", "Registry MetricFamily Counter Gauge Histogram"),
+    "the log and the ids of the trace: every actor writes": (
+        "*",
+        "Wiring.say Wiring.say_held Wiring.happened EventLog ThrottledLog count.__next__",
+    ),
+    "clock and network are the machine's": (
+        "*",
+        "NodeClock AgreedTime SimulatedEnvironment MemoryTransport MemoryConnection",
+    ),
+    "access rules and limits hold for all ports at once": (
+        "*",
+        "AccessControl IdentityResolver Principal Usages InFlight KeptBytes",
+    ),
+    "`READONLY` reads need no message": ("replicator resp", "CopyReader"),
+    "the node above the actors knows their names and its address, and ends them": (
+        "*",
+        "Wiring.actor Wiring.local Node._bind_address Node._client_environment Node._on_bound",
+        "Node._on_outdated Node._on_fenced Node._inherit",
+    ),
+    "a message for several peers is encoded once": ("peers link-* front_door session-*", "Codec"),
+    "a pop looks whether its client is still there": ("ordered resp", "RunTransaction Transaction"),
+    "frozen, with a dict or list that is filled once": ("*", "RingView Hello"),
+}
+
+
+@cache
+def allowed_for(actor):
+    rows = [row for row in ALLOWED.values() if any(fnmatch(actor, each) for each in row[0].split())]
+    return {name for _, *names in rows for name in " ".join(names).split()}
+
+
+def is_allowed(actor, thing):
+    is_method = isinstance(thing, (MethodType, MethodWrapperType))
+    return (thing if is_method else type(thing)).__qualname__ in allowed_for(actor)
+
+
+@asynccontextmanager
+async def busy_node(monkeypatch):
+    """Yield a node that has loaded its disk, and has clients, hints and a pop that blocks."""
+    absent = Wiring.absent.fget
+    monkeypatch.setattr(Wiring, "absent", property(lambda wiring: absent(wiring) - {"history"}))
+    options = {"data_dir": "disk", "remove_dead_after_s": 3600}
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        async with ports(**options) as (cluster, connect), trio.open_nursery() as nursery:
+            await cluster.stop("n1")
+            monkeypatch.setattr(simulated, "Node", partial(Node, http_listeners=[listener]))
+            await cluster.start("n1", seeds=("n2",), resp="0.0.0.0:6379", **options)
+            await cluster.serving()
+            await cluster.ask("n1", "sync")
+            await say(await connect("n1"), "set a 1", "readonly", "get a", "subscribe news")
+            await say(await connect("n2"), "publish news 1")
+            popper = await connect("n1")
+            await say(popper, "select 16", "rpush list 1")
+            nursery.start_soon(say, popper, "blpop empty 0")
+            async with cluster.client("n1", direct=False) as cache:
+                await cache.control("overview", node="n1")
+                cluster.kill("n3")
+                await trio.sleep(1)
+                await cache.set_many({f"k{number}": "value" for number in range(20)})
+                await trio.sleep(5)
+                assert (await cluster.ask("n1", "hints"))["total"]
+                yield cluster["n1"].node
+            nursery.cancel_scope.cancel("the pop would block for ever")
+
+
+@virtual()
+async def test_no_two_actors_reach_the_same_mutable_object(monkeypatch):
+    async with busy_node(monkeypatch) as node:
+        names = {each.path.rpartition("/")[2] for each in actors(node.system.introspect())}
+        assert {"journal", "resp", "http", "ordered", "history", "ring_tender", "link-1"} <= names
+        found = shared(node, is_allowed)
+        assert not found, "\n".join(map(repr, found))
+
+
+class Slotted:
+    __slots__ = ("held",)
+
+    def __init__(self, held):
+        self.held = held
+
+
+@pytest.mark.parametrize(
+    "hide",
+    [
+        pytest.param(lambda it: SimpleNamespace(deep={"key": (it,)}), id="attribute"),
+        pytest.param(Slotted, id="slot"),
+        pytest.param(lambda it: lambda: it, id="closure"),
+        pytest.param(lambda it: it.note, id="bound method"),
+        pytest.param(lambda it: partial(len, it), id="partial"),
+    ],
+)
+@virtual()
+async def test_planted_sharing_is_found(hide):
+    async with ports(1, data_dir="disk") as (cluster, _):
+        node = cluster["n1"].node
+        unsaved = node.journal.ledger.unsaved
+        node.system.cell("journal").current._behaviour.planted = hide(unsaved)
+        (found,) = shared(node, is_allowed)
+        assert found.thing is unsaved
+        assert found.ways.keys() == {"journal", "replicator"}
