@@ -12,7 +12,7 @@ from tests.cluster.kit.memory_cluster import memory_cluster
 async def test_a_topic_is_cancelled_when_its_client_leaves():
     async with memory_cluster(1) as cluster:
         node = cluster["n1"].node
-        node.control._topics["status"] = lambda *_: trio.sleep_forever()
+        node.control._topics["status"] = lambda *_: trio.Event().wait()
         control = node.system.cell("control").current
         async with cluster.client() as cache:
             with trio.move_on_after(1):

@@ -108,10 +108,10 @@ def test_it_founds_once_all_expected_are_met_and_publishes_the_ring():
     assert world.status().view is None
     assert (world.status().known, world.status().expected) == (2, 3)
     told = world.deliver(met(3))
-    assert told[:3] == published(ring())
+    assert told[:-1] == published(ring())
     founding = [("n1", 0), ("n2", 9), ("n3", 9)]
     message = RingState(list(ring().as_wire()), founding)
-    assert told[3:] == [("peers", SendTo("n3", message))]
+    assert told[-1:] == [("peers", SendTo("n3", message))]
     assert world.status().view == ring()
     assert world.metric("ring_epoch") == 1
 
