@@ -36,7 +36,20 @@ if hasattr(providers, "_get_local_constants"):
     providers._get_local_constants = providers.Constants
 
 
-MARKED = re.compile(r"\bmark\.(process|swarm|soak|browser)\b")
+MARKED = re.compile(r"\bmark\.(process|swarm|nightly|soak|browser)\b")
+
+
+def pytest_addoption(parser):
+    parser.addoption("--first-seed", type=int, default=1, help="for the tests of planted bugs")
+    parser.addoption("--seeds", type=int, default=1, help="how many seeds each script plays")
+    parser.addoption("--search", type=int, default=10, help="most plans for a rare planted bug")
+
+
+def pytest_generate_tests(metafunc):
+    """A test that takes `any_seed` has to pass with every seed."""
+    if "any_seed" in metafunc.fixturenames:
+        first, count = metafunc.config.option.first_seed, metafunc.config.option.seeds
+        metafunc.parametrize("any_seed", range(first, first + count))
 
 
 def pytest_ignore_collect(collection_path, config):
@@ -52,18 +65,18 @@ def pytest_ignore_collect(collection_path, config):
     return None if MARKED.search(collection_path.read_text()) else True
 
 
-def pytest_collection_finish():
-    """Exclude the objects that exist by now from garbage collection, since they stay to the end.
+def pytest_configure():
+    """Collect garbage less often: it takes a third of the time of imports, a fifth of models."""
+    gc.set_threshold(50_000)
 
-    Collect less often, too: models hold millions of states, and searching them takes a fifth of
-    their time.
-    """
+
+def pytest_collection_finish():
+    """Exclude the objects that exist by now from garbage collection: they stay to the end."""
     # Hypothesis creates its random source when first used. It asks the collector which objects
     # refer to it, and warns if there is none, as with frozen ones.
     hypothesis.find(hypothesis.strategies.none(), lambda _: True)
     gc.collect()
     gc.freeze()
-    gc.set_threshold(50_000)
 
 
 @pytest.fixture(autouse=True)

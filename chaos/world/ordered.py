@@ -285,5 +285,6 @@ class Transacting(WorldBase):
         if not self.may_lose_commits:
             healthy = (0.0, self.now_s()) if is_undisturbed else self._healthy
             self.found(queues.check(transactions, healthy, self._clocks_s))
-            refused = [one for one in transactions if one.error.startswith(LOST)][:1]
+            lost = LOST.removeprefix("ERR ")  # EXEC reports it behind EXECABORT
+            refused = [one for one in transactions if lost in one.error][:1]
             self.found([contradiction(DURABILITY, "a page is lost", one) for one in refused])

@@ -1,6 +1,14 @@
 """Fixtures of the tests of the chaos programs."""
 
+from itertools import count
+
 import pytest
+
+
+@pytest.fixture
+def seeds(pytestconfig):
+    """The seeds of a search, from `--first-seed` on."""
+    return count(pytestconfig.option.first_seed)
 
 
 @pytest.fixture

@@ -27,6 +27,7 @@ from chaos.history.violation import (
 from chaos.runner.scenario import load, run_simulated
 from tests.chaos.kit.playing import play
 from tests.chaos.planted import bugs
+from tests.chaos.planted.search import search_runs
 
 pytestmark = pytest.mark.swarm
 
@@ -143,14 +144,11 @@ def test_promises_hold_whatever_is_switched_off(switches):
     assert run.outcomes["ok"] >= OPERATIONS_MIN
 
 
-def test_a_session_is_put_to_the_test_by_these_runs():
+@pytest.mark.nightly
+def test_a_session_is_put_to_the_test_by_these_runs(seeds):
     """Without the session's memory, these runs violate its guarantees, so they do test them."""
-    for seed in (1, 2, 3):
-        with bugs.sessions_that_forget():
-            run = played(("ONE",), seed)
-        if any(each.property == SESSION_GUARANTEES for each in run.violations):
-            return
-    pytest.fail("a session that forgets broke nothing")
+    runs = (played(("ONE",), seed) for seed in seeds)
+    search_runs(bugs.sessions_that_forget, runs, SESSION_GUARANTEES)
 
 
 def test_a_session_at_one_asks_on_until_it_finds_the_holder_and_never_shows_less():

@@ -118,7 +118,7 @@ def tombstones_ignored() -> Iterator[None]:
 
 
 @contextmanager
-def a_replicator_that_forgets() -> Iterator[None]:
+def a_replicator_that_forgets(after: int = FORGETS_AFTER) -> Iterator[None]:
     """A replicator loses all records, as if it had been restarted without a new boot of its
     node.
     """
@@ -126,7 +126,7 @@ def a_replicator_that_forgets() -> Iterator[None]:
 
     def receive(self: Replicator, ctx: Any, message: Any) -> None:
         rng = self.__dict__.setdefault("_planted", self._environment.random("planted"))
-        if rng.randrange(FORGETS_AFTER) == 0:
+        if rng.randrange(after) == 0:
             RecordTable.__init__(self._table, len(self._table._partitions))
         original(self, ctx, message)
 

@@ -12,9 +12,10 @@ from chaos.history.violation import (
 )
 from chaos.runner.scenario import load, run_simulated
 from tests.chaos.planted import ring_bugs as bugs
+from tests.chaos.planted.search import search_runs
 from tests.core.ring import left_out
 
-pytestmark = pytest.mark.swarm
+pytestmark = pytest.mark.nightly
 
 
 @pytest.mark.parametrize(
@@ -36,8 +37,6 @@ pytestmark = pytest.mark.swarm
     ],
     ids=lambda value: getattr(value, "__name__", None),
 )
-def test_a_rule_that_is_left_out_is_found(bug, scenario, wanted):
-    with bug():
-        run = run_simulated(load(scenario), seed=1, flows=False)
-    assert not run.error
-    assert {each.property for each in run.violations} >= wanted
+def test_a_rule_that_is_left_out_is_found(bug, scenario, wanted, seeds):
+    runs = (run_simulated(load(scenario), seed=seed, flows=False) for seed in seeds)
+    assert not search_runs(bug, runs, *wanted).error

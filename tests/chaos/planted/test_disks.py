@@ -1,4 +1,4 @@
-"""The swarm finds each known bug of nodes with disks, in a plan of its own drawing."""
+"""The swarm searches for the known bugs of nodes with disks, in plans with fitting faults."""
 
 import pytest
 
@@ -11,26 +11,39 @@ from chaos.history.violation import (
     PLANNED_SHARES,
 )
 from chaos.swarm.draw import draw
-from chaos.swarm.judge import judge, play_plan
 from tests.chaos.planted import disk_bugs
+from tests.chaos.planted.search import search_plans
 
-pytestmark = pytest.mark.swarm
+pytestmark = pytest.mark.nightly
+
+
+COMMON = {disk_bugs.everyone_has_to_be_back, disk_bugs.nothing_is_synced}
+
+
+def words_of(plan):
+    """Return the methods of a plan's steps, the options that they set, and the fates of nodes."""
+    return {
+        word
+        for step in plan.steps
+        for word in (step.method, *step.options, step.options.get("fate"))
+    }
 
 
 @pytest.mark.parametrize(
-    ("bug", "seed", "violated"),
+    ("bug", "needs", "violated"),
     [
-        (disk_bugs.changes_wait_for_no_disk, 2646, PLANNED_SHARES),
-        (disk_bugs.no_ceiling, 379, FENCING),
-        (disk_bugs.everyone_has_to_be_back, 10, LIVENESS),
-        (disk_bugs.one_clock_expires_values, 814, DURABILITY),
-        (disk_bugs.late_disks_keep_their_writes, 281, DURABILITY),
-        (disk_bugs.nothing_is_synced, 15, DURABILITY),
-        (disk_bugs.loaded_copies_are_given_at_once, 1284, NO_INVENTED_VALUE),
-        (disk_bugs.failed_writes_keep_their_room, 700, BOUNDED_QUEUES),
+        (disk_bugs.changes_wait_for_no_disk, {"hang_disk", "change"}, PLANNED_SHARES),
+        (disk_bugs.no_ceiling, {"clocks_ms"}, FENCING),
+        (disk_bugs.everyone_has_to_be_back, {"never"}, LIVENESS),
+        (disk_bugs.one_clock_expires_values, {"ahead"}, DURABILITY),
+        (disk_bugs.late_disks_keep_their_writes, {"late"}, DURABILITY),
+        (disk_bugs.nothing_is_synced, {"outage"}, DURABILITY),
+        (disk_bugs.loaded_copies_are_given_at_once, {"emptied"}, NO_INVENTED_VALUE),
+        (disk_bugs.failed_writes_keep_their_room, {"full_disk"}, BOUNDED_QUEUES),
     ],
-    ids=lambda each: getattr(each, "__name__", None),
+    ids=lambda each: getattr(each, "__name__", ""),
 )
-def test_the_swarm_finds(bug, seed, violated):
-    with bug():
-        assert violated in judge(play_plan(draw(seed, ("outage",)))).signature
+def test_the_swarm_finds(bug, needs, violated, seeds, pytestconfig):
+    plans = (draw(seed, ("outage",)) for seed in seeds)
+    fitting = (plan for plan in plans if needs <= words_of(plan))
+    search_plans(bug, fitting, violated, pytestconfig, is_rare=bug not in COMMON)

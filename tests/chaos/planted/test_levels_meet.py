@@ -5,11 +5,10 @@ import pytest
 from chaos.history.violation import LINEARIZABLE
 from tests.chaos.kit.playing import NO_IDLING, play
 from tests.chaos.planted import bugs
+from tests.chaos.planted.search import search_runs
 
 MIX = {"get": 3, "set": 4, "incr": 4}
 LEVELS = ("QUORUM", "LINEARIZABLE")
-SEEDS = range(4, 14)
-"""About every second of these seeds shows a planted bug."""
 
 
 async def scenario(world):
@@ -31,14 +30,11 @@ def test_all_of_it_has_one_order():
     assert run.counters["register_upgrades"] > 20
 
 
-@pytest.mark.swarm
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     "bug",
     [bugs.ordinary_writes_pass_promises, bugs.what_was_tried_is_forgotten],
     ids=lambda bug: bug.__name__,
 )
-def test_a_planted_bug_is_found(bug):
-    with bug():
-        runs = (play(scenario, seed=seed) for seed in SEEDS)
-        violations = next(filter(None, (run.violations for run in runs)), ())
-    assert {each.property for each in violations} == {LINEARIZABLE}
+def test_a_planted_bug_is_found(bug, seeds):
+    search_runs(bug, (play(scenario, seed=seed) for seed in seeds), LINEARIZABLE)

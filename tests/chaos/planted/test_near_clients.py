@@ -8,10 +8,9 @@ from chaos.history.violation import NEAR_READS
 from chaos.scenarios import near_clients
 from tests.chaos.kit.playing import play
 from tests.chaos.planted import near_bugs
+from tests.chaos.planted.search import search_runs
 
 pytestmark = pytest.mark.swarm
-
-SEEDS = range(1, 7)
 
 
 def played(seed):
@@ -26,12 +25,9 @@ def test_it_holds_whether_or_not_nodes_tell_of_changes(telling):
     assert sum(each.near_s > 0 for each in run.history.operations) > 1000
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     "bug", [near_bugs.leases_that_begin_with_the_answer, near_bugs.answers_that_overtake_writes]
 )
-def test_a_planted_bug_is_found(bug):
-    with bug():
-        found = any(
-            NEAR_READS in {each.property for each in played(seed).violations} for seed in SEEDS
-        )
-    assert found
+def test_a_planted_bug_is_found(bug, seeds):
+    search_runs(bug, map(played, seeds), NEAR_READS)

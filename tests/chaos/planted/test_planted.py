@@ -5,8 +5,7 @@ nothing kept them from being equal. The number of seeds that it took is printed 
 Other runs show that the promises hold without a bug: `swarm/test_command` and `.ci/run` play the
 first seeds.
 
-Bugs that hardly any seed triggers have scenarios that always do: `test_levels_meet`,
-`test_minority`, `test_repair`, `test_restart` and `test_at_one`.
+Each bug also has a script in `tests/chaos/scripted`, as have those that hardly any seed triggers.
 """
 
 import attrs
@@ -29,8 +28,9 @@ from chaos.swarm.judge import judge, play_plan
 from chaos.swarm.kinds import DEFAULT_KINDS
 from chaos.swarm.loads.ordered import WITH_ORDERED
 from tests.chaos.planted import bugs
+from tests.chaos.planted.search import RUNS_MAX
 
-pytestmark = pytest.mark.swarm
+pytestmark = pytest.mark.nightly
 
 FAULTS = tuple(
     kind
@@ -38,19 +38,6 @@ FAULTS = tuple(
     if kind not in {"ring", "burst", "uneven", *NEEDS_DISKS, *WITH_ORDERED}
 )
 """All faults except those of rings, bursts, disks and ordered databases, which have other tests."""
-SEEDS_MAX = 100
-FIRST_SEED = {
-    bugs.stamps_the_wrong_way_in_reads: 5,
-    bugs.tombstones_ignored: 25,
-    bugs.a_replicator_that_forgets: 9,
-    bugs.writes_repeated_elsewhere: 2,
-    bugs.sessions_that_forget: 5,
-    bugs.reads_without_write_back: 12,
-    bugs.acknowledged_but_not_stored: 4,
-    bugs.accepts_without_a_look_at_promises: 8,
-    bugs.reads_without_agreement: 3,
-}
-"""For bugs that few seeds show, the seed to begin with."""
 WITHOUT = {
     bugs.acknowledged_but_not_stored: {"no_anti_entropy": True},
     bugs.reads_without_write_back: {"no_anti_entropy": True, "no_hints": True},
@@ -64,13 +51,12 @@ LOSS = frozenset(
 ORDER = frozenset((LINEARIZABLE, FENCING))
 
 
-def seeds_until_found(bug, kinds, wanted):
+def seeds_until_found(bug, kinds, wanted, first):
     """Return the number of seeds that it takes to find a bug, and the violation.
 
-    If the bug is not found, the number is above `SEEDS_MAX`, and there is no violation.
+    If the bug is not found, the number is above `RUNS_MAX`, and there is no violation.
     """
-    first = FIRST_SEED.get(bug, 0)
-    for seed in range(first, first + SEEDS_MAX):
+    for seed in range(first, first + RUNS_MAX):
         plan = draw(seed, kinds)
         plan = attrs.evolve(plan, options={**plan.options, **WITHOUT.get(bug, {})})
         with bug():
@@ -83,7 +69,7 @@ def seeds_until_found(bug, kinds, wanted):
             found = next(each for each in result.failures if each.property in wanted)
             assert found.operations or found.nodes, "the operations or copies that show it"
             return seed + 1 - first, found
-    return SEEDS_MAX + 1, None
+    return RUNS_MAX + 1, None
 
 
 @pytest.mark.parametrize(
@@ -109,8 +95,8 @@ def seeds_until_found(bug, kinds, wanted):
     ],
     ids=lambda value: getattr(value, "__name__", None),
 )
-def test_a_planted_bug_is_found(bug, kinds, wanted):
-    seeds, found = seeds_until_found(bug, kinds, wanted)
+def test_a_planted_bug_is_found(bug, kinds, wanted, pytestconfig):
+    seeds, found = seeds_until_found(bug, kinds, wanted, pytestconfig.option.first_seed)
     shown = f"{bug.__name__}: found after {seeds} seeds: {found.property if found else 'never'}"
     print(shown)  # noqa: T201 - how long it takes is worth knowing
-    assert seeds <= SEEDS_MAX, shown
+    assert seeds <= RUNS_MAX, shown

@@ -1,8 +1,7 @@
 """A partition whose owners change (`moving_world`) keeps all guarantees, but not if a rule is left
 out.
 
-For most rules a seed is named whose random schedule breaks a guarantee without the rule. Three
-rules matter so rarely that the schedule is written out.
+Each rule has a written schedule that needs it. A search shows that random schedules need most, too.
 """
 
 import attrs
@@ -66,23 +65,18 @@ PLANTED = {
 }
 
 
-@pytest.mark.parametrize(
-    ("without", "seed"),
-    [
-        ("own epoch only", 6),
-        ("both tables", 952),
-        ("a copy belongs to a table", 691),
-        ("owners in both tables sync", 59),
-        ("every owner is pulled from", 3890),
-        ("confirm", 12645),
-    ],
-)
-def test_without_a_rule_a_promise_is_broken(without, seed, monkeypatch):
-    restarts = bool(seed % 2)
-    assert play(seed, restarts=restarts) == ""
+def plant(without, monkeypatch):
     for where, name, planted in PLANTED.get(without, ()):
         monkeypatch.setattr(where, name, planted)
-    assert "was done" in play(seed, without, restarts=restarts)
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("without", ["own epoch only", "both tables", *PLANTED, "confirm"])
+def test_without_a_rule_a_promise_is_broken(without, monkeypatch):
+    plant(without, monkeypatch)
+    seed = next(n for n in range(100_000) if "was done" in play(n, without, restarts=bool(n % 2)))
+    monkeypatch.undo()
+    assert play(seed, restarts=bool(seed % 2)) == ""
 
 
 class Written:
@@ -99,12 +93,12 @@ class Written:
         for name in names:
             self.world.adopt(self.world.nodes[name], ring, confirmed=True)
 
-    def operate(self, number, ring, stamp=0):
+    def operate(self, number, ring, stamp=0, *, one=False):
         """Let a coordinator write by this ring, or read if no stamp is given."""
         who = self.world.coordinators[number]
         who.ring = ring
         reads, done = not stamp, self.world.done
-        who.operation = Operation(stamp, done, reads=reads, one=False, ring=ring)
+        who.operation = Operation(stamp, done, reads=reads, one=one, ring=ring)
         self.ask_again(number)
 
     def ask_again(self, number):
@@ -133,6 +127,75 @@ class Written:
         except ViolationError as violation:
             return str(violation)
         return ""
+
+
+TO_D = Ring(2, 1, FOUNDED.current, ("d",))
+
+
+def a_write_misses_the_new_owner(without, ring):
+    written = Written(without)
+    written.decide(TO_D, *"abcd")
+    written.pull("d", *"abc")
+    written.world.apart = {"d"}
+    written.operate(0, ring or written.world.rings[0], stamp=200)
+    written.world.decide()
+    return written.outcome()
+
+
+def the_remaining_owner_has_missed_a_write(without):
+    written = Written(without)
+    written.world.apart = {"c"}
+    written.operate(0, written.world.last, stamp=200)
+    written.decide(Ring(2, 1, FOUNDED.current, ("c",)), *"abc")
+    written.world.decide()
+    return written.outcome()
+
+
+def the_last_source_alone_has_a_write(without):
+    written = Written(without)
+    written.world.apart = {"a", "b"}
+    written.operate(0, written.world.last, stamp=200, one=True)
+    written.world.apart = set()
+    written.decide(TO_D, *"abcd")
+    written.pull("d", "a", "b")
+    written.world.decide()
+    return written.outcome()
+
+
+def a_restarted_owner_hears_old_rings_first(without):
+    """It was the only owner once, so by the first ring it has no copy to pull."""
+    written = Written(without, "a")
+    world = written.world
+    written.decide(Ring(2, 1, ("a",), FOUNDED.current), *"abc")
+    world.end()
+    world.apart = {"c"}
+    written.operate(0, world.last, stamp=200)
+    world.nodes["a"] = Node("a", 2)
+    for ring in world.rings:
+        world.adopt(world.nodes["a"], ring, confirmed=ring is world.last)
+    world.apart = {"b"}
+    try:
+        written.operate(1, world.last)
+    except ViolationError as violation:
+        return str(violation)
+    return written.outcome()
+
+
+SCHEDULES = {
+    "own epoch only": lambda without: a_write_misses_the_new_owner(without, None),
+    "both tables": lambda without: a_write_misses_the_new_owner(without, TO_D),
+    "a copy belongs to a table": a_restarted_owner_hears_old_rings_first,
+    "owners in both tables sync": the_remaining_owner_has_missed_a_write,
+    "every owner is pulled from": the_last_source_alone_has_a_write,
+    "confirm": a_restarted_owner_hears_old_rings_first,
+}
+
+
+@pytest.mark.parametrize("without", SCHEDULES)
+def test_a_written_schedule_loses_a_write_without_its_rule(without, monkeypatch):
+    assert SCHEDULES[without]("") == ""
+    plant(without, monkeypatch)
+    assert SCHEDULES[without](without) == "read 0, though 200 was done"
 
 
 @pytest.mark.parametrize(("without", "broken"), [("", False), ("gate", True)])

@@ -129,7 +129,7 @@ def is_counted_once(seed):
     return len(set(sums)) == len(sums)
 
 
-@pytest.mark.swarm
+@pytest.mark.nightly
 def test_random_runs_show_it():
     with promises_are_forgotten():
         found = next((seed for seed in range(SEEDS_MAX) if not is_counted_once(seed)), None)

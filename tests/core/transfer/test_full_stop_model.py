@@ -128,14 +128,25 @@ def test_one_restart_beside_a_partition_fences_only_with_a_planted_bug():
     assert not broken_by(steps, 3, Faults.MINORITY)
 
 
+def test_an_empty_disk_loses_a_saved_write_only_if_it_counts_for_the_majority():
+    steps = run_of(
+        "crash ABC; split AB; start AB 3; recover AB; put BA; save AB; crash AB; lose_disk A;"
+        "split AC; start AC 1; recover AC; get CA"
+    )
+    assert broken_by(steps, 3, Faults.LOST_DISKS, [Bug.EMPTY_COPIES_COUNT]) == "lost"
+    assert not broken_by(steps, 3, Faults.LOST_DISKS)
+
+
+@pytest.mark.nightly
 @pytest.mark.parametrize(
-    ("bug", "seed", "promise"),
+    ("bug", "promise"),
     [
-        (Bug.EMPTY_COPIES_COUNT, 80, "lost"),
-        (Bug.NO_FENCE, 99, "discarded"),
-        (Bug.VOTE_BEFORE_SAVE, 1182, "returned"),
+        (Bug.EMPTY_COPIES_COUNT, "lost"),
+        (Bug.NO_FENCE, "discarded"),
+        (Bug.VOTE_BEFORE_SAVE, "returned"),
     ],
 )
-def test_random_runs_find_planted_bugs(bug, seed, promise):
-    assert broken_by(random_run(3, seed), 3, Faults.LOST_DISKS, [bug]) == promise
-    assert not broken_by(random_run(3, seed), 3, Faults.LOST_DISKS)
+def test_random_runs_find_planted_bugs(bug, promise):
+    runs = (random_run(3, seed) for seed in range(10_000))
+    steps = next(each for each in runs if broken_by(each, 3, Faults.LOST_DISKS, [bug]) == promise)
+    assert not broken_by(steps, 3, Faults.LOST_DISKS)

@@ -30,14 +30,14 @@ async def scenario(world):
     world.check_all()
 
 
-def test_it_is_still_there_when_the_other_one_is_gone():
-    run = play(scenario, options={"no_hints": True})
+def test_it_is_still_there_when_the_other_one_is_gone(any_seed):
+    run = play(scenario, seed=any_seed, options={"no_hints": True})
     assert not run.violations
     assert run.counters["hypercache_dist_repair_keys_total"] > 10
 
 
 @pytest.mark.swarm
-def test_a_repair_that_removes_it_is_found():
+def test_a_repair_that_removes_it_is_found(any_seed):
     with bugs.repair_removes_what_the_peer_lacks():
-        run = play(scenario, options={"no_hints": True})
+        run = play(scenario, seed=any_seed, options={"no_hints": True})
     assert REGULAR_READS in {each.property for each in run.violations}

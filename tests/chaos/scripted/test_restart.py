@@ -29,12 +29,12 @@ async def scenario(world):
     world.check_all()
 
 
-def test_nothing_is_counted_anew():
-    assert not play(scenario).violations
+def test_nothing_is_counted_anew(any_seed):
+    assert not play(scenario, seed=any_seed).violations
 
 
-def test_it_is_if_the_node_votes_at_once():
+def test_it_is_if_the_node_votes_at_once(any_seed):
     with bugs.a_restarted_node_votes():
-        run = play(scenario)
+        run = play(scenario, seed=any_seed)
     assert {each.property for each in run.violations} == {LINEARIZABLE}
     assert len({each.key for each in run.violations}) > 3

@@ -32,14 +32,14 @@ async def scenario(world):
     world.check_all()
 
 
-def test_they_do():
-    run = play(scenario, options=NO_HINTS)
+def test_they_do(any_seed):
+    run = play(scenario, seed=any_seed, options=NO_HINTS)
     assert not run.violations
     assert run.counters["write_backs"] >= len(KEYS)
 
 
-def test_they_do_not_if_it_is_left_where_it_was():
+def test_they_do_not_if_it_is_left_where_it_was(any_seed):
     with bugs.reads_without_write_back():
-        run = play(scenario, options=NO_HINTS)
+        run = play(scenario, seed=any_seed, options=NO_HINTS)
     found = {each.key for each in run.violations if each.property == READS_NEVER_GO_BACK}
     assert len(found) > len(KEYS) / 2

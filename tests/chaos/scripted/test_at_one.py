@@ -27,14 +27,14 @@ async def scenario(world):
     world.check_all()
 
 
-def test_it_is_in_the_final_reads():
-    run = play(scenario)
+def test_it_is_in_the_final_reads(any_seed):
+    run = play(scenario, seed=any_seed)
     assert not run.violations
     assert run.counters["register_adoptions"] > 3
 
 
-def test_it_is_missed_if_nobody_takes_it_in():
+def test_it_is_missed_if_nobody_takes_it_in(any_seed):
     with bugs.late_writes_are_left_behind():
-        run = play(scenario)
+        run = play(scenario, seed=any_seed)
     assert {each.property for each in run.violations} == {DURABILITY}
     assert len({each.key for each in run.violations}) > 3

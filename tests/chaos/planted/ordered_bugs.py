@@ -1,0 +1,111 @@
+"""Known bugs of ordered databases, planted one at a time; see `bugs`."""
+
+from contextlib import contextmanager
+from unittest.mock import patch
+
+import attrs
+
+from chaos.world import ordered
+from cluster.core.eviction import victims
+from cluster.core.ordered.commands import combinations
+from cluster.core.ordered.head import Head
+from cluster.core.ordered.leading import leader, redelivery, space
+from cluster.core.ordered.leading.checkpoints import Checkpoints
+from cluster.core.ordered.leading.execution import Executor
+from cluster.core.ordered.leading.waiters import Waiters
+from cluster.core.ordered.rows import Rows
+from cluster.core.ordered.snapshots import Snapshot
+from cluster.core.ordered.storing import DatabaseStore
+from cluster.services.ordered import actor
+from tests.chaos.planted import disk_bugs
+
+
+def commits_have_no_condition():
+    change = DatabaseStore._change
+    return patch.object(DatabaseStore, "_change", lambda self, *given: change(self, *given[:2]))
+
+
+def reads_need_no_commit():
+    commit = leader._Term.commit
+    return patch.object(leader._Term, "commit", lambda self, **_: commit(self, has_answers=False))
+
+
+def batches_run_twice():
+    return patch.object(Head, "note", lambda *_: [])
+
+
+def transactions_are_not_undone():
+    """One that misses a page runs again on top of its first half."""
+    return patch.object(Rows, "undo", lambda self, _: self.keep())
+
+
+def watch_sees_no_change():
+    return patch.object(Executor, "_is_unchanged", lambda *_: True)
+
+
+@contextmanager
+def pages_are_removed_before_the_commit():
+    def forget(self, pages):
+        self._space.add_pages(pages)
+
+    with patch.object(Checkpoints, "_forget", forget), patch.object(space, "REMOVE_AFTER_S", 0.01):
+        yield
+
+
+@contextmanager
+def nobody_sweeps():
+    with (
+        patch.object(space.DatabaseSpace, "sweep_soon", lambda *_: None),
+        patch.object(ordered, "SWEPT_S", 3.0),
+    ):
+        yield
+
+
+@contextmanager
+def answers_wait_for_no_disk():
+    with disk_bugs.owners_answer_unsaved(), disk_bugs.own_copies_count_unsaved():
+        yield
+
+
+def pages_are_evicted():
+    return patch.object(victims, "any_reserved", lambda _: False)
+
+
+def nobody_is_woken():
+    """Pops get their elements only when they ask again by themselves."""
+    wake = Waiters.wake
+    return patch.object(Waiters, "wake", lambda *arguments: wake(*arguments).clear() or {})
+
+
+def clients_never_leave():
+    pending = actor.PendingTransaction
+    return patch.object(
+        actor, "PendingTransaction", lambda run, end, _, at: pending(run, end, lambda: True, at)
+    )
+
+
+def stores_leave_out_a_member():
+    store = combinations._store
+    return patch.object(combinations, "_store", lambda *given: store(*given[:3], given[3][1:]))
+
+
+def nothing_is_put_back():
+    return patch.object(redelivery, "hold", lambda *_: None)
+
+
+def confirmations_are_ignored():
+    return patch.object(redelivery, "confirm", lambda *_: None)
+
+
+def backups_lack_the_tail():
+    """They show the last checkpoint."""
+    begin = Snapshot.__init__
+    return patch.object(
+        Snapshot,
+        "__init__",
+        lambda self, cache, head, ms: begin(self, cache, attrs.evolve(head, tail=b""), ms),
+    )
+
+
+def backups_keep_no_pages():
+    return patch.object(leader, "KEEP_MS_MAX", 0)

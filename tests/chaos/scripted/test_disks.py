@@ -1,0 +1,108 @@
+"""Scripts for the planted bugs of nodes with disks. They cut the power as the swarm does."""
+
+import random
+from functools import partial
+from unittest.mock import patch
+
+from chaos.history.violation import (
+    BOUNDED_QUEUES,
+    DURABILITY,
+    FENCING,
+    LIVENESS,
+    NO_INVENTED_VALUE,
+    PLANNED_SHARES,
+    REGULAR_READS,
+)
+from chaos.swarm.outage import LATE, NEVER, Outage, play_outage
+from cluster.services.journal.memory_files import _File
+from tests.chaos.planted import disk_bugs as bugs
+from tests.chaos.scripted.kit import attempt, during, shows
+
+shows_on_disks = partial(shows, data_dir="disk")
+SAVED_S = 1.5
+
+
+async def write(world, value, ttl_s=None, level="ALL"):
+    async with world.client(level=level) as client:
+        await client.set("key", value, ttl_s)
+
+
+async def outage(world, *nodes, **how):
+    """Cut the power, wait until nodes serve again, and read what was written last."""
+    await play_outage(world, nodes, Outage(down_s=0.1, **how), random.Random(0), lambda: True)
+
+
+@shows_on_disks({bugs.nothing_is_synced: REGULAR_READS})
+async def test_the_power_fails_after_a_write_was_saved(world):
+    def only_synced(file, _):
+        return _File(file.data[: file.synced], file.synced)
+
+    await write(world, "saved")
+    await world.sleep(SAVED_S)
+    with patch.object(_File, "after_crash", only_synced):  # else the seed may keep more
+        await outage(world)
+
+
+@shows_on_disks({bugs.everyone_has_to_be_back: LIVENESS})
+async def test_one_node_never_returns(world):
+    await world.sleep(SAVED_S)
+    await outage(world, victim="n3", fate=NEVER)
+
+
+@shows_on_disks({bugs.no_ceiling: FENCING})
+async def test_clocks_go_back_in_a_cut_that_loses_a_stamp(world):
+    await world.sleep(SAVED_S)
+    await write(world, "lost", level="LINEARIZABLE")
+    await outage(world, clocks_ms=-60_000)
+    await write(world, "later", level="LINEARIZABLE")
+
+
+@shows_on_disks({bugs.one_clock_expires_values: DURABILITY})
+async def test_a_node_starts_with_its_clock_past_an_expiry(world):
+    await write(world, "for an hour", 3600)
+    await world.sleep(SAVED_S)
+    await outage(world, ahead="n1")
+    await world.settle(timeout=20, idle_s=0)
+
+
+async def only_n3_saves(world):
+    await write(world, "old")
+    await world.sleep(SAVED_S)
+    with during(world.full_disk("n1"), world.full_disk("n2")):
+        await write(world, "lost")
+        await world.sleep(SAVED_S)
+
+
+@shows_on_disks({bugs.late_disks_keep_their_writes: NO_INVENTED_VALUE})
+async def test_the_only_disk_with_a_write_returns_late(world):
+    await only_n3_saves(world)
+    await outage(world, victim="n3", fate=LATE)
+    await world.settle(timeout=20, idle_s=0)
+
+
+@shows_on_disks({bugs.loaded_copies_are_given_at_once: NO_INVENTED_VALUE})
+async def test_the_late_disk_meets_an_empty_node_first(world):
+    await only_n3_saves(world)
+    await outage(world, victim="n3", fate=LATE, emptied="n2")
+    await world.settle(timeout=20, idle_s=0)
+
+
+@shows_on_disks({bugs.failed_writes_keep_their_room: BOUNDED_QUEUES})
+async def test_a_disk_stays_full(world):
+    await world.sleep(SAVED_S)
+    world.cluster.disks["n1"].latency_s = 0.0  # so that no sample meets a write halfway
+    world.full_disk("n1")
+    await write(world, "." * 1000)
+    await world.sleep(3)
+    await world.take_samples(quiet=True)
+
+
+@shows_on_disks({bugs.changes_wait_for_no_disk: PLANNED_SHARES})
+async def test_the_power_fails_after_a_change_that_no_disk_has_taken(world):
+    await world.add_node("n4")
+    await world.sleep(SAVED_S)
+    with during(*map(world.full_disk, world.nodes)):
+        await attempt(world.change, "join", "n4")
+        await world.sleep(2)
+    await world.outage()
+    await world.settle(timeout=20, idle_s=0)

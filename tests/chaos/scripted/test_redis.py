@@ -1,0 +1,120 @@
+"""Scripts for the planted bugs of the Redis port."""
+
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+
+import trio
+
+from chaos.clients.redis.client import PLAIN, SCRIPT, THINK_S, TRANSACTION, WATCH, RedisClient
+from chaos.clients.redis.subscriber import Subscriber
+from chaos.history import violation
+from tests.chaos.planted import redis_bugs as bugs
+from tests.chaos.scripted.kit import NO_REPAIR, REDIS, attempt, client_at, lose, shows, under_way
+
+NO_CHANCE = SimpleNamespace(random=lambda: 0.0, choice=max, randint=max, getrandbits=lambda _: 1)
+"""With these draws, each transaction ends with a PUBLISH, and scripts are sent by EVAL."""
+WATCHING_S = max(THINK_S)
+HOP_MS = 20
+
+
+class OneWayClient(RedisClient):
+    """Makes each call at once, and in the same way."""
+
+    way = PLAIN
+
+    async def _begin(self, *ways):
+        assert self.way in ways
+        return self.way
+
+
+@asynccontextmanager
+async def redis_at(world, node, way=PLAIN):
+    name = world.new_client()
+    async with world.redis_link(name) as link:
+        await link.open(node)
+        client = OneWayClient(
+            name, link, world._recorder, NO_CHANCE, 5.0, begins_readonly=world.begins_readonly
+        )
+        client.way = way
+        yield client
+
+
+@asynccontextmanager
+async def subscriber_at(world, node):
+    name, stopping = world.new_client(), trio.Event()
+    async with world.redis_link(name) as link:
+        await link.open(node)
+        subscriber = Subscriber(name, link, world._recorder, is_pattern=False)
+        async with under_way(subscriber.listen, stopping, for_s=0.5):
+            yield
+            stopping.set()
+
+
+async def both_add(world, way):
+    """Nodes are far apart, so both have read the key before either writes it."""
+    async with redis_at(world, "n1", way) as one, redis_at(world, "n2", way) as other:
+        world.delay("n*", "n*", HOP_MS, HOP_MS)
+        async with under_way(one.add, "key", "one", for_s=0):
+            await attempt(other.add, "key", "other")
+
+
+@shows({bugs.watch_guards_no_write: violation.LINEARIZABLE}, **REDIS)
+async def test_two_transactions_add_the_key_that_they_watch(world):
+    await both_add(world, WATCH)
+
+
+@shows({bugs.scripts_write_on_any_value: violation.LINEARIZABLE}, **REDIS)
+async def test_two_scripts_add_one_key(world):
+    await both_add(world, SCRIPT)
+
+
+@shows({bugs.nil_after_a_write: violation.FAILED_NEVER_HAPPENS}, **REDIS)
+async def test_the_second_watched_key_changes_while_the_first_is_written(world):
+    async with redis_at(world, "n1", WATCH) as watcher, redis_at(world, "n2") as other:
+        stuck = lose(world, "RegisterAccept")
+        async with under_way(
+            watcher.set_many, {"a": "first", "b": "second"}, for_s=WATCHING_S + 0.1
+        ):
+            await other.set("b", "changed")
+            stuck.stop()
+        await other.get("a")
+
+
+@shows(
+    {
+        bugs.watch_misses_a_value_that_is_gone: violation.WATCH,
+        bugs.messages_go_first: violation.CHANNELS,
+    },
+    **REDIS,
+)
+async def test_a_watched_key_is_written_and_deleted(world):
+    async with (
+        subscriber_at(world, "n3"),
+        redis_at(world, "n1", WATCH) as watcher,
+        redis_at(world, "n2") as other,
+        under_way(watcher.add, "key", "watched", for_s=WATCHING_S / 2),
+    ):
+        await other.set("key", "brief")
+        await other.delete("key")
+
+
+@shows({bugs.subscribers_stay: violation.CHANNELS}, **REDIS)
+async def test_the_node_of_a_subscriber_is_cut_off(world):
+    async with subscriber_at(world, "n3"), redis_at(world, "n1", TRANSACTION) as publisher:
+        world.partition("n3", ("n1", "n2"))
+        await publisher.set("key", "announced")
+
+
+@shows(
+    {bugs.own_copy_forgets_writes: violation.SESSION_GUARANTEES},
+    read_consistency="ONE",
+    **REDIS,
+    **NO_REPAIR,
+)
+async def test_a_client_deletes_a_key_that_only_its_node_still_has(world):
+    async with client_at(world, "n1") as other, redis_at(world, "n3") as client:
+        await other.set("key", "old", level="ALL")
+        lose(world, "ReplicaWrite", "n*", "n3")
+        await other.delete("key")
+        await client.delete("key")
+        await client.get("key")

@@ -1,0 +1,105 @@
+"""Scripts for the planted bugs of ring changes."""
+
+from contextlib import nullcontext
+from functools import partial
+
+from chaos.history.violation import LIVENESS, OWNERS_ONLY, PLANNED_SHARES, REGULAR_READS
+from chaos.scenarios import proposer_ends, voter_restarts
+from tests.chaos.planted import ring_bugs as bugs
+from tests.chaos.scripted.kit import NO_REPAIR, attempt, client_at, during, lose, shows
+from tests.core.ring import left_out
+
+KEYS = [f"k{number}" for number in range(8)]
+ONE_COPY = {"nodes": 1, "replication_factor": 1, **NO_REPAIR}
+
+
+async def write(world, node):
+    async with client_at(world, node, timeout_s=0.3) as client:
+        await attempt(client.set_many, {key: client.new_value() for key in KEYS})
+
+
+async def read_after_the_change(world):
+    await world.changed()
+    async with world.client() as client:
+        await client.get_many(KEYS)
+
+
+@shows(
+    {bugs.no_owner_pulls: REGULAR_READS, bugs.former_owners_keep_their_copies: OWNERS_ONLY},
+    **ONE_COPY,
+)
+async def test_the_only_owner_is_replaced(world):
+    await world.add_node("n2")
+    await write(world, "n1")
+    await world.change("join", "n2", leave="n1")
+    await read_after_the_change(world)
+    await world.settle(timeout=2, idle_s=0)
+
+
+@shows({bugs.remaining_owners_pull_nothing: REGULAR_READS}, **NO_REPAIR)
+async def test_only_the_owner_remains_that_has_missed_writes(world):
+    lose(world, "ReplicaWrite", "n*", "n3")
+    await write(world, "n1")
+    await world.change("leave", "n1", "n2", force=True)
+    await read_after_the_change(world)
+
+
+async def begin_to_replace(world):
+    """n2 pulls its half of the keys from n1. n3 cannot, until the returned fault ends."""
+    new = [await world.add_node(), await world.add_node()]
+    stuck = lose(world, "TransferReply", "n1", "n3")
+    await world.change("join", *new, leave="n1")
+    await world.sleep(2)
+    return stuck
+
+
+@shows({bugs.one_table_is_asked: REGULAR_READS}, **ONE_COPY)
+async def test_writes_miss_a_new_owner_that_has_pulled_already(world):
+    with during(await begin_to_replace(world)):
+        lose(world, "ReplicaWrite")
+        await write(world, "n1")
+    await read_after_the_change(world)
+
+
+@shows({bugs.pulls_count_for_ever: REGULAR_READS}, **ONE_COPY)
+async def test_writes_come_between_a_cancelled_change_and_its_repetition(world):
+    with during(await begin_to_replace(world)):
+        await world.cancel_change()
+        await world.changed()
+    await write(world, "n1")
+    await world.change("join", "n2", "n3", leave="n1")
+    await read_after_the_change(world)
+
+
+@shows({bugs.any_epoch_is_answered: REGULAR_READS}, **ONE_COPY)
+async def test_a_coordinator_writes_by_the_ring_before(world):
+    new, deaf = await world.add_node(), await world.add_node()
+    await world.sleep(2)
+    with during(lose(world, "RingState", "n*", deaf)):
+        await world.change("join", new, leave="n1")
+        await world.changed("n1", new)
+        await write(world, deaf)
+    await read_after_the_change(world)
+
+
+def without_load(world):
+    """Let a scenario of the catalogue play only its faults and changes."""
+    world.workload = lambda **_: nullcontext()
+    world.settle = partial(world.settle, idle_s=0)
+    return world
+
+
+@shows({left_out.who_starts_reads_first: LIVENESS})
+async def test_a_voter_restarts(world):
+    await voter_restarts.scenario(without_load(world))
+
+
+@shows(
+    {
+        left_out.what_was_accepted_is_completed: PLANNED_SHARES,
+        left_out.the_latest_ring_is_proposed: PLANNED_SHARES,
+    },
+    nodes=proposer_ends.NODES,
+)
+async def test_a_proposer_crashes(world):
+    await proposer_ends.scenario(without_load(world))
