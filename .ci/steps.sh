@@ -1,0 +1,121 @@
+# shellcheck shell=bash
+# What .ci/run and .ci/nightly share: the environment, and steps that leave no process behind.
+set -euo pipefail
+
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+exec </dev/null # nothing here asks, and a terminal could stop what runs in the background
+
+export PIP_DISABLE_PIP_VERSION_CHECK=1
+export PIP_TIMEOUT=60 PIP_RETRIES=10 # a registry that is slow or away for a moment decides nothing
+export PIP_COMPILE=0 # most modules are never imported here; the others are compiled when they are
+# Options of whoever runs this must not decide what is tested, nor chance how it ends.
+unset PYTEST_ADDOPTS PYTHONPATH
+# Nor how long it takes: without kept byte code, every node that a test starts compiles everything.
+unset PYTHONDONTWRITEBYTECODE PYTHONPYCACHEPREFIX
+export PYTHONHASHSEED=0
+
+is_new_enough() { "$1" -c 'import sys, venv; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; }
+
+find_python() {
+  local candidate
+  for candidate in python3.11 python3.12 python3.13 python3.14 python3; do
+    if is_new_enough "$candidate"; then
+      printf '%s\n' "$candidate"
+      return
+    fi
+  done
+  echo 'no Python 3.11 or newer found' >&2
+  return 1
+}
+
+# pin PYTHON FILE: from now on pip takes the releases in FILE. Constraints of the machine stay.
+pin() {
+  local url own
+  url=$("$1" -c 'import pathlib, sys; print(pathlib.Path(sys.argv[1]).resolve().as_uri())' "$2")
+  # This fails if there are none, and if Python has pip only in its virtual environments.
+  own=${PIP_CONSTRAINT:-$("$1" -m pip config get global.constraint 2>/dev/null || true)}
+  export PIP_CONSTRAINT="$own $url" PIP_BUILD_CONSTRAINT="${PIP_BUILD_CONSTRAINT:-} $url"
+}
+
+# ---------------------------------------------------------------------- steps
+
+readonly LAST_LINES=12 # of a step that failed, told again at the end
+readonly GRACE_S=60    # for what is interrupted, or goes on when its step is over
+output=$(mktemp -d)
+readonly output
+exec 3>/dev/null
+failed=()
+declare -A group=() began=() # of the steps under way; each is a process group, to end it as a whole
+
+heading() { printf '\n==== %s\n' "$*"; }
+
+step() { # step NAME COMMAND...: shows what it says as it comes
+  heading "$1"
+  begin 1 "$@"
+  finish "$1"
+}
+
+beside() { # beside NAME COMMAND...: goes on while others run; `end_beside NAME` shows what it said
+  begin 3 "$@"
+}
+
+end_beside() {
+  heading "$1"
+  finish "$1" cat "$output/$1"
+}
+
+begin() { # begin DESCRIPTOR NAME COMMAND...
+  began[$2]=$SECONDS
+  set -m
+  ("${@:3}" 2>&1 | tee -i "$output/$2" >&"$1") &
+  set +m
+  group[$2]=$!
+}
+
+finish() { # finish NAME [COMMAND...]: which shows what it said
+  local name=$1 how=passed
+  wait "${group[$name]}" || how=FAILED
+  "${@:2}"
+  if ! is_gone "${group[$name]}"; then
+    how=FAILED
+    {
+      echo 'it left processes behind:'
+      ps -eo pgid=,pid=,args= | grep "^ *${group[$name]} " || true
+    } | tee -a "$output/$name"
+    kill -KILL -- "-${group[$name]}" || true
+  fi
+  unset "group[$name]"
+  echo "---- $name: $how in $((SECONDS - began[$name])) s"
+  if [[ $how == FAILED ]]; then
+    failed+=("$name"$'\n'"$(tail -n "$LAST_LINES" "$output/$name" | cut -c1-300)")
+  fi
+}
+
+is_gone() { # is_gone GROUP: soon enough
+  local until=$((SECONDS + GRACE_S))
+  while kill -0 -- "-$1" 2>/dev/null; do
+    ((SECONDS < until)) || return 1
+    sleep 0.1
+  done
+}
+
+end_all() {
+  local each
+  for each in "${group[@]}"; do kill -INT -- "-$each" 2>/dev/null || true; done
+  for each in "${group[@]}"; do is_gone "$each" || kill -KILL -- "-$each" || true; done
+  rm -rf "$output"
+}
+trap end_all EXIT
+for signal in HUP INT TERM; do
+  # shellcheck disable=SC2064 # the signal of this turn
+  trap "trap '' HUP INT TERM; echo 'ended by SIG$signal'; exit $((128 + $(kill -l $signal)))" $signal
+done
+
+conclude() {
+  heading 'result'
+  if ((${#failed[@]})); then
+    printf 'FAILED: %s\n' "${failed[@]}"
+    exit 1
+  fi
+  echo "all checks passed in $SECONDS s"
+}

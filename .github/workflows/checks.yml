@@ -1,0 +1,60 @@
+# The scripts in .ci decide what is checked. This only gives them machines.
+name: checks
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  change:
+    if: github.event_name != 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # some tests run nodes of earlier releases
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: .ci/run
+
+  nightly:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [tests, planted, swarm, explore, mutants, redis, suites, oldest, newest]
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: |
+            3.14
+            3.11
+      - name: Install Redis 7.2
+        if: matrix.part == 'redis'
+        run: |
+          conda create -y -p "$RUNNER_TEMP/redis" --override-channels -c conda-forge redis-server=7.2
+          echo "REDIS_SERVER=$RUNNER_TEMP/redis/bin/redis-server" >>"$GITHUB_ENV"
+      - name: Get the tests of Redis 7.2
+        if: matrix.part == 'suites'
+        run: |
+          sudo apt-get update
+          sudo apt-get install -y tcl
+          git clone --depth 1 --branch 7.2.11 https://github.com/redis/redis "$RUNNER_TEMP/redis"
+          echo "REDIS_SOURCE=$RUNNER_TEMP/redis" >>"$GITHUB_ENV"
+      - run: .ci/nightly ${{ matrix.part }}
