@@ -32,8 +32,10 @@ find_python() {
 pin() {
   local url own
   url=$("$1" -c 'import pathlib, sys; print(pathlib.Path(sys.argv[1]).resolve().as_uri())' "$2")
-  # This fails if there are none, and if Python has pip only in its virtual environments.
-  own=${PIP_CONSTRAINT:-$("$1" -m pip config get global.constraint 2>/dev/null || true)}
+  own=${PIP_CONSTRAINT:-}
+  if [[ ! $own ]] && "$1" -c 'import pip' 2>/dev/null; then
+    own=$("$1" -m pip config list | sed -n "s/^[a-z]*\.constraint='\(.*\)'$/\1/p")
+  fi
   export PIP_CONSTRAINT="$own $url" PIP_BUILD_CONSTRAINT="${PIP_BUILD_CONSTRAINT:-} $url"
 }
 
@@ -80,6 +82,7 @@ finish() { # finish NAME [COMMAND...]: which shows what it said
     how=FAILED
     {
       echo 'it left processes behind:'
+      # shellcheck disable=SC2009 # pgrep shows arguments by other options on each system
       ps -eo pgid=,pid=,args= | grep "^ *${group[$name]} " || true
     } | tee -a "$output/$name"
     kill -KILL -- "-${group[$name]}" || true

@@ -26,8 +26,8 @@ from chaos.history.violation import (
 )
 from chaos.runner.scenario import load, run_simulated
 from tests.chaos.kit.playing import play
+from tests.chaos.kit.search import search_runs
 from tests.chaos.planted import bugs
-from tests.chaos.planted.search import search_runs
 
 pytestmark = pytest.mark.swarm
 

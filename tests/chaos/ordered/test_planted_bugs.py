@@ -6,8 +6,8 @@ from chaos.history.result import Verdict
 from chaos.history.violation import DURABILITY, PAGES_REMOVED, QUEUES, SERIALIZABLE
 from chaos.runner.scenario import Scenario, run_simulated
 from cluster.environment import BuggifySites
-from tests.chaos.planted import ordered_bugs as bugs
-from tests.chaos.planted.search import search_runs
+from tests.chaos.kit.search import search_runs
+from tests.chaos.ordered import ordered_bugs as bugs
 
 pytestmark = pytest.mark.swarm
 

@@ -11,8 +11,8 @@ from chaos.history.violation import (
     REGULAR_READS,
 )
 from chaos.runner.scenario import load, run_simulated
+from tests.chaos.kit.search import search_runs
 from tests.chaos.planted import ring_bugs as bugs
-from tests.chaos.planted.search import search_runs
 from tests.core.ring import left_out
 
 pytestmark = pytest.mark.nightly

@@ -11,8 +11,8 @@ from chaos.history.violation import (
     PLANNED_SHARES,
 )
 from chaos.swarm.draw import draw
+from tests.chaos.kit.search import search_plans
 from tests.chaos.planted import disk_bugs
-from tests.chaos.planted.search import search_plans
 
 pytestmark = pytest.mark.nightly
 

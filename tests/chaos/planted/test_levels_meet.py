@@ -4,8 +4,8 @@ import pytest
 
 from chaos.history.violation import LINEARIZABLE
 from tests.chaos.kit.playing import NO_IDLING, play
+from tests.chaos.kit.search import search_runs
 from tests.chaos.planted import bugs
-from tests.chaos.planted.search import search_runs
 
 MIX = {"get": 3, "set": 4, "incr": 4}
 LEVELS = ("QUORUM", "LINEARIZABLE")

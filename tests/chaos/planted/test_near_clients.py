@@ -7,8 +7,8 @@ import pytest
 from chaos.history.violation import NEAR_READS
 from chaos.scenarios import near_clients
 from tests.chaos.kit.playing import play
+from tests.chaos.kit.search import search_runs
 from tests.chaos.planted import near_bugs
-from tests.chaos.planted.search import search_runs
 
 pytestmark = pytest.mark.swarm
 

@@ -27,8 +27,8 @@ from chaos.swarm.draw import NEEDS_DISKS, draw
 from chaos.swarm.judge import judge, play_plan
 from chaos.swarm.kinds import DEFAULT_KINDS
 from chaos.swarm.loads.ordered import WITH_ORDERED
+from tests.chaos.kit.search import RUNS_MAX
 from tests.chaos.planted import bugs
-from tests.chaos.planted.search import RUNS_MAX
 
 pytestmark = pytest.mark.nightly
 

@@ -4,6 +4,8 @@ import random
 from functools import partial
 from unittest.mock import patch
 
+import pytest
+
 from chaos.history.violation import (
     BOUNDED_QUEUES,
     DURABILITY,
@@ -17,6 +19,8 @@ from chaos.swarm.outage import LATE, NEVER, Outage, play_outage
 from cluster.services.journal.memory_files import _File
 from tests.chaos.planted import disk_bugs as bugs
 from tests.chaos.scripted.kit import attempt, during, shows
+
+pytestmark = pytest.mark.swarm
 
 shows_on_disks = partial(shows, data_dir="disk")
 SAVED_S = 1.5

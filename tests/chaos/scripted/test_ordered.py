@@ -3,6 +3,7 @@
 from contextlib import asynccontextmanager
 from functools import partial
 
+import pytest
 import trio
 
 from chaos.checkers.ordered.queues import PUT_BACK_S
@@ -12,8 +13,10 @@ from chaos.clients.ordered.keys import TASKS, OrderedKeys
 from chaos.history.violation import DURABILITY, PAGES_REMOVED, QUEUES, SERIALIZABLE
 from chaos.world import ordered
 from tests.chaos.kit.playing import NO_IDLING
-from tests.chaos.planted import ordered_bugs as bugs
+from tests.chaos.ordered import ordered_bugs as bugs
 from tests.chaos.scripted.kit import REDIS, attempt, during, lose, shows, under_way
+
+pytestmark = pytest.mark.swarm
 
 shows_in_order = partial(shows, sites=["ordered_small_pages"], **REDIS)
 LISTS = [f"list-{number}" for number in range(12)]
@@ -162,8 +165,8 @@ async def test_a_popped_task_is_confirmed_by_the_next_command(world):
 )
 async def test_the_database_is_flushed_during_a_backup(world):
     async with clients(world) as (one, _):
-        for _ in range(3):  # so that the backup takes several answers
-            await write_pages(one)
+        for _ in range(10):  # so that the first answer of the backup loads only some pages
+            await append(one, ["list-0"] * 12, LARGE_BYTES)
         await world.sleep(3)  # no removal of pages is under way any more
         await append(one)
         stopping = trio.Event()

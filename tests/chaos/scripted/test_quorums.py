@@ -1,15 +1,20 @@
 """Scripts for the planted bugs of ordinary reads and writes."""
 
+import pytest
+
 from chaos.history.violation import (
     APPLIED_ONCE,
     CONVERGENCE,
     NO_RESURRECTION,
+    READS_NEVER_GO_BACK,
     REGULAR_READS,
     SESSION_GUARANTEES,
 )
 from cluster.core.storage.clock import boot_of
 from tests.chaos.planted import bugs
-from tests.chaos.scripted.kit import NO_REPAIR, attempt, client_at, lose, shows, under_way
+from tests.chaos.scripted.kit import NO_REPAIR, attempt, client_at, during, lose, shows, under_way
+
+pytestmark = pytest.mark.swarm
 
 
 def a_replicator_that_always_forgets():
@@ -83,3 +88,28 @@ async def test_keys_are_written_to_all_owners_and_never_read(world):
         for number in range(20):
             await client.set(f"k{number}", client.new_value())
     await world.settle(timeout=1, idle_s=0)
+
+
+@shows({bugs.reads_without_write_back: READS_NEVER_GO_BACK}, **NO_REPAIR)
+async def test_a_read_finds_a_record_that_only_one_owner_has(world):
+    async with client_at(world, "n1", timeout_s=0.2) as one, client_at(world, "n3") as other:
+        await one.set("key", "old", level="ALL")
+        with during(lose(world, "ReplicaWrite")):
+            await attempt(one.set, "key", "new")
+            await world.sleep(1)  # it is not sent again
+        world.partition("n1", "n3")
+        world.delay("n1", "n2", 50, 50, message="ReplicaWrite")  # a later repair comes too late
+        await one.get("key")
+        await other.get("key")
+
+
+@shows({bugs.repair_removes_what_the_peer_lacks: REGULAR_READS}, no_hints=True, sync_interval_s=1.0)
+async def test_owners_compare_copies_that_one_of_them_lacks(world):
+    keys = [f"k{number}" for number in range(20)]
+    async with client_at(world, "n1") as client:
+        lose(world, "ReplicaWrite", "n*", "n3")
+        lose(world, "DigestRequest", "n3")  # else it fetches the records by itself
+        await client.set_many({key: client.new_value() for key in keys})
+        await world.sleep(15)
+        world.isolate("n3")
+        await client.get_many(keys)

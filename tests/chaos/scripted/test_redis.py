@@ -3,6 +3,7 @@
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
 
+import pytest
 import trio
 
 from chaos.clients.redis.client import PLAIN, SCRIPT, THINK_S, TRANSACTION, WATCH, RedisClient
@@ -10,6 +11,8 @@ from chaos.clients.redis.subscriber import Subscriber
 from chaos.history import violation
 from tests.chaos.planted import redis_bugs as bugs
 from tests.chaos.scripted.kit import NO_REPAIR, REDIS, attempt, client_at, lose, shows, under_way
+
+pytestmark = pytest.mark.swarm
 
 NO_CHANCE = SimpleNamespace(random=lambda: 0.0, choice=max, randint=max, getrandbits=lambda _: 1)
 """With these draws, each transaction ends with a PUBLISH, and scripts are sent by EVAL."""

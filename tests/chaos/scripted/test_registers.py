@@ -1,8 +1,13 @@
 """Scripts for the planted bugs of registers, and of ordinary writes that meet them."""
 
-from chaos.history.violation import LINEARIZABLE
+import pytest
+
+from chaos.history.violation import DURABILITY, LINEARIZABLE
+from tests.chaos.kit.playing import NO_IDLING
 from tests.chaos.planted import bugs
-from tests.chaos.scripted.kit import NO_REPAIR, client_at, lose, shows, under_way
+from tests.chaos.scripted.kit import NO_REPAIR, attempt, client_at, during, lose, shows, under_way
+
+pytestmark = pytest.mark.swarm
 
 
 @shows({bugs.reads_without_agreement: LINEARIZABLE}, **NO_REPAIR)
@@ -45,3 +50,26 @@ async def test_a_proposal_builds_on_an_ordinary_write_that_is_under_way(world):
             await counter.incr("key")
             lost.stop()
         await counter.get("key")
+
+
+@shows({bugs.a_restarted_node_votes: LINEARIZABLE})
+async def test_an_owner_restarts_while_the_only_other_holder_is_away(world):
+    async with client_at(world, "n1") as first, client_at(world, "n3") as second:
+        world.partition("n2", "n3")
+        with during(world.partition("n1", "n3")):
+            await first.incr("key")
+            await world.crash("n1")
+        world.isolate("n2")
+        await world.restart("n1")
+        await world.sleep(5)
+        await attempt(second.incr, "key")
+
+
+@shows({bugs.late_writes_are_left_behind: DURABILITY})
+async def test_a_write_at_one_meets_a_register_after_its_answer(world):
+    async with client_at(world, "n1") as atomic, client_at(world, "n3", level="ONE") as alone:
+        with during(world.partition(("n1", "n2"), "n3")):
+            await atomic.add("key", "earlier")
+            await world.sleep(20)
+            await alone.set("key", "later")
+    await world.settle(**NO_IDLING)

@@ -3,11 +3,15 @@
 from contextlib import nullcontext
 from functools import partial
 
+import pytest
+
 from chaos.history.violation import LIVENESS, OWNERS_ONLY, PLANNED_SHARES, REGULAR_READS
 from chaos.scenarios import proposer_ends, voter_restarts
 from tests.chaos.planted import ring_bugs as bugs
 from tests.chaos.scripted.kit import NO_REPAIR, attempt, client_at, during, lose, shows
 from tests.core.ring import left_out
+
+pytestmark = pytest.mark.swarm
 
 KEYS = [f"k{number}" for number in range(8)]
 ONE_COPY = {"nodes": 1, "replication_factor": 1, **NO_REPAIR}

@@ -128,10 +128,10 @@ def test_one_restart_beside_a_partition_fences_only_with_a_planted_bug():
     assert not broken_by(steps, 3, Faults.MINORITY)
 
 
-def test_an_empty_disk_loses_a_saved_write_only_if_it_counts_for_the_majority():
+def test_an_empty_disk_loses_a_write_only_if_it_counts_for_the_majority():
     steps = run_of(
-        "crash ABC; split AB; start AB 3; recover AB; put BA; save AB; crash AB; lose_disk A;"
-        "split AC; start AC 1; recover AC; get CA"
+        "crash ABC; start AC 1; recover AC; crash AC; start AB 3; recover AB; put BA; crash A;"
+        "lose_disk A; start AC 1; recover AC; get CA"
     )
     assert broken_by(steps, 3, Faults.LOST_DISKS, [Bug.EMPTY_COPIES_COUNT]) == "lost"
     assert not broken_by(steps, 3, Faults.LOST_DISKS)

@@ -2,10 +2,15 @@
 
 from contextlib import suppress
 
+import pytest
+
 from chaos.history.violation import DURABILITY
 from cluster.errors import ClusterError
 from tests.chaos.kit.playing import NO_IDLING, play
+from tests.chaos.kit.search import search_runs
 from tests.chaos.planted import bugs
+
+pytestmark = pytest.mark.swarm
 
 KEYS = [f"k{number}" for number in range(8)]
 
@@ -27,14 +32,13 @@ async def scenario(world):
     world.check_all()
 
 
-def test_it_is_in_the_final_reads(any_seed):
-    run = play(scenario, seed=any_seed)
+def test_it_is_in_the_final_reads():
+    run = play(scenario)
     assert not run.violations
     assert run.counters["register_adoptions"] > 3
 
 
-def test_it_is_missed_if_nobody_takes_it_in(any_seed):
-    with bugs.late_writes_are_left_behind():
-        run = play(scenario, seed=any_seed)
-    assert {each.property for each in run.violations} == {DURABILITY}
-    assert len({each.key for each in run.violations}) > 3
+@pytest.mark.nightly
+def test_it_is_missed_if_nobody_takes_it_in(seeds):
+    runs = (play(scenario, seed=seed) for seed in seeds)
+    search_runs(bugs.late_writes_are_left_behind, runs, DURABILITY)

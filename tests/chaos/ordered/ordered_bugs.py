@@ -1,4 +1,4 @@
-"""Known bugs of ordered databases, planted one at a time; see `bugs`."""
+"""Known bugs of ordered databases, planted one at a time; see `planted.bugs`."""
 
 from contextlib import contextmanager
 from unittest.mock import patch

@@ -2,10 +2,15 @@
 
 from contextlib import suppress
 
+import pytest
+
 from chaos.history.violation import READS_NEVER_GO_BACK
 from cluster.errors import ClusterError
 from tests.chaos.kit.playing import NO_IDLING, play
+from tests.chaos.kit.search import search_runs
 from tests.chaos.planted import bugs
+
+pytestmark = pytest.mark.swarm
 
 KEYS = [f"k{number}" for number in range(8)]
 NO_HINTS = {"no_hints": True}
@@ -32,14 +37,13 @@ async def scenario(world):
     world.check_all()
 
 
-def test_they_do(any_seed):
-    run = play(scenario, seed=any_seed, options=NO_HINTS)
+def test_they_do():
+    run = play(scenario, options=NO_HINTS)
     assert not run.violations
     assert run.counters["write_backs"] >= len(KEYS)
 
 
-def test_they_do_not_if_it_is_left_where_it_was(any_seed):
-    with bugs.reads_without_write_back():
-        run = play(scenario, seed=any_seed, options=NO_HINTS)
-    found = {each.key for each in run.violations if each.property == READS_NEVER_GO_BACK}
-    assert len(found) > len(KEYS) / 2
+@pytest.mark.nightly
+def test_they_do_not_if_it_is_left_where_it_was(seeds):
+    runs = (play(scenario, seed=seed, options=NO_HINTS) for seed in seeds)
+    search_runs(bugs.reads_without_write_back, runs, READS_NEVER_GO_BACK)

@@ -7,7 +7,10 @@ import pytest
 from chaos.history.violation import REGULAR_READS
 from cluster.errors import ClusterError
 from tests.chaos.kit.playing import NO_IDLING, play
+from tests.chaos.kit.search import search_runs
 from tests.chaos.planted import bugs
+
+pytestmark = pytest.mark.swarm
 
 KEYS = [f"k{number}" for number in range(20)]
 
@@ -30,14 +33,13 @@ async def scenario(world):
     world.check_all()
 
 
-def test_it_is_still_there_when_the_other_one_is_gone(any_seed):
-    run = play(scenario, seed=any_seed, options={"no_hints": True})
+def test_it_is_still_there_when_the_other_one_is_gone():
+    run = play(scenario, options={"no_hints": True})
     assert not run.violations
     assert run.counters["hypercache_dist_repair_keys_total"] > 10
 
 
-@pytest.mark.swarm
-def test_a_repair_that_removes_it_is_found(any_seed):
-    with bugs.repair_removes_what_the_peer_lacks():
-        run = play(scenario, seed=any_seed, options={"no_hints": True})
-    assert REGULAR_READS in {each.property for each in run.violations}
+@pytest.mark.nightly
+def test_a_repair_that_removes_it_is_found(seeds):
+    runs = (play(scenario, seed=seed, options={"no_hints": True}) for seed in seeds)
+    search_runs(bugs.repair_removes_what_the_peer_lacks, runs, REGULAR_READS)

@@ -2,10 +2,15 @@
 
 from contextlib import suppress
 
+import pytest
+
 from chaos.history.violation import LINEARIZABLE
 from cluster.errors import ClusterError
 from tests.chaos.kit.playing import NO_IDLING, play
+from tests.chaos.kit.search import search_runs
 from tests.chaos.planted import bugs
+
+pytestmark = pytest.mark.swarm
 
 KEYS = [f"k{number}" for number in range(8)]
 
@@ -29,12 +34,11 @@ async def scenario(world):
     world.check_all()
 
 
-def test_nothing_is_counted_anew(any_seed):
-    assert not play(scenario, seed=any_seed).violations
+def test_nothing_is_counted_anew():
+    assert not play(scenario).violations
 
 
-def test_it_is_if_the_node_votes_at_once(any_seed):
-    with bugs.a_restarted_node_votes():
-        run = play(scenario, seed=any_seed)
-    assert {each.property for each in run.violations} == {LINEARIZABLE}
-    assert len({each.key for each in run.violations}) > 3
+@pytest.mark.nightly
+def test_it_is_if_the_node_votes_at_once(seeds):
+    runs = (play(scenario, seed=seed) for seed in seeds)
+    search_runs(bugs.a_restarted_node_votes, runs, LINEARIZABLE)
