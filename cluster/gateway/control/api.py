@@ -1,6 +1,6 @@
 """Answers the control topics: questions and orders to this node.
 
-Websocket sessions, HTTP and simulations all use this class, so they all get the same bodies. Each
+Websocket sessions, HTTP and simulations all use `ControlApi`, so they get the same bodies. Each
 answer is gathered from the actors; nothing is cached here. Bodies are JSON-like: None, bool, int,
 float, str, lists and mappings. Bytes that are not UTF-8 become `{"b64": ...}`.
 
@@ -8,16 +8,18 @@ The method of each topic describes its answer.
 """
 
 from collections.abc import Callable, Mapping
+from functools import cached_property
 from typing import Any, Final
 
 import attrs
 import trio
 
-from actors import ActorSystem
+from actors import ActorSystem, AskFailed, Request
 from cluster.config import Config
 from cluster.core.identity.identity import UNRESTRICTED, Identity
 from cluster.core.journal.ledger import BEHIND_S
-from cluster.core.membership.restart import obstacles
+from cluster.core.membership.restart import LASTING, obstacles
+from cluster.core.messages.operations import FailureDetail
 from cluster.core.ring.placement.limits import PLACEMENT_VERSION
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.telemetry.events import EventLog
@@ -80,6 +82,8 @@ NO_HINTS: Final = HintStatus(0, 0, 0.0, {})
 """The hints of a node that keeps none."""
 SYNC_WAIT_SHARE: Final = 0.8
 """Share of its timeout after which `sync` answers with the results so far."""
+LATE_S: Final = 1.0
+"""How long after its timeout `control` may report why a topic has failed."""
 TRACE_RECORDS_MAX: Final = 2000
 """Most records of a trace in one answer; the newest are kept."""
 
@@ -90,20 +94,29 @@ def _trouble(disk: Mapping[str, Any], interval_s: float) -> str:
     return str(disk["failure"] or ("its disk is too slow" if is_slow else ""))
 
 
-class ControlApi:
-    """Answers the control topics of one node.
+@attrs.frozen(eq=False)
+class AnswerTopic(Request[Any]):
+    """Asks `control` for the body of a topic, or `resp` for one about channels."""
 
-    The actors are found by name below the root of the system: `ring_keeper`, `peers`, `replicator`.
+    given: Arguments
+    timeout_s: float
+
+
+@attrs.frozen
+class AbandonTopic:
+    """Tells `control` that the asker of a topic has left."""
+
+    request: AnswerTopic
+
+
+class ControlAccess:
+    """Lets one actor use the control topics, which the actor `control` answers.
 
     Attributes:
         registry: metrics of the node.
         events: event log of the node.
-        records: answers the topics about the records of this node.
-        ordered: reads the ordered databases.
-        http_address: where HTTP is bound; empty if it is off.
         access_control: checks permissions.
         web_names: names under which browsers may use this node.
-        channels: the clients of Redis that listen to channels here.
         timeout_s: longest time for requests that set no limit.
         wall_ms: returns the wall clock of the node.
     """
@@ -112,58 +125,30 @@ class ControlApi:
         self,
         node: NodeContext,
         config: Config,
-        system: ActorSystem,
         events: EventLog,
-        *,
-        end: Callable[[], None],
         access_control: AccessControl,
-        http_address: str = "",
         faults: NodeFaults | None = None,
-        certificates: Certificates | None = None,
     ) -> None:
-        """Creates the topics of one node.
-
-        Args:
-            node: the node.
-            config: its options.
-            system: its actors; the static ones exist already.
-            events: its event log.
-            end: begins a clean shutdown, as SIGTERM does.
-            access_control: checks permissions.
-            http_address: where HTTP is bound; empty if it is off.
-            faults: how to inject faults into this node; None if that is off.
-            certificates: TLS of its connections; None if they have none.
-        """
         self._node: Final = node
-        self._config = config
-        self._system = system
+        self._config: Final = config
         self.registry: Final = node.registry
         self.events: Final = events
         self.timeout_s: Final = config.request_timeout_s
         self.wall_ms: Final = node.environment.wall_ms
-        self.http_address: Final = http_address
         self.access_control: Final = access_control
         self.web_names: Final = WebNames(config)
-        self.channels: Final = Channels(node.environment.now, config.clock_offset_max_ms)
-        self._started_at = node.environment.now()
         self._faults: Final = faults
         self._log: Final = ThrottledLog()
-        self.records: Final = RecordTopics(node, config.virtual_nodes)
-        self.ordered: Final = OrderedTopics(node, config.value_max_bytes)
-        self._drain: Final = DrainTopic(node, self._own_status, end)
-        self._ring: Final = RingTopics(node, self._own_status)
-        self._live: Final = LiveTopics(node, self.answer, config.virtual_nodes)
-        self._overview: Final = Overview(node, self.answer, config.cluster_name)
-        self._sequence: Final = SequenceTopic(node, self.answer)
-        self._topics: Final = self._all_topics()
-        self._permissive_mode: Final = PermissiveMode(
-            config, access_control.authority, certificates, node.registry
-        )
-        node.registry.gauge(
-            "hypercache_dist_access_unrestricted",
-            "1: other machines can reach this node, and it has no access control or accepts "
-            "tokens without TLS. --insecure sets it to 0.",
-        ).labels().set(float(bool(config.openness())))
+
+    @cached_property
+    def records(self) -> RecordTopics:
+        """Answers the topics about the records of this node."""
+        return RecordTopics(self._node, self._config.virtual_nodes)
+
+    @cached_property
+    def ordered(self) -> OrderedTopics:
+        """Reads the ordered databases."""
+        return OrderedTopics(self._node, self._config.value_max_bytes)
 
     async def answer_to(
         self, principal: Principal, topic: str, arguments: Mapping[str, Any], timeout_s: float
@@ -198,6 +183,116 @@ class ControlApi:
         timeout_s: float,
         asker: Identity = UNRESTRICTED,
     ) -> Any:
+        """Ask for the body of a topic; returns and raises as `ControlApi.answer`."""
+        request = AnswerTopic(Arguments(topic, dict(arguments), asker), timeout_s)
+        try:
+            return await ask(self._node, "control", request, timeout_s + LATE_S)
+        except InternalError as error:
+            if isinstance(error.__cause__, AskFailed):  # a bug in the topic: the caller logs it
+                raise error.__cause__.error from None
+            raise
+        except trio.Cancelled:
+            self._node.actor("control").tell_control(AbandonTopic(request))
+            raise
+
+    async def readiness(self, timeout_s: float) -> str:
+        """Why this node cannot serve requests; empty if it can."""
+        ring = await ask(self._node, "ring_keeper", GetRing(), timeout_s)
+        voting = await ask(self._node, "replicator", GetRecovery(), timeout_s)
+        silent = await ask(self._node, "peers", GetUnreachable(), timeout_s)
+        return self._reason(ring, voting, silent)
+
+    async def learn(self, timeout_s: float) -> bool:
+        """Update the known ids by address for faults; returns whether this node has a ring."""
+        members = await ask(self._node, "peers", GetMembers(), timeout_s)
+        if self._faults is not None:
+            self._faults.names.clear()
+            self._faults.names.update({each.address: each.id for each in members})
+        return (await ask(self._node, "ring_keeper", GetRing(), timeout_s)).view is not None
+
+    def _reason(
+        self, ring: RingStatus, voting: RecoveryStatus, silent: tuple[UnreachableAddress, ...]
+    ) -> str:
+        if self.events.over:
+            return "this node is stopping and takes no new requests"
+        if ring.view is None:
+            wants = (
+                f"{ring.expected} expected" if ring.expected else "looking for a cluster to join"
+            )
+            found = [f"no ring yet: {ring.known} members known, {wants}"]
+            found += [ring.conflict, ring.obstacle]
+            found += [f"no connection to {each.address}: {each.reason}" for each in silent]
+            return "; ".join(filter(None, found))
+        if ring.conflict and ring.yields:
+            advice = "start this node again with --seed of the other one"
+            return f"the ring is in conflict: {ring.conflict}; {advice}"
+        if voting.warming:
+            found = [f"recovering {voting.warming} of {voting.owned} partitions"]
+            if not ring.confirmed:  # most members have restarted, so that each of them is needed
+                found += [f"no connection to {each.address}: {each.reason}" for each in silent]
+            return "; ".join(found)
+        return ""
+
+
+class ControlApi(ControlAccess):
+    """Answers the control topics of one node, within the actor `control`.
+
+    The actors are found by name below the root of the system: `ring_keeper`, `peers`, `replicator`.
+    """
+
+    def __init__(
+        self,
+        node: NodeContext,
+        config: Config,
+        system: ActorSystem,
+        events: EventLog,
+        *,
+        end: Callable[[], None],
+        access_control: AccessControl,
+        http_address: str = "",
+        faults: NodeFaults | None = None,
+        certificates: Certificates | None = None,
+    ) -> None:
+        """Creates the topics of one node.
+
+        Args:
+            node: the node.
+            config: its options.
+            system: its actors; the static ones exist already.
+            events: its event log.
+            end: begins a clean shutdown, as SIGTERM does.
+            access_control: checks permissions.
+            http_address: where HTTP is bound; empty if it is off.
+            faults: how to inject faults into this node; None if that is off.
+            certificates: TLS of its connections; None if they have none.
+        """
+        super().__init__(node, config, events, access_control, faults)
+        self._system = system
+        self.http_address: Final = http_address
+        self._channels: Final = Channels(node.environment.now, config.clock_offset_max_ms)
+        self._started_at = node.environment.now()
+        self._drain: Final = DrainTopic(node, self._own_status, end)
+        self._ring: Final = RingTopics(node, self._own_status)
+        self._live: Final = LiveTopics(node, self.answer, config.virtual_nodes)
+        self._overview: Final = Overview(node, self.answer, config.cluster_name)
+        self._sequence: Final = SequenceTopic(node, self.answer)
+        self._topics: Final = self._all_topics()
+        self._permissive_mode: Final = PermissiveMode(
+            config, access_control.authority, certificates, node.registry
+        )
+        node.registry.gauge(
+            "hypercache_dist_access_unrestricted",
+            "1: other machines can reach this node, and it has no access control or accepts "
+            "tokens without TLS. --insecure sets it to 0.",
+        ).labels().set(float(bool(config.openness())))
+
+    async def answer(
+        self,
+        topic: str,
+        arguments: Mapping[str, Any],
+        timeout_s: float,
+        asker: Identity = UNRESTRICTED,
+    ) -> Any:
         """The body of a topic, for the node itself or after permissions were checked.
 
         Raises:
@@ -211,7 +306,8 @@ class ControlApi:
         if method is None and topic == FAULTS:
             raise InvalidValue(f"{topic}: fault injection is off; start the node with --chaos")
         if method is None:
-            raise InvalidValue(f"unknown topic {topic!r:.80}; known: {', '.join(self._topics)}")
+            text = f"unknown topic {topic!r:.80}; known: {', '.join(self._topics)}"
+            raise InvalidValue(text).with_detail(FailureDetail.UNKNOWN_TOPIC)
         given = Arguments(topic, arguments, asker)
         if topic != FAULTS:  # it checks them itself, with better messages
             given.allow(*(each.name for each in ARGUMENTS.get(topic, ())))
@@ -243,27 +339,18 @@ class ControlApi:
             **self._live.topics,
             **self._overview.topics,
             **self._sequence.topics,
-            **self.channels.topics,
+            **dict.fromkeys(("publish", "channels"), self._on_channels),
         }
         if self._faults is not None:
             fault_topic = FaultsTopic(self._node.node_id, self._faults, self._system, self.learn)
             topics[FAULTS] = fault_topic.answer
         return topics
 
-    async def readiness(self, timeout_s: float) -> str:
-        """Why this node cannot serve requests; empty if it can."""
-        ring = await ask(self._node, "ring_keeper", GetRing(), timeout_s)
-        voting = await ask(self._node, "replicator", GetRecovery(), timeout_s)
-        silent = await ask(self._node, "peers", GetUnreachable(), timeout_s)
-        return self._reason(ring, voting, silent)
-
-    async def learn(self, timeout_s: float) -> bool:
-        """Update the known ids by address for faults; returns whether this node has a ring."""
-        members = await ask(self._node, "peers", GetMembers(), timeout_s)
-        if self._faults is not None:
-            self._faults.names.clear()
-            self._faults.names.update({each.address: each.id for each in members})
-        return (await ask(self._node, "ring_keeper", GetRing(), timeout_s)).view is not None
+    async def _on_channels(self, given: Arguments, timeout_s: float) -> Any:
+        """Ask the Redis port, which has the listeners. Without one, messages are only counted."""
+        if "resp" in self._node.absent:
+            return self._channels.answer(given)
+        return await ask(self._node, "resp", AnswerTopic(given, timeout_s), timeout_s)
 
     async def _own_status(self, timeout_s: float) -> Any:
         return await self.answer("status", {}, timeout_s)
@@ -296,7 +383,8 @@ class ControlApi:
             "ready": not reason,
             "reason": reason,
             "safe_to_restart": not unsafe,
-            "unsafe_reason": unsafe,
+            "unsafe_reason": "; ".join(unsafe),
+            "unsafe_lasts": bool(unsafe) and all(each in LASTING for each in unsafe),
             "ending": self._drain.ending or self.events.over,
             "role": self._role(ring),
             "silent": silent_rows(silent),
@@ -428,7 +516,7 @@ class ControlApi:
 
     async def _unsafe_reason(
         self, ring: RingStatus, members: Members, voting: RecoveryStatus, timeout_s: float
-    ) -> str:
+    ) -> list[str]:
         """Why stopping this node now would make data unavailable or lose it; empty if it would not.
 
         `voting` has to be newer than `members`. Otherwise a peer that has just restarted would look
@@ -436,7 +524,7 @@ class ControlApi:
         """
         hints = await self._held_hints(timeout_s)
         disk = await self._disk(timeout_s)
-        found = obstacles(
+        return obstacles(
             self._node.node_id,
             ring.view,
             {each.id for each in members if each.state == STATE_ALIVE},
@@ -445,7 +533,6 @@ class ControlApi:
             has_disk=disk is not None,
             disk_failure="" if disk is None else _trouble(disk, self._config.fsync_interval_s),
         )
-        return "; ".join(found)
 
     def _role(self, ring: RingStatus) -> str:
         """`owner` if it owns partitions, `coordinator` if it owns none, `none` without a ring.
@@ -455,26 +542,3 @@ class ControlApi:
         if ring.view is None:
             return "none"
         return "coordinator" if ring.view.member(self._node.node_id) is None else "owner"
-
-    def _reason(
-        self, ring: RingStatus, voting: RecoveryStatus, silent: tuple[UnreachableAddress, ...]
-    ) -> str:
-        if self.events.over:
-            return "this node is stopping and takes no new requests"
-        if ring.view is None:
-            wants = (
-                f"{ring.expected} expected" if ring.expected else "looking for a cluster to join"
-            )
-            found = [f"no ring yet: {ring.known} members known, {wants}"]
-            found += [ring.conflict, ring.obstacle]
-            found += [f"no connection to {each.address}: {each.reason}" for each in silent]
-            return "; ".join(filter(None, found))
-        if ring.conflict and ring.yields:
-            advice = "start this node again with --seed of the other one"
-            return f"the ring is in conflict: {ring.conflict}; {advice}"
-        if voting.warming:
-            found = [f"recovering {voting.warming} of {voting.owned} partitions"]
-            if not ring.confirmed:  # most members have restarted, so that each of them is needed
-                found += [f"no connection to {each.address}: {each.reason}" for each in silent]
-            return "; ".join(found)
-        return ""

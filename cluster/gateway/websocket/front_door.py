@@ -35,6 +35,7 @@ from cluster.client.drivers.access import ClientAccess
 from cluster.core.identity.usage import InFlight
 from cluster.core.owners.known_boots import KnownBoots
 from cluster.core.ring.ring_spec import MEMBERS_MAX
+from cluster.core.telemetry.metrics import Counter
 from cluster.environment import Environment
 from cluster.errors import ClusterError, ConnectionLost
 from cluster.gateway.access.access_control import AccessControl, Principal
@@ -51,6 +52,7 @@ from cluster.net.handshake import Ask, Seal, accept_handshake, dial_handshake
 from cluster.net.interface import AcceptedConnection, Connection, Keep
 from cluster.net.websocket.pending_handshakes import PendingHandshakes
 from cluster.services.messages.front_door import (
+    BootProven,
     Bound,
     ConnectedClient,
     DisconnectClients,
@@ -61,7 +63,7 @@ from cluster.services.messages.front_door import (
     PeerConnection,
 )
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
-from cluster.services.messages.replicator import ClientGone
+from cluster.services.messages.replicator import BootsKnown, ClientGone
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_context import NodeContext
@@ -148,7 +150,7 @@ class FrontDoorOptions:
         access_control: authenticates connections and checks permissions.
         answer: answers control requests.
         on_bound: called with the bound address.
-        known_boots: the boots of other nodes, to refuse those with an old journal.
+        known_boots: its own copy, which outlives a crash; to refuse nodes with an old journal.
         clients_max: most clients that may be connected. Further ones are refused in the handshake,
             so that peers always find room.
         ring_within_s: seconds after which a starting node has a ring, if that is known. Clients
@@ -190,7 +192,6 @@ class FrontDoor(Behaviour[Any]):
             options.access_control,
             LowPriorityQueue(node.environment, node.registry),
             RequestSamples(node),
-            readings=options.known_boots.readings,
         )
         self._connected: Final[dict[int, tuple[Principal, InFlight, float]]] = {}
         """By number: the clients, their requests in flight, and when they connected."""
@@ -242,6 +243,8 @@ class FrontDoor(Behaviour[Any]):
             reader_context.links.pop(message.node_id, None)
         elif isinstance(message, PeersReset):
             reader_context.links.clear()
+        elif isinstance(message, BootsKnown):
+            self._options.known_boots.restore(message.rows)
         elif isinstance(message, _Listening):
             self._on_listening(ctx, message.address)
         elif isinstance(message, Republish):
@@ -309,14 +312,13 @@ class FrontDoor(Behaviour[Any]):
                 accepted.keep = self._keep(number)
                 with self._client(ctx, connection, codec, hello, number) as (session, reader):
                     with self._clients.reading(number, reader):
-                        await reader.run(None if answer.compression else accepted)
+                        await reader.run()
                     is_exact = not self._principals.may_get_older_answers(number)
                     await self._clients.close_connection(
                         session, connection, reader, is_exact=is_exact
                     )
             else:
                 with self._peer(connection, codec, hello, number) as reader:
-                    accepted.take = None if answer.compression else reader.take
                     await reader.run()
         finally:
             self._client_slots.leave(number)
@@ -437,7 +439,7 @@ class FrontDoor(Behaviour[Any]):
                     self._node.environment,
                     self._metrics.clients,
                     partial(self._options.answer, principal),
-                    on_cut_off=self._on_cut_off,
+                    on_cut_off=partial(_note_cut_off, self._node, self._metrics.cut_off),
                     may_follow=partial(may_follow, principal),
                     flight=flight,
                     keep=keep,
@@ -484,10 +486,6 @@ class FrontDoor(Behaviour[Any]):
         await self._clients.close_all(self._reader_context, idle=idle)
         reply.send(None)
 
-    def _on_cut_off(self, remote: str, reason: str) -> None:
-        self._metrics.cut_off.value += 1
-        self._node.log("warning", f"client {remote} was disconnected: {reason}", peer=remote)
-
     @contextmanager
     def _peer(
         self, connection: Connection, codec: Codec, hello: Hello, number: int
@@ -496,9 +494,9 @@ class FrontDoor(Behaviour[Any]):
         reader_context = self._reader_context
         self._note_boot(hello.id, hello.boot)
         # Without a journal, the node shows that no earlier journal of it is current any more.
-        self._options.known_boots.note_proven(
-            hello.id, max(hello.journal_boots, default=hello.boot)
-        )
+        proven = max(hello.journal_boots, default=hello.boot)
+        self._options.known_boots.note_proven(hello.id, proven)
+        reader_context.replicator.tell_control(BootProven(hello.id, proven))
         up = PeerConnection(
             hello.id,
             hello.boot,
@@ -530,3 +528,8 @@ class FrontDoor(Behaviour[Any]):
         for number, up in self._peer_sessions.items():
             if up.node_id == hello.id and up.boot < hello.boot:
                 self._peer_scopes[number].cancel("a later boot of this node is connected")
+
+
+def _note_cut_off(node: NodeContext, count: Counter, remote: str, reason: str) -> None:
+    count.value += 1
+    node.log("warning", f"client {remote} was disconnected: {reason}", peer=remote)

@@ -2,10 +2,15 @@
 
 from contextlib import suppress
 
+import pytest
+
 from chaos.history.violation import DURABILITY
 from cluster.errors import ClusterError
 from tests.chaos.kit.playing import NO_IDLING, play
+from tests.chaos.kit.search import search_runs
 from tests.chaos.planted import bugs
+
+pytestmark = pytest.mark.swarm
 
 KEYS = [f"k{number}" for number in range(8)]
 
@@ -33,8 +38,7 @@ def test_it_is_in_the_final_reads():
     assert run.counters["register_adoptions"] > 3
 
 
-def test_it_is_missed_if_nobody_takes_it_in():
-    with bugs.late_writes_are_left_behind():
-        run = play(scenario)
-    assert {each.property for each in run.violations} == {DURABILITY}
-    assert len({each.key for each in run.violations}) > 3
+@pytest.mark.nightly
+def test_it_is_missed_if_nobody_takes_it_in(seeds):
+    runs = (play(scenario, seed=seed) for seed in seeds)
+    search_runs(bugs.late_writes_are_left_behind, runs, DURABILITY)

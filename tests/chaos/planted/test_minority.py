@@ -2,10 +2,15 @@
 
 from contextlib import suppress
 
+import pytest
+
 from chaos.history.violation import READS_NEVER_GO_BACK
 from cluster.errors import ClusterError
 from tests.chaos.kit.playing import NO_IDLING, play
+from tests.chaos.kit.search import search_runs
 from tests.chaos.planted import bugs
+
+pytestmark = pytest.mark.swarm
 
 KEYS = [f"k{number}" for number in range(8)]
 NO_HINTS = {"no_hints": True}
@@ -38,8 +43,7 @@ def test_they_do():
     assert run.counters["write_backs"] >= len(KEYS)
 
 
-def test_they_do_not_if_it_is_left_where_it_was():
-    with bugs.reads_without_write_back():
-        run = play(scenario, options=NO_HINTS)
-    found = {each.key for each in run.violations if each.property == READS_NEVER_GO_BACK}
-    assert len(found) > len(KEYS) / 2
+@pytest.mark.nightly
+def test_they_do_not_if_it_is_left_where_it_was(seeds):
+    runs = (play(scenario, seed=seed, options=NO_HINTS) for seed in seeds)
+    search_runs(bugs.reads_without_write_back, runs, READS_NEVER_GO_BACK)

@@ -22,7 +22,7 @@ from cluster.services.ring.ring_keeper import RingKeeper
 from cluster.wire.client_messages import RingRequest, RingState
 from tests.services.context import context_of
 
-SUBSCRIBERS = ("replicator", "front_door", "peers")
+SUBSCRIBERS = ("replicator", "front_door", "peers", "ordered")
 
 
 class World:
@@ -108,10 +108,10 @@ def test_it_founds_once_all_expected_are_met_and_publishes_the_ring():
     assert world.status().view is None
     assert (world.status().known, world.status().expected) == (2, 3)
     told = world.deliver(met(3))
-    assert told[:3] == published(ring())
+    assert told[:-1] == published(ring())
     founding = [("n1", 0), ("n2", 9), ("n3", 9)]
     message = RingState(list(ring().as_wire()), founding)
-    assert told[3:] == [("peers", SendTo("n3", message))]
+    assert told[-1:] == [("peers", SendTo("n3", message))]
     assert world.status().view == ring()
     assert world.metric("ring_epoch") == 1
 
@@ -179,7 +179,7 @@ def test_the_ring_is_told_on_the_lane_that_has_no_bound():
     world = World(expected=1, bound=False)
     world.deliver(Bound("h1:1"))
     assert [(type(e.message), e.control) for e in world.harness.world.told] == [
-        *[(RingChanged, True)] * 3,
+        *[(RingChanged, True)] * 4,
         *[(Republish, True)] * 3,
     ]
     world.deliver(Republish(world.ref("replicator")))
