@@ -338,10 +338,7 @@ class ClientCore:
             self._keep_in_touch(now)
         if self._direct is not None:
             if late := self._direct.tick(now):
-                for link in late:
-                    self._slow_nodes.mark_late(link, now)
-                self._ask_for_signs(late)
-                self._reroute(now)
+                self._avoid(late, now)
             actions.wake_by(self._direct.at)
         flights_at = self._operations.tick(now)
         if self._operations.awaits_signs:
@@ -445,6 +442,9 @@ class ClientCore:
                 if self.feed is not None:
                     self.feed.moved(ring)
                 if self._direct is not None:
+                    if unheard := self._direct.unheard(now):  # they must not take the rounds over
+                        self._links.adopt(ring.everyone())
+                        self._avoid(unheard, now)
                     self._direct.restart()
         except CoreError as error:
             self._close(link, f"node {link.node_id} sent a bad ring: {error}")
@@ -475,6 +475,13 @@ class ClientCore:
         self.actions.wake_by(min(self._routes_until, self._heartbeat.at))
         if waited:
             self._operations.place_waiting()
+
+    def _avoid(self, late: Sequence[ClientLink], now: float) -> None:
+        """Ask these nodes last for a while, and see whether they answer at all."""
+        for link in late:
+            self._slow_nodes.mark_late(link, now)
+        self._ask_for_signs(late)
+        self._reroute(now)
 
     def _judge_silence(self, now: float, *, was_busy: bool) -> None:
         """Check which nodes have not answered for too long.

@@ -574,6 +574,12 @@ class DirectQuorums:
             else:
                 self._go_on(round_, now)
 
+    def unheard(self, now: float) -> list[ClientLink]:
+        """Return the owners that rounds wait for, and that have sent nothing of late."""
+        since = now - self._slow_nodes.late_after_s
+        asked = dict.fromkeys(e for each in self._open.values() for e in each.waits_for.values())
+        return [link for link in asked if link.heard_at < since and not link.is_late]
+
     def restart(self) -> None:
         """Handle a change of the ring: answers given by the old one do not count any more."""
         self._ways.clear()

@@ -55,6 +55,15 @@ def test_a_value_does_not_expire_early_after_all_clocks_were_set_back():
     assert seen("ttl_ms=300000", steps) == ["ok", 1, "ok", 2]
 
 
+@pytest.mark.parametrize("paused", ["n1", "n2", "n3"])
+def test_an_idle_client_that_learns_of_a_ring_hands_no_write_to_a_silent_owner(paused):
+    """Seed 5001027 of the swarm."""
+    world = make_world("nodes=4")
+    world.play(f"get c1 x; ring n4 1234; ring n4 cancel; pause {paused}; wait 300")
+    write = world.call("set c1 x; wait 300")
+    assert write.outcome == "ok"
+
+
 def test_a_traced_read_goes_to_a_coordinator():
     caller = Caller()
     begun = caller.direct.begun
