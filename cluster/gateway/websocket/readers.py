@@ -224,6 +224,7 @@ class ClientReader:
                     if some is not pieces[-1]:
                         await self._yield_to_others()
                         began = environment.now()
+                del data, frame, messages, pieces, some  # an idle connection keeps no values
         except ProtocolError:
             traffic.protocol_errors.value += 1
             raise
