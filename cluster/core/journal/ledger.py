@@ -85,6 +85,8 @@ class JournalLedger:
     awaited_turn: int = 0
     is_strict: bool = False
     _portions: Iterator[Portion] = attrs.field(factory=lambda: iter(()))
+    _asked: JournalQuestion | None = None
+    _answer: ChangesToSave | None = None
 
     def is_behind(self, now: float) -> bool:
         """Whether the disk is so far behind the memory that no owner may purge anything."""
@@ -95,10 +97,16 @@ class JournalLedger:
         if isinstance(question, GetCeiling):
             return ChangesToSave(question, self.next_ceiling())
         assert self.clock is not None, "the ledger is attached"
+        self._asked, self._answer = question, None
         start = self._begin(question) if isinstance(question, BeginTurn) else None
         portions, has_more = next_portions(self._portions)
         now = self.next_ceiling(), self.clock.last, self.known_boots.as_rows()
-        return ChangesToSave(question, *now, start, portions, has_more, self.has_dropped)
+        self._answer = ChangesToSave(question, *now, start, portions, has_more, self.has_dropped)
+        return self._answer
+
+    def answer_open(self, question: JournalQuestion) -> ChangesToSave | None:
+        """Answer a question that was open when the replicator ended; None if it crashed on it."""
+        return self._answer if question is self._asked else self.answer(question)
 
     def _begin(self, asked: BeginTurn) -> TurnStart:
         """Take the unsaved keys, the partitions that are saved again, and the state, in one step.

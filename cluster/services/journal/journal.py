@@ -237,15 +237,13 @@ class Journal(Behaviour[Any]):
                 await self._save(ctx, is_last=True)
 
     async def _ask(self, ctx: Context[Any], question: JournalQuestion) -> ChangesToSave | None:
-        """Ask the replicator. Returns None if it has ended meanwhile."""
-        if self._inherited is not None:
-            await trio.lowlevel.checkpoint()
-            return self._inherited.answer(question)
-        self._question, self._answered = question, trio.Event()
-        self._node.actor("replicator").tell_control(question, cause=ctx.message_id)
-        await self._answered.wait()
+        """Ask the replicator. Returns None if it has crashed on the question."""
+        if self._inherited is None:
+            self._question, self._answered = question, trio.Event()
+            self._node.actor("replicator").tell_control(question, cause=ctx.message_id)
+        await self._answered.wait()  # `stopping` sets it for good
         answer, self._answer = self._answer, None
-        return answer
+        return answer if self._inherited is None else self._inherited.answer_open(question)
 
     def _report(self, **changes: Any) -> None:
         """Report what is on the disk: to the replicator, and to the ring keeper if it matters."""

@@ -146,3 +146,26 @@ async def test_a_ring_keeper_gets_the_report_that_it_has_lost_in_a_crash():
         mend()
         await trio.sleep(5)
         assert not keeper.current._behaviour._agreement._disk_failure
+
+
+@virtual()
+async def test_a_shutdown_continues_the_turn_under_way(monkeypatch):
+    """Written twice, it might not fit on the disk."""
+    async with memory_cluster(1, data_dir="disk", fsync_interval_s=20) as cluster:
+        config, disk = cluster["n1"].node.config, cluster.disks["n1"]
+        async with cluster.client() as cache:
+            for number in range(320):
+                await cache.set(f"key-{number}", bytes(100_000))
+        append, sizes, has_begun = disk.append, [], trio.Event()
+
+        async def counted(number, data):
+            await append(number, data)
+            sizes.append(len(data))
+            if sum(sizes) > 1_000_000:
+                has_begun.set()
+
+        monkeypatch.setattr(disk, "append", counted)
+        await has_begun.wait()
+        await cluster.stop("n1")
+        assert sum(sizes) < 33_000_000
+        assert len((await on_disk(cluster, config)).loaded) == 320
