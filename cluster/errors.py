@@ -53,7 +53,8 @@ class ClusterError(Exception):
     detail: int = 0
     """The `FailureDetail` of a node's refusal; 0 for other errors."""
 
-    def __init_subclass__(cls) -> None:
+    def __init_subclass__(cls, **options: Any) -> None:
+        super().__init_subclass__(**options)
         if vars(cls).get("effect"):
             cls.executed = None
 

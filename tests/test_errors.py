@@ -16,6 +16,17 @@ def test_every_failure_code_becomes_a_cluster_error_with_its_message(code):
     assert (error.effect, type(error).executed) == due
 
 
+def test_an_error_of_a_program_may_have_other_bases():
+    class WithStatus:
+        def __init_subclass__(cls, status):
+            cls.status = status
+
+    class SlowPageError(Timeout, WithStatus, status=504):
+        pass
+
+    assert (SlowPageError.status, SlowPageError.executed) == (504, None)
+
+
 def test_a_batch_with_results_was_done_in_part():
     assert BatchError("", {"a": 1}, {"b": Timeout()}).effect is Effect.PARTIAL
 
