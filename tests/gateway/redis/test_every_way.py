@@ -211,6 +211,16 @@ async def test_limited_tokens_are_refused_the_same_commands(way, database):
         await check("writer", None if way is in_scripts else "w")  # any script can read
 
 
+@in_both_databases
+@virtual()
+async def test_a_script_that_handles_a_limit_keeps_its_writes_before_an_own_error(database):
+    source = "redis.call('incr', KEYS[1]) pcall(string.rep, 'x', 1e9) return {err = 'MINE no'}"
+    script, own = ["EVAL", source, 1, "k"], ErrorReply("MINE no")
+    async with selected(1, database) as (_, link):
+        found = await link.ask([script, ["MULTI"], script, ["EXEC"], ["GET", "k"]], 60)
+    assert found == [own, "OK", "QUEUED", [own], "2"]
+
+
 @pytest.mark.parametrize(
     ("line", "kind", "scopes", "keys", "channels"),
     [

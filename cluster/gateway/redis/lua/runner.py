@@ -78,7 +78,7 @@ def run_script(
     only_compiles: bool = False,
     limits: ScriptLimits = ON_ONE_KEY,
 ) -> Answer:
-    """Run a script; returns its result or error. An error after it has met a limit `is_limit`.
+    """Run a script; returns its result or error. A limit that it does not handle `is_limit`.
 
     Args:
         source: the script.
@@ -111,7 +111,7 @@ def run_script(
 
     try:
         most = (limits.steps, STEPS_AT_ONCE, limits.time_s, patterns.WORK_MAX, memory_max // 4)
-        functions = host.call, bridge.limit_memory, host.note_limit
+        functions = host.call, bridge.limit_memory, host.limits_met.add
         run, bridge.null = lua.execute(_sandbox(), *functions, *most)
         lists = bridge.sequence(keys), bridge.sequence(arguments)
         bridge.allow(limits.time_s)
@@ -130,13 +130,14 @@ def run_script(
         return too_large
     except (lua51.LuaError, LibraryError) as error:
         first, *_ = str(error).splitlines() or ("",)  # without the stack
-        answer = Problem(f"ERR {first} script: {name}")
-        host.has_met_limit |= isinstance(error, ScriptLimitError)
+        answer = Problem(f"ERR {first} script: {name}", is_limit=type(error) is ScriptLimitError)
     finally:
         bridge.close()
         if host.fault is not None:
             raise host.fault
-    return Problem(answer, is_limit=host.has_met_limit) if isinstance(answer, Problem) else answer
+    if isinstance(answer, Problem) and any(each.decode() in answer for each in host.limits_met):
+        return Problem(answer, is_limit=True)
+    return answer
 
 
 def sha_of(source: bytes) -> str:
@@ -169,11 +170,8 @@ class _Host:
         self._random = seed
         self.protocol = RESP2
         self.fault: Exception | None = None
-        self.has_met_limit = False
-
-    def note_limit(self) -> None:
-        """Note that the script has met a limit."""
-        self.has_met_limit = True
+        self.limits_met: Final = set[bytes]()
+        """The errors that this run got for limits. In Lua they are strings, without fields."""
 
     def call(self, library: bytes, name: bytes, *arguments: Any) -> tuple[Any, ...]:
         """Call a function; returns True and its results, or False and its error."""
@@ -187,7 +185,8 @@ class _Host:
         except ArgumentError as error:
             return False, f"bad argument #{error.at + 1} to '{name.decode()}' ({error})".encode()
         except LibraryError as error:
-            self.has_met_limit |= isinstance(error, ScriptLimitError)
+            if isinstance(error, ScriptLimitError):
+                self.limits_met.add(str(error).encode())
             return False, str(error).encode()
         except Exception as error:  # noqa: BLE001 - `run_script` raises it
             self.fault = error
@@ -195,7 +194,8 @@ class _Host:
         return (True, *results) if len(results) <= RESULTS_MAX else (False, b"too many results")
 
     def _told(self, answer: Answer) -> list[Any]:
-        self.has_met_limit |= isinstance(answer, Problem) and answer.is_limit
+        if isinstance(answer, Problem) and answer.is_limit:
+            self.limits_met.add(answer.encode())
         return [to_lua(self._bridge, answer, self.protocol)]
 
     def names(self, arguments: Sequence[Any]) -> list[bytes]:

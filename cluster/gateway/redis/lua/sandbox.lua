@@ -1,7 +1,7 @@
 -- What a script sees of Lua and Redis. `runner.py` runs this first, in each new state.
 --
 -- python(library, name, ...) calls a function in Python; it returns true and the results, or false
--- and an error. limit_memory(is_limited) switches the limit; note_limit() reports that any is met.
+-- and an error. limit_memory(is_limited) switches the limit; note_limit(error) reports any limit.
 local python, limit_memory, note_limit, steps, steps_at_once, time, work, size = ...
 local clock, getinfo, sethook = os.clock, debug.getinfo, debug.sethook
 local error, pcall, type, select, tonumber, tostring = error, pcall, type, select, tonumber, tostring
@@ -22,10 +22,11 @@ local function fail(problem)
   error('user_script:' .. line() .. ': ' .. problem, 0)
 end
 
-local function refuse(problem) note_limit() fail(problem) end
+local function refuse(problem) note_limit(problem) fail(problem) end
 
+local too_slow = 'the script takes too long'
 local function check_time()
-  if clock() - began > time then refuse('the script takes too long') end
+  if clock() - began > time then refuse(too_slow) end
 end
 
 -- Functions in Python ------------------------------------------------------------------------------
@@ -186,13 +187,13 @@ local function run(source, keys, arguments, only_compiles)
   rawset(seen, 'KEYS', keys)
   rawset(seen, 'ARGV', arguments)
   setfenv(script, seen)
-  local function stop() error('the script takes too long', 0) end
+  local function stop() error(too_slow, 0) end
   began = clock()
   sethook(function()
     steps = steps - steps_at_once
     if steps <= 0 or clock() - began > time then
       sethook(stop, '', 1)  -- so that no pcall of the script can go on
-      note_limit()
+      note_limit(too_slow)
       stop()
     end
   end, '', steps_at_once)

@@ -98,7 +98,8 @@ def test_errors_and_limits(source, error):
 
 def test_a_limit_is_known_by_what_happened_and_not_by_words():
     assert not run("error('the script takes too long')").is_limit
-    assert run("pcall(string.rep, 'x', 10^9) return {err = 'my words'}").is_limit
+    assert not run("pcall(string.rep, 'x', 10^9) return {err = 'my words'}").is_limit
+    assert run("local _, why = pcall(string.rep, 'x', 10^9) error('mine: ' .. why)").is_limit
     assert run("pcall(string.rep, 'x', 10^9) return 1") == 1
 
 
