@@ -517,10 +517,12 @@ class OperationsInFlight:
         self, operation: BatchOperation, refusals: list[RefusedKey], now: float
     ) -> list[RefusedKey]:
         """Retry later if deadline and retry budget allow it; returns the other refusals."""
+        is_dialling = self._router.coordinators.expected and type(operation) is not ControlOperation
         later = [
             refusal
             for refusal in refusals
             if next_step(operation, refusal.code, node_left=False) is NextStep.WAIT
+            or (is_dialling and refusal.code is FailureCode.UNAVAILABLE)  # others may be able to
         ]
         if not later:
             return refusals

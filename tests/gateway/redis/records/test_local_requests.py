@@ -58,7 +58,6 @@ async def test_a_node_that_cannot_coordinate_passes_requests_to_another_one():
         local = services_of(cluster).store.local
         say = await talker(cluster)
         assert await say("SET k 1") == "OK"
-        await say("DBSIZE")  # its inner client connects
         settings = cluster["n1"].node._wiring.copy_reader._context.settings
         object.__setattr__(settings, "clock_doubt", lambda: "its clock is wrong")
         assert await read(local, [b"k"]).wait() == [ELSEWHERE]
