@@ -245,6 +245,9 @@ class BatchError(ClusterError):
         self.errors = dict(errors)
         self.effect = Effect.PARTIAL if results else Effect.UNKNOWN
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (str(self), self.results, self.errors), vars(self)
+
 
 _BY_CODE: dict[FailureCode, type[ClusterError]] = {
     FailureCode.UNAVAILABLE: Unavailable,

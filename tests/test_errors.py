@@ -1,5 +1,7 @@
 """Errors that callers see."""
 
+import pickle
+
 import pytest
 
 from cluster.core.messages.operations import FailureCode, FailureDetail
@@ -25,6 +27,11 @@ def test_an_error_of_a_program_may_have_other_bases():
         pass
 
     assert (SlowPageError.status, SlowPageError.executed) == (504, None)
+
+
+def test_a_batch_error_can_pass_between_processes():
+    error = pickle.loads(pickle.dumps(BatchError("why", {"a": 1}, {"b": Timeout()})))
+    assert (str(error), error.results, type(error.errors["b"])) == ("why", {"a": 1}, Timeout)
 
 
 def test_a_batch_with_results_was_done_in_part():
