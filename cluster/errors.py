@@ -53,7 +53,8 @@ class ClusterError(Exception):
     detail: int = 0
     """The `FailureDetail` of a node's refusal; 0 for other errors."""
 
-    def __init_subclass__(cls) -> None:
+    def __init_subclass__(cls, **options: Any) -> None:
+        super().__init_subclass__(**options)
         if vars(cls).get("effect"):
             cls.executed = None
 
@@ -243,6 +244,9 @@ class BatchError(ClusterError):
         self.results = dict(results)
         self.errors = dict(errors)
         self.effect = Effect.PARTIAL if results else Effect.UNKNOWN
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (str(self), self.results, self.errors), vars(self)
 
 
 _BY_CODE: dict[FailureCode, type[ClusterError]] = {

@@ -1,5 +1,7 @@
 """Errors that callers see."""
 
+import pickle
+
 import pytest
 
 from cluster.core.messages.operations import FailureCode, FailureDetail
@@ -14,6 +16,22 @@ def test_every_failure_code_becomes_a_cluster_error_with_its_message(code):
     is_unknown = code.name in ("TIMEOUT", "INTERNAL", "LEVEL_CONFLICT")
     due = (Effect.UNKNOWN, None) if is_unknown else (Effect.NONE, False)
     assert (error.effect, type(error).executed) == due
+
+
+def test_an_error_of_a_program_may_have_other_bases():
+    class WithStatus:
+        def __init_subclass__(cls, status):
+            cls.status = status
+
+    class SlowPageError(Timeout, WithStatus, status=504):
+        pass
+
+    assert (SlowPageError.status, SlowPageError.executed) == (504, None)
+
+
+def test_a_batch_error_can_pass_between_processes():
+    error = pickle.loads(pickle.dumps(BatchError("why", {"a": 1}, {"b": Timeout()})))
+    assert (str(error), error.results, type(error.errors["b"])) == ("why", {"a": 1}, Timeout)
 
 
 def test_a_batch_with_results_was_done_in_part():
