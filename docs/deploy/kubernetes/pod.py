@@ -77,6 +77,7 @@ def find_replicas(stateful_set: str) -> int | None:
         with urllib.request.urlopen(request, timeout=API_TIMEOUT_S, context=trust) as answer:  # noqa: S310
             found = json.load(answer)
     except urllib.error.HTTPError as error:
+        error.close()
         # Whoever deletes all objects together deletes the account, too: then it is unauthorized
         is_gone = error.code == HTTPStatus.UNAUTHORIZED and not has_expired(token)
         if is_gone or error.code == HTTPStatus.NOT_FOUND:
