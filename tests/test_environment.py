@@ -3,6 +3,7 @@ import subprocess
 import sys
 import time
 
+import pytest
 import trio
 
 from actors.testing import VirtualClock, run_virtual
@@ -21,6 +22,7 @@ def test_streams_are_functions_of_seed_and_name():
     assert draw == 16100569326185772921
 
 
+@pytest.mark.slow
 def test_streams_are_the_same_in_every_process():
     draws = {
         subprocess.run(

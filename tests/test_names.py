@@ -8,6 +8,8 @@ import re
 from collections import defaultdict
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[1]
 
 ALIKE = {
@@ -23,6 +25,7 @@ def test_no_page_holds_the_marks_of_a_merge_that_was_not_finished():
     assert [str(page) for page in pages if marks.search(page.read_text())] == []
 
 
+@pytest.mark.slow
 def test_no_two_public_classes_share_a_name():
     places = defaultdict(list)
     for top in ("actors", "cluster", "chaos"):

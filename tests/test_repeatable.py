@@ -4,6 +4,7 @@ import importlib.util
 import sys
 import zlib
 
+import pytest
 import trio
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -25,6 +26,7 @@ def drawn():
     return values
 
 
+@pytest.mark.slow
 def test_hypothesis_draws_the_same_whatever_is_loaded(tmp_path, monkeypatch):
     before = drawn()
     file = tmp_path / "unusual.py"

@@ -224,6 +224,7 @@ def test_ctrl_c_ends_it_without_a_traceback(capsys, files, monkeypatch):
     assert run(capsys, *files, "--stats") == (130, [], "")
 
 
+@pytest.mark.slow
 def test_a_reader_that_leaves_early_is_no_error(tmp_path):
     trace = TraceLog("n1", prefix=0, clock=lambda: 0.0)
     for _ in range(20_000):

@@ -4,10 +4,13 @@ import inspect
 import subprocess
 import sys
 
+import pytest
+
 import actors
 from actors.__main__ import main
 
 
+@pytest.mark.slow
 def test_the_first_example_runs_and_leaves_a_trace(tmp_path, capsys):
     source = inspect.getdoc(actors).partition("::\n")[2].partition("\n\nInside,")[0]
     script = tmp_path / "shop.py"

@@ -413,6 +413,7 @@ def test_records_across_chunks_come_out_whole(tmp_path):
         assert list(reader) == list(trace.records())
 
 
+@pytest.mark.slow
 def test_the_trace_of_a_rough_world_obeys_the_rules():
     """Each ask ends exactly once, and actors handle messages only between start and stop."""
     system = run_virtual(live, 3, seed=3)

@@ -42,6 +42,7 @@ def in_process(seed, hash_seed):
     return done.stdout.strip()
 
 
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_trace_bytes_in_any_process():
     here = trace_of(1)
     assert trace_of(1) == here
@@ -132,6 +133,7 @@ run_virtual(main, seed=9)
 """
 
 
+@pytest.mark.slow
 def test_a_deadlock_of_a_task_that_cannot_be_cancelled_does_not_hang():
     """In its own process: such a run is abandoned, and leaves warnings behind."""
     done = subprocess.run(
@@ -239,6 +241,7 @@ for beside in (False, True):
 """
 
 
+@pytest.mark.slow
 def test_an_interrupt_at_any_moment_in_which_a_task_starts_is_no_deadlock():
     """It needs a process of its own: trio may keep a task that never runs, and warns about it."""
     done = subprocess.run(

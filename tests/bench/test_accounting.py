@@ -35,6 +35,7 @@ def test_work_is_accounted_for():
     assert cpu_seconds([os.getpid()]) - seen >= 0.05
 
 
+@pytest.mark.slow
 def test_another_process_is_seen():
     burn = "import time\nwhile time.process_time() < 0.2: pass\ninput()"
     with subprocess.Popen(

@@ -26,6 +26,7 @@ def set_all(value):
     return ["MSET", *(word for key in KEYS for word in (key, value))]
 
 
+@pytest.mark.slow
 def test_a_write_back_does_not_acknowledge_a_write_whose_stamp_is_too_low():
     """A slow read finds the later write at n1, and brings it to n3 before the write arrives."""
 
@@ -47,6 +48,7 @@ def test_a_write_back_does_not_acknowledge_a_write_whose_stamp_is_too_low():
     assert play(scenario, options=REDIS).counters["restamps"] > 0
 
 
+@pytest.mark.slow
 def test_a_new_owner_does_not_acknowledge_a_write_whose_stamp_is_too_low():
     """The later write waits for n3. Its successor stores it before it has pulled the earlier."""
 
@@ -70,6 +72,7 @@ def test_a_new_owner_does_not_acknowledge_a_write_whose_stamp_is_too_low():
     play(scenario, options=REDIS | {"request_timeout_s": 10.0})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_writers_do_not_restamp_above_each_other_while_an_owner_is_down(seed):
     """Busy nodes send the refusal of one write and the next write in the same frame."""

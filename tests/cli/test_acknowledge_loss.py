@@ -2,6 +2,7 @@
 
 import json
 
+import pytest
 import trio
 
 from actors.testing import virtual
@@ -21,6 +22,7 @@ async def finding(cluster):
     return next(each for each in findings if each["check"] == "no writes were lost")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_finding_and_gauges_end_on_all_members():
     async with empty_cluster() as cluster:

@@ -29,6 +29,7 @@ def silent():
         yield listener
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", [("get", "k"), ("status",)])
 def test_ctrl_c_ends_it_without_a_traceback(silent, command):
     target = f"127.0.0.1:{silent.getsockname()[1]}"
@@ -40,6 +41,7 @@ def test_ctrl_c_ends_it_without_a_traceback(silent, command):
     assert (process.returncode, complaint) == (130, b"")
 
 
+@pytest.mark.slow
 def test_a_reader_that_has_left_is_no_error():
     with start("--help", stdout=subprocess.PIPE) as process:
         process.stdout.close()

@@ -105,6 +105,7 @@ async def test_a_function_is_called_without_the_cluster(town):
     assert await answer() == 42, "the client is closed"
 
 
+@pytest.mark.slow
 @in_time
 async def test_as_long_as_a_function_runs_it_is_called_once(town):
     async with town.client("a") as one, town.client("b") as other, trio.open_nursery() as nursery:

@@ -63,6 +63,7 @@ def loaded(what, *, after="import trio"):
     return subprocess.run(command, capture_output=True, check=True, text=True).stdout.split()
 
 
+@pytest.mark.slow
 def test_importing_the_client_loads_what_it_needs_and_no_more():
     found = loaded("from cluster.client import connect")
     allowed = {*CLIENT, *(f"{package}.{name}" for package in CLIENT for name in CLIENT[package])}
@@ -71,6 +72,7 @@ def test_importing_the_client_loads_what_it_needs_and_no_more():
     assert others == LIBRARIES
 
 
+@pytest.mark.slow
 def test_a_short_command_loads_no_server():
     found = loaded(
         "import cluster.cli.running, cluster.cli.commands.data, cluster.client.drivers.trio_block\n"
@@ -91,6 +93,7 @@ asyncio.run(main())""",
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("world", USES)
 def test_a_client_without_trio_imports_neither_trio_nor_the_server(world):
     use = f"from cluster.client.{world} import connect\n{USES[world]}"
@@ -127,6 +130,7 @@ codec = Codec()
 assert codec.decode(codec.encode(FrameHeader(1, 2, 3), answers, 0.0), 0.0).messages == answers"""
 
 
+@pytest.mark.slow
 def test_ordinary_answers_are_read_without_the_converter():
     assert "cattrs" not in loaded(ANSWERS, after="")
     refused = "[op.Refused(1, op.FailureCode.OVERLOADED, 'busy')]"

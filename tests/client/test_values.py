@@ -121,6 +121,7 @@ def test_a_batch_of_keys_is_each_key_by_itself(keys):
     assert outcome_of(encode_keys, iter(keys)) == expected
 
 
+@pytest.mark.slow
 @given(st.lists(PLAIN | st.just((1,)), max_size=5) | st.lists(st.binary(), max_size=5))
 def test_a_batch_of_values_is_each_value_by_itself(values):
     codec = ValueCodec()
@@ -132,6 +133,7 @@ def through(codec, value, expiry_ms=0):
     return codec.decode(rec.check(rec.make(STAMP, codec.encode(value), expiry_ms), 10**6))
 
 
+@pytest.mark.slow
 @given(PLAIN, st.sampled_from([0, 10**12]))
 def test_values_come_back_as_they_were(value, expiry_ms):
     back = through(ValueCodec(), value, expiry_ms)
@@ -139,6 +141,7 @@ def test_values_come_back_as_they_were(value, expiry_ms):
     assert type(back) is type(value)
 
 
+@pytest.mark.slow
 @given(PLAIN)
 def test_a_serializer_takes_the_place_of_msgpack(value):
     codec = ValueCodec(Pickler())
@@ -151,6 +154,7 @@ def test_a_serializer_carries_what_msgpack_does_not():
     assert through(ValueCodec(Pickler()), (1, {2})) == (1, {2})
 
 
+@pytest.mark.slow
 @given(PLAIN)
 def test_the_pass_on_serializer_returns_packed_values_that_round_trip(value):
     passing, other = ValueCodec(PassOn()), ValueCodec()

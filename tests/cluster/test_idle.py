@@ -54,6 +54,7 @@ async def idle_work(nodes, keys):
         return {kind: total / nodes for kind, total in work.items()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keys", [0, 200])
 @virtual()
 async def test_an_idle_node_does_as_little_in_a_large_cluster_as_in_a_small_one(keys):
@@ -62,6 +63,7 @@ async def test_an_idle_node_does_as_little_in_a_large_cluster_as_in_a_small_one(
     assert 0 < large["timers"] <= 1.25 * small["timers"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_requests_that_are_over_leave_nothing_behind():
     async with memory_cluster(3) as cluster:

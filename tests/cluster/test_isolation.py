@@ -84,6 +84,7 @@ async def busy_node(monkeypatch):
             nursery.cancel_scope.cancel("the pop would block for ever")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_no_two_actors_reach_the_same_mutable_object(monkeypatch):
     async with busy_node(monkeypatch) as node:

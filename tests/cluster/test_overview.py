@@ -28,6 +28,7 @@ from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.core.telemetry.test_history import sample
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_overview_has_all_members_and_no_finding():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
@@ -45,6 +46,7 @@ async def test_an_overview_has_all_members_and_no_finding():
         assert [each["disk"] for each in body["nodes"]] == [None] * 3
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_summary_counts_each_key_once():
     async with memory_cluster(5) as cluster, cluster.client() as cache:
@@ -76,6 +78,7 @@ def with_history(monkeypatch):
     monkeypatch.setattr(Wiring, "absent", property(lambda wiring: absent(wiring) - {"history"}))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("with_history")
 @virtual()
 async def test_the_history_goes_on_after_all_clocks_were_set_back():
@@ -88,6 +91,7 @@ async def test_the_history_goes_on_after_all_clocks_were_set_back():
             assert 0 <= body["at_ms"] - body["history"][-1]["at_ms"] <= 2 * STEP_S * 1000
 
 
+@pytest.mark.slow
 @virtual()
 async def test_many_ordered_databases_are_read_in_time_between_distant_nodes():
     async with memory_cluster(3) as cluster:
@@ -101,6 +105,7 @@ async def test_many_ordered_databases_are_read_in_time_between_distant_nodes():
         ]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_outside_the_ring_passes_on_a_change_with_empty_lists():
     async with memory_cluster(3) as cluster:
@@ -109,6 +114,7 @@ async def test_a_node_outside_the_ring_passes_on_a_change_with_empty_lists():
         assert (await cluster.ask("n4", "change", join=["n4"], leave=[], weights={}))["committed"]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("with_history")
 @virtual()
 async def test_the_history_of_one_member_outlasts_it():

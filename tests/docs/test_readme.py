@@ -36,6 +36,7 @@ def ci_commands():
     return done.stdout.splitlines()
 
 
+@pytest.mark.slow
 def test_ci_runs_the_test_commands_of_the_readme_before_it_installs_anything_else():
     first, long_tests = TEST_COMMANDS.findall(README)
     set_up, _, tests = first.rpartition(" && ")
@@ -61,6 +62,7 @@ def test_the_readme_sets_everything_up_in_two_commands():
     assert " -e '.[redis,lua]' " in cluster
 
 
+@pytest.mark.slow
 def test_nothing_advises_to_install_this_package_by_its_name():
     """It is on no index, where anybody could publish something else under this name."""
     sources = [
@@ -108,6 +110,7 @@ def test_every_run_of_the_tutorial_says_how_it_exits():
     assert {code for _, code in RUNS} <= set(SAID)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("command", "code"), RUNS)
 def test_a_run_of_the_tutorial_exits_as_it_says(command, code, tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)

@@ -30,11 +30,13 @@ def build(source, site, *options):
     return done.returncode, done.stderr
 
 
+@pytest.mark.slow
 def test_every_link_leads_somewhere_and_every_page_is_in_the_navigation(tmp_path):
     code, warnings = build(ROOT, tmp_path, *ONLY_LINKS)
     assert code == 0, f"{warnings}\nThe end of docs/README.md explains the navigation."
 
 
+@pytest.mark.slow
 def test_broken_links_and_forgotten_pages_fail_the_build(tmp_path):
     docs = tmp_path / "docs"
     docs.mkdir()

@@ -61,6 +61,7 @@ def alive(pid):
     return True
 
 
+@pytest.mark.slow
 async def test_nodes_are_up_within_the_block_and_gone_after_it(command, tmp_path):
     async with launch_cluster(3, command=command, log_dir=tmp_path) as cluster:
         assert [node.id for node in cluster.nodes] == ["n1", "n2", "n3"]
@@ -73,6 +74,7 @@ async def test_nodes_are_up_within_the_block_and_gone_after_it(command, tmp_path
     assert not any(node.running for node in cluster.nodes)
 
 
+@pytest.mark.slow
 async def test_the_first_node_is_the_seed_of_the_others(command, tmp_path):
     async with launch_cluster(3, command=command, log_dir=tmp_path) as cluster:
         first = cluster.addresses[0]
@@ -126,6 +128,7 @@ async def test_a_node_that_is_not_ready_in_time_is_told_and_ended(command, tmp_p
             pytest.fail("it started")
 
 
+@pytest.mark.slow
 async def test_kill_is_sigkill_and_restart_comes_back_at_the_same_address(command, tmp_path):
     async with launch_cluster(3, command=command, log_dir=tmp_path) as cluster:
         second = cluster.nodes[1]

@@ -70,6 +70,7 @@ def state_of_process():
     )
 
 
+@pytest.mark.slow
 def test_the_process_is_left_alone_and_the_log_is_silent_unless_asked_for():
     lines = []
     sink = logger.add(lambda line: lines.append(line.record["name"]))
@@ -139,6 +140,7 @@ def test_the_crash_of_a_node_is_raised_at_the_end_of_its_block(monkeypatch):
         node.close()
 
 
+@pytest.mark.slow
 def test_a_cluster_goes_on_without_a_node_and_takes_it_back():
     with local.nodes(3, virtual_nodes=256) as cluster, connect(*cluster.addresses) as cache:
         first, second, _ = cluster.nodes
@@ -152,6 +154,7 @@ def test_a_cluster_goes_on_without_a_node_and_takes_it_back():
     assert threads() == []
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
 def test_a_forked_process_uses_the_node_and_keeps_neither_ports_nor_directory(tmp_path):
     ours, theirs = socket.socketpair()

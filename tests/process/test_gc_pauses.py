@@ -35,6 +35,7 @@ def longest_s(registry):
     return family.labels().value
 
 
+@pytest.mark.slow
 def test_the_longest_collection_is_kept(registry):
     with collector_watched(registry):
         assert gc.get_freeze_count() > 0
@@ -50,6 +51,7 @@ def test_the_longest_collection_is_kept(registry):
         assert longest_s(registry) >= longest
 
 
+@pytest.mark.slow
 def test_all_is_as_before_after_the_block(registry):
     before, threshold = list(gc.callbacks), gc.get_threshold()
     with collector_watched(registry):
@@ -59,6 +61,7 @@ def test_all_is_as_before_after_the_block(registry):
     assert gc.get_threshold() == threshold
 
 
+@pytest.mark.slow
 def test_live_objects_are_frozen_and_no_garbage_remains(registry):
     with collector_watched(registry):
         before = gc.get_freeze_count()
@@ -99,6 +102,7 @@ async def collect(times, clock, every_s):
     await trio.testing.wait_all_tasks_blocked()
 
 
+@pytest.mark.slow
 async def test_collections_are_rare_only_for_a_while_after_frequent_ones(registry, mock_clock):
     with collector_watched(registry):
         quiet, callbacks = gc.get_threshold(), list(gc.callbacks)

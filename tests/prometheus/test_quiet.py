@@ -1,5 +1,6 @@
 """Restarts and ring changes that go well raise no alert, and the doctor finds nothing."""
 
+import pytest
 import trio
 
 from actors.testing import virtual
@@ -10,6 +11,7 @@ WITHOUT_DELAY = ("possible_data_loss_total", "ring_conflicts_total", "refutation
 """Counters whose alerts fire at once; all other alerts wait some minutes."""
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_rolling_restart_and_a_node_that_joins_are_no_reason_for_an_alert():
     async with memory_cluster(3, insecure=True) as cluster, cluster.client(timeout=10.0) as cache:

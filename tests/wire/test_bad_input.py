@@ -283,6 +283,7 @@ def test_random_content(content):
     survives(json.dumps(content, default=repr).encode(), CODECS["json"])
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(st.sampled_from(sorted(TAGS.values())), st.lists(PLAIN, max_size=10))
 def test_random_fields_of_a_known_message(tag, fields):
@@ -291,6 +292,7 @@ def test_random_fields_of_a_known_message(tag, fields):
     survives(frame, CODECS["json"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("codec", CODECS.values(), ids=list(CODECS))
 @settings(max_examples=150, deadline=None)
 @given(messages=st.lists(MESSAGES, min_size=1, max_size=3), seed=st.integers(0, 1 << 32))
@@ -315,6 +317,7 @@ def test_mutated_frames(codec, messages, seed):
     survives(bytes(frame), codec)
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(MESSAGES, st.lists(st.tuples(st.integers(0, 9), PLAIN), max_size=2), st.integers(-2, 2))
 def test_compiled_readers_and_writers_agree_with_the_general_hooks(message, changes, longer):

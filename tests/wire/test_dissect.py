@@ -16,6 +16,7 @@ HEADER = FrameHeader((1 << 63) + 5, 7, (1 << 64) - 1)
 CODECS = ("msgpack", "json")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CODECS)
 @settings(max_examples=60, deadline=None)
 @given(sent=st.lists(MESSAGES, max_size=4), data=st.data())

@@ -17,6 +17,7 @@ def envelope(n, weight=0):
 STEPS = st.lists(st.sampled_from(["put", "control", "take", "newest", "wait"]), max_size=60)
 
 
+@pytest.mark.slow
 @given(steps=STEPS, capacity=st.integers(1, 4))
 def test_lanes_behave_as_two_queues(steps, capacity):
     async def run():

@@ -2,6 +2,7 @@
 
 import math
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
@@ -74,6 +75,7 @@ class TimerMachine(RuleBasedStateMachine):
 
 
 TestTimerMachine = TimerMachine.TestCase
+TestTimerMachine = pytest.mark.slow(TestTimerMachine)
 TestTimerMachine.settings = settings(max_examples=60, stateful_step_count=40, deadline=None)
 
 

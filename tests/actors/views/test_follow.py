@@ -208,6 +208,7 @@ def test_the_command_ends_with_ctrl_c(capsys, tmp_path, monkeypatch):
     assert [json.loads(line)["message_id"] for line in lines] == ["1"]
 
 
+@pytest.mark.slow
 def test_a_real_process_shows_new_records_at_once_and_ends_with_a_signal(tmp_path):
     path = tmp_path / "f"
     process = subprocess.Popen(

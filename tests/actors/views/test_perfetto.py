@@ -104,6 +104,7 @@ def test_other_events_are_instants_and_failures_end_their_slice(capsys, tmp_path
     ]  # fmt: skip
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kept", [50_000, 3])
 def test_the_trace_of_a_rough_world(capsys, tmp_path, monkeypatch, kept):
     monkeypatch.setattr(perfetto, "MESSAGES_MAX", kept)

@@ -3,6 +3,7 @@
 import random
 import re
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -172,6 +173,7 @@ NASTY = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(NASTY, NASTY, NASTY, st.integers(0, 1000))
 def test_any_names_and_any_records_make_a_diagram(node, actor, word, seed):
     rng = random.Random(seed)

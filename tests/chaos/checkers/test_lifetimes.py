@@ -189,6 +189,7 @@ def history_of(make):
     return History.from_json(attrs.asdict(one) for one in make.ordered())
 
 
+@pytest.mark.slow
 def test_against_every_choice_of_touches():
     """The comparison tries every subset of the touches that may have found the value, at every
     moment.
@@ -292,6 +293,7 @@ def test_a_value_may_be_read_under_the_version_that_an_expire_gave_it(make):
     assert check_history(history_of(make)) == []
 
 
+@pytest.mark.slow
 def test_against_every_order_of_touches_and_expires():
     rng = random.Random(2)
     seen = set()

@@ -177,6 +177,7 @@ def test_operations_still_open_at_the_end():
     assert check_history(history) == []
 
 
+@pytest.mark.slow
 def test_the_work_grows_in_step_with_the_history():
     def calls(count):
         history = busy_history(random.Random(1), count, keys=5)

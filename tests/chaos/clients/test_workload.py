@@ -17,6 +17,7 @@ ALL_KINDS = {
 }  # fmt: skip
 
 
+@pytest.mark.slow
 def test_every_operation_is_recorded_with_its_outcome():
     async def scenario(world):
         async with world.client() as client:
@@ -125,6 +126,7 @@ def test_increments_from_a_unique_stored_number_are_no_violation():
     assert not run.violations
 
 
+@pytest.mark.slow
 def test_a_workload_keeps_registers_and_counters_apart():
     async def scenario(world):
         mix = {**ALL_KINDS, "add": 1, "replace": 3, "incr": 3}
@@ -151,6 +153,7 @@ def test_a_workload_keeps_registers_and_counters_apart():
     assert not run.violations
 
 
+@pytest.mark.slow
 def test_a_mixed_workload_has_all_levels_on_the_same_keys_and_goes_on_to_new_ones():
     async def scenario(world):
         mix = {**ALL_KINDS, "add": 1, "replace": 3, "incr": 3, "expire": 1}
@@ -171,6 +174,7 @@ def test_a_mixed_workload_has_all_levels_on_the_same_keys_and_goes_on_to_new_one
     assert not run.violations
 
 
+@pytest.mark.slow
 def test_chains_lead_to_the_trace_of_the_nodes():
     async def scenario(world):
         async with world.client() as client:
@@ -187,6 +191,7 @@ def test_chains_lead_to_the_trace_of_the_nodes():
     play(scenario)
 
 
+@pytest.mark.slow
 def test_an_error_is_recorded_as_failed_only_if_it_certainly_had_no_effect():
     async def scenario(world):
         async with AsyncExitStack() as stack:
@@ -232,6 +237,7 @@ def test_an_error_is_recorded_as_failed_only_if_it_certainly_had_no_effect():
     assert last.error.startswith("Unavailable: ")
 
 
+@pytest.mark.slow
 def test_a_batch_has_an_outcome_for_each_of_its_keys():
     async def scenario(world):
         owners = {key: (await world.ask("n1", "ring", key=key))["owners"] for key in "abcdefghijkl"}
@@ -277,6 +283,7 @@ def test_values_are_text_and_never_written_twice():
     assert len(play(scenario).history.operations) == 1
 
 
+@pytest.mark.slow
 def test_a_client_may_draw_a_level_for_each_operation():
     async def scenario(world):
         async with world.workload(clients=2, rate=100, levels=("ONE+QUORUM+ALL", "ALL")):
@@ -319,6 +326,7 @@ def test_a_workload_has_its_rate_its_mix_and_values_of_its_own():
     assert not run.violations
 
 
+@pytest.mark.slow
 def test_a_workload_that_begins_behind_a_cut_connects_later_or_gives_up():
     async def scenario(world):
         fault = world.partition("c*", "n*")
@@ -338,6 +346,7 @@ def test_a_workload_that_begins_behind_a_cut_connects_later_or_gives_up():
     play(scenario)
 
 
+@pytest.mark.slow
 def test_a_client_waits_its_turn_and_makes_nothing_up():
     async def scenario(world):
         async with world.workload(clients=1, rate=100, timeout_s=1) as load:

@@ -14,6 +14,7 @@ def explore(*arguments):
     return options.act(options)
 
 
+@pytest.mark.slow
 def test_a_failure_comes_with_the_command_that_replays_it(capsys):
     with mutated("unasked-owner-is-ruled-out"):
         assert explore("--schedules", "60", "--themes", "guesses") == 1

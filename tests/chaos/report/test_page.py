@@ -107,6 +107,7 @@ def test_a_folder_that_is_not_there_is_an_error(tmp_path):
         write(sample_run(10), tmp_path / "nowhere" / "report.html")
 
 
+@pytest.mark.slow
 def test_it_needs_nothing_from_elsewhere(page):
     text = render(sample_run())
     assert "://" not in text

@@ -20,6 +20,7 @@ def test_there_is_no_percentile_of_nothing():
     assert percentile([], 0.5) is None
 
 
+@pytest.mark.slow
 @given(st.lists(st.floats(0, 1), min_size=1), st.floats(0, 1))
 def test_a_percentile_is_not_exceeded_by_its_share(values, share):
     ordered = sorted(values)

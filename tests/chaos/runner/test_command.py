@@ -19,6 +19,7 @@ from chaos.runner.scenario import Scenario, command_of
 from tests.chaos.kit.playing import DIFFERS, HOLDS
 
 
+@pytest.mark.slow
 def test_the_command_tells_people_what_happened(written, capsys):
     path = written(HOLDS)
     assert main(["run", path, "--seed", "4"]) == 0
@@ -36,6 +37,7 @@ def test_the_command_that_repeats_a_run_can_be_pasted():
     ]  # fmt: skip
 
 
+@pytest.mark.slow
 def test_the_command_shows_violations_and_where_to_look(written, capsys, tmp_path):
     assert main(["run", written(DIFFERS), "--trace", str(tmp_path / "kept")]) == 1
     told = capsys.readouterr().out
@@ -45,6 +47,7 @@ def test_the_command_shows_violations_and_where_to_look(written, capsys, tmp_pat
     assert f"traces, log and history: {tmp_path / 'kept'}" in told
 
 
+@pytest.mark.slow
 def test_the_command_writes_json(written, capsys, tmp_path):
     arguments = ["run", written(DIFFERS), "--json", "--trace", str(tmp_path / "kept")]
     assert main([*arguments, "--replication-factor", "3", "--option", "request_timeout_s=1.5"]) == 1
@@ -55,6 +58,7 @@ def test_the_command_writes_json(written, capsys, tmp_path):
     )
 
 
+@pytest.mark.slow
 def test_the_command_writes_a_report(written, capsys, tmp_path):
     report = tmp_path / "report.html"
     assert main(["run", written(HOLDS), "--report", str(report)]) == 0
@@ -114,6 +118,7 @@ def test_a_reader_that_leaves_is_no_error(written, arguments):
     assert process.returncode == EXIT_PIPE
 
 
+@pytest.mark.slow
 def test_the_output_reports_skipped_checks(written, capsys):
     text = """
 NODES = 5
@@ -128,6 +133,7 @@ async def scenario(world):
     assert "\n  not looked at: " in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_text_of_users_stays_on_its_line_and_steers_no_terminal(written, capsys):
     text = HOLDS.replace("world.heal()", 'raise ValueError("[red]a\\x1b[2Jb")')
     assert text != HOLDS
@@ -135,6 +141,7 @@ def test_text_of_users_stays_on_its_line_and_steers_no_terminal(written, capsys)
     assert r"ValueError: [red]a\e[2Jb" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_a_report_that_fails_after_the_run_does_not_take_its_verdict_along(written, capsys):
     full = OSError(28, "No space left on device", "report.html")
     with patch("chaos.report.page.write", side_effect=full):
@@ -151,11 +158,13 @@ def test_options_of_the_line_that_make_no_sense_end_with_code_2(capsys):
     assert "NAME=VALUE" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_run_in_which_nothing_was_asked_for_does_not_hold(written, capsys):
     assert main(["run", written("async def scenario(world):\n    await world.crash('n1')\n")]) == 2
     assert "\n  nothing was tested: no client did anything" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_without_settle_it_is_said_what_that_leaves_out(written, capsys):
     words = "\n  not looked at: final reads, convergence, idle silence (no `world.settle()`)\n"
     text = HOLDS.replace("await world.settle(timeout=20, idle_s=5)", "pass")
@@ -165,6 +174,7 @@ def test_without_settle_it_is_said_what_that_leaves_out(written, capsys):
     assert words not in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_a_name_that_nobody_has_ends_the_run_with_trace_and_seed_kept(
     written, capsys, tmp_path, monkeypatch
 ):

@@ -59,6 +59,7 @@ def run_of(text, written, **options):
     return run_simulated(load(written(text)), seed=1, **options)
 
 
+@pytest.mark.slow
 def test_a_scenario_that_holds(written, tmp_path):
     run = run_of(HOLDS, written, trace_dir=tmp_path / "kept")
     assert (run.verdict, run.error, run.violations) == (Verdict.HELD, "", ())
@@ -72,6 +73,7 @@ def test_a_scenario_that_holds(written, tmp_path):
     assert not (tmp_path / "kept").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("body", "verdict", "words"),
     [
@@ -173,6 +175,7 @@ def test_the_verdict_is_the_gravest_of_what_was_violated():
 # --------------------------------------------------------------------------- what is left
 
 
+@pytest.mark.slow
 def test_a_failure_leaves_traces_log_and_history(written, tmp_path):
     run = run_of(DIFFERS, written, trace_dir=tmp_path / "kept")
     assert run.verdict is Verdict.VIOLATED
@@ -189,6 +192,7 @@ def test_a_failure_leaves_traces_log_and_history(written, tmp_path):
         assert any(record.chain_id == chain for record in trace)
 
 
+@pytest.mark.slow
 def test_full_traces_change_nothing_about_a_run(written, tmp_path):
     bare = run_of(DIFFERS, written, flows=False)
     full = run_of(DIFFERS, written, trace_dir=tmp_path / "kept", trace=True)

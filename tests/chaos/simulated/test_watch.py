@@ -56,6 +56,7 @@ def test_a_node_that_does_not_answer_has_samples_like_any_other(fault, waiting):
     play(scenario)
 
 
+@pytest.mark.slow
 def test_a_queue_behind_a_frozen_actor_is_held_against_its_limit(monkeypatch):
     monkeypatch.setattr(worlds, "LIMITS", {**LIMITS, "mailbox messages": 40})
 
@@ -70,6 +71,7 @@ def test_a_queue_behind_a_frozen_actor_is_held_against_its_limit(monkeypatch):
     assert violation.text.startswith("mailbox messages of n1 was ")
 
 
+@pytest.mark.slow
 def test_gauges_count_unsettled_outcomes_and_undelivered_rounds():
     async def scenario(world):
         world.clog("n1", "n3")
@@ -89,6 +91,7 @@ def test_gauges_count_unsettled_outcomes_and_undelivered_rounds():
         assert max(each.gauges[gauge] for each in samples) > 0, gauge
 
 
+@pytest.mark.slow
 def test_gauges_that_no_node_tells_are_named(monkeypatch):
     monkeypatch.setattr(worlds, "LIMITS", {**LIMITS, "ghosts": 1})
     ended = run(work)
@@ -99,6 +102,7 @@ def test_gauges_that_no_node_tells_are_named(monkeypatch):
 # --------------------------------------------------------------------------- looking meanwhile
 
 
+@pytest.mark.slow
 def test_looking_at_a_run_that_goes_on_changes_nothing_about_it():
     async def looked_at(world):
         async with world.workload(clients=5, keys=20, rate=300):
@@ -117,6 +121,7 @@ def test_looking_at_a_run_that_goes_on_changes_nothing_about_it():
     assert not one.violations
 
 
+@pytest.mark.slow
 def test_a_look_meanwhile_counts_what_is_under_way_as_unknown():
     async def scenario(world):
         async with world.client() as writer, world.client(level="ONE") as reader:
@@ -170,6 +175,7 @@ def failing(cls, method, at):
     return fail
 
 
+@pytest.mark.slow
 def test_an_actor_that_crashes_while_the_cluster_is_founded_is_noticed(monkeypatch):
     monkeypatch.setattr(Peers, "receive", failing(Peers, "receive", at=3))
     ended = run(work)
@@ -189,6 +195,7 @@ def test_a_cluster_that_cannot_be_founded_says_which_node_ended_of_what(monkeypa
     assert {each.property for each in ended.violations} == {NO_CRASH}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", ["received", "flush", "connected"])
 @pytest.mark.parametrize("at", [1, 3])
 def test_code_of_a_client_that_fails_ends_the_run(monkeypatch, method, at):
@@ -212,6 +219,7 @@ async def crash_and_stop(world):
     await world.settle(**NO_IDLING)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("trace", [True, False])
 def test_the_trace_of_a_crash_ends_there_and_that_of_a_stop_is_whole(tmp_path, trace):
     async def scenario(world):
@@ -229,6 +237,7 @@ def test_the_trace_of_a_crash_ends_there_and_that_of_a_stop_is_whole(tmp_path, t
     assert "/n1/replicator" in stopped
 
 
+@pytest.mark.slow
 def test_a_life_that_was_killed_logs_nothing_more(tmp_path):
     ended = run(crash_and_stop, trace_dir=tmp_path, trace=True)
     lines = (tmp_path / "nodes.log").read_text().splitlines()

@@ -24,6 +24,7 @@ def test_a_seed_always_draws_the_same_plan():
     assert len({str(draw(seed)) for seed in range(20)}) == 20
 
 
+@pytest.mark.slow
 def test_steps_lie_in_the_first_phase_in_order_of_time():
     for seed in SEEDS:
         steps = draw(seed, ALL_KINDS).steps
@@ -32,6 +33,7 @@ def test_steps_lie_in_the_first_phase_in_order_of_time():
         assert all(0.0 < step.at_s <= step.end_s <= SAFETY_S for step in steps)
 
 
+@pytest.mark.slow
 def test_no_more_nodes_end_or_stay_broken_than_every_key_survives():
     seen = 0
     for seed in SEEDS:
@@ -45,6 +47,7 @@ def test_no_more_nodes_end_or_stay_broken_than_every_key_survives():
     assert seen > 20
 
 
+@pytest.mark.slow
 def test_memory_is_lost_and_comes_back_unless_it_is_asked_for_otherwise():
     def returns(kinds):
         return sum(
@@ -57,6 +60,7 @@ def test_memory_is_lost_and_comes_back_unless_it_is_asked_for_otherwise():
     assert returns(DEFAULT_KINDS) > 50
 
 
+@pytest.mark.slow
 def test_every_kind_of_fault_is_drawn_and_most_plans_have_several_that_overlap():
     drawn, overlapping = set(), 0
     for seed in SEEDS:
@@ -76,6 +80,7 @@ def test_a_new_kind_leaves_the_draws_of_the_others_as_they_were():
         assert draw(seed, ("drop",)) == draw(seed, ("drop",))
 
 
+@pytest.mark.slow
 def test_where_the_ring_changes_copies_move_at_every_pace():
     plans = [plan for seed in SEEDS if "ring" in (plan := draw(seed, ORDINARY)).kinds]
     paces = [plan.options["rebalance_rate"] for plan in plans]
@@ -83,6 +88,7 @@ def test_where_the_ring_changes_copies_move_at_every_pace():
     assert 0.1 < paces.count(None) / len(paces) < 0.3
 
 
+@pytest.mark.slow
 def test_methods_and_arguments_are_those_of_the_world():
     for seed in SEEDS:
         for step in draw(seed, ALL_KINDS).steps:
@@ -115,6 +121,7 @@ def is_cold(load):
     return load.options.get("key_prefix") == "cold"
 
 
+@pytest.mark.slow
 def test_in_most_plans_clients_duel_for_registers_and_counters():
     duels = [
         load.options
@@ -127,6 +134,7 @@ def test_in_most_plans_clients_duel_for_registers_and_counters():
     assert all(load["clients"] > 2 and load["keys"] <= 5 for load in duels)
 
 
+@pytest.mark.slow
 def test_in_the_other_plans_all_levels_meet_on_the_same_keys():
     plans = [draw(seed, ORDINARY).loads for seed in SMALL_SEEDS]
     assert all(sum(is_atomic(load) or is_mixed(load) for load in loads) == 1 for loads in plans)
@@ -137,6 +145,7 @@ def test_in_the_other_plans_all_levels_meet_on_the_same_keys():
     assert {kind for load in mixed for kind in load["mix"]} == set(KINDS_OF_OPERATIONS)
 
 
+@pytest.mark.slow
 def test_a_third_of_the_plans_has_redis_clients_and_most_of_these_have_subscribers():
     plans = [[one.options for one in draw(seed, ORDINARY).loads] for seed in SMALL_SEEDS]
     redis = [load for loads in plans for load in loads if "subscribers" in load]
@@ -145,6 +154,7 @@ def test_a_third_of_the_plans_has_redis_clients_and_most_of_these_have_subscribe
     assert 0.45 < sum("readonly" in load for load in redis) / len(redis) < 0.75
 
 
+@pytest.mark.slow
 def test_in_a_third_of_the_plans_nothing_ends_and_in_some_touches_outlive_values():
     lasting = outliving = 0
     for seed in SMALL_SEEDS:
@@ -162,6 +172,7 @@ def test_in_a_third_of_the_plans_nothing_ends_and_in_some_touches_outlive_values
     assert outliving > 0.15 * len(SMALL_SEEDS)
 
 
+@pytest.mark.slow
 def test_three_plans_in_ten_use_ordered_databases_and_the_others_stay_as_they_are():
     plans = [draw(seed) for seed in SEEDS]
     others = [plan for plan in plans if all("database" not in one.options for one in plan.loads)]
@@ -169,6 +180,7 @@ def test_three_plans_in_ten_use_ordered_databases_and_the_others_stay_as_they_ar
     assert all(plan == draw(plan.seed, ORDINARY) for plan in others)
 
 
+@pytest.mark.slow
 def test_plans_with_only_ordered_databases_have_no_other_clients_but_all_faults():
     plans = [draw(seed, chosen_kinds("+only_ordered")) for seed in SEEDS]
     assert all(plan.loads and plan.nodes <= 6 for plan in plans)
@@ -177,6 +189,7 @@ def test_plans_with_only_ordered_databases_have_no_other_clients_but_all_faults(
     assert 0.1 < sum("memory_max_bytes" in plan.options for plan in plans) / len(plans) < 0.2
 
 
+@pytest.mark.slow
 def test_timers_are_drawn_and_in_most_plans_some_are_much_shorter_than_usual():
     usual = {"hint_ttl_s": 10800.0, "probe_interval_s": 1.0, "sync_interval_s": 10.0}
     drawn = [draw(seed).options for seed in SEEDS]
@@ -187,6 +200,7 @@ def test_timers_are_drawn_and_in_most_plans_some_are_much_shorter_than_usual():
     assert len(short) > len(drawn) / 2
 
 
+@pytest.mark.slow
 def test_clocks_are_never_so_wrong_that_no_time_to_live_can_be_checked():
     for seed in SEEDS:
         skews = [step for step in draw(seed).steps if step.method == "skew"]

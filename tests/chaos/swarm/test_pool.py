@@ -4,6 +4,8 @@ import sys
 import time
 from collections import deque
 
+import pytest
+
 from chaos.swarm import pool as pool_module
 from chaos.swarm.pool import Lost, Pool
 
@@ -26,6 +28,7 @@ def next_of(tasks):
     return lambda: waiting.popleft() if waiting else None
 
 
+@pytest.mark.slow
 def test_every_task_is_done_by_processes_of_different_hash_seeds():
     pool = Pool(work, jobs=2, limit_s=lambda _: 60.0, hash_seed=11)
     done = list(pool.run(next_of(range(6))))
@@ -36,6 +39,7 @@ def test_every_task_is_done_by_processes_of_different_hash_seeds():
     assert "PYTHONHASHSEED" not in os.environ or os.environ["PYTHONHASHSEED"] not in ("11", "12")
 
 
+@pytest.mark.slow
 def test_a_process_that_hangs_or_dies_is_replaced_and_its_task_reported(monkeypatch):
     monkeypatch.setattr(pool_module, "SLOWER_MAX", 200.0)  # so that a busy machine is no hanging
     limits = {"hang": 0.005, "spin": 0.5}

@@ -9,6 +9,7 @@ from tests.chaos.kit.playing import play
 REDIS = {"resp": "0.0.0.0:6379"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["direct", "coordinator", "redis"])
 def test_a_burst_takes_the_given_way_to_a_key_of_the_given_owner(way):
     async def scenario(world):
@@ -40,6 +41,7 @@ def test_owners_that_are_apart_stamp_even_the_writes_of_one_caller_too_low():
     assert run.counters["restamps"] > 0
 
 
+@pytest.mark.slow
 def test_messages_share_frames_while_nodes_are_busy():
     def shared(*, is_stopped):
         async def scenario(world):

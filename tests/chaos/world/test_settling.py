@@ -23,6 +23,7 @@ def left_out(run):
     return [text.removeprefix(NOT_LOOKED_AT) for text in texts(run) if NOT_LOOKED_AT in text]
 
 
+@pytest.mark.slow
 def test_a_liveness_violation_names_the_remaining_faults():
     async def scenario(world):
         world.pause("n1")
@@ -38,6 +39,7 @@ def test_a_liveness_violation_names_the_remaining_faults():
     assert "n3 sees n2 as unreachable" in violation.text
 
 
+@pytest.mark.slow
 def test_nodes_that_are_gone_for_good_are_not_waited_for():
     async def scenario(world):
         async with world.workload(clients=2, rate=50):
@@ -83,6 +85,7 @@ def test_without_any_node_nothing_is_live():
     assert "no node is left" in run.violations[0].text
 
 
+@pytest.mark.slow
 def test_owners_that_differ_are_found_without_a_read_and_agree_after_reads():
     async def scenario(world):
         async with world.client() as client:
@@ -107,6 +110,7 @@ def test_owners_that_differ_are_found_without_a_read_and_agree_after_reads():
     ]  # fmt: skip
 
 
+@pytest.mark.slow
 def test_owners_that_differ_in_a_write_of_unknown_outcome_name_it():
     async def scenario(world):
         async with world.client() as client:
@@ -125,6 +129,7 @@ def test_owners_that_differ_in_a_write_of_unknown_outcome_name_it():
     ]  # fmt: skip
 
 
+@pytest.mark.slow
 def test_a_node_that_nobody_reaches_is_noted_among_the_members():
     async def scenario(world):
         world.isolate("n1")
@@ -175,6 +180,7 @@ def test_without_any_key_there_is_nothing_to_miss():
     assert not left_out(run)
 
 
+@pytest.mark.slow
 def test_keys_that_are_not_looked_at_are_told():
     async def scenario(world):
         await write(world, 30)
@@ -199,6 +205,7 @@ def test_keys_that_are_not_looked_at_are_told():
     ]
 
 
+@pytest.mark.slow
 def test_owners_that_all_live_must_agree_after_reads_though_another_node_is_gone():
     async def forgets(world, node, key):
         """Report n1 as a node that holds no record and cannot be repaired."""
@@ -215,6 +222,7 @@ def test_owners_that_all_live_must_agree_after_reads_though_another_node_is_gone
     assert CONVERGENCE_AFTER_READS in {each.property for each in run.violations}
 
 
+@pytest.mark.slow
 def test_sets_of_owners_for_which_no_key_is_found_are_told(monkeypatch):
     monkeypatch.setattr(settling, "PROBES_MAX", 1)
 
@@ -228,6 +236,7 @@ def test_sets_of_owners_for_which_no_key_is_found_are_told(monkeypatch):
     assert text.endswith("no key of theirs was found")
 
 
+@pytest.mark.slow
 def test_comparisons_of_equal_copies_are_silence_however_often_nodes_compare():
     async def scenario(world):
         async with world.client() as client:

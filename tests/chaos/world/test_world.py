@@ -185,6 +185,7 @@ def test_resume_ends_every_pause_and_a_crash_leaves_nothing_of_it():
     assert all(event.end_s is not None for event in run.events)
 
 
+@pytest.mark.slow
 def test_a_lagging_node_is_slow_until_the_fault_ends():
     async def scenario(world):
         async def took_s():
@@ -205,6 +206,7 @@ def test_a_lagging_node_is_slow_until_the_fault_ends():
     play(scenario)
 
 
+@pytest.mark.slow
 def test_frozen_slow_and_full_actors():
     async def scenario(world):
         async with world.client(timeout_s=0.5) as client:
@@ -224,6 +226,7 @@ def test_frozen_slow_and_full_actors():
     play(scenario)
 
 
+@pytest.mark.slow
 def test_clocks_are_set_moved_and_set_back_also_over_lives():
     async def scenario(world):
         async def wall_ms(node):
@@ -248,6 +251,7 @@ def test_clocks_are_set_moved_and_set_back_also_over_lives():
 # --------------------------------------------------------------------------- lives
 
 
+@pytest.mark.slow
 def test_a_restarted_node_is_empty_and_has_its_name_and_address():
     async def scenario(world):
         async with world.client() as client:
@@ -276,6 +280,7 @@ def test_a_restarted_node_is_empty_and_has_its_name_and_address():
     ]  # fmt: skip
 
 
+@pytest.mark.slow
 def test_losing_unreplicated_writes_in_a_restart_is_no_violation():
     async def scenario(world):
         async with world.client(level="ONE") as client:
@@ -294,6 +299,7 @@ def test_losing_unreplicated_writes_in_a_restart_is_no_violation():
     assert any(each.final and each.value is None for each in run.history.operations)
 
 
+@pytest.mark.slow
 def test_a_node_that_is_added_joins_without_owning_anything():
     async def scenario(world):
         name = await world.add_node()
@@ -304,6 +310,7 @@ def test_a_node_that_is_added_joins_without_owning_anything():
     assert not play(scenario).violations
 
 
+@pytest.mark.slow
 def test_an_actor_that_crashes_without_a_fault_is_noticed():
     async def scenario(world):
         world.cluster["n1"].crash("peers")
@@ -315,6 +322,7 @@ def test_an_actor_that_crashes_without_a_fault_is_noticed():
     assert "/n1/peers crashed: RuntimeError: planted" in run.violations[0].text
 
 
+@pytest.mark.slow
 def test_a_node_that_ends_by_itself_is_noticed_and_can_be_restarted():
     async def scenario(world):
         world.cluster["n1"].crash("replicator")
@@ -329,6 +337,7 @@ def test_a_node_that_ends_by_itself_is_noticed_and_can_be_restarted():
     assert not [each for each in run.violations if each.property == LIVENESS]
 
 
+@pytest.mark.slow
 def test_a_node_whose_clock_was_ahead_comes_back_as_the_real_one_does():
     async def scenario(world):
         jump = world.jump("n1", 5_000)
@@ -343,6 +352,7 @@ def test_a_node_whose_clock_was_ahead_comes_back_as_the_real_one_does():
     assert not play(scenario).violations
 
 
+@pytest.mark.slow
 def test_a_power_cut_ends_a_node_that_is_still_shutting_down():
     """Seed 2000777 of `+only_ordered`: the node ran on without power, and left seconds later."""
 

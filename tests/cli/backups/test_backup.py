@@ -67,6 +67,7 @@ async def run(cluster, *arguments, stdin=b"", token=None):
         cluster.network.kill("shell")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_values_of_every_kind_come_back_byte_for_byte(tmp_path):
     file = tmp_path / "backup"
@@ -117,6 +118,7 @@ async def test_values_expire_when_they_would_have_expired(tmp_path):
         assert (await cache.get_entry("ever")).expires_at is None
 
 
+@pytest.mark.slow
 @virtual()
 async def test_many_keys_are_listed_once_though_one_node_is_down(tmp_path, monkeypatch):
     monkeypatch.setattr(exporting, "LISTED_KEYS_MAX", 200)
@@ -147,6 +149,7 @@ async def test_many_keys_are_listed_once_though_one_node_is_down(tmp_path, monke
         assert await cache.get_many(NUMBERED) == wanted | {"n1": "mine"}
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_export_that_lacks_a_majority_ends_and_goes_on_later(tmp_path, monkeypatch):
     monkeypatch.setattr(exporting, "LISTED_KEYS_MAX", 200)
@@ -210,6 +213,7 @@ async def test_a_damaged_or_truncated_file_gives_what_is_whole(tmp_path, monkeyp
             assert text in ran.err
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_interrupted_import_names_the_place_where_it_goes_on(tmp_path, monkeypatch):
     monkeypatch.setattr(exporting, "LISTED_KEYS_MAX", 500)
@@ -257,6 +261,7 @@ async def test_ctrl_c_ends_an_import_between_two_portions(tmp_path, monkeypatch)
         assert "1000 keys were imported; continue with --from-byte " in ran.err
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_client_exports_and_imports_what_it_may_use(tmp_path, monkeypatch):
     monkeypatch.setattr(exporting, "LISTED_KEYS_MAX", 10)
@@ -367,6 +372,7 @@ async def execute(cache, key, *call):
     return answer
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize("options", [(), ("--skip-existing",)])
 async def test_all_that_nodes_can_hold_is_restored(tmp_path, options):
@@ -421,6 +427,7 @@ async def test_keys_that_nodes_refuse_are_named_and_all_others_stored(monkeypatc
         assert "further keys that are not restored are only counted" in ran.err
 
 
+@pytest.mark.slow
 @virtual()
 async def test_skip_existing_undoes_no_write_of_the_same_moment():
     keys = [b"count%d" % number for number in range(60)]

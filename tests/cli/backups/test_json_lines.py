@@ -120,6 +120,7 @@ def test_reading_goes_on_at_the_end_of_any_part():
         assert (rest[0][0], len(rest), list(bad)) == (b"%d" % count, 2500 - count, ["line 2501"])
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_name_chooses_the_format_and_the_content_is_recognised(tmp_path):
     starts = {"a.jsonl": b'{"key"', "a.NDJSON.gz": b'{"key"', "a.gz": b"hypercache export"}

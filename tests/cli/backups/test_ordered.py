@@ -82,6 +82,7 @@ async def with_queue(nodes=1, **options):
         yield cluster
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["backup.hc", "backup.jsonl"])
 @virtual()
 async def test_keys_of_every_kind_come_back(tmp_path, name):
@@ -104,6 +105,7 @@ async def test_keys_of_every_kind_come_back(tmp_path, name):
             assert await cache.get("redis-db16:short") == "ordinary"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_file_of_format_2_stays_readable():
     async with memory_cluster(1, **SMALL) as cluster:
@@ -125,6 +127,7 @@ async def test_only_a_file_with_ordered_keys_has_format_2():
         assert (await run(cluster, "export", "-")).out.startswith(START)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keeps", [True, False])
 @virtual(horizon_s=300)
 async def test_an_export_is_one_commit_of_a_database_that_changes(monkeypatch, keeps):
@@ -156,6 +159,7 @@ async def test_an_export_is_one_commit_of_a_database_that_changes(monkeypatch, k
     assert sorted(member[0].decode() for each in pieces for member in each.members) == tasks
 
 
+@pytest.mark.slow
 @virtual()
 async def test_skip_existing_keeps_keys_and_leaves_nothing_behind():
     async with with_queue() as cluster:
@@ -168,6 +172,7 @@ async def test_skip_existing_keeps_keys_and_leaves_nothing_behind():
         assert await call(cluster, *looks) == [1, b"new", b"old", 3]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_piece_whose_answer_is_lost_is_stored_once_and_the_key_appears_whole(monkeypatch):
     store, lengths = PieceSender._store, []
@@ -188,6 +193,7 @@ async def test_a_piece_whose_answer_is_lost_is_stored_once_and_the_key_appears_w
         assert lengths == [0] * (len(lengths) - 1) + [len(TASKS)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("missing", [0, 3, -1])
 @virtual(horizon_s=1000)
 async def test_a_key_that_lacks_a_piece_is_not_stored(missing):
@@ -239,6 +245,7 @@ async def test_a_bad_line_is_named_and_changes_nothing(fields, why):
         assert await call(cluster, ["get", "a"]) == [b"old"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_rights_are_those_of_the_names_with_the_prefix_of_the_database(tmp_path):
     rights = {
@@ -278,6 +285,7 @@ async def test_no_file_writes_a_page_or_a_register():
         assert await call(cluster, ["llen", "queue"]) == [len(TASKS)]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_status_doctor_and_info_count_keys_and_name_lost_pages():
     async with with_queue(3, resp="0.0.0.0:6379") as cluster:

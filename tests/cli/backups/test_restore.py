@@ -72,6 +72,7 @@ async def looked_at(tmp_path, *arguments):
     return ran, {key.decode(): value_of(record).decode() for key, record in pairs}
 
 
+@pytest.mark.slow
 @virtual()
 async def test_journals_of_nodes_fill_the_gaps_of_a_running_cluster(tmp_path, monkeypatch):
     monkeypatch.setattr(restoring, "LISTED_KEYS_MAX", 2)

@@ -2,6 +2,7 @@
 
 import json
 
+import pytest
 import trio
 
 from actors.testing import virtual
@@ -109,6 +110,7 @@ async def test_clients_are_listed_by_node_and_silent_nodes_are_named():
     assert (ran.code, rows) == (3, [])
 
 
+@pytest.mark.slow
 @virtual()
 async def test_nodes_answer_these_commands():
     async with memory_cluster(3) as cluster, cluster.client() as cache:

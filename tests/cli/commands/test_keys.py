@@ -10,6 +10,7 @@ from tests.cluster.kit.memory_cluster import ALL, memory_cluster
 from tests.cluster.requests.test_listing import NO_REPAIR, names, without
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_has_missed_deletes_and_another_one_writes():
     kept, late, gone = names("k", 5), names("l", 5), names("g", 70)
@@ -26,6 +27,7 @@ async def test_a_node_has_missed_deletes_and_another_one_writes():
         assert "may have been deleted" in ran.err
 
 
+@pytest.mark.slow
 @virtual()
 async def test_through_a_tunnel_to_a_node_that_has_missed_deletes():
     kept, gone = names("k", 200), names("g", 5)

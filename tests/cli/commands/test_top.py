@@ -146,6 +146,7 @@ async def test_without_an_answer_it_says_which_node_is_silent():
         assert "nowhere:7946" in ran.err
 
 
+@pytest.mark.slow
 @virtual()
 async def test_it_goes_on_when_the_only_target_fails():
     async with memory_cluster(3) as cluster:

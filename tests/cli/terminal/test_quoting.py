@@ -13,6 +13,7 @@ from cluster.errors import ConfigError
 KEYS = st.binary(min_size=1, max_size=30) | st.text(min_size=1, max_size=20).map(str.encode)
 
 
+@pytest.mark.slow
 @given(KEYS)
 def test_quoted_data_is_one_line_and_round_trips(data):
     for quote in (quoted, quoted_key):

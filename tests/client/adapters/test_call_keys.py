@@ -65,6 +65,7 @@ values = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(values, values)
 def test_texts_are_the_same_if_and_only_if_the_values_are(one, other):
     same = repr(one) == repr(other)  # repr distinguishes True from 1
@@ -104,6 +105,7 @@ print(CallKeys(made(2)).key_of(1), file=sys.stderr)
 """
 
 
+@pytest.mark.slow
 def test_every_process_makes_the_same_key_as_program_or_module(tmp_path):
     (tmp_path / "shop.py").write_text(SCRIPT)
     path = os.pathsep.join(["", *sys.path])

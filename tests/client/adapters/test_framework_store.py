@@ -178,6 +178,7 @@ def test_a_value_stored_with_another_serializer_is_a_miss(town, cache):
     assert cache.get(KEY) is None
 
 
+@pytest.mark.slow
 def test_while_the_cache_is_away_the_log_shows_no_key_and_counts_what_is_repeated(
     town, caplog, monkeypatch
 ):

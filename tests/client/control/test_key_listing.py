@@ -63,6 +63,7 @@ class Nodes:
         return found
 
 
+@pytest.mark.slow
 @POLLS
 @given(
     st.dictionaries(st.binary(min_size=1, max_size=2), st.sampled_from(["ab", "ac", "bc", "abc"])),

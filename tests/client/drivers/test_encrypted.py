@@ -84,10 +84,12 @@ def script_over_tls(script):
     assert (done.stdout, done.returncode) == ("fine\n", 0), done.stderr
 
 
+@pytest.mark.slow
 def test_forked_processes_leave_the_connections_of_their_parent_alone():
     script_over_tls(PRELOAD)
 
 
+@pytest.mark.slow
 def test_greenlets_share_it():
     script_over_tls(GEVENT)
 

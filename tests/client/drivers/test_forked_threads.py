@@ -185,6 +185,7 @@ except BaseException:
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "script",
     [PRELOAD, INSIDE, GEVENT, DAEMON, UWSGI],

@@ -61,6 +61,7 @@ async def use_in_parent(cache) -> None:
         assert await cache.get(f"k{number}") == number
 
 
+@pytest.mark.slow
 def test_the_child_is_told_and_the_parent_goes_on_with_the_same_connections():
     async def main() -> None:
         reading, writing = os.pipe()
@@ -93,6 +94,7 @@ def test_the_child_is_told_and_the_parent_goes_on_with_the_same_connections():
     run_and_fork(main)
 
 
+@pytest.mark.slow
 def test_a_child_of_a_thread_does_not_wait_for_the_trio_of_its_parent():
     def fork(cache) -> str:
         reading, writing = os.pipe()

@@ -81,6 +81,7 @@ def test_requests_of_many_threads_share_frames(town, cache):
     assert frames < THREADS * TURNS, "how many depends on the machine; see test_leading"
 
 
+@pytest.mark.slow
 def test_threads_share_connections_and_lose_nothing(town, cache):
     writes, answers = itertools.count(1), {}
 
@@ -517,6 +518,7 @@ print("fine")
 """
 
 
+@pytest.mark.slow
 def test_a_program_that_is_patched_by_gevent(town):
     command = [sys.executable, "-W", "ignore", "-c", GEVENT, *town.addresses]
     done = subprocess.run(command, capture_output=True, text=True, check=False)

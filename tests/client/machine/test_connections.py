@@ -207,6 +207,7 @@ def test_operations_wait_for_the_first_node():
     assert type(operations[0].outcomes[0]) is bytes
 
 
+@pytest.mark.slow
 def test_when_every_node_refuses_operations_fail_at_once_and_work_again_soon_after():
     nodes = cluster("n1", "n2", "n3")
     world = World(nodes, [address_of("n1"), "seed:1"])

@@ -67,6 +67,7 @@ class Client:
         return len({self.asks(b"another %d" % number) for number in range(50)}) == 1
 
 
+@pytest.mark.slow
 def test_a_client_keeps_one_coordinator_and_others_have_others():
     asked = Counter()
     for order in range(300):
@@ -118,6 +119,7 @@ class Cluster:
             client.set_links(self.now)
 
 
+@pytest.mark.slow
 @settings(deadline=None, max_examples=50)
 @given(st.integers(2, 12), st.integers(1, 5), st.integers(0, 1 << 32))
 def test_few_keys_that_many_share_soon_stay_where_they_are(count, keys, seed):
@@ -133,6 +135,7 @@ def test_few_keys_that_many_share_soon_stay_where_they_are(count, keys, seed):
     assert town.taken_over == before
 
 
+@pytest.mark.slow
 def test_clients_that_share_more_keys_than_they_remember_all_ask_first_owners():
     rng = random.Random(1)
     town = Cluster([Client(rng.getrandbits(64)) for _ in range(8)])

@@ -49,6 +49,7 @@ def batches(draw):
     return view, connected, healthy, tuple(tried), sizes
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(batches(), st.integers(1, 1000), st.booleans())
 def test_every_key_goes_to_one_node_that_may_be_asked(batch, bytes_max, whole):
@@ -74,6 +75,7 @@ def test_every_key_goes_to_one_node_that_may_be_asked(batch, bytes_max, whole):
             assert part.link in reachable or not reachable
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(st.lists(st.integers(1, 50), max_size=40), st.integers(1, 100))
 def test_pieces_keep_order_and_limits(sizes, bytes_max):

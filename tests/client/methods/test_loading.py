@@ -105,6 +105,7 @@ async def test_while_a_source_fails_slowly_nobody_waits_for_more_than_two_attemp
         assert source.calls <= 2 * len(clients)
 
 
+@pytest.mark.slow
 @in_time
 async def test_processes_do_not_queue_for_a_value_that_is_too_large_to_be_kept(town):
     async with AsyncExitStack() as stack:

@@ -328,6 +328,7 @@ async def test_a_closed_cache_refuses_and_fails_what_waits(town):
         await cache.get("k")
 
 
+@pytest.mark.slow
 @in_both(worlds=WORLDS, count=1)
 async def test_nodes_learn_what_is_settled(town):
     async with town.connect() as cache:

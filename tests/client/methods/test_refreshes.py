@@ -16,6 +16,7 @@ VALUES = 300
 HOW = {"ttl": 10, "stale": 3600}
 
 
+@pytest.mark.slow
 @in_time
 async def test_many_values_near_their_end_are_renewed_a_few_at_a_time(town):
     async with town.client("a") as cache:
@@ -67,6 +68,7 @@ def test_a_duplicate_refresh_or_one_over_the_limit_is_skipped():
     assert not refreshes.ask(loading(WAITING_MAX), None)
 
 
+@pytest.mark.slow
 @in_time
 async def test_a_source_that_fails_is_asked_again_after_a_pause_and_not_by_every_reader(town):
     async with town.client("a") as cache:

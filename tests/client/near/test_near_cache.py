@@ -213,6 +213,7 @@ async def test_nothing_is_served_for_longer_than_the_key_lives(town):
         assert await cache.get_many(["mine", "theirs"]) == {}
 
 
+@pytest.mark.slow
 @in_time
 async def test_one_caller_renews_what_is_in_use_before_its_lease_ends(town):
     async with town.connect(near=10) as cache:
@@ -333,6 +334,7 @@ def test_a_lease_ends_while_the_machine_sleeps(world, monkeypatch):
                 assert cache.get("k") == 2
 
 
+@pytest.mark.slow
 def test_many_threads_share_it():
     """Each thread writes its own keys, and all read all: no key ever goes back."""
     failures = []
@@ -400,6 +402,7 @@ print("fine")
 """
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="this system has no fork")
 def test_a_forked_process_has_one_of_its_own():
     with nodes_beside() as town:

@@ -32,6 +32,7 @@ CHOICES = st.floats(0, 1, exclude_max=True)
 SEEDS = 1000
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.sampled_from(STEPS), st.sampled_from(KEYS), CHOICES), max_size=60))
 def test_nothing_is_older_than_its_lease_or_than_what_was_seen(steps):
     town = Town()
@@ -50,10 +51,12 @@ def play(seeds, **options):
     return served
 
 
+@pytest.mark.slow
 def test_much_is_served_all_the_same():
     assert play(SEEDS) > SEEDS / 2
 
 
+@pytest.mark.slow
 def test_the_same_where_entries_have_to_go():
     assert play(SEEDS, entries=1) > SEEDS / 4
 

@@ -30,6 +30,7 @@ async def settled(cluster):
                 assert await one.get(f"after-{name}", consistency=level) == level.name
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize("actor", ["ring_keeper", "peers", "front_door", "control", "peers/link-1"])
 async def test_the_crash_of_an_actor_leaves_data_and_service_intact(actor):
@@ -47,6 +48,7 @@ async def test_the_crash_of_an_actor_leaves_data_and_service_intact(actor):
         assert cluster.logged("n1 error", f"/n1/{actor} crashed")
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize("actor", ["ring_keeper", "peers", "front_door"])
 async def test_the_same_crash_in_all_nodes_at_once(actor):
@@ -80,6 +82,7 @@ async def test_a_client_hardly_notices_that_the_front_door_crashed():
         assert await cache.get("key", timeout=5) == "before"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_link_that_crashes_while_its_peer_is_gone_is_known_to_be_down():
     async with memory_cluster(3) as cluster:
@@ -96,6 +99,7 @@ async def test_a_link_that_crashes_while_its_peer_is_gone_is_known_to_be_down():
             await one.set("key", 1)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_crash_of_the_replicator_ends_the_node_with_a_clear_reason():
     async with memory_cluster(3) as cluster, cluster.client("n2", "n3") as cache:

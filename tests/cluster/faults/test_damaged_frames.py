@@ -1,5 +1,6 @@
 """Damaged frames end their connection with a protocol error, and the nodes connect again."""
 
+import pytest
 import trio
 
 from actors.testing import virtual
@@ -16,6 +17,7 @@ async def persist(cache, key, value):
             await trio.sleep(0.5)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_cluster_goes_on_while_frames_are_damaged():
     async with memory_cluster(3, seed=2) as cluster, cluster.client("n1") as cache:

@@ -22,6 +22,7 @@ async def refuses(cache, level):
         await cache.delete("other", consistency=level)
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize(("nodes", "minority"), [(3, ["n1"]), (5, ["n1", "n2"])])
 async def test_the_minority_refuses_and_the_majority_goes_on(nodes, minority):
@@ -47,6 +48,7 @@ async def test_the_minority_refuses_and_the_majority_goes_on(nodes, minority):
                 assert await right.get("again", consistency=level) == level.name
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize("direction", ["out", "in"])
 async def test_a_node_cut_off_in_one_direction_promises_nothing(direction):
@@ -63,6 +65,7 @@ async def test_a_node_cut_off_in_one_direction_promises_nothing(direction):
             assert await left.get("key") == "after"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_operations_succeed_on_a_lossy_slow_network():
     async with memory_cluster(3) as cluster, cluster.client("n1") as cache:
@@ -89,6 +92,7 @@ async def test_operations_succeed_on_a_lossy_slow_network():
         assert sum(each["resends"] for each in stats) > 5
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_lossy_way_between_client_and_node_leads_to_an_answer_or_a_timeout():
     async with memory_cluster(3) as cluster, cluster.client(host="client") as cache:
@@ -146,6 +150,7 @@ async def test_two_nodes_killed_of_three():
         assert await cache.get("key", consistency=ONE) == "value"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_client_in_flight_survives_the_death_of_a_node():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
@@ -171,6 +176,7 @@ async def test_a_client_in_flight_survives_the_death_of_a_node():
             assert await cache.get(key) in allowed
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_client_finds_the_cluster_again_after_losing_all_nodes():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
@@ -184,6 +190,7 @@ async def test_a_client_finds_the_cluster_again_after_losing_all_nodes():
         assert await cache.get("key") == "before"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_client_learns_nodes_beyond_its_seed():
     async with memory_cluster(5) as cluster, cluster.client("n1") as cache:
@@ -194,6 +201,7 @@ async def test_a_client_learns_nodes_beyond_its_seed():
             assert await cache.get("key", consistency=level) == "value"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_stopped_node_refuses_new_requests_and_loses_none():
     async with memory_cluster(3) as cluster, cluster.client() as cache:

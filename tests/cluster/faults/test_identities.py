@@ -39,6 +39,7 @@ def scopes(*names):
     return f"scopes = {list(names)}".replace("'", '"')
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_cluster_with_identities_serves_those_who_are_known(identities):
     path = identities(
@@ -76,6 +77,7 @@ async def test_a_cluster_with_identities_serves_those_who_are_known(identities):
         assert not cluster.logged("job:")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_one_caller_s_mistake_fails_no_other(identities):
     """The requests of many tasks leave as one request."""
@@ -96,6 +98,7 @@ async def test_one_caller_s_mistake_fails_no_other(identities):
     assert len(outcomes) == 20
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_without_the_secret_joins_nothing(identities):
     path = identities(web=scopes("read", "write"))
@@ -193,6 +196,7 @@ async def test_revocation_during_a_pending_write_reports_an_unknown_outcome(iden
             assert trio.current_time() - began < 10
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize(
     ("new_id", "end"), [("web", "removed"), ("other", "removed"), ("web", "expired")]
@@ -318,6 +322,7 @@ async def test_the_secret_of_the_nodes_changes_while_they_serve(identities):
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_running_cluster_gets_identities_node_by_node(identities):
     """Old nodes and clients continue beside new ones, as long as the file allows it."""
@@ -349,6 +354,7 @@ async def test_nodes_without_identities_take_any_token():
         assert await cache.get("k") == 1
 
 
+@pytest.mark.slow
 def test_equal_seeds_give_equal_runs_with_identities_too(identities):
     path = identities(web=scopes("read", "write"))
 

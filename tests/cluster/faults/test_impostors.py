@@ -1,5 +1,6 @@
 """Peers and clients that send wrong statements, because of a bug or a wrong clock."""
 
+import pytest
 import trio
 
 from actors.testing import virtual
@@ -17,6 +18,7 @@ from tests.cluster.kit.memory_cluster import ALL, empty_cluster, memory_cluster
 HOUR_MS = 3_600_000
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_whose_clock_was_ahead_in_the_life_before_ends_and_its_next_boot_is_later():
     async with empty_cluster() as cluster:
@@ -51,6 +53,7 @@ async def test_a_node_whose_clock_was_ahead_in_the_life_before_ends_and_its_next
                 await cache.set("key", name, consistency=ALL, timeout=2)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_bad_members_and_a_bad_ring_from_a_peer_are_refused():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
@@ -79,6 +82,7 @@ async def test_bad_members_and_a_bad_ring_from_a_peer_are_refused():
             assert cluster.logged("n1", "error", "n9 has another ring: epoch 7")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_bad_warm_bits_and_boots_from_a_peer_are_refused():
     async with memory_cluster(3) as cluster, cluster.client() as cache:

@@ -35,6 +35,7 @@ async def write_by_all(cluster, turns=3):
     assert stamps == sorted(stamps), "each write comes after the one before it"
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize("skew_ms", [5_000, -5_000, HOUR_MS, -HOUR_MS])
 async def test_two_that_agree_decide_and_the_third_writes_like_them(skew_ms):
@@ -55,6 +56,7 @@ async def test_two_that_agree_decide_and_the_third_writes_like_them(skew_ms):
             assert (stats["replica_refused_skewed"], stats["stamps_skewed"]) == (0, 0)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_clock_that_jumps_forth_and_back_is_noticed_at_once():
     async with empty_cluster() as cluster:
@@ -84,6 +86,7 @@ async def test_a_cluster_whose_clocks_are_all_set_right_follows_them():
             )
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize("skews_ms", [(5_000, 0), (0, 5_000, 10_000), (HOUR_MS, 0, -5_000)])
 async def test_where_nobody_can_tell_who_is_right_all_go_by_the_lowest(skews_ms):
@@ -93,6 +96,7 @@ async def test_where_nobody_can_tell_who_is_right_all_go_by_the_lowest(skews_ms)
         await write_by_all(cluster)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_of_two_nodes_both_go_on_writing_after_one_was_set_back():
     async with empty_cluster() as cluster:
@@ -109,6 +113,7 @@ async def test_of_two_nodes_both_go_on_writing_after_one_was_set_back():
         assert {f"n1 {again}", f"n2 {again}"} <= set(cluster.log)
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize(
     ("count", "membership"), [(1, "swim"), (1, "static"), (3, "swim"), (3, "static")]

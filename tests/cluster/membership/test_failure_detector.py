@@ -34,6 +34,7 @@ async def incarnation(cluster, name, of):
     return next(each["incarnation"] for each in members if each["id"] == of)
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize("nodes", [3, 5])
 async def test_a_killed_node_is_avoided_at_once_and_dead_within_seven_seconds(nodes):
@@ -62,6 +63,7 @@ async def test_a_silent_cut_is_noticed_by_requests_within_a_second_and_a_half():
             assert trio.current_time() - began < 1.5
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_address_that_moves_with_the_node_is_alive_there():
     async with memory_cluster(3) as cluster:
@@ -94,6 +96,7 @@ async def test_a_split_of_five_minutes_heals_and_the_minority_took_no_write():
         await cache.set("key", "last", consistency=ALL)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_cut_in_one_direction_is_avoided_by_the_two_and_nobody_is_accused():
     async with memory_cluster(3) as cluster, cluster.client("n3") as cache:
@@ -107,6 +110,7 @@ async def test_a_cut_in_one_direction_is_avoided_by_the_two_and_nobody_is_accuse
         await wait_seen(cluster, "n2", "alive", 3)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_that_is_stopped_says_goodbye():
     async with memory_cluster(3) as cluster:
@@ -131,6 +135,7 @@ async def test_a_crash_of_the_detector_ends_the_node():
         assert str(life.failure).startswith("/n1/failure_detector ended after 0 restarts")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_crash_of_peers_leaves_what_the_detector_knows():
     async with memory_cluster(3) as cluster:
@@ -155,6 +160,7 @@ async def test_static_membership_probes_nobody_and_accuses_nobody():
         await wait_seen(cluster, "n2", "unreachable", 5)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_without_detector_is_not_accused_for_saying_nothing():
     async with memory_cluster(2) as cluster:
@@ -164,6 +170,7 @@ async def test_a_node_without_detector_is_not_accused_for_saying_nothing():
         assert await all_see(cluster, "n3", "alive")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_member_state_changes_are_recorded_as_events_and_counted():
     async with memory_cluster(3) as cluster:
@@ -181,6 +188,7 @@ async def test_member_state_changes_are_recorded_as_events_and_counted():
             assert cluster["n1"].counter(changed, state=state) == 1, state
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_members_page_and_the_counters_show_it():
     async with memory_cluster(3) as cluster:

@@ -24,6 +24,7 @@ async def test_a_chain_of_seeds_is_enough_for_one_ring():
             await cluster.wait_reachable(name, *cluster.names)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_seeds_may_be_up_later_than_those_who_ask_for_them():
     async with empty_cluster() as cluster:
@@ -158,6 +159,7 @@ async def test_a_coordinator_that_is_gone_is_forgotten_by_all_and_known_again_wh
                 assert (await cluster.ask(name, "status"))["silent"] == []
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("soon")
 @virtual()
 async def test_an_owner_that_is_away_is_never_forgotten():
@@ -172,6 +174,7 @@ async def test_an_owner_that_is_away_is_never_forgotten():
         assert len(lines) <= 4, "it is not repeated"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_seeds_that_lead_nowhere_are_named_once_and_the_node_says_for_whom_it_waits():
     async with empty_cluster() as cluster:
@@ -190,6 +193,7 @@ async def test_seeds_that_lead_nowhere_are_named_once_and_the_node_says_for_whom
         assert cluster.logged("n1 info", f"gone:{PORT} answers, and accepts this node")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_that_nobody_can_dial_back_is_told_so():
     async with memory_cluster(3) as cluster:
@@ -209,6 +213,7 @@ async def conflict_of(cluster, name):
     return reason, (await cluster.ask(name, "ring")).get("conflict", "")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_member_that_was_restarted_without_seeds_yields_and_the_others_stay_ready():
     async with memory_cluster(3) as cluster, cluster.client("n1", "n3") as cache:
@@ -233,6 +238,7 @@ async def test_a_member_that_was_restarted_without_seeds_yields_and_the_others_s
         assert await cache.get("key", consistency=ALL) == "new"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_first_node_that_comes_back_without_seeds_is_ready_with_its_keys_only():
     async with empty_cluster() as cluster:
@@ -280,6 +286,7 @@ async def test_a_client_of_a_first_node_waits_for_its_ring():
         assert trio.current_time() < 2
 
 
+@pytest.mark.slow
 @virtual()
 async def test_after_a_full_stop_nodes_say_what_to_do_and_found_no_two_rings():
     everyone = ("n1", "n2", "n3", "n4")
@@ -299,6 +306,7 @@ async def test_after_a_full_stop_nodes_say_what_to_do_and_found_no_two_rings():
         await cluster.serving()
 
 
+@pytest.mark.slow
 @virtual()
 async def test_two_clusters_that_are_told_of_each_other_both_go_on():
     async with memory_cluster(3) as cluster, cluster.client("n1") as cache:
@@ -365,6 +373,7 @@ async def test_clusters_of_other_names_and_shapes_are_refused_on_both_sides():
             assert cluster.logged(f"refused {name}", reason)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_wall_clocks_that_differ_within_the_limit_do_not_matter():
     async with empty_cluster() as cluster:
@@ -381,6 +390,7 @@ async def test_wall_clocks_that_differ_within_the_limit_do_not_matter():
         assert stamps == sorted(stamps), "each write comes after the one before it"
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("soon")
 @virtual()
 async def test_a_coordinator_that_could_not_be_dialled_for_long_is_reached_again(monkeypatch):

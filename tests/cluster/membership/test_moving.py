@@ -48,6 +48,7 @@ async def test_a_client_follows_nodes_that_move():
         assert {life.host for life in cluster.lives.values()} == {"n1-new", "n2-new", "n3-new"}
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_idle_client_follows_them_too():
     async with memory_cluster(3) as cluster, cluster.client() as cache:

@@ -69,6 +69,7 @@ async def test_of_two_founders_with_one_id_one_ends_and_the_others_found(order):
                 await cluster.wait_reachable(name, *cluster.names)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_whose_machine_vanished_comes_back_elsewhere_while_its_connections_look_open():
     async with memory_cluster(3) as cluster, cluster.client("n1", "n2") as cache:
@@ -83,6 +84,7 @@ async def test_a_node_whose_machine_vanished_comes_back_elsewhere_while_its_conn
         assert await cache.get("key", consistency=ALL) == "value"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_successor_of_a_stopping_node_waits_for_it_and_then_joins():
     async with memory_cluster(3) as cluster:

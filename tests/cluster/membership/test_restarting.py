@@ -31,6 +31,7 @@ async def until_unsafe_reason(cluster, name, part):
             await trio.sleep(0.05)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_each_of_three_may_end_until_one_does_and_again_when_it_has_its_copies():
     async with memory_cluster(3) as cluster, cluster.client(timeout=2.0) as cache:
@@ -50,6 +51,7 @@ async def test_each_of_three_may_end_until_one_does_and_again_when_it_has_its_co
             await until_unsafe_reason(cluster, name, "")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_hints_keep_a_node_until_they_are_delivered():
     async with memory_cluster(5) as cluster, cluster.only("n1", timeout=2.0) as cache:
@@ -87,6 +89,7 @@ async def drained(cluster, name, **arguments):
     return ""
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_ends_on_request_unless_it_is_needed():
     async with memory_cluster(3) as cluster:
@@ -102,6 +105,7 @@ async def test_a_node_ends_on_request_unless_it_is_needed():
         assert await drained(cluster, "n2", force=True) == ""
 
 
+@pytest.mark.slow
 @virtual()
 async def test_of_nodes_that_are_asked_at_the_same_moment_one_ends_at_most():
     async with memory_cluster(3) as cluster:

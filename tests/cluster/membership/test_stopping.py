@@ -47,6 +47,7 @@ class Load:
             await trio.sleep(PAUSE_S)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_all_nodes_restart_one_after_the_other_and_no_caller_notices():
     async with memory_cluster(3) as cluster, cluster.client(timeout=2.0) as cache:

@@ -28,6 +28,7 @@ def are_equal(copies):
     return all(len(set(each.values())) == 1 for each in copies)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_partitioned_node_catches_up_within_the_interval_without_reads():
     async with memory_cluster(3, no_hints=True) as cluster, cluster.client() as cache:
@@ -48,6 +49,7 @@ async def test_a_partitioned_node_catches_up_within_the_interval_without_reads()
         assert sum_of(cluster, "divergent_keys") == 50
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_clean_cluster_moves_nothing_but_the_count_of_clean_comparisons():
     async with memory_cluster(3, membership="static") as cluster, cluster.client() as cache:
@@ -62,6 +64,7 @@ async def test_a_clean_cluster_moves_nothing_but_the_count_of_clean_comparisons(
         assert cluster.frames_but_heartbeats - before == 3 * compared
 
 
+@pytest.mark.slow
 @virtual()
 async def test_owners_whose_clocks_disagree_never_repair_what_has_expired():
     async with memory_cluster(3) as cluster:
@@ -79,6 +82,7 @@ async def test_owners_whose_clocks_disagree_never_repair_what_has_expired():
         assert [each["records"] for each in stats] == [0, 0, 0], "they were forgotten meanwhile"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_write_that_ended_in_doubt_is_looked_after_at_once():
     async with memory_cluster(3, sync_interval_s=3600.0) as cluster, cluster.client() as cache:
@@ -167,6 +171,7 @@ async def lose_each_copy_in_turn(cluster, keys, within_s):
         assert await cluster.held(key) == copies[key], name
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "odd", [{}, {"no_anti_entropy": True}, {"sync_interval_s": 3600.0}], ids=str
 )
@@ -186,6 +191,7 @@ async def test_a_change_after_a_rest_is_repaired_within_the_interval_at_any_node
         await lose_each_copy_in_turn(cluster, keys, INTERVAL_S)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_rest_does_not_delay_purging(monkeypatch):
     monkeypatch.setattr(schedule, "_oldest", lambda *_: None)
@@ -208,6 +214,7 @@ async def test_an_actor_that_crashes_compares_again():
         assert sum_of(cluster, "clean") >= clean + 3
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_that_came_back_empty_is_filled_and_empties_nobody():
     async with memory_cluster(3) as cluster, cluster.client() as cache:

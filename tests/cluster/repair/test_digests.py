@@ -71,6 +71,7 @@ async def test_equal_copies_have_equal_digests_and_others_do_not():
         assert sum(a != b for a, b in zip(one, three, strict=True)) == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_idle_node_has_nothing_to_fold_and_sets_no_timer():
     async with memory_cluster(3, no_anti_entropy=True) as cluster, cluster.client() as cache:
@@ -117,6 +118,7 @@ async def test_peers_are_answered_and_own_questions_too():
         assert (await cluster.ask("n2", "members"))["members"], "it goes on"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_after_a_burst_digests_are_as_if_there_had_been_none():
     async with memory_cluster(3, no_anti_entropy=True) as cluster, cluster.client() as cache:
@@ -170,6 +172,7 @@ async def test_more_questions_than_may_wait_are_refused():
         assert (held["digests_answered"], held["digests_refused"]) == (WAITING_MAX, 50)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_deletes_and_expired_records_end_once_all_are_known_to_have_them():
     async with memory_cluster(3, no_anti_entropy=True, **TTL) as cluster, cluster.client() as cache:

@@ -26,6 +26,7 @@ async def expire_registers(cache):
         assert await cache.add(key, 1, ttl=5)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_expired_registers_are_given_up_and_then_forgotten():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
@@ -40,6 +41,7 @@ async def test_expired_registers_are_given_up_and_then_forgotten():
             assert cluster[name].counter("hypercache_dist_expired_purged_total") == len(KEYS)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_retired_registers_of_a_busy_partition_go_though_its_owners_started_apart():
     shift, options = partition_shift(256), {"membership": "static"}
@@ -91,6 +93,7 @@ async def test_readers_do_not_keep_what_is_over(level, are_registers):
         assert await held(cluster) == [(0, 0)] * 3
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_owner_that_was_started_again_recovers_what_was_given_up_and_forgets_it():
     async with memory_cluster(3) as cluster, cluster.client() as cache:

@@ -1,5 +1,6 @@
 """A key that was purged everywhere is absent at ONE, also for the session that has written it."""
 
+import pytest
 import trio
 
 from actors.testing import virtual
@@ -15,6 +16,7 @@ async def left(cluster):
     return [(await cluster.ask(name, "stats"))["replicator"]["records"] for name in cluster.names]
 
 
+@pytest.mark.slow
 @virtual(horizon_s=1000)
 async def test_a_key_that_expired_by_another_clients_ttl_is_a_miss():
     async with (
@@ -31,6 +33,7 @@ async def test_a_key_that_expired_by_another_clients_ttl_is_a_miss():
         assert await cache.get_many(["k", "x"], consistency=ONE) == {}
 
 
+@pytest.mark.slow
 @virtual(horizon_s=1000)
 async def test_an_evicted_key_is_a_miss():
     options = {"memory_max_bytes": 1_000_000, "value_max_bytes": 60_000, "virtual_nodes": 256}
@@ -46,6 +49,7 @@ async def test_an_evicted_key_is_a_miss():
         assert 0 < len(found) < 950
 
 
+@pytest.mark.slow
 @virtual(horizon_s=1000)
 async def test_a_key_lost_with_its_only_replica_is_unavailable_to_its_writer():
     """It is absent everywhere, too; but the session has written it, and it was neither deleted

@@ -1,5 +1,6 @@
 """A node gets the writes that it missed while it was cut off, without a read."""
 
+import pytest
 import trio
 
 from actors.testing import run_virtual, virtual
@@ -44,6 +45,7 @@ async def copies(cluster, key):
     return {each: await cluster.ask(each, "record", key=key) for each in cluster.names}
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_that_was_cut_off_gets_what_it_missed():
     async with memory_cluster(3) as cluster, cluster.client("n1", "n2") as cache:
@@ -90,6 +92,7 @@ def counted(cluster, name, **labels):
     return sum(cluster[each].counter(f"hypercache_dist_{name}", **labels) for each in cluster.names)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_owners_keep_the_hints_of_a_coordinator_that_owns_no_copy():
     """It cannot reach one owner, but the others can: they replay the hints."""
@@ -112,6 +115,7 @@ async def test_owners_keep_the_hints_of_a_coordinator_that_owns_no_copy():
             assert len(held) == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_deletes_that_were_missed_are_hinted():
     async with memory_cluster(3) as cluster, cluster.client("n1", "n2") as cache:
@@ -126,6 +130,7 @@ async def test_deletes_that_were_missed_are_hinted():
         assert (await cluster.held("key"))["n3"] is None
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_hint_queue_that_crashes_marks_what_it_held_and_goes_on():
     async with memory_cluster(3) as cluster, cluster.client("n1", "n2") as cache:
@@ -147,6 +152,7 @@ async def test_a_hint_queue_that_crashes_marks_what_it_held_and_goes_on():
         assert (await cluster.held("key-1"))["n3"] is None  # that is for others to find
 
 
+@pytest.mark.slow
 @virtual()
 async def test_hints_beyond_the_limit_are_counted_and_the_cluster_goes_on():
     async with memory_cluster(3, hint_count_max=3) as cluster, cluster.client("n1", "n2") as cache:
@@ -160,6 +166,7 @@ async def test_hints_beyond_the_limit_are_counted_and_the_cluster_goes_on():
         assert [await cache.get(key, consistency=ALL) for key in keys] == ["new"] * 20
 
 
+@pytest.mark.slow
 @virtual()
 async def test_hints_are_let_go_of_after_their_time():
     async with memory_cluster(3, hint_ttl_s=60.0) as cluster, cluster.client("n1", "n2") as cache:
@@ -170,6 +177,7 @@ async def test_hints_are_let_go_of_after_their_time():
         assert counted(cluster, "hints_dropped_total", reason="expired") == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_without_hints_a_read_brings_back_what_was_missed():
     alone = memory_cluster(3, no_hints=True, no_anti_entropy=True)
@@ -185,6 +193,7 @@ async def test_without_hints_a_read_brings_back_what_was_missed():
         assert len(set((await cluster.held("key")).values())) == 1
 
 
+@pytest.mark.slow
 def test_the_same_seed_replays_the_same_hints():
     async def traced():
         async with memory_cluster(3, seed=5) as cluster, cluster.client("n1", "n2") as cache:

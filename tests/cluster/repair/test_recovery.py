@@ -40,6 +40,7 @@ async def test_a_cluster_of_one_is_ready_at_once_and_has_lost_nothing():
         assert cluster["n1"].counter(LOSSES) == 0
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_that_is_ready_again_holds_every_copy_and_counts():
     async with memory_cluster(3) as cluster, cluster.client("n1") as cache:
@@ -55,6 +56,7 @@ async def test_a_node_that_is_ready_again_holds_every_copy_and_counts():
         assert cluster["n3"].counter(LOSSES) == 0
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_restarted_node_is_ready_at_once_though_nobody_writes():
     size = {"virtual_nodes": 1024}  # placing the owners takes a while: peers hear of the boot first
@@ -68,6 +70,7 @@ async def test_a_restarted_node_is_ready_at_once_though_nobody_writes():
         assert trio.current_time() - began < 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_restarted_node_pulls_each_key_about_once_from_two_replicas():
     many = dict.fromkeys((f"key-{number}" for number in range(5000)), "value")
@@ -81,6 +84,7 @@ async def test_a_restarted_node_pulls_each_key_about_once_from_two_replicas():
         assert len(many) <= pulled <= 1.3 * len(many)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_owner_that_missed_a_write_and_one_that_forgot_it_are_no_quorum():
     async with memory_cluster(3) as cluster:
@@ -106,6 +110,7 @@ async def test_an_owner_that_missed_a_write_and_one_that_forgot_it_are_no_quorum
                 assert await other.get("key", consistency=QUORUM) == "value"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_after_a_majority_forgot_what_is_left_counts_and_a_loss_is_told():
     async with memory_cluster(3) as cluster, cluster.client("n1") as cache:
@@ -128,6 +133,7 @@ async def test_after_a_majority_forgot_what_is_left_counts_and_a_loss_is_told():
         assert len(told) == sum(count > 0 for count in lost.values()), "one line for all partitions"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_write_waits_for_a_node_that_is_recovering_and_counts_it_once_it_is_warm():
     async with memory_cluster(3) as cluster, cluster.client("n1") as cache:
@@ -145,6 +151,7 @@ async def test_a_write_waits_for_a_node_that_is_recovering_and_counts_it_once_it
         assert len(set((await cluster.held("key")).values())) == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_rebalancer_that_crashes_starts_over_and_finishes():
     async with memory_cluster(3) as cluster, cluster.client("n1") as cache:

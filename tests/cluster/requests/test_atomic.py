@@ -11,6 +11,7 @@ from tests.cluster.kit.memory_cluster import LEVELS, memory_cluster
 LINEARIZABLE = Consistency.LINEARIZABLE
 
 
+@pytest.mark.slow
 @virtual()
 async def test_conditions():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
@@ -57,6 +58,7 @@ async def test_a_counter_that_was_set_as_text_counts_on_and_is_an_integer_then()
                 assert await cache.incr_many({"n": -10}) == {"n": -2}
 
 
+@pytest.mark.slow
 @virtual()
 async def test_counters():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
@@ -73,6 +75,7 @@ async def test_counters():
         assert await cache.get("n1") == 2**63 - 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_64_increments_at_once_are_counted_once_each():
     async with memory_cluster(3) as cluster:
@@ -89,6 +92,7 @@ async def test_64_increments_at_once_are_counted_once_each():
         assert sorted(sums) == list(range(1, 65))
 
 
+@pytest.mark.slow
 @virtual()
 async def test_increments_by_way_of_all_nodes_are_counted_once_or_in_doubt():
     """Each client can reach one node only, so all nodes coordinate the same key."""
@@ -114,6 +118,7 @@ async def test_increments_by_way_of_all_nodes_are_counted_once_or_in_doubt():
         assert max(sums) <= total <= len(sums) + unknown
 
 
+@pytest.mark.slow
 @virtual()
 async def test_two_clients_and_one_lock():
     async with memory_cluster(3) as cluster:
@@ -136,6 +141,7 @@ async def test_two_clients_and_one_lock():
         assert tokens == sorted(set(tokens))
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_lock_outlives_the_crash_of_a_node():
     async with memory_cluster(3) as cluster, cluster.client() as one, cluster.client() as other:
@@ -155,6 +161,7 @@ async def _lock_once(cache, timeout_s):
         return lock.token
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_lock_of_a_client_that_is_cut_off_goes_to_another():
     async with memory_cluster(3) as cluster, cluster.client() as other:
@@ -177,6 +184,7 @@ async def test_the_lock_of_a_client_that_is_cut_off_goes_to_another():
                 assert told_at[0] <= trio.current_time()
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_loader_that_dies_is_followed_by_one_other():
     async with memory_cluster(3) as cluster, cluster.client() as one, cluster.client() as other:

@@ -28,6 +28,7 @@ async def listed(cache, **options):
     return sorted([key async for key in cache.keys(**options)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("near", [None, 60])
 @virtual()
 async def test_every_method_stays_behind_the_prefix(near):
@@ -115,6 +116,7 @@ async def test_errors_have_the_keys_of_the_caller_and_the_prefix_counts_as_lengt
                 await cluster.client(prefix=prefix).__aenter__()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("direct", [False, True])
 @virtual()
 async def test_exists_and_ttl_need_no_serializer_and_go_by_the_clock_of_the_nodes(direct):

@@ -19,6 +19,7 @@ async def copies(cluster, key):
     return [await cluster.ask(each, "record", key=key) for each in NAMES]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_owners_are_asked_and_nobody_coordinates():
     async with memory_cluster(3) as cluster, cluster.client(direct=True) as cache:
@@ -70,6 +71,7 @@ async def test_an_owner_that_a_client_does_not_reach_gets_what_it_has_missed():
             each.stop()
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_that_ends_is_not_noticed():
     async with memory_cluster(3) as cluster, cluster.client(direct=True) as cache:

@@ -1,5 +1,6 @@
 """Expired values are dropped by a timer, and there is no timer without them."""
 
+import pytest
 import trio
 
 from actors.testing import virtual
@@ -22,6 +23,7 @@ def wake_ups(cluster):
     ]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_every_copy_lets_go_of_its_value_soon_after_the_end():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
@@ -35,6 +37,7 @@ async def test_every_copy_lets_go_of_its_value_soon_after_the_end():
         assert await held(cluster) == [(1, 200)] * 3, "though it slept for the long one"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_record_that_is_overwritten_for_good_is_kept():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
@@ -45,6 +48,7 @@ async def test_a_record_that_is_overwritten_for_good_is_kept():
         assert await cache.get_many(KEYS) == dict.fromkeys(KEYS, "new")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_expiry_timer_does_not_fire_while_nothing_expires():
     async with memory_cluster(3, **QUIET) as cluster, cluster.client() as cache:

@@ -11,6 +11,7 @@ from tests.cluster.kit.memory_cluster import ONE, QUORUM, memory_cluster
 LINEARIZABLE = Consistency.LINEARIZABLE
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize("nodes", [1, 2, 3, 5])
 async def test_every_coordinator_sees_the_writes_of_the_others(nodes):
@@ -41,6 +42,7 @@ async def test_a_key_with_ordinary_writes_can_be_read_and_written_linearizably()
             assert await cache.get("key", consistency=level) == "atomic"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_other_levels_write_such_a_key_too():
     async with memory_cluster(4) as cluster:
@@ -55,6 +57,7 @@ async def test_other_levels_write_such_a_key_too():
                     assert await cache.get("key", consistency=LINEARIZABLE) is None
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_touch_keeps_the_stamp():
     async with memory_cluster(3) as cluster, cluster.client(consistency=LINEARIZABLE) as cache:

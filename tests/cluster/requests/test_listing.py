@@ -71,6 +71,7 @@ async def test_keys_are_chosen_by_prefix_and_pattern():
         assert await listed(cache) == []
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("short_pages")
 @pytest.mark.parametrize("seed", range(3))
 @virtual()
@@ -96,6 +97,7 @@ async def test_keys_and_clear_are_right_with_old_copies_a_ring_change_and_a_cras
         assert await listed(cache) == others
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("short_pages")
 @virtual()
 async def test_a_listing_goes_on_after_it_was_cancelled_or_has_failed():
@@ -119,6 +121,7 @@ async def test_a_listing_goes_on_after_it_was_cancelled_or_has_failed():
         assert sorted(found) == names("k", 40)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_dead_node_delays_nothing_and_two_are_an_error():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
@@ -154,6 +157,7 @@ async def test_a_failed_delete_is_reported_as_keys_that_may_be_left():
             await cache.clear("k", consistency=ALL)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("short_pages")
 def test_an_identity_lists_and_clears_its_own_keys(identities):  # noqa: F811 - the fixture
     path = identities(

@@ -1,5 +1,6 @@
 """Nodes send invalidations to clients with a near cache."""
 
+import pytest
 import trio
 
 from actors.testing import virtual
@@ -23,6 +24,7 @@ def figure(cluster, name, *nodes):
     )
 
 
+@pytest.mark.slow
 @virtual()
 async def test_another_clients_writes_invalidate_the_near_cache_at_once():
     async with (
@@ -51,6 +53,7 @@ async def test_another_clients_writes_invalidate_the_near_cache_at_once():
         assert reader.statistics().near.misses == near.misses, "it knows its own writes"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_keys_first_read_through_a_non_replica_still_get_invalidations():
     """Two of five nodes own no copy of a key, and do not hear of its changes."""

@@ -21,6 +21,7 @@ async def test_founders_agree_on_one_ring():
             assert (status["members"], status["members_alive"]) == (3, 3)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_requests_are_unavailable_until_all_founders_have_met():
     async with empty_cluster() as cluster:
@@ -40,6 +41,7 @@ async def test_requests_are_unavailable_until_all_founders_have_met():
             assert await cache.get("key", consistency=ALL) == 1
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize("nodes", [1, 2, 3, 5])
 async def test_every_node_coordinates_at_every_level(nodes):
@@ -61,6 +63,7 @@ async def test_every_node_coordinates_at_every_level(nodes):
                     assert await cache.get("absent", "nothing", consistency=level) == "nothing"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_key_is_held_by_its_owners_and_nobody_else():
     async with memory_cluster(5) as cluster, cluster.client() as cache:
@@ -89,6 +92,7 @@ async def test_overwrite_delete_and_recreate_through_changing_coordinators():
         assert len(set(stamps)) == len(stamps)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_expiry_is_the_same_on_all_nodes_and_reads_do_not_extend_it():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
@@ -127,6 +131,7 @@ async def test_touch_prolongs_on_all_owners_and_never_shortens():
         assert await cache.get("key") is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", list(Consistency))
 @virtual()
 async def test_expire_shortens_prolongs_and_removes(level):
@@ -150,6 +155,7 @@ async def test_expire_shortens_prolongs_and_removes(level):
         assert (entry.value, entry.expires_at) == ("value", None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", list(Consistency))
 @virtual()
 async def test_a_touch_gives_no_end_to_what_has_none(level):
@@ -169,6 +175,7 @@ async def test_a_touch_gives_no_end_to_what_has_none(level):
                     assert await one.get("count", consistency=ONE) == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_batches_span_owners():
     async with memory_cluster(5) as cluster, cluster.client() as cache:
@@ -221,6 +228,7 @@ async def test_answers_name_level_and_who_answered():
             assert least <= entry.answered <= 3
 
 
+@pytest.mark.slow
 @virtual()
 async def test_many_clients_write_one_key_and_all_nodes_end_up_equal():
     async with memory_cluster(3) as cluster:
@@ -248,6 +256,7 @@ async def test_many_clients_write_one_key_and_all_nodes_end_up_equal():
         assert len(set(stamps)) == len(stamps)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_batch_tells_which_keys_failed():
     async with memory_cluster(5) as cluster, cluster.client("n1") as cache:

@@ -29,6 +29,7 @@ def unharmed(cluster):
         assert not {path: error for path, error in crashed.items() if error}
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize("codec", ["msgpack", "json"])
 async def test_values_of_the_largest_size_in_batches_far_beyond_a_frame(codec):
@@ -44,6 +45,7 @@ async def test_values_of_the_largest_size_in_batches_far_beyond_a_frame(codec):
         unharmed(cluster)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_touching_many_large_values():
     async with memory_cluster(3, **SMALL) as cluster, cluster.client(timeout=10) as cache:
@@ -63,6 +65,7 @@ async def test_touching_many_large_values():
         unharmed(cluster)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_writing_back_many_large_values():
     alone = {"membership": "static", "no_hints": True, "no_anti_entropy": True}
@@ -82,6 +85,7 @@ async def test_writing_back_many_large_values():
         unharmed(cluster)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_writing_many_large_values_again_above_a_higher_stamp():
     async with memory_cluster(3, **SMALL) as cluster:
@@ -194,6 +198,7 @@ async def test_a_value_that_no_node_takes_is_refused_by_the_node_too():
         unharmed(cluster)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_reader_that_takes_nothing_is_cut_off_and_nobody_else_suffers():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
@@ -219,6 +224,7 @@ LARGE = {f"key-{number}": bytes([number]) * 12_000 for number in range(6)}
 LOWERED = {"value_max_bytes": 4096}
 
 
+@pytest.mark.slow
 @virtual()
 async def test_held_values_above_a_lowered_limit_are_served_and_recovered():
     async with empty_cluster() as cluster:

@@ -3,6 +3,7 @@
 from collections import defaultdict
 from contextlib import asynccontextmanager
 
+import pytest
 import trio
 
 from actors.testing import virtual
@@ -115,6 +116,7 @@ async def test_a_request_that_fails_says_so():
         assert request.error in {"unavailable", "timeout"}
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_share_of_untraced_requests_begins_a_trace():
     tracing = traced_cluster(otlp_sample=0.5)
@@ -127,6 +129,7 @@ async def test_a_share_of_untraced_requests_begins_a_trace():
     assert len({each.context[:16] for each in requests}) == len(requests)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_own_work_of_nodes_is_told():
     options = {"no_anti_entropy": False, "sync_interval_s": 2.0}

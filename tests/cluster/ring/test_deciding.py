@@ -60,6 +60,7 @@ async def test_a_change_is_decided_and_everybody_hears_of_it():
         await ring_is(cluster, 3, "n1", "n2", "n3")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_cut", [False, True])
 @virtual()
 async def test_a_ring_comes_from_its_proposer_and_from_others_if_that_is_lost(monkeypatch, is_cut):
@@ -90,6 +91,7 @@ async def drives(cluster, at, name):
             await trio.sleep(0.05)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_members_join_and_leave_and_nobody_has_to_say_when_it_is_done():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
@@ -102,6 +104,7 @@ async def test_members_join_and_leave_and_nobody_has_to_say_when_it_is_done():
         assert await cache.get("key") == "value"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_join_is_cancelled_when_the_joining_node_stays_down():
     async with memory_cluster(3) as cluster:
@@ -114,6 +117,7 @@ async def test_a_join_is_cancelled_when_the_joining_node_stays_down():
         assert trio.current_time() - began > AWAY_S
 
 
+@pytest.mark.slow
 @virtual()
 async def test_another_member_ends_the_change_if_the_one_that_was_asked_is_gone():
     async with memory_cluster(3) as cluster:
@@ -129,6 +133,7 @@ async def test_another_member_ends_the_change_if_the_one_that_was_asked_is_gone(
         await ring_is(cluster, 3, "n1", "n2", "n3", "n4")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_that_starts_counts_only_once_it_knows_the_latest_ring():
     """At first it reaches only n3, which knows the ring from before the change."""
@@ -154,6 +159,7 @@ async def test_a_node_that_starts_counts_only_once_it_knows_the_latest_ring():
         assert (await status_of(cluster, "n2")).confirmed
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_ring_is_changed_on_one_side_of_a_cut_only():
     async with memory_cluster(5) as cluster:
@@ -200,6 +206,7 @@ async def test_an_impossible_ring_change_is_refused_and_keeps_the_epoch():
         assert (await status_of(cluster, "n1")).view.epoch == answer.epoch == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_leaving_node_stops_only_after_the_members_know_the_new_ring():
     """The remaining members must not continue with the previous ring."""
@@ -218,6 +225,7 @@ async def test_a_leaving_node_stops_only_after_the_members_know_the_new_ring():
         assert (await status_of(cluster, "n1")).view.epoch == 3
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_change_goes_on_though_every_ring_keeper_has_crashed():
     async with memory_cluster(3) as cluster:
@@ -233,6 +241,7 @@ async def test_a_change_goes_on_though_every_ring_keeper_has_crashed():
         await ring_is(cluster, 3, "n1", "n2", "n3", "n4")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["restart", "crash of its ring keeper"])
 @virtual()
 async def test_a_change_ends_though_its_driver_has_forgotten_that_it_was_asked(how):
@@ -263,6 +272,7 @@ async def test_the_owners_of_a_large_ring_are_worked_out_beside_everything_else(
         await ring_is(cluster, 3, "n1", "n2")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_slow_placement_of_a_new_ring_does_not_delay_requests(monkeypatch):
     """Every node has computed them before the ring is decided."""
@@ -294,6 +304,7 @@ async def test_slow_placement_of_a_new_ring_does_not_delay_requests(monkeypatch)
     assert max(took_s) < 0.06
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_lagging_node_is_not_sent_the_ring_with_every_frame(monkeypatch):
     told = []
@@ -316,6 +327,7 @@ async def test_a_lagging_node_is_not_sent_the_ring_with_every_frame(monkeypatch)
         assert sum(at > began for at in told) < 30
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_sole_founder_rejoins_after_a_restart_without_seeds():
     """It bootstraps the first ring again, until the others find it."""

@@ -43,6 +43,7 @@ async def by_clearing(cluster, cache, ask, tmp_path):
     return set(NAMES) - (await cache.get_many(NAMES)).keys()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", [by_http, by_scan, by_export, by_client, by_clearing])
 @virtual()
 async def test_all_keys_are_listed_though_their_owners_leave_meanwhile(way, tmp_path, monkeypatch):

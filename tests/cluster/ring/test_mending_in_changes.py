@@ -33,6 +33,7 @@ async def are_equal(cluster):
     return not differs
 
 
+@pytest.mark.slow
 @virtual()
 async def test_writes_missed_before_a_ring_change_reach_the_owner_afterwards():
     async with memory_cluster(3) as cluster, cluster.client("n1", "n2") as cache:
@@ -67,6 +68,7 @@ async def test_a_joining_owner_is_repaired_while_the_ring_is_changing():
         assert (await ring_changes.ring_of(cluster, "n4")).is_changing
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_client_goes_on_when_the_node_that_it_knew_has_left():
     async with memory_cluster(3) as cluster, cluster.client("n1") as cache:

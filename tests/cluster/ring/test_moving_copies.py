@@ -42,6 +42,7 @@ def owners(view, key):
     return sorted(view.table.rows[hash_of(key.encode()) >> view.shift])
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize("leaver", ["", "n2"])
 async def test_new_owners_get_their_copies_and_old_ones_let_go_of_theirs(leaver):
@@ -57,6 +58,7 @@ async def test_new_owners_get_their_copies_and_old_ones_let_go_of_theirs(leaver)
         assert await holders(cluster) == {key: owners(view, key) for key in KEYS}
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_cancelled_change_leaves_no_copies_behind():
     async with memory_cluster(3) as cluster, cluster.client("n1") as cache:
@@ -73,6 +75,7 @@ async def test_a_cancelled_change_leaves_no_copies_behind():
         assert cluster["n4"].counter("hypercache_dist_memory_bytes") == 0
 
 
+@pytest.mark.slow
 @virtual()
 async def test_copies_come_no_faster_than_they_may_and_clients_are_answered_meanwhile():
     async with memory_cluster(3) as cluster, cluster.client("n1") as cache:
@@ -89,6 +92,7 @@ async def test_copies_come_no_faster_than_they_may_and_clients_are_answered_mean
         assert cluster["n4"].counter("hypercache_dist_transfer_throttled_total") > 0
 
 
+@pytest.mark.slow
 @virtual()
 async def test_with_no_rebalance_a_change_waits_and_nobody_else_does():
     async with memory_cluster(3) as cluster, cluster.client("n1") as cache:

@@ -26,6 +26,7 @@ async def refusal(cluster, kind, **wish):
     return line
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_join_is_planned_with_what_the_nodes_hold():
     async with memory_cluster(3) as cluster, cluster.client(timeout=2.0) as cache:
@@ -43,6 +44,7 @@ async def test_a_join_is_planned_with_what_the_nodes_hold():
         assert (await cluster.ask("n1", "ring"))["epoch"] == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_invalid_plans_and_changes_are_refused_with_a_reason():
     async with memory_cluster(3) as cluster:
@@ -65,6 +67,7 @@ async def test_invalid_plans_and_changes_are_refused_with_a_reason():
         assert (replaced["text"], replaced["moves"]) == ("n4 joins, n3 is removed", 256)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_dead_are_given_up_if_a_majority_agrees_and_nothing_is_lost():
     async with memory_cluster(5) as cluster:
@@ -88,6 +91,7 @@ async def test_a_node_of_other_partitions_is_no_joiner():
         assert "its log says why it was refused" in await refusal(cluster, Unavailable, join="n4")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_ring_that_changes_shows_what_is_to_go():
     async with memory_cluster(3) as cluster:
@@ -149,6 +153,7 @@ async def until_stable(cluster, name, epoch):
             await trio.sleep(0.1)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_cluster_grows_and_shrinks_as_planned():
     async with memory_cluster(3) as cluster, cluster.client(timeout=2.0) as cache:
@@ -171,6 +176,7 @@ async def test_a_cluster_grows_and_shrinks_as_planned():
         assert found == {f"key-{number}": number for number in range(300)}
 
 
+@pytest.mark.slow
 @virtual()
 async def test_nodes_that_are_told_to_join_do_so_one_after_the_other():
     async with memory_cluster(3) as cluster:
@@ -201,6 +207,7 @@ async def test_a_long_dead_node_is_removed_only_if_a_majority_remains():
         assert cluster.logged("n2", "a majority of the members has to agree")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_dead_machine_is_replaced_by_another_one():
     async with memory_cluster(4) as cluster, cluster.client(timeout=2.0) as cache:

@@ -43,6 +43,7 @@ async def found(cluster, *names):
         return await cache.get_many(KEYS, consistency=QUORUM)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_all_nodes_crash_together_and_what_was_saved_is_there():
     async with running() as cluster:
@@ -61,6 +62,7 @@ async def test_all_nodes_crash_together_and_what_was_saved_is_there():
         assert cluster["n1"].counter(LOSSES) > 0, "the last second may be missing"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_nothing_is_missing_after_a_clean_shutdown_of_all_nodes():
     async with running() as cluster:
@@ -86,6 +88,7 @@ async def test_a_node_alone_finds_its_records():
             await cluster.stop("n1")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_restarted_node_pulls_only_what_it_has_missed():
     async with running() as cluster:
@@ -120,6 +123,7 @@ async def test_a_cluster_that_has_grown_comes_back_as_it_was():
         assert await found(cluster) == dict.fromkeys(KEYS, "value")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_ring_that_moves_no_record_is_kept_too():
     async with running() as cluster:
@@ -154,6 +158,7 @@ async def test_a_journal_stays_small_and_its_oldest_segments_go_first():
         assert await found(cluster) == dict.fromkeys(KEYS, f"{59:0100}")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_full_disk_stops_nobody_and_is_caught_up_with():
     async with running() as cluster:
@@ -172,6 +177,7 @@ async def test_a_full_disk_stops_nobody_and_is_caught_up_with():
         assert await found(cluster) == dict.fromkeys(KEYS, "value")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_disk_that_was_replaced_gets_everything_again():
     async with running() as cluster:
@@ -188,6 +194,7 @@ async def test_a_disk_that_was_replaced_gets_everything_again():
         assert await found(cluster) == dict.fromkeys(KEYS, "value")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_journal_without_its_first_files_does_not_claim_to_be_whole():
     """Otherwise, after a clean shutdown, keys in these files would count as never written."""
@@ -253,6 +260,7 @@ async def test_with_an_interval_of_0_a_node_ends_when_its_disk_fails():
         assert "--data-dir: No space left on device" in str(life.failure)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_status_tells_size_lag_and_failure():
     async with running() as cluster:
@@ -268,6 +276,7 @@ async def test_status_tells_size_lag_and_failure():
         assert (disk["failure"], disk["behind_s"] > 9) == ("No space left on device", True)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_idle_journal_with_many_retired_registers_is_not_saved_again(monkeypatch):
     monkeypatch.setattr(upkeep, "SMALL_BYTES", 64 << 10)

@@ -152,6 +152,7 @@ async def members(cluster, absent):
     return [*cluster.names, RingMember(absent, f"{absent}:7946")]
 
 
+@pytest.mark.slow
 @WITH_THE_RULE
 @virtual(horizon_s=200)
 async def test_a_cluster_whose_clocks_were_set_back_reads_and_writes_what_it_had(holds):
@@ -170,6 +171,7 @@ async def test_a_cluster_whose_clocks_were_set_back_reads_and_writes_what_it_had
                     assert await cache.get_many(KEYS, consistency=QUORUM) == NEW
 
 
+@pytest.mark.slow
 @WITH_THE_RULE
 @virtual(horizon_s=1000)
 async def test_records_saved_before_a_damaged_frame_are_not_loaded(holds):
@@ -194,6 +196,7 @@ async def test_records_saved_before_a_damaged_frame_are_not_loaded(holds):
             assert await cache.get_many(KEYS, consistency=ALL) == ({} if holds else OLD)
 
 
+@pytest.mark.slow
 @WITH_THE_RULE
 @virtual(horizon_s=200)
 async def test_writes_that_a_crash_of_all_may_have_cost_are_counted(holds):
@@ -211,6 +214,7 @@ async def test_writes_that_a_crash_of_all_may_have_cost_are_counted(holds):
         assert (lost > 0) is holds
 
 
+@pytest.mark.slow
 @WITH_THE_RULE
 @virtual(horizon_s=200)
 async def test_a_node_that_starts_with_its_clock_ahead_expires_nothing_by_it(holds):
@@ -231,6 +235,7 @@ async def test_a_node_that_starts_with_its_clock_ahead_expires_nothing_by_it(hol
             assert (held.expiring, held.gone) == ((len(KEYS), 1) if holds else (0, len(KEYS) + 1))
 
 
+@pytest.mark.slow
 @WITH_THE_RULE
 @virtual(horizon_s=200)
 async def test_acceptors_that_forgot_their_promises_refuse_earlier_ballots(holds):
@@ -256,6 +261,7 @@ async def test_acceptors_that_forgot_their_promises_refuse_earlier_ballots(holds
         assert (held != late) is holds
 
 
+@pytest.mark.slow
 @virtual(horizon_s=1000)
 async def test_evicted_keys_stay_away_and_the_memory_has_its_limit():
     options = {"memory_max_bytes": 300_000, "value_max_bytes": 10_000, "data_dir": "disk"}

@@ -198,6 +198,7 @@ def test_no_value_is_lost_and_none_comes_back(seed):
     live(seed)
 
 
+@pytest.mark.slow
 def test_old_disks_would_bring_values_back():
     planted = patch.object(KnownBoots, "without_journal", lambda *_: 0)
     with planted, pytest.raises(BaseExceptionGroup) as failed:

@@ -87,6 +87,7 @@ async def test_a_majority_serves_after_a_clean_stop_and_loses_nothing(nodes, awa
         assert not any(disk.aside for disk in cluster.disks.values())
 
 
+@pytest.mark.slow
 @virtual(horizon_s=200)
 async def test_with_three_copies_on_five_nodes_all_keys_are_served_that_have_a_majority():
     async with with_disks(5) as cluster:
@@ -104,6 +105,7 @@ async def test_with_three_copies_on_five_nodes_all_keys_are_served_that_have_a_m
         assert await read(cluster, level=ALL) == OLD
 
 
+@pytest.mark.slow
 @WITH_THE_RULE
 @virtual(horizon_s=200)
 async def test_writes_that_only_the_absent_disk_has_do_not_come_back(holds):
@@ -126,6 +128,7 @@ async def test_writes_that_only_the_absent_disk_has_do_not_come_back(holds):
             assert (disk["set_aside_bytes"] > 0) is holds
 
 
+@pytest.mark.slow
 @virtual(horizon_s=200)
 async def test_a_node_that_ran_on_while_the_others_lost_writes_starts_again_without_them():
     async with with_disks() as cluster:
@@ -144,6 +147,7 @@ async def test_a_node_that_ran_on_while_the_others_lost_writes_starts_again_with
         assert await read(cluster, level=ALL) == OLD
 
 
+@pytest.mark.slow
 @virtual(horizon_s=200)
 async def test_one_crash_beside_a_partition_waits_and_loses_nothing():
     async with with_disks() as cluster:
@@ -165,6 +169,7 @@ async def test_one_crash_beside_a_partition_waits_and_loses_nothing():
         assert await read(cluster, level=ALL) == NEW
 
 
+@pytest.mark.slow
 @virtual(horizon_s=200)
 async def test_an_empty_disk_does_not_count_for_the_majority():
     async with with_disks() as cluster:
@@ -198,6 +203,7 @@ async def test_the_absent_node_can_be_replaced_or_removed(change):
         assert await read(cluster, "n1", level=ALL) == OLD
 
 
+@pytest.mark.slow
 @virtual(horizon_s=200)
 async def test_a_change_that_waits_for_the_absent_node_can_be_cancelled():
     async with with_disks() as cluster:
@@ -213,6 +219,7 @@ async def test_a_change_that_waits_for_the_absent_node_can_be_cancelled():
         assert await read(cluster, "n1") == OLD
 
 
+@pytest.mark.slow
 @virtual(horizon_s=200)
 async def test_a_change_waits_for_a_full_disk_and_says_so():
     async with with_disks() as cluster:
@@ -227,6 +234,7 @@ async def test_a_change_waits_for_a_full_disk_and_says_so():
         assert await changed(cluster) == [*NAMES, "n4"]
 
 
+@pytest.mark.slow
 @virtual(horizon_s=200)
 async def test_no_change_begins_while_most_disks_are_full():
     async with with_disks() as cluster:
@@ -265,6 +273,7 @@ async def test_an_empty_node_takes_nothing_from_a_disk_that_another_node_refuses
             assert await read(cluster, level=ALL) == ({} if holds else OLD)
 
 
+@pytest.mark.slow
 @WITH_THE_RULE
 @virtual(horizon_s=200)
 async def test_journals_stay_in_use_after_a_boot_in_which_their_disks_were_full(holds):
@@ -280,6 +289,7 @@ async def test_journals_stay_in_use_after_a_boot_in_which_their_disks_were_full(
             assert (not cluster.disks["n1"].aside) is holds
 
 
+@pytest.mark.slow
 @virtual(horizon_s=200)
 async def test_no_lock_is_granted_above_the_ceiling_and_tokens_rise_after_a_cut():
     async with with_disks() as cluster:
@@ -298,6 +308,7 @@ async def test_no_lock_is_granted_above_the_ceiling_and_tokens_rise_after_a_cut(
             assert lock.token > before
 
 
+@pytest.mark.slow
 @virtual(horizon_s=200)
 async def test_failed_turns_give_their_room_back():
     async with with_disks() as cluster:
@@ -312,6 +323,7 @@ async def test_failed_turns_give_their_room_back():
         assert sum(size for _, size in sizes) < before + 1000
 
 
+@pytest.mark.slow
 @virtual(horizon_s=200)
 async def test_a_node_with_unsaved_changes_is_not_drained_and_says_so_when_it_stops():
     async with with_disks() as cluster:
@@ -322,6 +334,7 @@ async def test_a_node_with_unsaved_changes_is_not_drained_and_says_so_when_it_st
         assert (await cluster.stop("n3")).node.unsaved == ""
 
 
+@pytest.mark.slow
 @virtual()
 async def test_another_replication_factor_than_that_of_the_journal_ends_the_start():
     async with with_disks() as cluster:

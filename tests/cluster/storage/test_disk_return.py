@@ -37,6 +37,7 @@ async def go_on_without_n3(cluster, **options):
     await back(cluster, "n1", "n2", **options)
 
 
+@pytest.mark.slow
 @virtual(horizon_s=200)
 async def test_a_copy_that_was_left_behind_votes_only_once_its_disk_says_so():
     """Otherwise it would count as one that has acknowledged nothing, after another crash."""
@@ -51,6 +52,7 @@ async def test_a_copy_that_was_left_behind_votes_only_once_its_disk_says_so():
             await cluster.serving()
 
 
+@pytest.mark.slow
 @virtual(horizon_s=200)
 async def test_it_does_not_wait_for_a_long_interval():
     async with with_disks(fsync_interval_s=3600.0) as cluster:
@@ -92,6 +94,7 @@ async def test_a_new_member_that_was_left_behind_gets_the_ring_after_the_announc
         assert cluster["n4"].counter(RECOVERING) == 0
 
 
+@pytest.mark.slow
 @virtual(horizon_s=200)
 async def test_a_discarded_journal_is_kept_though_the_node_crashes_before_it_is_renamed():
     async with with_disks() as cluster:
@@ -107,6 +110,7 @@ async def test_a_discarded_journal_is_kept_though_the_node_crashes_before_it_is_
         assert old <= {number for number, _ in cluster.disks["n3"].aside}
 
 
+@pytest.mark.slow
 @virtual(horizon_s=200)
 async def test_an_old_fence_does_not_destroy_the_last_copy_in_a_damaged_journal():
     async with with_disks() as cluster:
@@ -127,6 +131,7 @@ async def test_an_old_fence_does_not_destroy_the_last_copy_in_a_damaged_journal(
         assert any(b"on two disks" in data for data in cluster.disks["n3"].aside.values())
 
 
+@pytest.mark.slow
 @virtual(horizon_s=200)
 async def test_a_journal_stays_whole_through_many_boots_with_a_full_disk():
     async with with_disks() as cluster:
@@ -144,6 +149,7 @@ async def test_a_journal_stays_whole_through_many_boots_with_a_full_disk():
         assert await read(cluster) == OLD
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("apart_s", [0, 5])
 @virtual(horizon_s=200)
 async def test_sole_owners_serve_once_they_have_compared_their_clocks(apart_s):
@@ -158,6 +164,7 @@ async def test_sole_owners_serve_once_they_have_compared_their_clocks(apart_s):
         assert cluster["n1"].counter(RECOVERING) == 0
 
 
+@pytest.mark.slow
 @virtual(horizon_s=200)
 async def test_a_node_with_a_wrong_clock_recovers_after_slow_first_answers():
     async with with_disks() as cluster:
@@ -172,6 +179,7 @@ async def test_a_node_with_a_wrong_clock_recovers_after_slow_first_answers():
         assert cluster["n3"].counter(RECOVERING) == 0
 
 
+@pytest.mark.slow
 @virtual(horizon_s=200)
 async def test_a_node_starts_again_if_peers_have_only_heard_of_its_later_boot():
     """Seed 720013 of the swarm: they accepted its connections, and ignored it for good."""
@@ -200,6 +208,7 @@ async def fail_to_start(disk, times):
         await disk.sync(head.number)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("times", [3, JOURNAL_BOOTS_MAX])
 @virtual(horizon_s=400)
 async def test_nodes_keep_their_journals_after_many_starts_that_met_nobody(times):

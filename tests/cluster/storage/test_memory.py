@@ -96,6 +96,7 @@ async def test_a_full_cache_takes_new_values_whatever_their_sizes(before, after,
         assert await metric(cluster, "full_refusals_total") == [0, 0, 0]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_comes_back_into_a_full_cache_that_is_written_to():
     async with memory_cluster(3, **OPTIONS) as cluster, cluster.client() as cache:
@@ -130,6 +131,7 @@ async def restart(cluster, name, **options):
     await cluster.serving(name)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_evicted_keys_stay_absent_after_the_evicting_owners_restart():
     """A third owner was cut off meanwhile, and still has older values."""
@@ -193,6 +195,7 @@ async def test_popular_keys_survive_eviction_when_their_first_owner_restarts():
         assert await cache.get_many(hot) == popular
 
 
+@pytest.mark.slow
 @virtual()
 async def test_deletes_in_a_full_cache_are_kept_and_what_was_deleted_stays_so():
     async with memory_cluster(3, **OPTIONS) as cluster, cluster.client() as cache:
@@ -225,6 +228,7 @@ async def test_nothing_is_evicted_below_the_limit_and_nobody_wakes_up_for_it():
         assert slices == [[], [], []]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_owners_agree_on_what_was_evicted():
     async with memory_cluster(3, **OPTIONS) as cluster, cluster.client() as cache:
@@ -244,6 +248,7 @@ async def test_owners_agree_on_what_was_evicted():
         assert told == set(keys) - set(found)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_full_store_that_may_not_evict_says_so_and_takes_deletes():
     async with memory_cluster(3, eviction="none", **OPTIONS) as cluster, cluster.client() as cache:
@@ -264,6 +269,7 @@ async def test_a_full_store_that_may_not_evict_says_so_and_takes_deletes():
         assert await metric(cluster, "evicted_total") == [0, 0, 0]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_full_store_refuses_only_the_values_that_have_no_room():
     """Whether values come in one call or at the same moment, each is judged by itself."""
@@ -295,6 +301,7 @@ async def test_a_full_store_refuses_only_the_values_that_have_no_room():
         assert all(name.startswith("more-") for name in failed)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_cluster_of_one_evicts_too():
     async with memory_cluster(1, **OPTIONS) as cluster, cluster.client() as cache:
@@ -306,6 +313,7 @@ async def test_a_cluster_of_one_evicts_too():
         assert (await metric(cluster, "evicted_total"))[0] > 200
 
 
+@pytest.mark.slow
 @virtual()
 async def test_writers_that_are_too_fast_are_slowed_and_the_limit_holds():
     options = OPTIONS | {"memory_max_bytes": 100_000, "value_max_bytes": 6_000}

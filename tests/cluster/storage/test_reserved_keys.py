@@ -29,6 +29,7 @@ DISKS = {"data_dir": "disk", "fsync_interval_s": 3600.0, "virtual_nodes": 256}
 # ---------------------------------------------------------------------- closed and hidden
 
 
+@pytest.mark.slow
 @virtual(horizon_s=100)
 async def test_no_client_uses_them_and_others_of_the_same_moment_are_served():
     async with memory_cluster(resp="0.0.0.0:6379") as cluster, cluster.client() as cache:
@@ -115,6 +116,7 @@ async def fill(session):
     raise AssertionError("there is always room")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("eviction", ["lfu", "none"])
 @pytest.mark.parametrize("full", [NAMES, ("n3",)], ids=["all", "another owner"])
 @virtual(horizon_s=300)
@@ -162,6 +164,7 @@ async def test_a_silent_owner_holds_up_no_room_key_for_long():
         assert trio.current_time() - began < 0.5
 
 
+@pytest.mark.slow
 @virtual(horizon_s=300)
 async def test_an_owner_that_missed_a_page_gets_it_although_later_records_were_evicted():
     options = {"memory_max_bytes": LIMIT, "no_hints": True, "no_anti_entropy": True, **SMALL}
@@ -182,6 +185,7 @@ async def test_an_owner_that_missed_a_page_gets_it_although_later_records_were_e
         assert await session.own(PAGES[0])
 
 
+@pytest.mark.slow
 @virtual(horizon_s=100)
 async def test_an_evictor_that_finds_nothing_rests():
     steps = patch.object(Evictor, "step", autospec=True, side_effect=Evictor.step)
@@ -204,6 +208,7 @@ async def start(cluster, *names):
     await cluster.serving(*names)
 
 
+@pytest.mark.slow
 @virtual(horizon_s=100)
 async def test_they_wait_for_the_disks_and_other_keys_of_the_same_moment_do_not():
     async with memory_cluster(**DISKS) as cluster, cluster.only("n1") as cache:
@@ -230,6 +235,7 @@ async def test_they_wait_for_the_disks_and_other_keys_of_the_same_moment_do_not(
         assert 0.08 <= took_s["count"] < 0.3
 
 
+@pytest.mark.slow
 @virtual(horizon_s=100)
 async def test_a_failing_disk_acknowledges_nothing_until_it_works_again():
     async with memory_cluster(**DISKS) as cluster:
@@ -242,6 +248,7 @@ async def test_a_failing_disk_acknowledges_nothing_until_it_works_again():
         assert await session.write(PAGES[2:]) is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", [(0, errno.ENOSPC), (1000, 0)], ids=["fails", "hangs"])
 @virtual(horizon_s=100)
 async def test_a_node_whose_disk_is_stuck_coordinates_without_its_own_vote(fault):
@@ -297,12 +304,14 @@ async def lost_in_power_cuts(seed):
         return 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 @virtual(horizon_s=300)
 async def test_what_was_acknowledged_outlasts_power_cuts(seed):
     assert not await lost_in_power_cuts(seed)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("holds", [True, False], ids=["rule", "planted bug"])
 @pytest.mark.parametrize(
     ("slow", "bug"),
@@ -324,6 +333,7 @@ async def test_each_of_the_two_owners_that_acknowledge_has_it_on_its_disk(slow, 
             assert found == [b"page" if holds else b""] * len(PAGES)
 
 
+@pytest.mark.slow
 @virtual(horizon_s=100)
 async def test_a_superseded_copy_keeps_them():
     """Else a page would be on fewer disks than have acknowledged it, until it is pulled again."""

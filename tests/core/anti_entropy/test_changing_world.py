@@ -14,6 +14,7 @@ def test_no_change_of_owners_brings_back_what_has_ended(seed):
     assert world.done
 
 
+@pytest.mark.slow
 def test_nor_do_many_changes_with_all_that_is_forgotten_in_between():
     changes = forgotten = 0
     for seed in range(40):

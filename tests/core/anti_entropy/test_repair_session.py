@@ -45,6 +45,7 @@ records = st.builds(
 tables = st.dictionaries(st.sampled_from(KEYS), records)
 
 
+@pytest.mark.slow
 @settings(deadline=None, max_examples=60)
 @given(tables, tables, st.integers(1, 40))
 def test_two_tables_become_the_merge_of_both(mine, theirs, few):

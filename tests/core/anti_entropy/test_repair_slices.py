@@ -121,6 +121,7 @@ def test_no_step_looks_at_more_pairs_than_its_bound(apart):
     assert versions(pair.here) == versions(pair.there)
 
 
+@pytest.mark.slow
 def test_partitions_beyond_the_key_limit_are_left_to_later_sessions(apart):
     pair = apart(limits=Limits(leaves=1 << 16, keys=500))
     result = pair.run()

@@ -427,6 +427,7 @@ def test_the_model_finds_what_is_left_out(rules, first):
     pytest.fail("nothing came back")
 
 
+@pytest.mark.slow
 def test_a_slice_ends_soon_even_where_all_of_a_large_partition_goes():
     desk = Desk()
     keys = [b"key %d" % number for number in range(700_000)]

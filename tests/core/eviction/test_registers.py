@@ -166,6 +166,7 @@ def test_without_a_majority_only_ordinary_records_end():
     assert sum(map(is_ballot, left.values())) == FITS // 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("own", [(b"\x02mine", 50_000), (bytes((rec.BYTES,)) + b"mine", 600_000)])
 def test_leases_never_end_and_other_locks_only_if_there_is_nothing_else(own):
     cluster = FullCluster()

@@ -402,4 +402,5 @@ class NothingIsLost(RuleBasedStateMachine):
 
 
 TestNothingIsLost = NothingIsLost.TestCase
+TestNothingIsLost = pytest.mark.slow(TestNothingIsLost)
 TestNothingIsLost.settings = settings(max_examples=150, stateful_step_count=40, deadline=None)

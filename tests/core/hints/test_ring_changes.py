@@ -1,5 +1,6 @@
 """Hints while the ring changes: they are for owners of either table, and read from local copies."""
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
@@ -115,4 +116,5 @@ class RingsComeAndGo(RuleBasedStateMachine):
 
 
 TestRingsComeAndGo = RingsComeAndGo.TestCase
+TestRingsComeAndGo = pytest.mark.slow(TestRingsComeAndGo)
 TestRingsComeAndGo.settings = settings(max_examples=60, stateful_step_count=30, deadline=None)

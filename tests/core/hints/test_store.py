@@ -1,5 +1,6 @@
 """The store of hints: exact sizes, limits, and no lost hint for a key that has changed."""
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
@@ -98,6 +99,7 @@ class Accounts(RuleBasedStateMachine):
 
 
 TestAccounts = Accounts.TestCase
+TestAccounts = pytest.mark.slow(TestAccounts)
 TestAccounts.settings = settings(max_examples=150, stateful_step_count=25, deadline=None)
 
 

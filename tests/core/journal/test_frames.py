@@ -53,6 +53,7 @@ def ends_of(contents):
         yield len(data)
 
 
+@pytest.mark.slow
 @given(st.lists(st.binary(max_size=40), min_size=2, max_size=8), st.data())
 def test_a_damaged_frame_is_told_from_a_torn_one_by_what_was_synced(contents, data):
     at = data.draw(st.integers(0, len(contents) - 2))

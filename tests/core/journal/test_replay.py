@@ -1,5 +1,6 @@
 """The journal without a disk: after any crash, the table is as it was last saved."""
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
@@ -119,4 +120,5 @@ class Journalled(RuleBasedStateMachine):
 
 
 TestJournalled = Journalled.TestCase
+TestJournalled = pytest.mark.slow(TestJournalled)
 TestJournalled.settings = settings(max_examples=150, stateful_step_count=40, deadline=None)

@@ -28,6 +28,7 @@ def traffic(count, seconds=60):
     return total["messages"] / count / seconds, total["bytes"] / count / seconds
 
 
+@pytest.mark.slow
 def test_probe_traffic_of_a_node_is_the_same_in_clusters_of_any_size():
     small, large = traffic(10), traffic(150, 20)
     for few, many in zip(small, large, strict=True):
@@ -154,6 +155,7 @@ def test_a_node_cut_off_from_all_accuses_and_is_accused_and_all_is_well_after():
     assert world.all_alive()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pause_s", [1, 10, 1000])
 def test_a_paused_node_suspects_no_peer_and_is_taken_back(pause_s):
     world = World(5)

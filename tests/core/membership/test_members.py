@@ -63,6 +63,7 @@ def held(members):
     return {node: precedence(member.news()) for node, member in members.known.items()}
 
 
+@pytest.mark.slow
 @given(st.lists(NEWS, max_size=12), st.randoms())
 def test_member_tables_converge_on_the_same_updates_in_any_order(news, chance):
     one, other = table(), table()
@@ -76,6 +77,7 @@ def test_member_tables_converge_on_the_same_updates_in_any_order(news, chance):
     assert one.digest() == other.digest()
 
 
+@pytest.mark.slow
 @given(st.lists(NEWS, max_size=12), NEWS)
 def test_nothing_ever_goes_back(news, last):
     members = table()
@@ -186,6 +188,7 @@ def test_a_member_that_asks_for_too_much_is_refused():
     assert machine.counters.news_refused == 2 * INDIRECT_PROBES_MAX
 
 
+@pytest.mark.slow
 @given(st.lists(st.builds(SwimUpdate, st.text("abc.:9", min_size=1, max_size=64), st.integers(
     0, (1 << 64) - 1), st.integers(0, COUNTER_MAX), st.sampled_from(MemberState),
     st.text("abc", max_size=64)), max_size=40), st.integers(0, (1 << 63) - 1))  # fmt: skip

@@ -28,6 +28,7 @@ def left_of(row, reachable, warming):
     return [each for each in row if each != "n1" and each in reachable and each not in warming]
 
 
+@pytest.mark.slow
 @given(worlds())
 def test_it_may_end_if_and_only_if_a_majority_of_the_owners_is_left_everywhere(world):
     view, reachable, warming = world

@@ -5,6 +5,7 @@ import pytest
 from tests.core.ordered.commit_model import MISTAKES, explore
 
 
+@pytest.mark.slow
 def test_nothing_that_arrives_late_changes_what_was_committed():
     states, way = explore()
     assert way is None

@@ -202,6 +202,7 @@ def play(seed):
     return done, world.counts
 
 
+@pytest.mark.slow
 def test_transactions_have_one_order_and_no_page_stays_unused():
     results = [play(seed) for seed in range(8)]
     assert sum(done for done, _ in results) > 8 * 60

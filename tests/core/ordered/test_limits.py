@@ -1,6 +1,7 @@
 """The real senders and leaders at their limits, on a store that never fails."""
 
 import attrs
+import pytest
 
 from cluster.core.ordered.names import page_prefix
 from cluster.core.ordered.transactions import Ending
@@ -22,6 +23,7 @@ def answer_at(world, node, *words):
     return entry["answers"][0]
 
 
+@pytest.mark.slow
 def test_a_deleted_list_that_is_larger_than_a_node_loads_is_freed(monkeypatch):
     value = bytes(1 << 20)
     world = world_with(monkeypatch, value_max=len(value), cache_bytes=8 << 20, sweep_s=3600.0)

@@ -53,6 +53,7 @@ class Stored:
         self.rows = Rows(self.cache, self.rows.root, self.rows.tail())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(30))
 def test_rows_are_a_sorted_dict(seed):
     rng = random.Random(seed)
@@ -94,6 +95,7 @@ def test_rows_are_a_sorted_dict(seed):
     assert stored.loading(lambda: [*stored.rows.scan(b"", b"~")]) == sorted(model.items())
 
 
+@pytest.mark.slow
 def test_a_change_of_a_large_tree_writes_one_page_of_each_level():
     stored = Stored(8192)
     for number in range(100_000):

@@ -34,6 +34,7 @@ def first_quorum(current, target, acks):
     return None
 
 
+@pytest.mark.slow
 @given(owners, owners, answers, answers, st.sampled_from(["before", "while", "after"]))
 def test_a_read_meets_every_write_of_its_epoch_and_of_the_ones_beside_it(
     current, target, acks, answers, written

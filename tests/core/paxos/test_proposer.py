@@ -58,6 +58,7 @@ def test_the_first_write_takes_two_rounds_the_next_ones_take_one():
     assert cluster.replies[-1][0] - began == pytest.approx(0.002)
 
 
+@pytest.mark.slow
 def test_a_counter_that_never_rests_keeps_up_with_the_clock():
     """A successor's stamp is one step above the last one, whatever the time.
 
@@ -130,6 +131,7 @@ def test_queued_operations_on_a_key_share_rounds():
     assert total(cluster, "rounds") == 6, "a prepare; 1, 256, 256 and 87 steps; one for the third"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_many_clients_of_many_coordinators_count_without_a_doubt(nodes):
     """No increment may end with an unknown outcome, though the coordinators block each other."""

@@ -34,6 +34,7 @@ def packed(value):
     return bytes((MSGPACK,)) + msgpack.packb(value)
 
 
+@pytest.mark.slow
 @given(COLLECTIONS)
 def test_clients_of_the_sdk_read_collections_as_lists_and_dicts(collection):
     body = body_of_collection(collection)
@@ -52,6 +53,7 @@ def test_other_values_are_no_collections(value):
     assert Key(packed(value))("TYPE") in ("msgpack", "string")
 
 
+@pytest.mark.slow
 @given(COLLECTIONS, st.data())
 def test_a_truncated_body_is_not_a_collection(collection, data):
     body = body_of_collection(collection)

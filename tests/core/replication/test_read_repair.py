@@ -182,6 +182,7 @@ class Bench:
         return len(self.brought)
 
 
+@pytest.mark.slow
 @given(EVENTS, st.integers(1, 4), st.sampled_from([100, 1 << 20]))
 def test_repairs_are_bounded_and_every_note_is_brought_or_counted(events, batch_keys, round_bytes):
     bench = Bench(batch_keys, round_bytes)

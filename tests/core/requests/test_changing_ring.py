@@ -44,6 +44,7 @@ def begin_to_shrink(cluster):
         cluster.pump(node)
 
 
+@pytest.mark.slow
 def test_requests_without_number_go_on_in_slices_when_the_ring_changes():
     cluster = Cluster(4)
     node = cluster.nodes["n1"]

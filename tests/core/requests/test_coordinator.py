@@ -474,6 +474,7 @@ def test_different_failures_are_told_key_by_key():
     assert codes == {0: FailureCode.UNAVAILABLE, 1: FailureCode.TIMEOUT}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["write", "read"])
 def test_many_deadlines_in_one_round_do_not_make_it_repeat_faster(kind):
     cluster = Cluster(3)

@@ -130,6 +130,7 @@ def test_a_new_expiry_of_the_refusing_record_overtakes_nothing():
     assert "n3 did not answer" in cluster.reply(request).message
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", [Level.ONE, Level.QUORUM])
 @pytest.mark.parametrize("writers", [("n1", "n2", "n3"), ("n1", "n2")])
 def test_readers_do_not_starve_while_owners_write_faster_than_messages_travel(writers, level):

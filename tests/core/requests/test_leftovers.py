@@ -1,11 +1,14 @@
 """Some time after any troubles, coordinators keep no request and no round."""
 
+import pytest
+
 from chaos.explore.replay import make_world, play_out
 from chaos.explore.search import search
 
 GAUGES = ("requests_pending", "rounds_read", "rounds_write", "rounds_register", "registers_busy")
 
 
+@pytest.mark.slow
 def test_nothing_is_left_of_a_schedule():
     for schedule, _ in search(0, 60, ("batches", "moving", "levels", "direct")):
         world = make_world(schedule.setup)

@@ -30,6 +30,7 @@ def play(cluster):
     return len(asked) / (REQUESTS - WARM_UP)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("slow", [("n1", "n2", "n3"), ("n3",)])
 def test_slow_replicas_cause_few_resends(slow):
     quick, busy = Cluster(3), Cluster(3)

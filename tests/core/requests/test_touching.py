@@ -252,6 +252,7 @@ def test_a_touch_only_prolongs_registers_too(level):
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("drop", [0.0, 0.2])
 @pytest.mark.parametrize("ttl_ms", [0, 10_000])
 def test_an_expire_and_the_first_increment_of_a_key_both_count(ttl_ms, drop):

@@ -78,6 +78,7 @@ changes = st.builds(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(changes, st.integers(1, 4))
 def test_a_plan_matches_the_placement_tables_before_and_after(change, copies):

@@ -156,6 +156,7 @@ def play(seed):
     return len(world.history)
 
 
+@pytest.mark.slow
 def test_rings_follow_each_other():
     assert sum(play(seed) for seed in range(60)) > 200
 

@@ -124,6 +124,7 @@ def as_lists(wire):
 names = st.text("abcXYZ019._:-", min_size=1, max_size=12)
 
 
+@pytest.mark.slow
 @given(
     members=st.dictionaries(
         names, st.tuples(st.floats(0.01, 100.0), st.text("ab-", max_size=3)), min_size=1, max_size=5

@@ -1,3 +1,4 @@
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -99,6 +100,7 @@ def test_ticks_rise_and_are_above_all_that_was_observed(events):
         assert clock.last == highest
 
 
+@pytest.mark.slow
 @given(st.lists(WALLS, max_size=50).map(sorted), st.data())
 def test_a_clock_is_never_further_ahead_than_a_wall_clock_that_moves_on_and_the_offset(walls, data):
     clock = HybridClock(offset_max_ms=500)

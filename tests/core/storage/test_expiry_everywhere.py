@@ -91,6 +91,7 @@ def test_sweeping_and_reading_leave_alone_what_has_not_expired(held, now_ms):
     assert len(table) == len(held)
 
 
+@pytest.mark.slow
 @settings(max_examples=50, deadline=None)
 @given(st.integers(0, 2**32), st.integers(-400, 400), st.integers(-400, 400))
 def test_reads_of_expired_keys_change_no_copy_and_no_other_key(seed, skew_2, skew_3):

@@ -136,6 +136,7 @@ def test_equal_tables_have_equal_roots_whatever_the_order_of_arrival(writes, rng
     assert all_leaves(first) == all_leaves(second)
 
 
+@pytest.mark.slow
 @settings(max_examples=100, deadline=None)
 @given(STEPS, st.sampled_from(KEYS))
 def test_one_difference_shows_in_exactly_one_leaf(steps, key):

@@ -153,6 +153,7 @@ def test_an_expire_gives_just_this_end_and_wins_over_what_it_was_made_from(recor
         assert r.merge(r.tombstone(next_reading), after) == r.tombstone(next_reading)
 
 
+@pytest.mark.slow
 @given(plain, plain, st.integers(1, WALL_MS_MAX))
 def test_a_newer_write_wins_over_a_touch(older, newer, expiry_ms):
     if r.stamp_of(older) < r.stamp_of(newer):
@@ -165,6 +166,7 @@ def test_a_touch_wins_over_having_let_the_value_go():
     assert r.merge(r.expiry_marker(record), touched) == touched
 
 
+@pytest.mark.slow
 @given(records, records)
 def test_versions_are_short_and_order_like_their_records(a, b):
     assert len(r.version(a)) <= 25
@@ -207,6 +209,7 @@ def test_a_foreign_record_that_is_malformed_is_refused(record, reason):
         r.check(record, VALUE_MAX)
 
 
+@pytest.mark.slow
 @given(st.lists(records | st.binary(max_size=30), max_size=3) | st.lists(tombstones, max_size=3))
 def test_many_records_are_checked_like_each_of_them(given):
     try:

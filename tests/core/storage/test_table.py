@@ -142,6 +142,7 @@ def test_a_rest_ends_when_the_wall_clock_is_set_back():
     assert table.expire(30, 1000) == 1
 
 
+@pytest.mark.slow
 def test_values_that_are_over_stay_a_small_part_of_a_busy_table():
     table = RecordTable(256)
     stays = [b"stays %d" % number for number in range(20_000)]
@@ -267,6 +268,7 @@ class TableMatchesModel(RuleBasedStateMachine):
 
 
 TestTableMatchesModel = TableMatchesModel.TestCase
+TestTableMatchesModel = pytest.mark.slow(TestTableMatchesModel)
 TestTableMatchesModel.settings = settings(
     max_examples=60,
     stateful_step_count=30,
@@ -291,6 +293,7 @@ def figures():
 class TestFigures:
     """Bounds that hold on a busy machine, too; the measured figures are in the documentation."""
 
+    @pytest.mark.slow
     def test_memory_per_record(self, figures):
         assert figures["bytes_per_record_loaded"] < 290
         assert figures["bytes_per_record_overwritten"] < 470

@@ -1,6 +1,7 @@
 """The samples of a node: what they count, how many are kept, and sums over several nodes."""
 
 import attrs
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -128,6 +129,7 @@ SAMPLES = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(SAMPLES)
 def test_sums_over_nodes_lose_nothing(samples):
     sums = added_up(samples)

@@ -100,6 +100,7 @@ PLANTED = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("owners", "seeds"), [(3, 40), (4, 12), (5, 8)])
 def test_random_runs_keep_the_promises(owners, seeds):
     for seed in range(seeds):

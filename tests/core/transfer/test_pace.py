@@ -59,6 +59,7 @@ def test_a_long_way_does_not_keep_a_change_from_its_end():
     assert len(played) > 0.9 * 60.0 / (0.1 + REST_MAX_S)
 
 
+@pytest.mark.slow
 @given(st.lists(st.floats(0.0, 10.0), max_size=50))
 def test_without_clients_and_where_they_do_not_count_nothing_rests(times):
     idle, eager = MovePace(), MovePace(yields=False)

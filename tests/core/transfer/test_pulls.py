@@ -149,6 +149,7 @@ def test_keys_that_only_one_source_holds_are_pulled():
     assert world.pulls.counters.keys == 600
 
 
+@pytest.mark.slow
 def test_keys_that_both_sources_hold_are_pulled_about_once():
     world = World()
     for source in world.sources.values():
@@ -161,6 +162,7 @@ def test_keys_that_both_sources_hold_are_pulled_about_once():
     assert 5001 <= world.pulls.counters.keys <= 5001 + 2 * 500 + 2 * partition
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("slow", ["n2", "n3", "n4"])
 def test_keys_that_all_sources_hold_are_pulled_about_once_despite_a_slow_one(slow):
     world = World(4, copies=4)
@@ -377,6 +379,7 @@ def test_a_cluster_of_one_is_ready_at_once():
     assert world.pulls.unpulled_count == 0
 
 
+@pytest.mark.slow
 @settings(max_examples=25, deadline=None)
 @given(seed=st.integers(0, 2**32), nodes=st.integers(2, 6))
 def test_a_pull_gets_all_records_despite_lost_messages_and_restarts(seed, nodes):

@@ -219,6 +219,7 @@ async def test_a_session_stays_its_clients_when_the_token_that_it_began_with_is_
             pass
 
 
+@pytest.mark.slow
 def test_sessions_that_are_over_are_not_remembered_for_ever():
     owners = SessionOwners()
     for number in range(GONE_MAX + 10):

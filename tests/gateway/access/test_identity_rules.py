@@ -148,6 +148,7 @@ ANYTHING = st.recursive(
 )  # fmt: skip
 
 
+@pytest.mark.slow
 @given(ANYTHING | st.dictionaries(st.sampled_from(FIELDS), ANYTHING))
 def test_any_verifier_result_is_an_identity_or_a_one_line_refusal(said):
     refusal = ""

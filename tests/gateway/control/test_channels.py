@@ -23,6 +23,7 @@ async def heard(say):
     return found
 
 
+@pytest.mark.slow
 @virtual()
 async def test_messages_reach_clients_of_all_nodes():
     async with redis_cluster(3) as cluster:
@@ -137,6 +138,7 @@ def lose_messages_to_n3(services, error=Timeout):
     return lambda: setattr(services.store, "ask", ask)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_many_publishers_at_once_lose_nothing():
     async with listening_at_n3() as (cluster, _, listener):
@@ -187,6 +189,7 @@ async def test_a_node_that_has_restarted_is_no_witness_that_nothing_was_missed()
         assert listener.connection._listener.why_cut_off == publisher.NO_MAJORITY
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_listener_stays_if_it_misses_nothing():
     async with listening_at_n3() as (cluster, services, listener):
@@ -201,6 +204,7 @@ async def test_a_listener_stays_if_it_misses_nothing():
         assert await heard(listener) == [[b"message", b"news", b"a"]]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_without_a_majority_listeners_are_cut_off_and_publishers_are_told():
     async with listening_at_n3() as (cluster, _, listener):
@@ -266,6 +270,7 @@ async def publish_together(links, message):
     return answers
 
 
+@pytest.mark.slow
 @virtual()
 async def test_many_publishers_learn_together_that_the_majority_is_gone():
     async with ports() as (cluster, connect):

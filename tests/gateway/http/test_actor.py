@@ -124,6 +124,7 @@ async def test_pages():
         assert (await get("/openapi.json")).json == openapi()
 
 
+@pytest.mark.slow
 async def test_every_endpoint_answers_and_is_described():
     async with served() as (node, get):
         node.world.members = (member("n1"),)  # there are no others to ask for an overview

@@ -76,6 +76,7 @@ async def listed(ask, query="", **options):
 # ------------------------------------------------------------------------ lists of keys
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_list_has_the_keys_of_the_whole_cluster():
     async with asked(5) as (_, cache, ask):

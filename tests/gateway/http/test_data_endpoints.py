@@ -210,6 +210,7 @@ async def test_a_body_gives_its_request_the_time_that_it_takes():
     assert request.state.limit.deadline == 1_003
 
 
+@pytest.mark.slow
 async def test_a_body_in_tiny_pieces_takes_little_more_than_its_size():
     pieces = 20_000
 

@@ -91,6 +91,7 @@ def taken(body):
     raise AssertionError("it waits")
 
 
+@pytest.mark.slow
 @given(values)
 def test_a_valid_msgpack_body_is_accepted_and_returned_unchanged(value):
     zoned = msgpack.packb(value, datetime=False, default=lambda _: msgpack.Timestamp(5, 7))

@@ -194,6 +194,7 @@ def echoes(count):
     return b"".join(b"*2\r\n$4\r\nECHO\r\n" + each for each in answers), b"".join(answers)
 
 
+@pytest.mark.slow
 async def test_a_pipeline_is_answered_though_its_client_reads_only_at_the_end():
     commands, answers = echoes(16_000)
     async with port() as connect, await connect() as stream:
@@ -210,6 +211,7 @@ async def test_a_value_may_begin_like_tls():
         assert await stream.receive_some() == b"$2\r\n\x16\x03\r\n"
 
 
+@pytest.mark.slow
 async def test_a_pipeline_without_room_ends_with_the_reason(monkeypatch):
     monkeypatch.setattr(actor, "bytes_max", lambda _: 100_000)
     monkeypatch.setattr(actor, "OVERRUN_S", 60.0)

@@ -63,6 +63,7 @@ async def test_a_write_of_several_keys_says_that_nothing_was_done_only_if_so(out
         assert await say("MSET a 1 b 2") == f"-{answer}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [3, 12])
 @virtual()
 async def test_a_pipeline_is_one_request_to_the_own_node(monkeypatch, nodes):
@@ -81,6 +82,7 @@ async def test_a_pipeline_is_one_request_to_the_own_node(monkeypatch, nodes):
             assert await requests_at(cluster) - anywhere == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_long_pipeline_keeps_the_order_on_each_key():
     async with ports() as (_, connect):
@@ -95,6 +97,7 @@ async def test_a_long_pipeline_keeps_the_order_on_each_key():
         assert await (await connect("n1")).ask(commands, 60) == answers
 
 
+@pytest.mark.slow
 @virtual()
 async def test_large_values_after_small_ones_are_not_read_one_by_one():
     names, value = [f"k{number}" for number in range(1000)], "x" * 3000

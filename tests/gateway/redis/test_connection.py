@@ -83,6 +83,7 @@ async def test_a_pipeline_of_reads_answers_what_each_key_holds():
         assert await say.many([b"GET", b"a"], [b"GET", b"b"]) == [large, large]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_counters_of_two_nodes_count_everything_once():
     async with redis_cluster(3) as cluster:
@@ -193,6 +194,7 @@ async def test_a_command_with_very_many_keys(monkeypatch):
         assert await say("DEL", *names, b"absent") == len(names)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_large_value_is_read_as_often_as_a_pipeline_asks():
     async with redis_cluster(3) as cluster:
@@ -264,6 +266,7 @@ async def test_large_answers_wait_for_room_without_taking_memory():
         assert services.access_control.kept.size == 0
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_client_that_takes_no_answers_makes_room_for_others():
     async with redis_cluster(3) as cluster:
@@ -279,6 +282,7 @@ async def test_a_client_that_takes_no_answers_makes_room_for_others():
         assert services.access_control.kept.size == 0
 
 
+@pytest.mark.slow
 @virtual()
 async def test_answers_that_cannot_be_made_again_have_a_limit():
     """They are those to transactions, scripts, writes, and commands with very many keys."""
@@ -301,6 +305,7 @@ async def test_answers_that_cannot_be_made_again_have_a_limit():
         assert found == [value] * 2
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_pipeline_loses_no_value_that_it_takes_out():
     """A node has room for a few of these values in one reply."""
@@ -316,6 +321,7 @@ async def test_a_pipeline_loses_no_value_that_it_takes_out():
         assert found == [value] * len(names)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_write_is_answered_though_large_answers_follow():
     async with redis_cluster(3) as cluster:
@@ -426,6 +432,7 @@ async def test_limits():
         assert (await say("EXEC")).startswith("-EXECABORT")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_databases_and_all_keys():
     async with redis_cluster(3) as cluster, cluster.client() as cache:
@@ -564,6 +571,7 @@ async def test_handshake_and_introspection_commands_get_redis_replies():
         assert say.client.is_leaving
 
 
+@pytest.mark.slow
 @virtual()
 async def test_scripts_take_effect_in_one_step():
     async with redis_cluster(3) as cluster:
@@ -606,6 +614,7 @@ async def test_a_lock_of_redis_py():
         assert "read-only" in await say("EVAL_RO", blind, b"1", b"a")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_script_takes_out_the_members_that_it_has_seen():
     async with redis_cluster(3) as cluster:
@@ -632,6 +641,7 @@ async def test_calls_that_a_node_of_redis_would_not_send_harm_nobody():
         assert answers[1] == 0
 
 
+@pytest.mark.slow
 @virtual()
 async def test_counters_lose_and_repeat_nothing_while_a_node_dies():
     async with redis_cluster(3) as cluster:

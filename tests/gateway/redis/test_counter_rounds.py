@@ -40,6 +40,7 @@ async def frames_of_counting(ports, clients):
         return frames_between(cluster) - before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ports", [("n1",), ("n1", "n2", "n3")])
 def test_an_increment_costs_one_round_at_most(ports):
     """A round is one message to another owner and its answer."""

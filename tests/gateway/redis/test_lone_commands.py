@@ -88,6 +88,7 @@ async def test_plain_commands_need_no_task_of_their_own(taken):
         assert [await say(link, line) for line in ("MULTI", "GET k", "EXEC")][1] == "QUEUED"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_commands_of_many_connections_share_requests(monkeypatch):
     monkeypatch.setattr(lone_commands, "TURN_BYTES", 20_000)
@@ -136,6 +137,7 @@ def lines_of(command, slow, quick):
     return [command.format(key) for key in [quick] * 10 + [slow] + [quick] * 9]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_slow_key_holds_up_other_reads_for_a_moment_only():
     async with ports(5) as (cluster, connect):
@@ -148,6 +150,7 @@ async def test_a_slow_key_holds_up_other_reads_for_a_moment_only():
         assert cluster["n1"].counter(SLOW_TOTAL) == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_slow_key_holds_up_the_writes_of_its_request_for_a_moment_only():
     async with ports(5) as (cluster, connect):
@@ -160,6 +163,7 @@ async def test_a_slow_key_holds_up_the_writes_of_its_request_for_a_moment_only()
         assert await requests_at(cluster, "n1", "n2", "n3") - before <= 4, "they share requests"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_overtaken", [True, False])
 @virtual()
 async def test_a_slow_key_holds_up_no_later_writes_and_its_write_is_not_repeated(is_overtaken):
@@ -195,6 +199,7 @@ async def test_writes_still_share_requests_where_all_are_a_little_slow():
         assert await requests_at(cluster) - before <= 15
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_write_that_this_node_cannot_coordinate_goes_to_another_one(taken):
     async with ports() as (cluster, connect):

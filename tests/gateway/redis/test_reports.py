@@ -1,5 +1,6 @@
 """What a node tells Redis clients about itself is true, or absent."""
 
+import pytest
 import trio
 
 from actors.testing import virtual
@@ -102,6 +103,7 @@ async def test_a_node_names_itself_as_the_master_while_it_is_ready():
     assert (await ask([b"master", b"web"]))[b"flags"] == b"s_down,master"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_empty_database_beside_a_large_one_takes_one_page(monkeypatch):
     pages, page = [], KeyListing.page

@@ -143,6 +143,7 @@ async def test_a_watch_that_could_miss_a_change_lets_nothing_run(monkeypatch):
         assert await run(say, "SET k 1") == ["OK"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_long_watch_sees_a_value_that_has_expired_and_is_purged():
     async with two_clients() as (say, other):

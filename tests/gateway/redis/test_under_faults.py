@@ -13,6 +13,7 @@ from tests.gateway.redis.ports import ports, say
 from tests.gateway.redis.talk import redis_cluster, services_of
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("commands", [["FLUSHDB"], ["MULTI", "FLUSHDB", "PUBLISH ch x", "EXEC"]])
 @virtual()
 async def test_a_flush_that_fails_half_way_says_so(commands):
@@ -24,6 +25,7 @@ async def test_a_flush_that_fails_half_way_says_so(commands):
         assert "was executed in part" in (await say(link, *commands)).text
 
 
+@pytest.mark.slow
 @virtual()
 async def test_no_error_within_an_executed_transaction_invites_to_repeat_it():
     async with ports(5) as (cluster, connect):
@@ -69,6 +71,7 @@ async def test_a_message_that_was_overtaken_is_not_heard():
             await subscriber.receive()
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_large_command_that_loses_its_room_while_it_is_executed_is_not_refused():
     async with ports() as (cluster, connect):
@@ -97,6 +100,7 @@ async def test_reset_gives_a_stranger_no_more_time():
         assert client.entered_at + actor.UNKNOWN_S <= trio.current_time()
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_outside_the_ring_serves_subscribers_and_is_a_master():
     """Seed 730011 of the swarm: clients of nodes connected to ring members only."""

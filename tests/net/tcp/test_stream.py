@@ -183,6 +183,7 @@ async def test_nothing_is_sent_now_on_a_closed_stream(pair):
         pair[0].send_now(b"x")
 
 
+@pytest.mark.slow
 async def test_a_cancelled_flush_does_not_send_bytes_twice(pair):
     left, right = pair
     data = b"".join(number.to_bytes(4, "big") for number in range(4_000_000))

@@ -50,6 +50,7 @@ def test_only_a_message_that_looks_like_http_is_masked(size):
         assert b"".join(event.data for event in server.events()) == message
 
 
+@pytest.mark.slow
 @given(st.lists(st.sampled_from(SIZES), max_size=4), st.integers(0, 2**32), st.data())
 def test_messages_go_and_come_however_the_bytes_are_cut(sizes, seed, data):
     client, server = connected(seed)

@@ -116,6 +116,7 @@ async def test_a_client_that_goes_on_sending_does_not_spoil_the_end(monkeypatch)
         await stream.aclose()
 
 
+@pytest.mark.slow
 async def test_a_stream_without_end_does_not_keep_a_node_from_closing():
     transport, turns = WebSocketTransport(LIMITS), []
     with trio.fail_after(TEST_TIMEOUT_S):

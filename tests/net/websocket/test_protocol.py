@@ -50,6 +50,7 @@ def streams(draw):
     return data, cuts, messages, pings
 
 
+@pytest.mark.slow
 @given(streams())
 def test_messages_and_pings_arrive_however_the_bytes_are_cut(stream):
     data, cuts, messages, pings = stream

@@ -1,11 +1,13 @@
 """What a node reports of the copies of a cluster."""
 
+import pytest
 import trio
 
 from actors.testing import virtual
 from tests.cluster.kit.memory_cluster import memory_cluster
 
 
+@pytest.mark.slow
 @virtual()
 async def test_status_and_metric_say_how_many_partitions_lack_a_quorum():
     async with memory_cluster(3) as cluster:

@@ -34,6 +34,7 @@ def made(rows):
     return make.ordered()
 
 
+@pytest.mark.slow
 @settings(max_examples=600, deadline=None)
 @given(st.lists(OPERATION, min_size=1, max_size=6))
 def test_agrees_with_trying_all_orders(rows):
@@ -41,6 +42,7 @@ def test_agrees_with_trying_all_orders(rows):
     assert (not linearizability.check(operations)) == linearizable(operations)
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(st.integers(0, 2**32), st.sampled_from((0, 0.3, 0.7)), st.sampled_from(((1,), (1, 2, 5))))
 def test_valid_histories_pass_and_altered_ones_are_judged_as_by_brute_force(seed, unknown, amounts):
@@ -106,6 +108,7 @@ def test_too_many_ways_are_undecided():
     assert violation.undecided
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("amounts", "count"), [((1,), 20_000), ((1, 2, 5), 5_000)])
 def test_many_operations_stay_within_the_budget(amounts, count):
     operations = AtomicStore(random.Random(5), mix=COUNTS, amounts=amounts).history(count)

@@ -116,6 +116,7 @@ def test_agrees_with_trying_all_orders(seed, deletes, atomic):
     assert HISTORIES / 20 < bad < HISTORIES * 19 / 20
 
 
+@pytest.mark.slow
 def test_the_named_few_contradict_each_other():
     rng = random.Random(3)
     for _ in range(HISTORIES):

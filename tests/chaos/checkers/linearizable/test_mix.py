@@ -75,6 +75,7 @@ def test_histories_of_a_correct_store_pass(mix, count, histories):
         assert linearizability.check(operations) == [], seed
 
 
+@pytest.mark.slow
 def test_an_answer_that_is_wrong_is_mostly_found():
     found = wrong = 0
     for seed in range(80):

@@ -93,6 +93,7 @@ def test_a_burst_of_many_clients_is_decided_within_few_states():
     assert search(steps_of(make.ordered(), 0.0), 5_000) is SearchVerdict.NONE
 
 
+@pytest.mark.slow
 def test_short_bursts_with_one_changed_answer_agree_with_trying_all_orders():
     verdicts = []
     for seed in range(600):

@@ -82,6 +82,7 @@ def test_an_element_has_to_come_back_if_the_node_of_its_pop_could_not_confirm_it
     assert not_put_back(refused, [])
 
 
+@pytest.mark.slow
 def test_it_blames_no_history_that_has_an_order_and_nearly_all_others():
     """It misses an empty answer that only several elements together refute, none of them alone."""
     rng, elements, verdicts = random.Random(1), map(str, count()), Counter()

@@ -79,6 +79,7 @@ def test_a_contradiction_shows_only_the_transactions_that_it_needs():
     ]
 
 
+@pytest.mark.slow
 def test_it_agrees_with_a_search_of_all_orders():
     rng, elements, verdicts = random.Random(1), map(str, count()), Counter()
 

@@ -86,6 +86,7 @@ def test_for_all_clients(seed, how):
     assert HISTORIES / 20 < bad < HISTORIES * 19 / 20, "the histories are good and bad"
 
 
+@pytest.mark.slow
 def test_in_sessions():
     bad = 0
     for operations in histories(5, levels=("ONE", "ONE", "QUORUM")):
@@ -130,6 +131,7 @@ def test_by_time_alone_nothing_good_is_blamed_and_most_that_is_bad(left_out):
     assert seen > 0.9 * bad, f"{seen} of {bad}"
 
 
+@pytest.mark.slow
 def test_the_named_few_alone_are_a_contradiction():
     for operations in histories(6, levels=("QUORUM",)):
         for violation in judged(operations, ACROSS):

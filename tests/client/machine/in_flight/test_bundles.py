@@ -199,6 +199,7 @@ def test_a_bundle_lasts_as_long_as_a_member_waits_for_it():
 keys = st.binary(min_size=1, max_size=2)
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.tuples(st.sampled_from([1, 2]), st.lists(keys, min_size=1, max_size=4, unique=True))

@@ -2,6 +2,7 @@
 
 from math import inf
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -49,6 +50,7 @@ def test_finished_operations_are_swept_before_and_after_they_reach_the_heap():
         assert len(deadlines) <= 2 * (2 + SWEEP_SLACK) + 1
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.one_of(

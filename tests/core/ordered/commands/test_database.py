@@ -107,6 +107,7 @@ def test_all_commands_on_the_keys_of_one_database_run():
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fill", "lines"),
     [
@@ -210,6 +211,7 @@ def test_a_scan_has_each_lasting_name_once(scan, add, remove, cursor_bytes, monk
     assert store(scan, b"%d" % (2**64 - 1)) == [b"0", []]
 
 
+@pytest.mark.slow
 def test_each_member_is_picked_by_chance_about_as_often():
     store = Store()
     store("SADD k", *[b"%d" % each for each in range(50)])

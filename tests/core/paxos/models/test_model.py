@@ -183,6 +183,7 @@ def test_an_ordinary_write_is_a_part_of_it_though_an_owner_restarts():
         explore_set(**SET_AND_CRASH, without=model.PROMISES_COME_BACK)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "case",
     [{"without": model.WRITES_ASK_PROMISES}, {"step": attrs.evolve(SET, tried=())}],

@@ -64,6 +64,7 @@ def leave_factor(before, after):
     return len(moves(table, place(after))) / sum(table.copies()[old] for old in gone)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("small", "mean_max", "each_max"),
     [(3, 1.0, 1.0), (4, 1.005, 1.02), (9, 1.02, 1.05), (31, 1.2, 1.34)],

@@ -112,6 +112,7 @@ writes = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(writes, st.booleans())
 def test_the_upper_limit_is_never_passed_but_by_ending_something(some, evicts):
     table = RecordTable(256)
@@ -131,6 +132,7 @@ def test_the_upper_limit_is_never_passed_but_by_ending_something(some, evicts):
         assert table.held_bytes <= memory_limit.hard_max + rec.EXPIRY_BYTES * len(KEYS)
 
 
+@pytest.mark.slow
 @given(writes)
 def test_growth_is_what_merging_adds(some):
     table = RecordTable(256)

@@ -52,6 +52,7 @@ def table_of_many_slots(each=SLOTS_MAX):
 readings = st.integers(1 << 16, 1 << 40)
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.sampled_from(KEYS), readings), min_size=1), st.integers(0, 6))
 def test_a_watermark_is_above_whatever_was_let_go_of_in_its_slot(some, bits):
     marks = Watermarks(4, 1 << bits)
@@ -116,6 +117,7 @@ histories = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(histories, st.permutations([0, 1]), st.sampled_from([SLOTS_MAX, SLOTS_MAX // 8]))
 def test_a_pull_from_two_evicting_owners_shows_the_same_keys_as_without_eviction(
     some, order, slots

@@ -50,6 +50,7 @@ async def test_a_search_finds_keys_in_every_database():
             assert (await found(ask, query))[0] == expected, query
 
 
+@pytest.mark.slow
 @virtual()
 async def test_pages_tell_how_far_the_listing_has_come(monkeypatch):
     monkeypatch.setattr(databases, "PAGE_KEYS_MAX", 100)
@@ -178,6 +179,7 @@ async def test_an_identity_sees_and_changes_only_its_own_keys():
             assert status == (204 if may else 403)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_keys_of_ordered_databases_are_listed_and_shown_but_not_changed():
     async with asked() as (cluster, cache, ask):

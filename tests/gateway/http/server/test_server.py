@@ -151,6 +151,7 @@ def chunked(body, size=60_000):
 CLOSE = "Connection: close"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["/upload", "/refuse"])
 async def test_a_refused_upload_is_readable_for_whoever_sends_first(path):
     async with serving() as served:
@@ -828,6 +829,7 @@ async def test_a_port_on_its_way_to_tls_takes_both():
             assert (await hear_all(encrypted)).endswith(b"\r\n\r\nhttps")
 
 
+@pytest.mark.slow
 async def test_downloads_that_nobody_reads_keep_out_only_their_own_party(monkeypatch):
     monkeypatch.setattr(buffer_limit, "KEPT_BYTES_MAX", 2 * len(VALUE))
     monkeypatch.setattr(buffer_limit, "LEAST_S", 0.0)

@@ -1,5 +1,6 @@
 """The trial run of a pattern takes the path that Lua takes."""
 
+import pytest
 from lupa import lua51
 
 from cluster.gateway.redis.lua import patterns
@@ -12,6 +13,7 @@ PARTS = (
 )
 
 
+@pytest.mark.slow
 def test_it_finds_what_lua_finds(monkeypatch):
     monkeypatch.setattr(patterns, "TRIES_MAX", 0)
     lua, rng, matches = lua51.LuaRuntime(encoding=None), generator(1), 0

@@ -45,6 +45,7 @@ async def pages_at(cluster, name):
     return keys
 
 
+@pytest.mark.slow
 @virtual()
 async def test_clients_of_other_nodes_do_not_notice_that_the_leader_dies():
     async with ordered() as (cluster, connect):
@@ -73,6 +74,7 @@ async def test_a_command_that_takes_longer_than_a_request_may_is_committed(monke
         assert await say(link, "INCR n") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_pipeline", [False, True])
 @virtual()
 async def test_a_new_leader_loads_few_pages_for_scattered_keys(is_pipeline):
@@ -85,6 +87,7 @@ async def test_a_new_leader_loads_few_pages_for_scattered_keys(is_pipeline):
         assert counted(cluster, "pages_total", "loaded", nodes=["n2"]) < 100  # of more than 400
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_of_an_earlier_release_holds_up_commands_and_is_sent_nothing(monkeypatch):
     """It would close the connection. Here it leads, as one that was downgraded has done."""
@@ -106,6 +109,7 @@ async def test_a_node_of_an_earlier_release_holds_up_commands_and_is_sent_nothin
     assert heard == []
 
 
+@pytest.mark.slow
 @virtual()
 async def test_no_node_starves_if_two_cannot_reach_each_other():
     async with ordered() as (cluster, connect):
@@ -121,6 +125,7 @@ async def test_no_node_starves_if_two_cannot_reach_each_other():
         assert min(map(len, numbers.values())) > len(both) / 5
 
 
+@pytest.mark.slow
 @virtual()
 async def test_without_a_majority_errors_say_whether_anything_may_have_happened():
     async with ordered() as (cluster, connect):
@@ -133,6 +138,7 @@ async def test_without_a_majority_errors_say_whether_anything_may_have_happened(
         assert await say(await connect("n2"), "INCR n") == 6
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_pages_of_a_dead_leader_of_expired_keys_and_of_a_flush_are_removed():
     async with ordered() as (cluster, connect):
@@ -150,6 +156,7 @@ async def test_the_pages_of_a_dead_leader_of_expired_keys_and_of_a_flush_are_rem
         assert await pages_at(cluster, "n2") == []
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_pages_of_a_backup_stay_through_changes_and_a_change_of_the_leader():
     async with ordered() as (cluster, connect):
@@ -166,6 +173,7 @@ async def test_the_pages_of_a_backup_stay_through_changes_and_a_change_of_the_le
         assert await at(cluster, "n2", "ordered", ReadPages(16, [root])) == {}
 
 
+@pytest.mark.slow
 @virtual()
 async def test_lost_pages_are_an_error_until_the_database_is_flushed():
     async with ordered(5, replication_factor=1) as (cluster, connect):
@@ -183,6 +191,7 @@ async def test_lost_pages_are_an_error_until_the_database_is_flushed():
         assert counted(cluster, "damaged") == 0
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_large_answer_is_not_asked_for_again_while_it_arrives():
     async with ordered(value_max_bytes=30_000, frame_max_bytes=65_536) as (cluster, connect):
@@ -195,6 +204,7 @@ async def test_a_large_answer_is_not_asked_for_again_while_it_arrives():
         assert (counted(cluster, "repeats_total"), counted(cluster, "takeovers_total")) == (0, 1)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_command_that_holds_up_each_leader_for_seconds_gets_through(monkeypatch):
     async with ordered() as (cluster, connect):
@@ -223,6 +233,7 @@ async def test_a_command_that_holds_up_each_leader_for_seconds_gets_through(monk
         assert sorted(numbers) == [*range(1, len(numbers) + 1)]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_checkpoint_loads_no_more_than_the_cache_allows(monkeypatch):
     monkeypatch.setattr(checkpoints, "LOADED_KEYS", 4)
@@ -258,6 +269,7 @@ async def larger_than_the_cache(monkeypatch, options=lambda _: ()):
         yield link
 
 
+@pytest.mark.slow
 @virtual()
 async def test_keys_expire_steadily_in_a_database_that_is_larger_than_the_cache(monkeypatch):
     failures = []
@@ -268,6 +280,7 @@ async def test_keys_expire_steadily_in_a_database_that_is_larger_than_the_cache(
         assert failures == []
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_script_reads_scattered_keys_of_a_database_larger_than_the_cache(monkeypatch):
     script = "local n = 0 for key = 1, 15 do n = n + redis.call('STRLEN', key) end return n"
@@ -276,6 +289,7 @@ async def test_a_script_reads_scattered_keys_of_a_database_larger_than_the_cache
         assert await ask(link, "EVAL", script, 0) == 15 * 200
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_replaced_leader_that_is_idle_keeps_the_pages_of_a_running_backup():
     async with ordered() as (cluster, connect):
@@ -306,6 +320,7 @@ async def test_a_sweep_removes_a_page_that_only_one_owner_has():
         assert await pages_at(cluster, "n1") == []
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_database_that_unused_pages_fill_gets_room_again():
     """Seed 1600306 of the swarm with `only_ordered`: an owner had brought removed pages back."""
@@ -338,6 +353,7 @@ async def count_slowly(link, times, pause_s):
         await trio.sleep(pause_s)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "lack",
     [
@@ -370,6 +386,7 @@ async def test_a_busy_leader_without_a_copy_of_the_register_hands_over_to_an_abl
             assert await waiter.receive() == ["q", "a"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_owners_that_cannot_commit_are_seldom_asked_to_lead(monkeypatch):
     def failing(store, *given, commit=DatabaseStore.commit):
@@ -384,6 +401,7 @@ async def test_owners_that_cannot_commit_are_seldom_asked_to_lead(monkeypatch):
         assert counted(cluster, "takeovers_total", nodes=owners) == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_owner_that_was_displaced_unawares_leads_again():
     async with ordered(5) as (cluster, connect):
@@ -397,6 +415,7 @@ async def test_an_owner_that_was_displaced_unawares_leads_again():
         assert counted(cluster, "takeovers_total", nodes=[owner]) == 2
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_request_to_lead_that_comes_with_an_answer_is_followed():
     def with_request(node, message):

@@ -56,6 +56,7 @@ async def test_pops_keep_their_order_when_another_node_takes_over():
         assert [(await each.receive())[1] for each in waiters] == [*"0123456"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pushes", [["RPUSH q 0 1 2 3 4 5"], [f"RPUSH q {n}" for n in range(6)]])
 @virtual()
 async def test_pops_are_served_in_the_order_in_which_they_came(pushes):
@@ -203,6 +204,7 @@ async def test_a_client_that_goes_on_keeps_its_element_though_another_transactio
         assert await say(other, "LLEN q") == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("is_node_lost", "then", "left"),
     [(True, "closes", 1), (True, "goes on", 0), (True, "stays", 0), (False, "closes", 0)],

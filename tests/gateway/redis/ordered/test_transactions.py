@@ -120,6 +120,7 @@ async def test_the_messages_of_a_transaction_and_of_its_scripts_keep_their_order
         assert [(await listener.receive())[2] for _ in range(3)] == ["a", "b", "c"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_script_may_have_more_commands_than_one_on_a_single_key():
     async with ordered() as (_, connect):

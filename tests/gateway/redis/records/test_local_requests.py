@@ -2,6 +2,7 @@
 
 from copy import copy
 
+import pytest
 import trio
 import trio.lowlevel
 
@@ -36,6 +37,7 @@ async def test_commands_of_both_kinds_share_a_pipeline_and_the_store():
         ]  # fmt: skip
 
 
+@pytest.mark.slow
 @virtual()
 async def test_commands_of_many_clients_leave_together():
     async with redis_cluster(3) as cluster:
@@ -108,6 +110,7 @@ async def test_a_call_without_a_reply_ends_after_its_deadline():
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 @virtual()
 async def test_values_of_a_key_that_others_write_are_stored_by_its_coordinator():
     async with redis_cluster(3) as cluster:
@@ -125,6 +128,7 @@ async def test_values_of_a_key_that_others_write_are_stored_by_its_coordinator()
         assert not local.is_contended(b"n")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_keys_that_redis_clients_use_most_are_known():
     async with redis_cluster(3) as cluster:
@@ -162,6 +166,7 @@ async def test_commands_on_thousands_of_keys_let_others_run_in_between():
         assert [await say("DBSIZE"), await say("SET 7 8 NX"), await say("INCR 7")] == [0, "OK", 9]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_reply_leaves_out_large_records_not_small_ones():
     async with redis_cluster(3) as cluster:

@@ -67,6 +67,7 @@ async def test_own_reads_need_no_request_and_no_other_node():
         assert cluster["n1"].counter("hypercache_dist_keys_read_total", outcome="miss") == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("before", "write", "after"),
     [
