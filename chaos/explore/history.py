@@ -89,7 +89,7 @@ def has_order(operations: Sequence[KeyOperation]) -> bool:
         done, held = stack.pop()
         if done & needed == needed:
             return True
-        first_end = inf
+        first_end, tried = inf, set[object]()
         for bit, each, end in steps:
             if done & bit:
                 continue
@@ -97,6 +97,10 @@ def has_order(operations: Sequence[KeyOperation]) -> bool:
                 break
             first_end = min(first_end, end)
             after, result = each.apply(held)
+            if end == inf:  # of equal operations that may never take effect, one is enough
+                if after == held or (effect := (each.kind, each.value, each.expected)) in tried:
+                    continue
+                tried.add(effect)
             if (end == inf or result == each.result) and (state := (done | bit, after)) not in seen:
                 seen.add(state)
                 stack.append(state)

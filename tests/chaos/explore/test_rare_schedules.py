@@ -2,6 +2,7 @@
 
 import pytest
 
+from chaos.explore.history import KeyOperation, has_order
 from chaos.explore.replay import replay
 
 SCHEDULES = {
@@ -31,3 +32,9 @@ SCHEDULES = {
 @pytest.mark.parametrize("name", SCHEDULES)
 def test_a_rare_schedule_holds(name):
     assert replay(SCHEDULES[name]) is None
+
+
+def test_many_possible_evictions_are_judged_without_trying_each_subset():
+    evictions = [KeyOperation("n1", "delete", "x", "Q", at, outcome="unknown") for at in range(60)]
+    read = KeyOperation("n1", "get", "x", "Q", 60, ended=61, outcome="ok", result=7)
+    assert not has_order([*evictions, read])
