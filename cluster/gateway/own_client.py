@@ -6,7 +6,7 @@ that stops refuses new clients before its other ports close, so they then connec
 """
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from math import inf
 from typing import Any, Final, Generic, TypeVar
 
@@ -24,6 +24,12 @@ from cluster.errors import ClusterError, Unavailable
 from cluster.services.messages.peers import STATE_ALIVE, Members
 
 C = TypeVar("C")
+
+_LOCAL_LEVELS: Final = (Consistency.QUORUM, Consistency.ALL)
+"""At these a node coordinates most writes itself, so that its client may long have been idle."""
+
+MEMBERS_S: Final = 0.05
+"""How long a write waits for the list of members."""
 
 LOOKED_AT_ONCE: Final = 16
 """Keys that are read at a time, if only something about each value matters."""
@@ -159,10 +165,20 @@ class ClientStore:
         try:
             driver = await self._driver()
             operation = make(driver.deadline(self.timeout_s))
+            if operation.level in _LOCAL_LEVELS and not isinstance(operation, ReadOperation):
+                await self._avoid_absent(driver)
             await driver.run(operation)
         except ClusterError as error:  # this node does not take part now
             return [error] * keys
         return operation.outcomes
+
+    async def _avoid_absent(self, driver: Driver) -> None:
+        """Keep writes from the peers that this node suspects; their outcome would be unknown."""
+        if self._members is None:
+            return
+        with suppress(ClusterError), trio.move_on_after(MEMBERS_S):  # it is only a preference
+            absent = [each.id for each in await self._members() if each.state != STATE_ALIVE]
+            driver.core.suspect(absent, driver.deadline(0.0))
 
     async def read(self, keys: Sequence[bytes]) -> Sequence[Any]:
         """The record of each key, or None; keys are distinct."""

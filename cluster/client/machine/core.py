@@ -325,6 +325,12 @@ class ClientCore:
         self._links.outsiders[node_id] = address
         self._dial(now)
 
+    def suspect(self, node_ids: Sequence[str], now: float) -> None:
+        """Ask these nodes last, since they are known to be away; an idle client cannot see that."""
+        links = [self._links.up[each] for each in node_ids if each in self._links.up]
+        if fresh := [link for link in links if link.is_healthy(now)]:
+            self._avoid(fresh, now)
+
     def tick(self, now: float) -> None:
         """Do everything that is due by now."""
         actions, links = self.actions, self._links
