@@ -335,7 +335,9 @@ class Coordinator:
         reach(Rare.CLIENT_HANDED_OVER)
         self._taken_over = max(self._taken_over, hlc_of(stamps[-1]))
         pending.stamp, pending.earlier = stamps[-1], {index: [*stamps] for index in indices}
-        records = _records_of(request, pending.stamp, hlc_of(pending.stamp) >> COUNTER_BITS)
+        latest_ms = self._context.wall_ms + 2 * self._context.clock.offset_max_ms
+        written_ms = min(hlc_of(pending.stamp) >> COUNTER_BITS, latest_ms)
+        records = _records_of(request, pending.stamp, written_ms)
         self._writes.submit(pending, groups, records, begun=True)
 
     # ------------------------------------------------------------------ answers

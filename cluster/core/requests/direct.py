@@ -201,6 +201,9 @@ def may_continue(context: CoordinatorContext, session_id: int, tried: Stamp) -> 
     reading, offset_max_ms = hlc_of(tried), context.clock.offset_max_ms
     ahead_ms = (reading >> COUNTER_BITS) - context.wall_ms
     is_recent = -BEGUN_MAX_MS <= ahead_ms <= offset_max_ms + offset_max_ms // 2
+    set_back_ms = (context.clock.last >> COUNTER_BITS) - context.wall_ms
+    if set_back_ms > offset_max_ms:  # the client counts on from the last reading of the nodes
+        is_recent = -BEGUN_MAX_MS <= ahead_ms <= set_back_ms + BEGUN_MAX_MS
     if boot_of(tried) != client_boot(session_id) or not is_recent:
         return False
     context.clock.observe_client(reading, context.wall_ms)

@@ -64,6 +64,22 @@ def test_an_idle_client_that_learns_of_a_ring_hands_no_write_to_a_silent_owner(p
     assert write.outcome == "ok"
 
 
+def test_a_write_is_handed_over_after_all_clocks_were_set_back():
+    """Seed 5100251 of the swarm: two owners refuse the stamp, and the third is late."""
+    steps = "set n1 x Q 1; rewind 60000; get c1 x; hold c1 n3; set c1 x Q 2; wait 300; get n2 x"
+    assert seen("", steps) == ["ok", 1, "ok", 2]
+
+
+@pytest.mark.parametrize("away", ["n1", "n2", "n3"])
+def test_a_suspected_node_is_not_asked_to_coordinate(away):
+    caller = Caller(direct=None)
+    caller.cut_off(away)
+    caller.core.suspect([away], caller.now)
+    write = caller.set(KEY)
+    caller.play("wait 20")
+    assert isinstance(write.outcomes[0], bytes)
+
+
 def test_a_traced_read_goes_to_a_coordinator():
     caller = Caller()
     begun = caller.direct.begun
