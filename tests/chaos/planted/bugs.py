@@ -113,7 +113,7 @@ def tombstones_ignored() -> Iterator[None]:
         found = original(self, keys)
         return [None if held and record.is_tombstone(held) else held for held in found]
 
-    with patch.object(RecordTable, "get_many", get_many):
+    with patch.multiple(RecordTable, get_many=get_many, read_many=get_many):
         yield
 
 

@@ -8,7 +8,6 @@ import pytest
 
 from chaos.history.violation import (
     BOUNDED_QUEUES,
-    DURABILITY,
     FENCING,
     LIVENESS,
     NO_INVENTED_VALUE,
@@ -18,7 +17,7 @@ from chaos.history.violation import (
 from chaos.swarm.outage import LATE, NEVER, Outage, play_outage
 from cluster.services.journal.memory_files import _File
 from tests.chaos.planted import disk_bugs as bugs
-from tests.chaos.scripted.kit import attempt, during, shows
+from tests.chaos.scripted.kit import attempt, client_at, during, shows
 
 pytestmark = pytest.mark.swarm
 
@@ -61,12 +60,13 @@ async def test_clocks_go_back_in_a_cut_that_loses_a_stamp(world):
     await write(world, "later", level="LINEARIZABLE")
 
 
-@shows_on_disks({bugs.one_clock_expires_values: DURABILITY})
+@shows_on_disks({bugs.one_clock_expires_values: REGULAR_READS})
 async def test_a_node_starts_with_its_clock_past_an_expiry(world):
     await write(world, "for an hour", 3600)
     await world.sleep(SAVED_S)
     await outage(world, ahead="n1")
-    await world.settle(timeout=20, idle_s=0)
+    async with client_at(world, "n1", timeout_s=8) as reader:
+        await reader.get("key")
 
 
 async def only_n3_saves(world):
