@@ -20,6 +20,7 @@ pytestmark = [
 TINY = ["--json", "--workload=set", "--seconds=0.2", "--keys=200", "--batch=20", "--in-flight=2"]
 
 
+@pytest.mark.nightly
 async def test_a_running_cluster_is_measured_by_its_address(capsys, tmp_path):
     async with launch_cluster(1, log_dir=tmp_path) as cluster:
         arguments = [*TINY, "--target", cluster.addresses[0]]

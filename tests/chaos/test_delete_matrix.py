@@ -154,6 +154,7 @@ async def look(cluster, wanted):
             assert found == ({} if wanted is None else dict.fromkeys(KEYS, wanted)), name
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("column", COLUMNS, ids=lambda each: each.__name__)
 @pytest.mark.parametrize("row", ROWS, ids=lambda each: each.__name__)
 @virtual()

@@ -102,6 +102,7 @@ def told(violations):
     return "\n".join(f"{each.property}: {each.text}\n{each.timeline()}" for each in violations)
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("row", ROWS)
 def test_the_guarantees_of_each_row_hold_and_replicas_converge(row):
     levels, promised = ROWS[row]
@@ -123,6 +124,7 @@ def test_promises_hold_without_hedges_and_repairs_in_the_background():
     assert not any(run.counters[name] for name in ("read_hedges", "read_repairs"))
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     "switches",
     [
@@ -161,6 +163,7 @@ def test_a_session_at_one_asks_on_until_it_finds_the_holder_and_never_shows_less
     assert any("older than this session has seen" in error for error in refused)
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(("hedging", "limit_s"), [(True, 0.06), (False, 0.3)])
 def test_a_replica_that_lags_by_200_ms_costs_readers_a_hedge_and_no_stall(hedging, limit_s):
     options = {"no_hedging": not hedging}

@@ -48,7 +48,20 @@ def test_the_scenarios_that_there_have_to_be_are_there():
     assert set(NAMES) >= WANTED
 
 
-@pytest.mark.parametrize("name", [name for name in NAMES if name not in LOOKED_AT_CLOSELY])
+AT_EACH_CHANGE = {
+    "all_owners_replaced", "all_read_at_one", "bursts_on_one_key", "clock_jump", "last_copy_leaves",
+    "memory_full", "mixed_levels", "ordered_power_cuts", "proposer_ends", "redis_clients",
+}  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        pytest.param(name, marks=() if name in AT_EACH_CHANGE else pytest.mark.nightly)
+        for name in NAMES
+        if name not in LOOKED_AT_CLOSELY
+    ],
+)
 def test_every_scenario_keeps_all_guarantees(name):
     run = run_simulated(load(name), seed=SEED, flows=False)
     assert run.error == ""
@@ -58,6 +71,7 @@ def test_every_scenario_keeps_all_guarantees(name):
     assert run.verdict is Verdict.HELD
 
 
+@pytest.mark.nightly
 def test_the_first_scenario_of_the_docs_runs_as_it_is_written(tmp_path):
     assert len(FIRST.splitlines()) == 10
     path = tmp_path / "first.py"

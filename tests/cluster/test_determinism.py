@@ -30,6 +30,7 @@ def runs(*seeds_and_hash_seeds):
     return outputs
 
 
+@pytest.mark.nightly
 def test_equal_seeds_give_equal_traces_in_two_processes_and_other_seeds_do_not():
     first, second, other = runs((11, 1), (11, 2), (12, 1))
     assert int(first[1]) > TRACE_BYTES_MIN

@@ -195,6 +195,7 @@ def above(later, earlier, factor):
     }
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @virtual(seed=2, horizon_s=3 * CYCLE_S)
 async def test_ten_minutes_of_churn_leave_no_work_behind():

@@ -50,6 +50,7 @@ def test_broken_links_and_forgotten_pages_fail_the_build(tmp_path):
         assert each in warnings
 
 
+@pytest.mark.nightly
 @pytest.mark.process
 def test_the_site_has_the_whole_reference_and_loads_nothing_from_elsewhere(tmp_path):
     code, warnings = build(ROOT, tmp_path)

@@ -117,6 +117,7 @@ def visits(address):
         return [tuple(map(int, each.getresponse().read().split())) for each in asked]
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("name", SERVERS)
 def test_workers_share_a_node_that_outlasts_them_and_ends_with_the_server(name, directory):
     command, program = SERVERS[name]

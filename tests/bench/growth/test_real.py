@@ -22,6 +22,7 @@ def test_each_slot_has_the_server_to_which_the_client_sends_its_keys(servers):
     assert owners == [slot * servers // SLOTS for slot in range(SLOTS)]
 
 
+@pytest.mark.nightly
 @pytest.mark.process
 async def test_every_load_is_measured_at_every_size():
     steps = []

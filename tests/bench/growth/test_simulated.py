@@ -8,6 +8,7 @@ from cluster.bench.growth.simulated import IDLE, JOIN, TITLE
 from cluster.bench.main import main
 
 
+@pytest.mark.nightly
 @pytest.mark.process
 def test_frames_of_calls_are_counted_without_those_of_idle_nodes(tmp_path, capsys):
     page = tmp_path / "page.md"

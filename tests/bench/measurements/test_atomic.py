@@ -26,6 +26,7 @@ def test_the_time_is_for_both_levels():
     assert job_of(options)[1] == AtomicPlan(seconds=6.0)
 
 
+@pytest.mark.nightly
 @pytest.mark.process
 async def test_every_increment_is_counted_once():
     steps = []

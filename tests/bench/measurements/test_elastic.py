@@ -42,6 +42,7 @@ def test_tables_are_made_in_steps():
     assert (whole.bound, longest.unit) == (60.0, "ms")
 
 
+@pytest.mark.nightly
 @pytest.mark.process
 @pytest.mark.usefixtures("patient_load")
 async def test_a_ring_that_changes_on_real_nodes_loses_nothing(tmp_path, monkeypatch):

@@ -50,6 +50,7 @@ def test_a_missed_target_is_an_exit_code(value, code, monkeypatch, capsys):
     assert ("missed" in capsys.readouterr().out) is bool(code)
 
 
+@pytest.mark.nightly
 @pytest.mark.process
 @pytest.mark.skipif(sys.platform != "linux", reason="the accounting needs Linux")
 @pytest.mark.usefixtures("patient_load")

@@ -32,6 +32,7 @@ def test_it_measures_nothing_else(kind, capsys):
     assert "--atomic" in capsys.readouterr().err
 
 
+@pytest.mark.nightly
 @pytest.mark.process
 @pytest.mark.parametrize(
     ("run", "plan", "figures"),

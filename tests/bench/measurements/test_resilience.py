@@ -111,6 +111,7 @@ async def figures_of_a_kill(log_dir, rate):
 SOON = ("a killed node is routed around after", "QUORUM failures with 1 of 3 down, from 1.5 s on")
 
 
+@pytest.mark.nightly
 @pytest.mark.process
 @pytest.mark.usefixtures("patient_load")
 async def test_a_kill_and_losses_on_real_nodes_are_measured(tmp_path):

@@ -57,6 +57,7 @@ def test_a_newer_write_than_what_was_evicted_may_not_be_missed():
     assert check_history(newer, evictions=evicted(MIDDLE))
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 def test_in_a_full_memory_nothing_is_lost_but_what_was_evicted():
     run = run_simulated(load("memory_full"), seed=2, flows=False)

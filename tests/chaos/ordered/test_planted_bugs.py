@@ -147,6 +147,7 @@ def test_the_checkers_find(bug, faults, violated, seeds):
     search_runs(bug, (play(faults, seed) for seed in seeds), violated)
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     "faults",
     [

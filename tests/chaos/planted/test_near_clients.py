@@ -17,6 +17,7 @@ def played(seed):
     return play(near_clients.scenario, seed=seed, nodes=near_clients.NODES, flows=False, options={})
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("telling", [nullcontext, near_bugs.nodes_that_tell_nothing])
 def test_it_holds_whether_or_not_nodes_tell_of_changes(telling):
     with telling():

@@ -234,6 +234,7 @@ async def scenario(world):
 """
 
 
+@pytest.mark.nightly
 @pytest.mark.process
 @pytest.mark.parametrize("delay_s", [0.0, 0.05, 0.3])
 @pytest.mark.parametrize("step", ["await world.sleep(1)", "pass"])

@@ -30,6 +30,7 @@ async def work(world, seconds=2):
 # --------------------------------------------------------------------------- full queues
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @pytest.mark.parametrize(
     ("fault", "waiting"),

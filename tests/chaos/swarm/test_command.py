@@ -11,6 +11,7 @@ def swarm(*arguments):
     return main(["swarm", *arguments])
 
 
+@pytest.mark.nightly
 def test_a_batch_of_two_seeds_holds_and_says_so_as_json(capsys):
     arguments = ("--from", "0", "--seeds", "2", "--only", "1/1/-", "--jobs", "2", "--twice", "1")
     assert swarm(*arguments, "--json") == 0
@@ -21,6 +22,7 @@ def test_a_batch_of_two_seeds_holds_and_says_so_as_json(capsys):
     assert body["counters"]["rounds"] > 100
 
 
+@pytest.mark.nightly
 def test_without_a_terminal_it_prints_plain_lines_and_can_write_a_report(capsys, tmp_path):
     report = tmp_path / "run.html"
     arguments = ("--from", "4", "--seeds", "1", "--only", "1/1/-", "--report", str(report))

@@ -39,6 +39,7 @@ def test_choosing_the_size_that_the_seed_draws_changes_nothing():
         assert draw(plan.seed, nodes=plan.nodes) == plan
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 def test_clients_send_batches_and_bursts_on_the_direct_path_and_to_coordinators(monkeypatch):
     sent = set()
@@ -86,6 +87,7 @@ def the_first_answer_counts():
     return patch.object(MixedRead, "unsettled", MixedRead.unanswered)
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @pytest.mark.parametrize("bug", [any_nodes_are_a_quorum, the_first_answer_counts])
 def test_bugs_in_rounds_whose_keys_have_different_owners_are_found(bug):

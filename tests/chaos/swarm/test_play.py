@@ -85,6 +85,7 @@ def test_a_node_that_crashes_to_come_back_is_restarted():
     assert ("node", "restart n1, empty") in texts(run)
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("how", ["isolate", "pause"])
 def test_the_core_works_while_one_node_stays_broken(how):
     plan = attrs.evolve(QUIET_PLAN, outcast=Outcast(node="n2", how=how))
@@ -142,6 +143,7 @@ def test_a_step_with_a_mistake_ends_the_run_as_a_mistake_of_usage():
     assert result.exit_code == 2
 
 
+@pytest.mark.nightly
 def test_work_plays_what_is_selected_and_does_the_same_twice():
     task = Task(seed=2, selection=PlanSelection.parse("1,2/1/-"))
     first, second = work(task), work(task)

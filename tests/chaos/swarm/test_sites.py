@@ -44,6 +44,7 @@ ORDINARY = [site for site in SITES if site not in LITTLE_ROOM | ORDERED]
 GROUPS = [ORDINARY[at : at + TOGETHER] for at in range(0, len(ORDINARY), TOGETHER)]
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("sites", [*GROUPS, [*LITTLE_ROOM]], ids="+".join)
 def test_sites_misbehave_and_every_promise_holds(sites):
     for seed in range(SEEDS_MAX):  # some are drawn once in the life of a node or client

@@ -122,6 +122,7 @@ def test_an_isolated_nodes_data_counts_as_lost_once_the_node_is_replaced():
     play(scenario)
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("after_s", [0.0, 0.02, 0.3])
 def test_a_change_that_was_acknowledged_outlasts_a_power_cut(after_s):
     async def scenario(world):

@@ -132,6 +132,7 @@ async def test_a_token_that_is_taken_out_ends_what_is_open(identities):
             await old.get("k")
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @pytest.mark.parametrize("direct", [False, True])
 @virtual()
@@ -290,6 +291,7 @@ async def test_a_token_that_its_provider_revokes_is_good_for_minutes_at_most(
                 await cache.get("n")
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @virtual()
 async def test_the_secret_of_the_nodes_changes_while_they_serve(identities):

@@ -77,6 +77,7 @@ async def test_an_address_that_moves_with_the_node_is_alive_there():
         assert await incarnation(cluster, "n1", "n3") > old
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @virtual()
 async def test_a_split_of_five_minutes_heals_and_the_minority_took_no_write():

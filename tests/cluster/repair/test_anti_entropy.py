@@ -100,6 +100,7 @@ async def test_a_write_that_ended_in_doubt_is_looked_after_at_once():
         assert are_equal(await held(cluster, ["key"]))
 
 
+@pytest.mark.nightly
 @virtual()
 @pytest.mark.swarm
 async def test_a_comparison_can_be_asked_for_and_tells_what_it_did():

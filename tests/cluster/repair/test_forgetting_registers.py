@@ -72,6 +72,7 @@ async def set_apart(cluster):
     await trio.sleep(10)
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @pytest.mark.parametrize("level", [QUORUM, ALL, LINEARIZABLE])
 @pytest.mark.parametrize("are_registers", [False, True], ids=["ordinary", "registers"])
@@ -110,6 +111,7 @@ async def test_an_owner_that_was_started_again_recovers_what_was_given_up_and_fo
         assert await held(cluster) == [(0, 0)] * 3
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @virtual()
 async def test_ordinary_writes_are_done_at_every_moment_until_a_register_is_forgotten():

@@ -80,6 +80,7 @@ async def disturb(cluster, rng):
         await cluster.start(name, seeds=("n1",))
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @pytest.mark.parametrize("seed", [1, 2])
 @virtual()

@@ -83,6 +83,7 @@ async def test_a_node_that_ends_is_not_noticed():
             await trio.sleep(0.01)
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @virtual()
 async def test_a_node_that_says_nothing_is_given_no_write_that_would_wait_for_it():

@@ -191,6 +191,7 @@ async def test_nodes_that_are_told_to_join_do_so_one_after_the_other():
         assert (await cluster.ask("n5", "status"))["role"] == "coordinator", "it was told to leave"
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @virtual()
 async def test_a_long_dead_node_is_removed_only_if_a_majority_remains():

@@ -28,6 +28,7 @@ async def use(cache, level, waits):
         round_ += 1
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @virtual()
 @pytest.mark.parametrize("at", ["n1", "n4"])

@@ -136,6 +136,7 @@ async def test_a_ring_that_moves_no_record_is_kept_too():
         assert (await ring_of(cluster, "n1")).epoch == 3
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @virtual()
 async def test_a_journal_stays_small_and_its_oldest_segments_go_first():

@@ -72,6 +72,7 @@ async def test_nothing_is_purged_while_an_owner_has_it_in_memory_only(holds):
             assert await cache.get_many(KEYS, consistency=ALL) == ({} if holds else OLD)
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @WITH_THE_RULE
 @pytest.mark.parametrize("all_crash", [False, True], ids=["one restarts", "all restart"])
@@ -121,6 +122,7 @@ async def test_a_copy_of_a_disk_from_the_same_boot_is_not_used(holds):
             assert await cache.get_many(KEYS, consistency=ALL) == ({} if holds else OLD)
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @WITH_THE_RULE
 @virtual(horizon_s=1000)

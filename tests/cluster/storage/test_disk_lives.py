@@ -192,6 +192,7 @@ async def live(seed, events=EVENTS):
             await writer.check()
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @pytest.mark.parametrize("seed", [4, 6])
 def test_no_value_is_lost_and_none_comes_back(seed):

@@ -67,6 +67,7 @@ async def only_n3_saves(cluster, values):
     await write(cluster, values)
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @pytest.mark.parametrize("interval_s", [0.0, 1.0, 3600.0])
 @pytest.mark.parametrize(("nodes", "away"), [(3, 1), (5, 2)])

@@ -20,6 +20,7 @@ async def count(cache, numbers):
             await trio.sleep(0.02)
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @virtual(horizon_s=2_000)
 async def test_new_counters_are_taken_and_no_lock_is_lost():

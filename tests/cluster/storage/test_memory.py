@@ -31,6 +31,7 @@ async def counters(cluster, name):
     return [(await cluster.ask(node, "stats"))["replicator"][name] for node in cluster.names]
 
 
+@pytest.mark.nightly
 @virtual(horizon_s=1500)
 @pytest.mark.swarm
 async def test_churn_stays_within_the_limit_and_what_is_popular_stays():
@@ -64,6 +65,7 @@ async def test_churn_stays_within_the_limit_and_what_is_popular_stays():
 SMALL, LARGE = 50, 59_000
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @pytest.mark.parametrize(
     ("before", "after", "ttl"),

@@ -23,6 +23,7 @@ from tests.core.owners.moving_world import (
 FOUNDED = Ring(1, 1, ("a", "b", "c"))
 
 
+@pytest.mark.nightly
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "seeds", [range(200), pytest.param(range(200, 2_500), marks=pytest.mark.swarm)]

@@ -139,6 +139,7 @@ def explore(rules, crashes_max):
     return len(seen), None
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("crashes", [1, pytest.param(2, marks=pytest.mark.swarm)])
 def test_with_all_rules_no_acknowledged_write_is_lost(crashes):
     states, lost = explore(RULES, crashes)

@@ -27,18 +27,21 @@ LARGE_CASES = {
 GUEST_AND_MEMBER = {"guests": "d", "wishes": (("d", "abcd"), ("a", "ab")), "restarts": "b"}
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @pytest.mark.parametrize("case", CASES)
 def test_one_ring_is_decided_and_nobody_goes_back(case):
     assert World(**CASES[case]).explore() > 1000, "the model has gone somewhere"
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @pytest.mark.parametrize("case", LARGE_CASES)
 def test_one_ring_is_decided_in_larger_worlds(case):
     assert World(**LARGE_CASES[case]).explore() > 30_000, "the model has gone somewhere"
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("rule", "case"),
     [

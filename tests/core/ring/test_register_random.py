@@ -161,6 +161,7 @@ def test_rings_follow_each_other():
     assert sum(play(seed) for seed in range(60)) > 200
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 def test_rings_follow_each_other_in_many_schedules():
     assert sum(play(seed) for seed in range(100, 600)) > 1_600

@@ -77,6 +77,7 @@ def test_the_file_of_the_page_is_one_that_nodes_take():
     assert list(rules.certificates) == ["ops.example"]
 
 
+@pytest.mark.nightly
 async def test_the_set_up_of_the_page_works_as_pasted(tmp_path):
     shell(block("sh", "token ops"), tmp_path)
     async with cluster_of(tmp_path) as cluster:

@@ -83,6 +83,7 @@ async def lenient(node, *options):
     return [" ".join(each["lenient"]) for each in json.loads(ran.stdout)["nodes"]]
 
 
+@pytest.mark.nightly
 async def test_no_request_fails_while_a_cluster_gets_tls_and_identities(tmp_path, files):
     before = toml_of("required = false")
     write_identities(tmp_path, before)

@@ -63,6 +63,7 @@ async def run(*command, **options):
     return done.returncode, done.stdout.decode(), done.stderr.decode()
 
 
+@pytest.mark.nightly
 async def test_certificates_and_authority_change_while_clients_are_at_work(tmp_path):
     """First both authorities, then new certificates, then the new authority alone."""
     old, new = Office(tmp_path / "old"), Office(tmp_path / "new")

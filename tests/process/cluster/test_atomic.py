@@ -33,6 +33,7 @@ trio.run(main)
 """
 
 
+@pytest.mark.nightly
 async def test_64_clients_count_and_every_increment_is_counted_once(shared_cluster):
     sums, unknown = [], 0
 

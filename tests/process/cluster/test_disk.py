@@ -17,6 +17,7 @@ INTERVAL_S = 1.0
 LEVELS = (Consistency.ONE, Consistency.QUORUM, Consistency.ALL, Consistency.LINEARIZABLE)
 
 
+@pytest.mark.nightly
 async def test_writes_acknowledged_before_the_last_interval_survive_a_cluster_crash(tmp_path):
     options = (*UNHURRIED, "--data-dir", str(tmp_path / "{node}"), "--memory-max", "64MiB")
     acknowledged: dict[str, tuple[int, float]] = {}

@@ -72,6 +72,7 @@ def doctor(target):
     return {each["check"]: each["seen"] for each in findings if not each["ok"]}
 
 
+@pytest.mark.nightly
 async def test_everybody_says_what_is_wrong_and_the_cluster_goes_on(local_cluster, tmp_path):
     first, second, _ = local_cluster.nodes
     async with connect(*local_cluster.addresses, timeout=PATIENCE_S) as cache:

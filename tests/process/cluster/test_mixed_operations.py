@@ -140,6 +140,7 @@ async def differences(cluster, name, orders=ORDERS):
     return wrong
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("name", LEVELS)
 async def test_every_order_of_operations_answers_as_redis(shared_cluster, name):
     assert await differences(shared_cluster, name) == []

@@ -17,6 +17,7 @@ OLD = {f"old-{number}": number for number in range(300)}
 WRITERS = 4
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("interval_s", [1, 0])
 async def test_a_majority_has_all_writes_but_those_of_the_last_interval(tmp_path, interval_s):
     options = (*UNHURRIED, "--virtual-nodes", "256", "--data-dir", f"{tmp_path}/{{node}}")

@@ -40,6 +40,7 @@ async def test_writes_through_each_node_are_read_through_each(shared_cluster):
         assert await cache.get("big", consistency=ONE) is None
 
 
+@pytest.mark.nightly
 async def test_the_json_codec_works_end_to_end(tmp_path):
     options = ("--codec", "json", "--log-format", "json", *UNHURRIED)
     async with launch_cluster(3, options=options, log_dir=tmp_path) as cluster:

@@ -57,6 +57,7 @@ async def drain(cluster, node, options=()):
         )
 
 
+@pytest.mark.nightly
 async def test_a_node_stays_until_another_one_is_back(local_cluster):
     first, _, last = local_cluster.nodes
     await last.kill()

@@ -79,6 +79,7 @@ def install_this_release(folder, node):
     (folder / node.id).symlink_to(ROOT)
 
 
+@pytest.mark.nightly
 async def test_nodes_are_upgraded_one_after_the_other_under_load(tmp_path):
     lay_out(tmp_path, FIRST_RELEASE)
     command = (*python_with(tmp_path / "{node}"), "-m", "cluster.node")
@@ -166,7 +167,9 @@ async def assert_all_replicas_answer_with(cluster, expected):
     assert numbers == {key: value for key, value in expected.items() if value is not None}
 
 
-@pytest.mark.parametrize("release", [RELEASE_WITH_DISKS, LAST_RELEASE])
+@pytest.mark.parametrize(
+    "release", [pytest.param(RELEASE_WITH_DISKS, marks=pytest.mark.nightly), LAST_RELEASE]
+)
 async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_path, release):
     lay_out(tmp_path, release)
     earlier, backup = python_with(tmp_path / "earlier"), tmp_path / "backup"

@@ -115,6 +115,7 @@ async def end_of(address, data):
         return await ending(opened)
 
 
+@pytest.mark.nightly
 async def test_each_bad_frame_ends_its_connection_and_nothing_else(shared_cluster):
     node = shared_cluster.nodes[0]
     errors, begin = "hypercache_dist_protocol_errors_total", log_size(node)
@@ -200,6 +201,7 @@ async def test_bad_handshakes_are_told_why_and_logged(shared_cluster):
         ]
 
 
+@pytest.mark.nightly
 async def test_bad_frames_of_a_peer_end_its_connection_only(local_cluster):
     node = local_cluster.nodes[0]
     stranger = peer_hello(address="127.0.0.1:9")

@@ -68,6 +68,7 @@ async def boot_of(address):
         return (await cache.control("status"))["boot"]
 
 
+@pytest.mark.nightly
 async def test_it_begins_anew_under_a_boot_that_is_later(tmp_path):
     async with node(tmp_path, "n1") as first:
         seed = (await first.line("listening"))["ws"]

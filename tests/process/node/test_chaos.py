@@ -62,6 +62,7 @@ async def loss_and_partition(world):
     world.check_all()
 
 
+@pytest.mark.nightly
 def test_loss_and_partition():
     run = play(loss_and_partition)
     assert run.verdict is Verdict.HELD, told(run)
@@ -98,6 +99,7 @@ async def crash_pause_and_skew(world):
     world.check_all()
 
 
+@pytest.mark.nightly
 def test_crash_pause_and_what_is_wrong_inside_a_node(tmp_path):
     run = play(crash_pause_and_skew, trace_dir=tmp_path / "kept", trace=True)
     assert run.verdict is Verdict.HELD, told(run)
@@ -168,6 +170,7 @@ async def scenario(world):
 """
 
 
+@pytest.mark.nightly
 async def test_nothing_is_left_of_a_run_that_is_interrupted(tmp_path):
     path = tmp_path / "interrupted.py"
     path.write_text(INTERRUPTED)

@@ -72,6 +72,7 @@ async def read_slowly(address, *, task_status):
                 await trio.sleep(0.1)
 
 
+@pytest.mark.nightly
 async def test_founders_restart_one_after_the_other_under_load_and_nobody_notices(local_cluster):
     callers = Callers()
     with trio.fail_after(5 * PATIENCE_S):

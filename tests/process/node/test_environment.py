@@ -133,6 +133,7 @@ async def test_a_node_that_is_given_little_lets_itself_be_looked_at(tmp_path):
         assert await node.terminate(PATIENCE_S) == 0
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("options", [[], ["--tls"]], ids=["plain", "tls"])
 async def test_a_local_cluster_that_is_interrupted_twice_leaves_nothing(options):
     command = [sys.executable, "-m", "cluster", "dev", "--base-port", "0", "--nodes", "1", *options]
@@ -180,6 +181,7 @@ socket.getaddrinfo = getaddrinfo
 """
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("option", ["--http", "--bind", "--seed"])
 async def test_a_node_stops_though_no_name_server_answers(option, tmp_path):
     (tmp_path / "sitecustomize.py").write_text(HANGING_LOOKUP)

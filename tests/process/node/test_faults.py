@@ -56,6 +56,7 @@ def post(node, body):
             return error.code, json.load(error)
 
 
+@pytest.mark.nightly
 async def test_a_type_of_message_is_lost_between_two_nodes(broken_cluster):
     first, second, third = broken_cluster.nodes
     async with through(broken_cluster, first) as cache:
@@ -109,6 +110,7 @@ async def written(cache, value):
                 await trio.sleep(0.05)
 
 
+@pytest.mark.nightly
 async def test_damaged_frames_end_their_connection_and_nothing_else(broken_cluster):
     first, second, _ = broken_cluster.nodes
     number = await add(first, "corrupt", "n1", "n2", rate=0.3)

@@ -43,6 +43,7 @@ async def test_it_says_where_it_listens_and_when_it_is_ready(shared_cluster):
         ]
 
 
+@pytest.mark.nightly
 async def test_it_stops_in_order_while_a_client_writes(local_cluster):
     """The signal is SIGINT; other tests use SIGTERM."""
     first = local_cluster.nodes[0]
@@ -106,6 +107,7 @@ async def test_a_single_node_that_stops_under_load_gives_clear_errors(tmp_path):
         assert error.split(":")[0] in ("Unavailable", "Timeout", "Draining"), error
 
 
+@pytest.mark.nightly
 async def test_before_the_others_are_there_it_is_not_ready_and_ends_by_a_signal_too():
     command = [sys.executable, "-m", "cluster.node", *FREE, "--bootstrap-expect", "3"]
     for number in (signal.SIGTERM, signal.SIGINT):
@@ -129,6 +131,7 @@ async def test_before_the_others_are_there_it_is_not_ready_and_ends_by_a_signal_
         await process.stdout.aclose()
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("option", ["--bind", "--http"])
 async def test_a_port_that_is_taken_is_one_clear_line_and_exit_code_1(option):
     with socket.create_server(("127.0.0.1", 0)) as taken:

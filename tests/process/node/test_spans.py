@@ -55,6 +55,7 @@ async def arrived(spans):
             await trio.sleep(0.05)
 
 
+@pytest.mark.nightly
 async def test_one_trace_leads_from_a_program_through_three_nodes(tmp_path, monkeypatch):
     monkeypatch.setenv("OTEL_BSP_SCHEDULE_DELAY", "100")  # ms, instead of seconds
     context = trace.SpanContext(TRACE_ID, SPAN_ID, is_remote=False, trace_flags=trace.TraceFlags(1))

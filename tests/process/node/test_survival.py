@@ -202,6 +202,7 @@ async def test_a_killed_node_is_hardly_missed_and_comes_back_with_everything(tmp
             await wait_until(sees_all_alive, node)
 
 
+@pytest.mark.nightly
 async def test_a_node_that_stands_still_is_not_ejected_and_is_given_what_it_missed(tmp_path):
     async with staged(tmp_path) as stage:
         kept = await stage.preload()
@@ -234,6 +235,7 @@ async def test_a_node_that_stands_still_is_not_ejected_and_is_given_what_it_miss
         assert (await page(victim, "/dist/status"))["boot"] == boot, "it did not begin anew"
 
 
+@pytest.mark.nightly
 async def test_the_smaller_side_of_a_partition_refuses_and_heals(tmp_path):
     async with staged(tmp_path, "--chaos") as stage:
         kept = await stage.preload()

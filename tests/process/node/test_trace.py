@@ -52,6 +52,7 @@ SHAPE = [
 """The steps of a request that every node answered at once. Otherwise a node is asked twice."""
 
 
+@pytest.mark.nightly
 async def test_one_request_is_one_tree_over_all_nodes(tmp_path):
     files = await traced(tmp_path)
     requests = list(map(json.loads, await show(*files, "--type", "delete", "--json")))

@@ -50,6 +50,7 @@ def program(cluster, folder, *arguments):
             process.kill()
 
 
+@pytest.mark.nightly
 async def test_no_task_is_lost_while_nodes_are_killed(tmp_path):
     ran = tmp_path / "ran"
     ran.touch()

@@ -16,6 +16,7 @@ SILENCE_S = 1.0
 """The timeout of requests while most nodes are killed."""
 
 
+@pytest.mark.nightly
 async def test_none_is_left_while_a_majority_answers():
     keys = sorted(f"shop:{number}" for number in range(2 * LISTED_KEYS_MAX))
     async with launch_cluster(3, options=UNHURRIED) as nodes:

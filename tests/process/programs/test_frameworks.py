@@ -109,6 +109,7 @@ async def paste(name, address, folder, script):
         )  # fmt: skip
 
 
+@pytest.mark.nightly
 async def test_the_documented_framework_examples_print_the_expected_output(tmp_path):
     assert len(BLOCKS) == len(PASTED)
     assert HURRIED in PAGE
@@ -138,6 +139,7 @@ AWAY = {
 }
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("name", AWAY)
 async def test_no_service_fails_without_the_cache(name, tmp_path):
     script, text = AWAY[name]

@@ -36,6 +36,7 @@ def free_port():
         return listener.getsockname()[1]
 
 
+@pytest.mark.nightly
 async def test_programs_go_on_when_their_node_is_killed(name_of_three, tmp_path):
     port = free_port()
     own = [("--resp", f"{host}:{port}") for host in HOSTS]

@@ -60,6 +60,7 @@ async def talk(connect, number, has_talked):
                 has_talked.release()
 
 
+@pytest.mark.nightly
 async def test_each_connection_gets_its_own_answers_until_a_clean_end(tmp_path):
     office = Office(tmp_path / "office")
     node = office.files("node", LOCAL)

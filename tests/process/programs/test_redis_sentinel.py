@@ -35,6 +35,7 @@ def node_of(client):
     raise AssertionError("the client finds no node")
 
 
+@pytest.mark.nightly
 async def test_clients_move_to_the_next_node(tmp_path):
     options = (*UNHURRIED, "--resp", "127.0.0.1:0", "--resp-master", "web")
     async with launch_cluster(3, options=options, log_dir=tmp_path) as cluster:
@@ -66,6 +67,7 @@ async def test_clients_move_to_the_next_node(tmp_path):
             each.close()
 
 
+@pytest.mark.nightly
 async def test_django_redis_and_celery_move_to_the_next_node(tmp_path):
     options = (*UNHURRIED, "--resp", "127.0.0.1:0")
     async with launch_cluster(3, options=options, log_dir=tmp_path) as cluster:

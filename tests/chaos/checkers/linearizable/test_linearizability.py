@@ -101,6 +101,7 @@ def random_operations(rng, *, deletes, atomic=False):
     return maker.ordered()
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @pytest.mark.parametrize("atomic", [False, True])
 @pytest.mark.parametrize(("seed", "deletes"), [(1, False), (2, True)])
@@ -207,6 +208,7 @@ def test_over_its_budget_it_does_not_pass():
     assert "undecided" in violation.text
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @pytest.mark.parametrize("deletes", [False, True])
 def test_a_hundred_thousand_operations(deletes):

@@ -64,6 +64,7 @@ def histories(seed, **how):
             yield operations
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @pytest.mark.parametrize(
     ("seed", "how"),

@@ -143,12 +143,14 @@ VAST_CASES = {
 }
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @pytest.mark.parametrize("case", CASES)
 def test_there_is_one_history(case):
     assert explore(**CASES[case]) > 1000, "the model has gone somewhere"
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @pytest.mark.parametrize("case", LARGE_CASES)
 def test_there_is_one_history_in_larger_worlds(case):
@@ -170,6 +172,7 @@ SET_CASES = {
 SET_AND_CRASH = {"attempts": (1, 1), "crashes": True, "merges": False}
 
 
+@pytest.mark.nightly
 @pytest.mark.swarm
 @pytest.mark.parametrize("case", SET_CASES)
 def test_an_ordinary_write_is_a_part_of_it(case):
