@@ -488,6 +488,8 @@ class ClientCore:
             self._slow_nodes.mark_late(link, now)
         self._ask_for_signs(late)
         self._reroute(now)
+        for link in late:
+            self._hedge(link, now)
 
     def _judge_silence(self, now: float, *, was_busy: bool) -> None:
         """Check which nodes have not answered for too long.

@@ -74,10 +74,12 @@ def test_a_write_is_handed_over_after_all_clocks_were_set_back():
 def test_a_suspected_node_is_not_asked_to_coordinate(away):
     caller = Caller(direct=None)
     caller.cut_off(away)
+    read = caller.get(KEY)
     caller.core.suspect([away], caller.now)
     write = caller.set(KEY)
     caller.play("wait 20")
     assert isinstance(write.outcomes[0], bytes)
+    assert read.done, "another node takes over what it was asked before"
 
 
 def test_a_traced_read_goes_to_a_coordinator():
