@@ -228,4 +228,6 @@ def test_an_old_value_goes_though_the_owners_of_another_key_are_down(town, store
         with pytest.raises(Unavailable):
             store.delete(key)
     down.remove(KEY.encode())
-    wait_for(lambda: store.client.get(KEY) is None)
+    # The store's client may bundle this read with one of "other", which the script refuses whole.
+    with connect(*town.addresses, timeout=PATIENCE_S) as reader:
+        wait_for(lambda: reader.get(KEY) is None)
