@@ -62,6 +62,16 @@ class Kind(enum.StrEnum):
     """An incarnation has ended: outcome normal, killed, start_failed or the error's type."""
     NOTE = "note"
     """A record of the application, for what travels inside batches."""
+    CALL = "call"
+    """A call has ended; `took` is the time that its caller saw."""
+    ATTEMPT = "attempt"
+    """A call was sent to the node in `outcome`, in the request whose chain is `message_id`."""
+    ANSWER = "answer"
+    """The node in `outcome` has answered the request `cause_id`; `type` says how."""
+    WAIT = "wait"
+    """A wait of `took` seconds has ended; `type` says for what."""
+    FAULT = "fault"
+    """An injected fault has hit the request or round `cause_id`; `outcome` names it."""
 
 
 Record: TypeAlias = (
@@ -85,6 +95,7 @@ class TraceRecord:
         type: The class name of the message.
         queue_len: Messages in the actor's mailbox.
         waited: Time in the mailbox; for an ask, since it was sent; for a restart, the backoff.
+            For what is recorded afterwards, how long before `at` it happened.
         took: Time of handling or starting.
         outcome: How it ended; see `Kind`.
         bytes: The weight of the message, if the mailbox weighs messages; in a note, what the
@@ -177,6 +188,17 @@ class TraceLog:
     def detach(self) -> None:
         """Stop passing records to the sink; the ring continues."""
         self.append = self._ring.extend
+
+    def add(
+        self, kind: str, actor: str, type: str, *,  # noqa: A002  # the name of the field
+        chain: int = 0, message_id: int = 0, cause: int = 0, outcome: str = "",
+        took: float = 0.0, ago: float = 0.0, bytes: int = 0,  # noqa: A002  # likewise
+    ) -> None:  # fmt: skip
+        """Record something that has happened `ago` seconds before now."""
+        self.append((
+            self.next_seq(), self.clock(), kind, actor, 0,
+            message_id, cause, chain, type, 0, ago, took, outcome, bytes,
+        ))  # fmt: skip
 
     def __len__(self) -> int:
         return len(self._ring) // _WIDTH

@@ -15,6 +15,7 @@ from typing import Final, Protocol
 
 import trio
 
+from cluster.core.telemetry.calls import Call
 from cluster.net.interface import Transport
 
 __all__ = ["random_stream"]
@@ -98,7 +99,7 @@ class _Seeded:
         seed: seed of all random streams.
         transport: the network.
         skew_ms: added to the wall clock; may be changed at any time.
-        misbehaves: whether sites can misbehave in this environment.
+        on_call: takes every call of a client that has ended, in place of reports to nodes.
     """
 
     def __init__(
@@ -111,6 +112,7 @@ class _Seeded:
         self.seed: Final = seed
         self.transport: Final = transport
         self.skew_ms = skew_ms
+        self.on_call: Callable[[Call], None] | None = None
         self.is_buggified: Final = buggify_sites is not None
         self._buggify_sites: Final = buggify_sites
 

@@ -52,6 +52,8 @@ class ClusterError(Exception):
     """The older form of `effect`: False for `NONE`, else None."""
     detail: int = 0
     """The `FailureDetail` of a node's refusal; 0 for other errors."""
+    chain: int = 0
+    """The id of the failed call in traces; 0: it failed before it began, as for a bad argument."""
 
     def __init_subclass__(cls, **options: Any) -> None:
         super().__init_subclass__(**options)

@@ -84,6 +84,7 @@ class Wiring:
             actor=self.actor,
             absent=self.absent,
             new_id=self.system.trace.new_id,
+            trace=self.system.trace,
             log=self.say,
             happened=self.happened,
             spans=self._spans,

@@ -6,6 +6,7 @@ from typing import Any, Protocol
 import attrs
 
 from actors import Ref
+from actors.tracing import TraceLog
 from cluster.core.telemetry.metrics import Registry
 from cluster.core.values import BootId, NodeId
 from cluster.services.node_clock import NodeClock
@@ -30,6 +31,7 @@ class NodeContext:
         actor: finds another actor by its name, even before that actor has started.
         absent: names of actors that other nodes have and this one does not.
         new_id: makes numbers that are unique in this node.
+        trace: the node's trace.
         log: writes a log line; takes its level (`info`, `warning`, `error`) and text, and as `peer`
             the id or address of the other node that it is about.
         happened: records an event of the cluster; takes its kind, subject and text.
@@ -45,6 +47,7 @@ class NodeContext:
     actor: Callable[[str], Ref[Any]]
     absent: frozenset[str]
     new_id: Callable[[], int]
+    trace: TraceLog
     log: SayLine
     happened: Callable[[str, str, str], None]
     spans: Spans | None = None

@@ -2,6 +2,7 @@
 
 import itertools
 
+from actors.tracing import TraceLog
 from cluster.core.telemetry.metrics import Registry
 from cluster.gateway.access.access_control import AccessControl
 from cluster.gateway.access.identity_file import Identities
@@ -52,6 +53,7 @@ def context_of(actor, environment, *, log=None, events=None, boot=1, absent=OPTI
         actor=actor,
         absent=frozenset(absent),
         new_id=itertools.count(1).__next__,
+        trace=TraceLog("n1", prefix=1),
         log=say,
         happened=lambda *event: happened.append(event),
     )

@@ -1,0 +1,53 @@
+"""A call as its caller saw it, with the requests that carried it.
+
+Nodes record each request under a chain of its own, since one request may serve many calls. A call
+links to these chains. Times are seconds on the caller's clock.
+"""
+
+from typing import Final, TypeAlias
+
+import attrs
+
+OK: Final = "ok"
+SLOW_S: Final = 0.01
+"""Faster calls are never listed as slow."""
+STEPS_MAX: Final = 128
+"""Steps that are kept of a call: half of them from its start, and half from its end."""
+
+Step: TypeAlias = tuple[float, str, str, str, int, float]
+"""Time, kind (`attempt`, `answer`, `wait`), type, node, chain of the request, length of a wait."""
+
+
+@attrs.define(eq=False)
+class Call:
+    """One call of a method of a client, or one request to a port.
+
+    Attributes:
+        key: the first of its keys.
+        level: name of its consistency level.
+        steps: a list for each request or wait. Calls in one request share its list, which also gets
+            the answers that come after their end.
+        chain: its id in traces; 0: it has none yet.
+        outcome: `ok`, or the name of its error; empty while it runs.
+    """
+
+    name: str
+    started: float
+    ended: float = 0.0
+    key: bytes = b""
+    key_count: int = 0
+    level: str = ""
+    steps: list[list[Step]] = attrs.field(factory=list)
+    chain: int = 0
+    outcome: str = ""
+
+    @property
+    def took_s(self) -> float:
+        """How long the caller has waited."""
+        return self.ended - self.started
+
+    def kept_steps(self) -> list[Step]:
+        """Return at most `STEPS_MAX` steps, in order of time."""
+        steps = sorted((step for some in self.steps for step in some), key=lambda step: step[0])
+        del steps[STEPS_MAX // 2 : -STEPS_MAX // 2]
+        return steps

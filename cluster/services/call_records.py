@@ -1,0 +1,36 @@
+"""Writes calls into traces; `docs/trace/records.md` describes the records."""
+
+from collections.abc import Iterable, Iterator
+from typing import Any, Final
+
+from actors.tracing import TraceLog
+from cluster.core.telemetry.calls import Call
+
+KEY_BYTES_MAX: Final = 100
+
+
+def record_call(trace: TraceLog, actor: str, call: Call, now: float) -> None:
+    """Record a call that has ended; `now` is the time on the caller's clock."""
+    for at, kind, name, fields in _records(call):
+        trace.add(kind, actor, name, chain=call.chain, ago=now - at, **fields)
+
+
+def trace_of_calls(client: str, calls: Iterable[Call], anchor_s: float) -> TraceLog:
+    """Return the trace of a client; `anchor_s` is the wall clock minus that of the calls."""
+    rows = [(*row, call.chain) for call in calls for row in _records(call)]
+    rows.sort(key=lambda row: row[0])
+    at = 0.0
+    trace = TraceLog(client, prefix=0, capacity=len(rows) + 1, clock=lambda: at, anchor_s=anchor_s)
+    for at, kind, name, fields, chain in rows:  # noqa: B007 - the clock reads it
+        trace.add(kind, client, name, chain=chain, **fields)
+    return trace
+
+
+def _records(call: Call) -> Iterator[tuple[float, str, str, dict[str, Any]]]:
+    if key := call.key[:KEY_BYTES_MAX].decode(errors="backslashreplace"):
+        yield call.started, "note", "Key", {"outcome": key}
+    for at, kind, name, node, request, took_s in call.kept_steps():
+        link = "message_id" if kind == "attempt" else "cause"
+        yield at, kind, name, {link: request, "outcome": node, "took": took_s}
+    end = {"outcome": call.outcome, "took": call.took_s, "bytes": call.key_count}
+    yield call.ended, "call", call.name, end
