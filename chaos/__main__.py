@@ -1,8 +1,8 @@
 """`python -m chaos`: play a scenario or a swarm of random ones, or explore schedules.
 
 Exit codes: 0 every property held; 1 a property was violated; 2 usage, or a file could not be
-written; 3 not live; 5 the scenario or the product crashed; 130 interrupted; 141 the reader of the
-output has exited.
+written; 3 not live; 5 the scenario failed or the product crashed; 130 interrupted; 141 the reader
+of the output has exited.
 """
 
 import argparse

@@ -26,7 +26,9 @@ class Verdict(enum.StrEnum):
     NOT_LIVE = "not live"
     """Something that must happen did not: a deadlock, or a cluster that does not recover."""
     CRASHED = "crashed"
-    """The scenario raised, or a part of the product failed though no fault had stopped it."""
+    """A part of the product failed though no fault had stopped it."""
+    FAILED = "failed"
+    """An assertion of the scenario did not hold, or its code raised another error."""
 
     @property
     def exit_code(self) -> int:
@@ -40,6 +42,7 @@ _EXIT_CODES: Final = {
     Verdict.USAGE: 2,
     Verdict.NOT_LIVE: 3,
     Verdict.CRASHED: 5,
+    Verdict.FAILED: 5,
 }
 
 
@@ -53,6 +56,7 @@ class RunEvent:
         kind: `fault`, `node`, `ring` (a ring change) or `phase`.
         text: a description for people.
         subjects: the nodes and clients concerned.
+        frames: how many a network fault has hit; None for other events.
     """
 
     at_s: float
@@ -60,6 +64,16 @@ class RunEvent:
     kind: str
     text: str
     subjects: tuple[str, ...] = ()
+    frames: int | None = None
+
+
+@attrs.frozen
+class FailedCall:
+    """A call of a client that has raised: its start, a description, and its id in traces."""
+
+    at_s: float
+    text: str
+    chain: int
 
 
 @attrs.frozen(kw_only=True)
@@ -99,6 +113,8 @@ class Run:
         error: why it ended early; empty if it did not.
         history: all operations of all clients.
         transactions: those of the clients of ordered databases.
+        calls: the number of calls of Python clients for each outcome, in the history or not.
+        failed_calls: the last ones that have raised.
         events: faults, crashes, ring changes and phases, by their start.
         flows: the frames around the violations, and the last ones.
         members: (when, node, state) for every change of a node's state.
@@ -119,6 +135,8 @@ class Run:
     error: str = ""
     history: History = attrs.field(factory=History)
     transactions: tuple[RecordedTransaction, ...] = ()
+    calls: dict[str, int] = attrs.field(factory=dict)
+    failed_calls: tuple[FailedCall, ...] = ()
     events: tuple[RunEvent, ...] = ()
     flows: tuple[Flow, ...] = ()
     members: tuple[tuple[float, str, str], ...] = ()
@@ -156,6 +174,9 @@ class Run:
             "members": [list(each) for each in self.members],
             "history": [row | {"chain": f"{row['chain']:x}"} for row in self.history.as_json()],
             "transactions": [str(each) for each in self.transactions],
+            "failed_calls": [
+                attrs.asdict(each) | {"chain": f"{each.chain:x}"} for each in self.failed_calls
+            ],
             "flows": [
                 attrs.asdict(each) | {"chains": [f"{chain:x}" for chain in each.chains]}
                 for each in self.flows

@@ -63,6 +63,13 @@ class OrderQueue:
         self.paused = False
         self._done.set()
 
+    async def carried_out(self) -> None:
+        """Wait as `confirmed` does, and leave failures to it."""
+        while (self._queue or self._working) and self._failure is None:
+            if self._done.is_set():
+                self._done = trio.Event()
+            await self._done.wait()
+
     async def confirmed(self) -> None:
         """Wait until all orders are carried out, except those that wait for a paused process.
 
@@ -70,9 +77,7 @@ class OrderQueue:
             NotPossible: the node refused an order.
             OrderFailed: it did not answer.
         """
-        while (self._queue or self._working) and self._failure is None:
-            self._done = trio.Event()
-            await self._done.wait()
+        await self.carried_out()
         if self._failure is not None:
             failure, self._failure = self._failure, None
             raise failure

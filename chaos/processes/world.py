@@ -11,6 +11,7 @@ scenarios and the checks at the end.
 """
 
 import contextlib
+import time
 from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager
@@ -31,10 +32,10 @@ from cluster.client import Cache, connect
 from cluster.client.control.link import ask_node
 from cluster.environment import RealEnvironment, random_stream
 from cluster.errors import ClusterError
-from cluster.gateway.control.fault_topic import FIELDS_BY_KIND
+from cluster.gateway.control.fault_topic import fields_of
 from cluster.launch import LaunchError, LocalCluster, NodeProcess
 from cluster.net.interface import ConnectionLimits
-from cluster.net.simulation.fault_rules import FaultRule, FaultTable
+from cluster.net.simulation.fault_rules import Fault, FaultRule, FaultTable, FaultTally
 from cluster.net.simulation.faulty_transport import FaultyTransport
 from cluster.net.websocket.transport import WebSocketTransport
 
@@ -52,7 +53,8 @@ REACHED_S: Final = 60.0
 POLL_S: Final = 0.05
 TRACE_SUFFIX: Final = ".trace"
 CLIENT_FRAME_BYTES_MAX: Final = 64 << 20
-MS: Final = 1000
+COUNT: Final[Arguments] = {"action": "list"}
+"""The order whose answer says how many frames each fault has hit."""
 
 
 class ProcessWorld(World):
@@ -79,12 +81,19 @@ class ProcessWorld(World):
         self._desks: Final[dict[str, OrderQueue]] = {}
         self._standing: Final[dict[str, FaultRule]] = {}
         """Active faults among nodes, to be ordered again at nodes that restart."""
-        self._numbers = 0
+        self._tallies: Final[dict[str, FaultTally]] = {}
+        self._counted: Final = Counter[tuple[int, str]]()
+        """The frames that the tallies have already, by process id and fault."""
+        self._unconfirmed: Final[set[str]] = set()
+        self._gate: Fault | None = None
         self._lives: Final[dict[str, int]] = {}
         self._ended_on_purpose: Final[set[int]] = set()
         self._crashes: Final[dict[tuple[int, str], int]] = {}
         """How many crashes of each actor are known, by process id and actor."""
         super().__init__(seed, tuple(each.id for each in local.nodes), nursery)
+        self._table.on_hit = self.traces.hits.append
+        self.traces.start_s = self._started_at
+        self.traces.anchor_s = time.time() - self._started_at  # noqa: TID251 - this world is real
         self.ended_s = 0.0
         """When the run ended."""
         for process in local.nodes:
@@ -232,7 +241,17 @@ class ProcessWorld(World):
 
     async def _order(self, process: NodeProcess, order: Arguments) -> None:
         arguments: dict[str, Any] = dict(order)
-        await ask_node(process.ws, "faults", arguments, ANSWER_TIMEOUT_S)
+        answer: Any = await ask_node(process.ws, "faults", arguments, ANSWER_TIMEOUT_S)
+        for number in self._tallies.keys() & answer.get("frames", ()):
+            new = max(0, answer["frames"][number] - self._counted[process.pid, number])
+            self._counted[process.pid, number] += new
+            self._tallies[number].frames += new
+
+    async def count_hits(self, *nodes: str) -> None:
+        """Add to the tallies the frames that faults have hit within these nodes."""
+        for desk in [self._desks[node] for node in nodes if self._tallies]:
+            desk.give(COUNT)
+            await desk.carried_out()
 
     def connect(
         self,
@@ -241,6 +260,7 @@ class ProcessWorld(World):
         timeout_s: float,
         near_s: float | None = None,
         direct: bool | None = None,
+        **options: Any,
     ) -> AbstractAsyncContextManager[Cache]:
         """Connect a client of that name.
 
@@ -249,18 +269,14 @@ class ProcessWorld(World):
         limits = ConnectionLimits(frame_bytes_max=CLIENT_FRAME_BYTES_MAX)
         rng = random_stream(self.seed, f"faults/{name}")
         transport = FaultyTransport(
-            WebSocketTransport(limits), name, self._table, self._name_of, rng
+            WebSocketTransport(limits), name, self._table, self._name_of, rng, limits=limits
         )
         environment = RealEnvironment(
             random_stream(self.seed, f"client/{name}").getrandbits(64), transport
         )
-        return connect(
-            *self._local.addresses,
-            environment=environment,
-            timeout=timeout_s,
-            near=near_s,
-            direct=direct,
-        )
+        environment.on_call = partial(self.traces.called, name)
+        options = {"timeout": timeout_s, "near": near_s, "direct": direct} | options
+        return connect(*self._local.addresses, environment=environment, **options)
 
     def _name_of(self, address: str) -> str:
         return next((each.id for each in self._local.nodes if each.ws == address), address)
@@ -269,11 +285,12 @@ class ProcessWorld(World):
 
     def _network_fault(self, rule: FaultRule) -> Stop:
         here = self._table.add(rule)
-        number = self._new_number()
         nodes = frozenset(self.states)
         sources, targets = rule.sources & nodes, rule.targets & nodes
         if not sources or not targets:
             return here.stop
+        number = f"f{len(self._tallies) + 1}"
+        self._tallies[number] = rule.tally
         self._standing[number] = there = attrs.evolve(rule, sources=sources, targets=targets)
         self._begin(number, there, *sorted(sources | targets))
 
@@ -299,15 +316,24 @@ class ProcessWorld(World):
         return other if other == node else self._local.node(other).ws
 
     def _give(self, node: str, order: Arguments) -> None:
+        """Give an order; calls that the scenario makes after it must not overtake it."""
         self._desks[node].give(order)
+        self._unconfirmed.add(node)
+        if self._own_clients and self._gate is None:
+            self._gate = self._table.clog(self._own_clients, self.nodes)
+            self.spawn(self._open_gate, self._gate)
 
-    def _new_number(self) -> str:
-        self._numbers += 1
-        return f"f{self._numbers}"
+    async def _open_gate(self, gate: Fault) -> None:
+        while self._unconfirmed:
+            await self._desks[self._unconfirmed.pop()].carried_out()
+        self._gate = None
+        gate.stop()
 
     # ------------------------------------------------------------------ nodes
 
     def _pause(self, node: str) -> None:
+        if self._tallies:
+            self._give(node, COUNT)
         self._give(node, PAUSE)
 
     def _resume(self, node: str) -> None:
@@ -347,11 +373,13 @@ class ProcessWorld(World):
     # ------------------------------------------------------------------ lives
 
     async def _crash(self, node: str) -> None:
+        await self.count_hits(node)
         process = self._ending(node)
         await process.kill()
         self._desks[node].forget()
 
     async def _stop_node(self, node: str) -> None:
+        await self.count_hits(node)
         process = self._ending(node)
         await process.terminate()
         self._desks[node].forget()
@@ -389,21 +417,9 @@ class ProcessWorld(World):
 
 def _adding(number: str, rule: FaultRule, called: Callable[[str], str]) -> Arguments:
     """Build the order that adds a rule, with the names that its receiver knows."""
-    fields = {
-        "rate": rule.rate,
-        "low_ms": rule.low_s * MS,
-        "high_ms": rule.high_s * MS,
-        "window_ms": rule.window_s * MS,
-        "bytes_per_second": rule.bytes_per_second,
-        "distribution": rule.distribution,
-        "message": rule.message,
-    }
-    wanted = FIELDS_BY_KIND[rule.kind]
-    return {
+    return fields_of(number, rule) | {
         "action": "add",
-        "id": number,
-        "kind": rule.kind,
+        "text": rule.tally.text,
         "sources": ",".join(map(called, sorted(rule.sources))),
         "targets": ",".join(map(called, sorted(rule.targets))),
-        **{name: value for name, value in fields.items() if name in wanted and value is not None},
     }

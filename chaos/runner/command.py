@@ -2,7 +2,9 @@
 
 import argparse
 import json
+import multiprocessing
 import os
+import random
 import re
 import shlex
 import signal
@@ -37,8 +39,8 @@ DIGITS: Final = re.compile(r"\d+")
 EXIT_INTERRUPTED: Final = 128 + signal.SIGINT
 EXIT_CODES: Final = (
     "Exit codes: 0 every property held; 1 one did not; 2 usage, also of a run in which nothing was "
-    "tested; 3 not live; 5 the scenario or the product crashed; 130 interrupted; 141 whoever reads "
-    "the output has left."
+    "tested; 3 not live; 5 the scenario failed or the product crashed; 130 interrupted; 141 "
+    "whoever reads the output has left."
 )
 
 
@@ -51,6 +53,9 @@ def add_run_parser(commands: "argparse._SubParsersAction[argparse.ArgumentParser
     parser.set_defaults(act=_run)
     parser.add_argument("scenario", metavar="SCENARIO", help="a file, or a name in chaos/scenarios")
     parser.add_argument("--seed", type=int, default=SEED_DEFAULT, help="of everything random (1)")
+    parser.add_argument(
+        "--seeds", type=int, metavar="N", help="try N seeds from --seed on, until one fails"
+    )
     parser.add_argument("--nodes", type=int, help="how many (what the scenario says, else 5)")
     parser.add_argument("--replication-factor", type=int, metavar="N", help="copies of every key")
     parser.add_argument(
@@ -79,17 +84,11 @@ def _option(text: str) -> tuple[str, Any]:
 
 
 def _run(arguments: argparse.Namespace) -> int:
-    try:
-        scenario = load(arguments.scenario)
-    except ScenarioError as error:
-        sys.stderr.write(f"chaos: {error}\n")
+    play = _play_seed if arguments.seeds is None else _search
+    run = _bad_paths(arguments) or play(arguments)
+    if isinstance(run, str):
+        sys.stderr.writelines(f"{harmless(line)}\n" for line in f"chaos: {run}".splitlines())
         return Verdict.USAGE.exit_code
-    bad = _bad_paths(arguments)
-    if bad:
-        sys.stderr.write(f"chaos: {bad}\n")
-        return Verdict.USAGE.exit_code
-    folder = arguments.trace or _folder(scenario, arguments.seed)
-    run = _tested(_play(scenario, arguments, folder))
     if arguments.json:
         sys.stdout.write(f"{json.dumps(run.as_json(), indent=1)}\n")
     else:
@@ -99,6 +98,53 @@ def _run(arguments: argparse.Namespace) -> int:
 
         write(run, arguments.report)
     return run.verdict.exit_code
+
+
+def _play_seed(arguments: argparse.Namespace) -> Run | str:
+    """Load and play the scenario; return the run, or why there is none."""
+    random.seed(arguments.seed)  # for the application: its jitter has to repeat, too
+    try:
+        scenario = load(arguments.scenario)
+    except ScenarioError as error:
+        return str(error)
+    folder = arguments.trace or _folder(scenario, arguments.seed)
+    return _tested(_play(scenario, arguments, folder))
+
+
+def _search(arguments: argparse.Namespace) -> Run | str:
+    """Return the first run that does not hold, or else the last one."""
+    run: Run | str = f"--seeds: at least 1, not {arguments.seeds}"
+    held = 0
+    while held < arguments.seeds:
+        run = _play_apart(arguments)
+        if isinstance(run, str) or run.verdict is not Verdict.HELD:
+            break
+        held += 1
+        arguments.seed += 1
+    if held and not arguments.json:
+        _say(f"seeds that held: {held}; the {'last' if held == arguments.seeds else 'next'} one:")
+    return run
+
+
+def _play_apart(arguments: argparse.Namespace) -> Run | str:
+    """Play in a forked process: state that the application keeps would be missing in a replay."""
+    reader, writer = multiprocessing.Pipe(duplex=False)
+
+    def play() -> None:
+        signal.signal(signal.SIGINT, signal.SIG_DFL)  # the parent reports it
+        reader.close()
+        writer.send(_play_seed(arguments))
+
+    child = multiprocessing.get_context("fork").Process(target=play, daemon=True)
+    with reader, writer:
+        child.start()
+        writer.close()
+        try:
+            run: Run | str = reader.recv()
+        except EOFError:
+            run = f"the process of seed {arguments.seed} has ended without a result"
+    child.join()
+    return run
 
 
 def _bad_paths(arguments: argparse.Namespace) -> str:
@@ -112,11 +158,11 @@ def _bad_paths(arguments: argparse.Namespace) -> str:
 
 def _tested(run: Run) -> Run:
     """Turn a run without any client operation into a usage error: it has tested nothing."""
-    if run.verdict is not Verdict.HELD or run.outcomes:
+    if run.verdict is not Verdict.HELD or run.outcomes or run.calls:
         return run
     error = (
         "nothing was tested: no client did anything; use `async with world.workload(): ...` or "
-        "`async with world.client() as client: ...`"
+        "`async with world.cache() as cache: ...`"
     )
     return attrs.evolve(run, verdict=Verdict.USAGE, error=error)
 
@@ -135,7 +181,8 @@ def _play(scenario: Scenario, arguments: argparse.Namespace, folder: Path) -> Ru
     options = dict(arguments.option)
     if arguments.replication_factor is not None:
         options["replication_factor"] = arguments.replication_factor
-    how = {"seed": arguments.seed, "nodes": arguments.nodes, "trace": arguments.trace is not None}
+    is_traced = bool(arguments.trace or arguments.report)
+    how = {"seed": arguments.seed, "nodes": arguments.nodes, "trace": is_traced}
     if arguments.processes:
         from chaos.runner.on_processes import run_processes  # noqa: PLC0415 - needs what simulations do not
 
@@ -191,11 +238,21 @@ def show(run: Run, report: Path | None = None) -> None:
 def _show_what_happened(run: Run) -> None:
     counts = Counter(each.action.value for each in run.history.operations)
     counts += Counter(transaction=len(run.transactions))
-    done = ", ".join(f"{count} {name}" for name, count in sorted(run.outcomes.items()))
-    kinds = ", ".join(f"{count} {name}" for name, count in sorted(counts.items()))
-    _say(f"  {counts.total()} operations: {done or 'none'} ({kinds or 'none'})")
+    if counts or not run.calls:
+        _say(f"  {counts.total()} operations: {_listed(run.outcomes)} ({_listed(counts)})")
+    if (calls := sum(run.calls.values())) > counts.total():
+        _say(f"  {calls} calls: {_listed(run.calls)}")
     _show_faults(run)
     _show_violations(run)
+    if run.error and run.failed_calls:
+        _say("  the last failed calls")
+        for each in run.failed_calls:
+            _say(f"    {each.at_s:9.3f} s  {each.text}")
+            _show_look(run, each.chain)
+
+
+def _listed(counts: dict[str, int]) -> str:
+    return ", ".join(f"{count} {name}" for name, count in sorted(counts.items())) or "none"
 
 
 def folded(error: str, scenario: str) -> list[str]:
@@ -222,13 +279,16 @@ def _show_faults(run: Run) -> None:
     _say(f"  {len(run.faults)} faults")
     for each in run.faults[:FAULTS_SHOWN]:
         end = "to the end" if each.end_s is None else f"to {each.end_s:.3f} s"
-        _say(f"    {each.at_s:9.3f} s {end:>16}  {each.text}")
+        hit = "" if each.frames is None else f" (frames hit: {each.frames})"
+        _say(f"    {each.at_s:9.3f} s {end:>16}  {each.text}{hit}")
     if len(run.faults) > FAULTS_SHOWN:
         _say(f"    ... and {len(run.faults) - FAULTS_SHOWN} more")
+    for each in [each for each in run.faults if each.frames == 0][:FAULTS_SHOWN]:
+        _say(f"  warning: no frame was hit by {each.text}, begun at {each.at_s:.3f} s")
     for each in run.events:
         if each.text.startswith(NOT_LOOKED_AT):
             _say(f"  {each.text}")
-    if not run.error and SETTLE not in [each.text for each in run.events]:
+    if run.outcomes and not run.error and SETTLE not in [each.text for each in run.events]:
         _say(f"  {NOT_LOOKED_AT}final reads, convergence, idle silence (no `world.settle()`)")
 
 
@@ -252,8 +312,12 @@ def _show_violation(run: Run, violation: Violation) -> None:
     for line in violation.timeline().splitlines():
         _say(f"    {line}")
     for chain in violation.chains[:CHAINS_SHOWN]:
-        files = f"{shlex.quote(run.trace_dir)}/*.trace" if run.trace_dir else "TRACES"
-        _say(f"    look: python -m actors {files} --chain {chain:x} --tree")
+        _show_look(run, chain)
+
+
+def _show_look(run: Run, chain: int) -> None:
+    files = f"{shlex.quote(run.trace_dir)}/*.trace" if run.trace_dir else "TRACES"
+    _say(f"    look: python -m actors {files} --chain {chain:x} --tree")
 
 
 def _say(line: str = "") -> None:

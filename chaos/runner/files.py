@@ -14,6 +14,7 @@ import attrs
 from actors.tracing import TraceLog, write_ring
 from chaos.history.result import Run
 from chaos.simulated.cluster import RECORDS_KEPT, Life
+from chaos.world import World
 
 
 def why_no_folder(path: Path) -> str:
@@ -53,20 +54,26 @@ def _why_not_in(folder: Path, path: Path) -> str:
         return f"cannot write {path}: {error.strerror}"
 
 
-def keep(run: Run, folder: Path, lives: Iterable[Life], log: Sequence[str]) -> Run:
-    """Write all files, and return the run with the folder's name."""
+def keep(run: Run, folder: Path, world: World | None) -> Run:
+    """Write the files that are not those of nodes, and return the run with the folder's name."""
     folder.mkdir(parents=True, exist_ok=True)
     for old in folder.glob("*.trace"):
-        old.unlink()  # of an earlier run with other nodes
+        old.unlink()  # of an earlier run: the trace reader would mix them
+    for trace in world.traces.logs(run.events, run.duration_s) if world else ():
+        write_ring(trace, folder / f"{trace.node}.trace")
+    run = attrs.evolve(run, trace_dir=str(folder))
+    (folder / "run.json").write_text(json.dumps(run.as_json(), indent=1))
+    return run
+
+
+def keep_lives(folder: Path, lives: Iterable[Life], log: Sequence[str]) -> None:
+    """Add the traces and the log of simulated nodes."""
     numbers: Counter[str] = Counter()
     for life in lives:
         name = life.node.config.node_id
         numbers[name] += 1
         write_ring(_trace_of(life), folder / f"{name}-life{numbers[name]}.trace")
     (folder / "nodes.log").write_text("".join(f"{line}\n" for line in log))
-    run = attrs.evolve(run, trace_dir=str(folder))
-    (folder / "run.json").write_text(json.dumps(run.as_json(), indent=1))
-    return run
 
 
 def _trace_of(life: Life) -> TraceLog:

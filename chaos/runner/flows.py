@@ -21,16 +21,13 @@ from cluster.core.messages.operations import (
     chain_of,
 )
 from cluster.core.messages.paxos import RegisterReply, RegisterRequest
-from cluster.errors import ProtocolError
-from cluster.wire.codec import Codec, codec_of
-from cluster.wire.formats.limits import FrameLimits
+from cluster.net.simulation.fault_marks import messages_in
 
 FLOWS_MAX: Final = 6_000
 TAIL_S: Final = 1.0
 """Seconds at the end of the run whose frames are shown."""
 AROUND_S: Final = 0.5
 """Seconds shown before the first and after the last operation of a violation."""
-FRAME_BYTES_MAX: Final = 256 << 20
 DAMAGED: Final = "damaged frame"
 
 
@@ -71,21 +68,14 @@ class _Reader:
     """Decodes frames, and remembers the client requests of each coordinator's rounds."""
 
     def __init__(self, sessions: Mapping[str, int]) -> None:
-        limits = FrameLimits(frame_bytes_max=FRAME_BYTES_MAX)
-        self._codecs = {"msgpack": Codec("msgpack", limits), "json": Codec("json", limits)}
         self._sessions = sessions
         self._rounds: dict[tuple[str, int], list[int]] = {}
 
     def flow(self, carried: Carried) -> Flow:
         """Decode one frame for display."""
         at_s, source, target, frame, lost = carried
-        types = [DAMAGED]
-        try:
-            messages = self._codecs[codec_of(frame)].decode(frame, at_s).messages
-        except ProtocolError:
-            messages = []
-        else:
-            types = [type(each).__name__ for each in messages]
+        messages = messages_in(frame)
+        types = [type(each).__name__ for each in messages] or [DAMAGED]
         chains = [chain for each in messages for chain in self._chains(each, source, target)]
         return Flow(
             at_s=at_s,

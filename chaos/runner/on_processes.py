@@ -5,7 +5,6 @@ error of the scenario, Ctrl-C, or SIGKILL of this process. Their logs, traces an
 kept if the run failed, or on demand.
 """
 
-import json
 import shutil
 import tempfile
 from collections.abc import Iterator, Mapping
@@ -19,6 +18,7 @@ import trio
 from chaos.errors import ScenarioError
 from chaos.history.result import Run, Verdict
 from chaos.processes.world import TRACE_SUFFIX, ProcessWorld
+from chaos.runner.files import keep
 from chaos.runner.scenario import Scenario, ScenarioStage, awaited, judged
 from chaos.simulated.watch import Stuck
 from chaos.simulated.world import with_unit
@@ -65,7 +65,8 @@ def run_processes(
         stage.play(folder, horizon_s)
         run = stage.result()
         if trace_dir is not None and (trace or stage.is_worth_keeping(run)):
-            run = _keep(run, folder, Path(trace_dir))
+            run = keep(run, Path(trace_dir), stage.world)
+            shutil.copytree(folder, trace_dir, dirs_exist_ok=True)
     return run
 
 
@@ -151,8 +152,10 @@ class _ProcessStage(ScenarioStage):
         try:
             await self._scenario.play(world)
         except Exception:
+            await world.count_hits(*world.up())
             await world.take_samples()
             raise
+        await world.count_hits(*world.up())
         await world.take_samples()
 
     def result(self) -> Run:
@@ -170,13 +173,3 @@ def _folder(trace_dir: str | Path | None) -> Iterator[Path]:
         parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix="hypercache-chaos-", dir=parent) as name:
         yield Path(name)
-
-
-def _keep(run: Run, folder: Path, kept: Path) -> Run:
-    """Copy the nodes' files and write the run as JSON; return the run with the folder's name."""
-    for old in kept.glob(f"*{TRACE_SUFFIX}"):
-        old.unlink()  # of an earlier run: the trace reader would mix them
-    shutil.copytree(folder, kept, dirs_exist_ok=True)
-    run = attrs.evolve(run, trace_dir=str(kept))
-    (kept / "run.json").write_text(json.dumps(run.as_json(), indent=1))
-    return run

@@ -10,6 +10,7 @@ import hashlib
 import importlib.util
 import inspect
 import json
+import re
 import shlex
 import sys
 import traceback
@@ -28,7 +29,7 @@ from actors.testing import Deadlock, HorizonPassed, Spinning, run_virtual
 from chaos.errors import ScenarioError
 from chaos.history.result import Run, Verdict, verdict_of
 from chaos.history.violation import NO_CRASH, Violation
-from chaos.runner.files import keep
+from chaos.runner.files import keep, keep_lives
 from chaos.runner.flows import flows_of
 from chaos.simulated.cluster import SimulatedCluster
 from chaos.simulated.watch import Stuck, counters_of, replicator_counters
@@ -38,7 +39,7 @@ from chaos.world.bursts import Bursts
 from chaos.world.faults import Faults
 from chaos.world.settling import Settling
 from cluster.environment import BuggifySites
-from cluster.errors import ConfigError
+from cluster.errors import ConfigError, WrongContext
 
 NODES_DEFAULT: Final = 5
 HORIZON_S: Final = 4 * 3600.0
@@ -47,6 +48,10 @@ BOOTS_MAX: Final = 3
 """Most boots of a node, as the process of a real one allows."""
 SCENARIOS: Final = Path(__file__).parents[1] / "scenarios"
 LOG_LINES_KEPT: Final = 20_000
+TRACEBACKS_MAX: Final = 5
+NOT_THE_USERS: Final = sys.stdlib_module_names | {"actors", "chaos", "cluster", "outcome", "trio"}
+NOT_TRIO: Final = re.compile("no running event loop|no current event loop|unrecognized yield")
+"""How code for asyncio fails on trio."""
 
 Play = Callable[[World], Awaitable[object]]
 
@@ -77,7 +82,8 @@ class Scenario:
 def load(path: str | Path) -> Scenario:
     """Load a scenario from its file, or by the name of one in `chaos/scenarios`.
 
-    The module may define `NODES` (how many) and `OPTIONS` (fields of `Config`).
+    The module may define `NODES` (how many) and `OPTIONS` (fields of `Config`). As with
+    `python FILE`, it can import the modules beside it.
 
     Raises:
         BadScenario: there is no such file, it does not load, or it defines no `scenario`.
@@ -86,11 +92,14 @@ def load(path: str | Path) -> Scenario:
     spec = importlib.util.spec_from_file_location(f"chaos_scenario_{file.stem}", file)
     if spec is None or spec.loader is None:
         raise BadScenario(f"{file} is no Python file")
-    module = importlib.util.module_from_spec(spec)
+    module = sys.modules[spec.name] = importlib.util.module_from_spec(spec)
+    if (folder := file.resolve().parent) != SCENARIOS.resolve():
+        sys.path.insert(0, str(folder))
     try:
         spec.loader.exec_module(module)
     except (Exception, SystemExit) as error:
-        raise BadScenario(f"{file} does not load: {told(error, str(file))}") from error
+        text = f"{file} does not load: {told(error, str(file))}{_traceback_of(error)}"
+        raise BadScenario(text) from error
     play = getattr(module, "scenario", None)
     if not callable(play):
         raise BadScenario(f"{file} defines no `async def scenario(world)`")
@@ -152,7 +161,8 @@ def run_simulated(
     if trace_dir is not None and (trace or stage.is_worth_keeping(run)):
         cluster = stage.cluster
         lives = [] if cluster is None else [*cluster.past, *cluster.lives.values()]
-        run = keep(run, Path(trace_dir), lives, stage.lines)
+        run = keep(run, Path(trace_dir), stage.world)
+        keep_lives(Path(trace_dir), lives, stage.lines)
     return run
 
 
@@ -234,13 +244,16 @@ class ScenarioStage:
             return run
         world.history.close(ended_s)
         violations = tuple(world.violations)
+        is_ours = violations and self._verdict is Verdict.FAILED  # the likely cause of the failure
         return attrs.evolve(
             run,
-            verdict=self._verdict or verdict_of(violations),
+            verdict=verdict_of(violations) if is_ours or not self._verdict else self._verdict,
             violations=violations,
             history=world.history,
             transactions=tuple(world.recorded),
-            events=tuple(world.events),
+            calls=dict(world.traces.outcomes),
+            failed_calls=tuple(world.traces.last_failures()),
+            events=tuple(world.traces.counted(world.events)),
             members=tuple(world.members),
             duration_s=ended_s,
             majority_crashes=world.majority_crashes,
@@ -393,14 +406,31 @@ def judged(error: BaseException, path: str) -> tuple[Verdict, str]:
         return Verdict.USAGE, str(error)
     if isinstance(error, AttributeError) and isinstance(error.obj, World | Client | Workload):
         return Verdict.USAGE, f"{told(error, path)}; there are {', '.join(_offers(error.obj))}"
-    verdict = Verdict.USAGE if isinstance(error, ScenarioError) else Verdict.CRASHED
-    return verdict, told(error, path)
+    text = told(error, path)
+    if isinstance(error, ScenarioError):
+        return Verdict.USAGE, text
+    if isinstance(error, WrongContext) or NOT_TRIO.search(text):
+        hint = "a scenario runs on trio: test asyncio and threads by the fixture hypercache_cluster"
+        return Verdict.USAGE, f"{text}\n{hint}"
+    own = _traceback_of(error) if path else ""
+    return Verdict.FAILED if own else Verdict.CRASHED, text + own
+
+
+def _traceback_of(error: BaseException) -> str:
+    """Return a new line and the traceback from the user's first frame on; empty without one."""
+    if isinstance(error, BaseExceptionGroup):
+        return "".join(dict.fromkeys(map(_traceback_of, error.exceptions[:TRACEBACKS_MAX])))
+    step = error.__traceback__
+    while step and step.tb_frame.f_globals.get("__name__", "").partition(".")[0] in NOT_THE_USERS:
+        step = step.tb_next
+    lines = traceback.format_exception(type(error), error, step) if step else ()
+    return "".join(("\n", *lines)).rstrip()
 
 
 def _offers(thing: object) -> list[str]:
     """List what a scenario may use of a world, a client or a workload."""
     kinds = (Faults, Bursts, Settling, World) if isinstance(thing, World) else (type(thing),)
-    names = {name for kind in kinds for name in vars(kind)} | {"client"}
+    names = {name for kind in kinds for name in vars(kind)} | {"cache", "client"}
     return sorted(name for name in names if not name.startswith("_"))
 
 

@@ -27,6 +27,7 @@ from cluster.assembly.node import Node
 from cluster.client import Cache, connect
 from cluster.config import Config
 from cluster.core.messages.swim import SwimMessage
+from cluster.core.telemetry.calls import Call
 from cluster.core.telemetry.metrics import Histogram
 from cluster.core.telemetry.spans import EndedSpan
 from cluster.core.values import BootId
@@ -489,12 +490,13 @@ class SimulatedCluster:
     # ------------------------------------------------------------------ clients
 
     def client_at(
-        self, host: str, *names: str, **options: Any
+        self, host: str, *names: str, on_call: Callable[[Call], None] | None = None, **options: Any
     ) -> AbstractAsyncContextManager[Cache]:
         """Connect a client on a host of its own, with these nodes, or all, as seeds."""
         seeds = [self._address_of(name) for name in names or self.lives]
         # Buggify sites would overrule the choice of a path.
         world = self._environment(host, host, has_sites=options.get("direct") is None)
+        world.on_call = on_call
         return self._client(world, host, seeds, options)
 
     def _address_of(self, name: str) -> str:

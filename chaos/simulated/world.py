@@ -9,6 +9,7 @@ actor runtime.
 from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager, suppress
+from functools import partial
 from typing import Any, ClassVar, Final
 
 import attrs
@@ -19,7 +20,7 @@ from chaos.checkers.power_cuts import Doubt
 from chaos.clients.redis.link import RedisLink
 from chaos.errors import NotPossible, ScenarioError
 from chaos.simulated import pages
-from chaos.simulated.cluster import ASK_TIMEOUT_S, POLL_S, Life, SimulatedCluster
+from chaos.simulated.cluster import ASK_TIMEOUT_S, POLL_S, WALL_START_MS, Life, SimulatedCluster
 from chaos.simulated.watch import (
     PERIOD_S,
     StuckWatch,
@@ -143,6 +144,8 @@ class SimulatedWorld(World):
         self._unreachable: set[str] = set()
         self._stuck: Final = StuckWatch(trio.lowlevel.current_task())
         cluster.network.delivery.on_backlog = self._take_backlog
+        cluster.network.faults.on_hit = self.traces.hits.append
+        self.traces.anchor_s = WALL_START_MS / 1000
         self.spawn(self._watch)
 
     # ------------------------------------------------------------------ what goes on
@@ -184,7 +187,7 @@ class SimulatedWorld(World):
             for node in {*self.living()}.difference(await self.recovering()):
                 self._forgetting.recovered(node, self.now_s())
             signs = len(self.history.operations), len(self.recorded), len(self.events)
-            self._stuck.look(self.now_s(), *signs)
+            self._stuck.look(self.now_s(), *signs, self.traces.outcomes.total())
 
     async def _look_at_members(self) -> None:
         """Record for people which nodes are unreachable.
@@ -276,11 +279,12 @@ class SimulatedWorld(World):
         timeout_s: float,
         near_s: float | None = None,
         direct: bool | None = None,
+        **options: Any,
     ) -> AbstractAsyncContextManager[Cache]:
         """Connect a client of that name, which knows all nodes."""
-        return self.cluster.client_at(
-            name, *self.nodes, timeout=timeout_s, near=near_s, direct=direct
-        )
+        options = {"timeout": timeout_s, "near": near_s, "direct": direct} | options
+        on_call = partial(self.traces.called, name)
+        return self.cluster.client_at(name, *self.nodes, on_call=on_call, **options)
 
     def redis_link(self, name: str) -> AbstractAsyncContextManager[RedisLink]:
         """Return the connection of a Redis client, which knows all nodes."""

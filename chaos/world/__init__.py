@@ -109,6 +109,7 @@ class World(Bursts, Changes, Settling):
         self.evictions.ended(node)
         self._to_state(node, state)
         self._down[node] = self.event("node", text, node, lasting=True)
+        self.traces.effects[self._down[node]] = node, "killed" if state == CRASHED else "stopped"
         await end(node)
         self._end_faults_of(node)
 

@@ -25,7 +25,9 @@ from chaos.history.operations import History
 from chaos.history.result import RunEvent
 from chaos.history.violation import NO_CRASH, Violation
 from chaos.world.names import Names, Selection, select
+from chaos.world.traces import RunTraces
 from cluster.client import Cache
+from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT
 from cluster.core.values import Consistency
 from cluster.errors import ClusterError, Unavailable
 from cluster.net.simulation.fault_rules import FaultRule
@@ -103,6 +105,7 @@ class WorldBase(abc.ABC):
         self.history: Final = History()
         self.violations: Final[list[Violation]] = []
         self.events: Final[list[RunEvent]] = []
+        self.traces: Final = RunTraces()
         self.samples: Final[list[GaugeSample]] = []
         """Gauges of each node, once a second."""
         self.members: Final[list[tuple[float, str, str]]] = []
@@ -110,6 +113,8 @@ class WorldBase(abc.ABC):
         """All nodes so far, by name: `up`, `paused`, `crashed`, `stopped`, `failed` or `starting`.
         """
         self.clients: Final[list[str]] = []
+        self._own_clients: Final[set[str]] = set()
+        """Those whose calls are steps of the scenario, and not a load beside it."""
         self.planned: Final[list[Planned]] = []
         """The plans of the ring changes that this world has begun."""
         self.at_rest: AtRest | None = None
@@ -265,33 +270,41 @@ class WorldBase(abc.ABC):
             Unavailable: it could not connect in that time.
         """
         level_of(level)
-        name = name or self.new_client()
-        async with AsyncExitStack() as stack:
-            cache = await self._connected(
-                stack, name, timeout_s, self.now_s() + patience_s, near_s or None, direct=direct
-            )
+        if not name:
+            self._own_clients.add(name := self.new_client())
+        options = {"timeout_s": timeout_s, "near_s": near_s or None, "direct": direct}
+        async with self._connected(name, patience_s, options) as cache:
             yield Client(
                 name, cache, self._recorder, level=level, timeout_s=timeout_s, near_s=near_s
             )
 
+    def cache(self, *, name: str = "", **options: Any) -> AbstractAsyncContextManager[Cache]:
+        """Connect the real client for trio. Its calls are traced, and judged by your assertions.
+
+        Args:
+            name: a name from `new_client`; empty: a new one.
+            options: arguments of `cluster.client.connect`, such as `timeout` or `serializer`.
+        """
+        self._own_clients.add(name := name or self.new_client())
+        return self._connected(name, CONNECT_PATIENCE_S, {"timeout_s": TIMEOUT_S_DEFAULT} | options)
+
+    @asynccontextmanager
     async def _connected(
-        self,
-        stack: AsyncExitStack,
-        name: str,
-        timeout_s: float,
-        deadline_s: float,
-        near_s: float | None,
-        *,
-        direct: bool | None,
-    ) -> Cache:
-        while True:
-            try:
-                connecting = self.connect(name, timeout_s=timeout_s, near_s=near_s, direct=direct)
-                return await stack.enter_async_context(connecting)
-            except Unavailable:
-                if self.now_s() >= deadline_s:
-                    raise
-            await trio.sleep(CONNECT_AGAIN_S)
+        self, name: str, patience_s: float, options: dict[str, Any]
+    ) -> AsyncIterator[Cache]:
+        if name in self._own_clients:
+            await self.confirmed()
+        deadline_s = self.now_s() + patience_s
+        async with AsyncExitStack() as stack:
+            while True:
+                try:
+                    cache = await stack.enter_async_context(self.connect(name, **options))
+                    break
+                except Unavailable:
+                    if self.now_s() >= deadline_s:
+                        raise
+                await trio.sleep(CONNECT_AGAIN_S)
+            yield cache
 
     def redis_link(self, name: str) -> AbstractAsyncContextManager[RedisLink]:
         """Return the connection of a Redis client, if this world has such clients."""
@@ -311,6 +324,7 @@ class WorldBase(abc.ABC):
         timeout_s: float,
         near_s: float | None = None,
         direct: bool | None = None,
+        **options: Any,
     ) -> AbstractAsyncContextManager[Cache]:
         """Connect a client of that name; the caller tries again after `Unavailable`."""
 

@@ -17,7 +17,7 @@ from chaos.errors import NotPossible, ScenarioError
 from chaos.world.base import CRASHED, PAUSED, STOPPED, UP, DiskFault, Stop, WorldBase
 from chaos.world.names import EVERYONE, Names, Selection
 from cluster.environment import random_stream
-from cluster.net.simulation.fault_rules import FaultRule
+from cluster.net.simulation.fault_rules import FaultRule, FaultTally
 
 MS: Final = 0.001
 WRONG_CLOCK_MS: Final = 7_200_000
@@ -253,7 +253,8 @@ class Faults(WorldBase):
     def _halting(self, text: str, end: Stop, node: str, path: str) -> FaultHandle:
         """Saving takes two actors: while one of them stands still, it is as in a `pause`."""
         saves = path.rpartition("/")[2] in {"replicator", "journal"}
-        return self._stalling(text, end, node) if saves else self._handle(text, end, node)
+        handle = self._stalling(text, end, node) if saves else self._handle(text, end, node)
+        return self._traced(handle, f"/{node}/{path.removeprefix(f'/{node}/')}", "frozen")
 
     def fill_mailbox(self, node: str, path: str) -> FaultHandle:
         """Make one actor's mailbox refuse messages, as if it were full."""
@@ -281,7 +282,12 @@ class Faults(WorldBase):
     def _on_disk(self, node: str, text: str, fault: DiskFault) -> FaultHandle:
         self.node(node, UP, PAUSED)
         end = self._break_disk(node, fault)
-        return self._stalling(text, end, node, outlives=not fault.is_lost)
+        handle = self._stalling(text, end, node, outlives=not fault.is_lost)
+        return self._traced(handle, node, "disk")
+
+    def _traced(self, handle: FaultHandle, actor: str, verb: str) -> FaultHandle:
+        self.traces.effects[self._handles[handle]] = actor, verb
+        return handle
 
     def _stalling(self, text: str, end: Stop, node: str, *, outlives: bool = False) -> FaultHandle:
         """Return the handle of a fault that keeps a node from saving."""
@@ -291,7 +297,7 @@ class Faults(WorldBase):
             end_stall()
             end()
 
-        return self._handle(text, both, node, outlives=outlives)
+        return self._traced(self._handle(text, both, node, outlives=outlives), node, "paused")
 
     def move_clocks(self, ms: int) -> None:
         """Move the wall clocks of all nodes for good."""
@@ -362,13 +368,14 @@ class Faults(WorldBase):
         self, text: str, ways: tuple[tuple[Selection, Selection], ...], **rule: Any
     ) -> FaultHandle:
         try:
-            template = FaultRule(sources=_NOBODY, targets=_NOBODY, **rule)
+            template = FaultRule(sources=_NOBODY, targets=_NOBODY, tally=FaultTally(text), **rule)
             fault = NetworkFault(template, ways, self._network_fault)
             fault.start(self.everyone())
         except (ValueError, TypeError) as error:
             raise ScenarioError(f"{text}: {error}") from None
         handle = self._handle(text, fault.stop)
         self._network_faults[handle] = fault
+        self.traces.tallies[self._handles[handle]] = template.tally
         return handle
 
     def _handle(

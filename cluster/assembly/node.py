@@ -31,17 +31,21 @@ from cluster.assembly.membership_actors import detector_spec, members_spec
 from cluster.assembly.repair_actors import repair_spec
 from cluster.assembly.replicator_actor import journal_spec, replicator_spec
 from cluster.assembly.wiring import Wiring
+from cluster.client.drivers.limits import FRAME_BYTES_MAX
 from cluster.client.drivers.trio_block import real_environment
 from cluster.config import Config
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.telemetry.spans import EndedSpan
 from cluster.core.values import BootId, fence_above, is_fence, new_boot_id
-from cluster.environment import Environment, SimulatedEnvironment
+from cluster.environment import Environment, RealEnvironment, SimulatedEnvironment
 from cluster.errors import NodeFailed
 from cluster.gateway.access.identity_file import Identities, identities_of
 from cluster.gateway.control.api import ControlApi
 from cluster.gateway.control.fault_topic import NodeFaults
 from cluster.gateway.redis.port import RespPort
+from cluster.net.interface import ConnectionLimits
+from cluster.net.simulation.fault_marks import mark
+from cluster.net.simulation.faulty_transport import FaultyTransport
 from cluster.net.tcp.bind import bound_address, fix_of
 from cluster.net.tcp.dns import addresses_of
 from cluster.net.tls.certificates import Certificates, TrustInItself
@@ -152,6 +156,8 @@ class Node:
         self._bind = config.bind
         self.system: Final = self._make_system(rng)
         self._wiring.system = self.system
+        if faults is not None:
+            faults.table.on_hit = partial(mark, self.system.trace)
         self._replicator: Final = self.system.cell("replicator")
         self.control: Final = self._make_control()
 
@@ -327,7 +333,11 @@ class Node:
         if isinstance(self.environment, SimulatedEnvironment):
             return self.environment.with_new_seed()
         own = self._certificates
-        return real_environment(None if own is None else TrustInItself(own, self._bind_address))
+        plain = real_environment(None if own is None else TrustInItself(own, self._bind_address))
+        if not isinstance(faulty := self.environment.transport, FaultyTransport):
+            return plain
+        limits = ConnectionLimits(frame_bytes_max=FRAME_BYTES_MAX)
+        return RealEnvironment(None, faulty.around(plain.transport, limits))
 
     def _on_bound(self, address: str) -> None:
         self.address = self._bind = address

@@ -16,7 +16,15 @@ from cluster.gateway.arguments import Arguments
 from cluster.gateway.control.lag_injector import LAG_INJECTOR, LAG_MS_MAX, Lag
 from cluster.gateway.control.topics import Topic
 from cluster.net.addresses import parse_address
-from cluster.net.simulation.fault_rules import DELAY_S_MAX, KINDS, Fault, FaultRule, FaultTable
+from cluster.net.simulation.fault_rules import (
+    DELAY_S_MAX,
+    KINDS,
+    RULES_MAX,
+    Fault,
+    FaultRule,
+    FaultTable,
+    FaultTally,
+)
 
 Learn: TypeAlias = Callable[[float], Awaitable[bool]]
 """Updates the known names, within the given seconds.
@@ -25,6 +33,7 @@ It returns False if this node has no ring yet, so that it cannot tell which name
 """
 
 ID_CHARS_MAX: Final = 64
+TEXT_CHARS_MAX: Final = 200
 SKEW_MS_MAX: Final = 10 * 365 * 24 * 3600 * 1000
 BYTES_PER_SECOND_MAX: Final = 1 << 40
 NAMES_MAX: Final = 256
@@ -82,6 +91,8 @@ class FaultsTopic:
         self._system: Final = system
         self._learn: Final = learn
         self._by_id: Final[dict[str, Fault]] = {}
+        self._tallies: Final[dict[str, FaultTally]] = {}
+        """Of the latest faults by id, also after their end."""
         self._lag_ms = 0
         self._frozen: Final[dict[str, None]] = {}
         self._squeezed: Final[dict[str, None]] = {}
@@ -122,23 +133,27 @@ class FaultsTopic:
     async def _add(self, given: Arguments, timeout_s: float) -> Any:
         """Add a network fault: `id`, `kind`, `sources`, `targets`, and the fields of its kind.
 
-        `sources` and `targets` are names with commas between them.
+        `sources` and `targets` are names with commas between them. Traces call it `text`.
         """
         kind = given.text("kind")
         if kind not in FIELDS_BY_KIND:
             raise InvalidValue(f"{given.topic}: kind is one of {', '.join(KINDS)}")
         fields = FIELDS_BY_KIND[kind]
         needed = ("id", "kind", "sources", "targets", *fields)
-        given.allow("action", *needed)
+        given.allow("action", "text", *needed)
         given.need(*(each for each in needed if each not in OPTIONAL))
         self._new_id(given)
         sources = await self._hosts(given, "sources", timeout_s)
         rule = self._rule(given, sources, await self._hosts(given, "targets", timeout_s))
         number = self._new_id(given)  # another request may have taken it meanwhile
+        rule.tally.text = (given.text("text") or f"{kind} ({number})")[:TEXT_CHARS_MAX]
         try:
             self._by_id[number] = self._faults.table.add(rule)
         except ValueError as error:
             raise InvalidValue(f"{given.topic}: {error}") from None
+        self._tallies[number] = rule.tally
+        if len(self._tallies) > RULES_MAX:
+            del self._tallies[next(each for each in self._tallies if each not in self._by_id)]
         return {"id": number}
 
     def _rule(
@@ -206,8 +221,9 @@ class FaultsTopic:
     async def _list(self, _given: Arguments, _: float) -> Any:
         """All active faults, and how many frames they have affected since the start."""
         return {
-            "faults": [_shown(number, each.rule) for number, each in self._by_id.items()],
+            "faults": [fields_of(number, each.rule) for number, each in self._by_id.items()],
             "counters": dict(self._faults.table.counters),
+            "frames": {number: each.frames for number, each in self._tallies.items()},
             "skew_ms": self._faults.clock.skew_ms,
             "lag_ms": self._lag_ms,
             "frozen": list(self._frozen),
@@ -270,7 +286,7 @@ def _is_address(text: str) -> bool:
     return True
 
 
-def _shown(number: str, rule: FaultRule) -> dict[str, Any]:
+def fields_of(number: str, rule: FaultRule) -> dict[str, Any]:
     """A fault with the fields that would create it."""
     fields = {
         "rate": rule.rate,

@@ -40,6 +40,7 @@ class MemoryConnection:
         host: name of the host of this end.
         peer: the other end.
         last_arrival: when the last frame sent so far arrives; later frames do not arrive earlier.
+        greeting: the first frame that either end has sent.
     """
 
     has_unsent: Final = False
@@ -55,6 +56,7 @@ class MemoryConnection:
         self.host: Final = host
         self.peer: MemoryConnection
         self.last_arrival = 0.0
+        self.greeting = b""
         self._carrier = carrier
         self.remote: Final = remote
         """The other end, as `host:port`."""
@@ -87,6 +89,11 @@ class MemoryConnection:
             raise
         if self._ended is not None:
             raise self._lost()
+        self._carry(frame)
+
+    def _carry(self, frame: bytes) -> None:
+        if not self.greeting:
+            self.greeting = self.peer.greeting = frame
         self._carrier.carry(self, frame)
 
     async def _wait_for_room(self) -> None:
@@ -107,7 +114,7 @@ class MemoryConnection:
         fits = self._unreceived_bytes < WINDOW_BYTES and len(frame) <= self._frame_bytes_max
         if self._ended is not None or not fits:
             return False
-        self._carrier.carry(self, frame)
+        self._carry(frame)
         return True
 
     async def flush(self) -> None:

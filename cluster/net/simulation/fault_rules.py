@@ -9,8 +9,9 @@ Nothing here draws a random number, reads a clock or knows a connection.
 """
 
 import math
+import threading
 from collections.abc import Callable, Collection
-from typing import Final, Literal, TypeAlias, get_args
+from typing import Final, Literal, NamedTuple, TypeAlias, get_args
 
 import attrs
 
@@ -41,6 +42,40 @@ DELAY_S_MAX: Final = 3600.0
 _MESSAGE_NAMES: Final = frozenset(each.__name__ for each in MESSAGE_TYPES.values())
 
 
+@attrs.define(eq=False)
+class FaultTally:
+    """Counts for all rules of one fault, which may be in the tables of several threads.
+
+    Attributes:
+        text: the fault in words; without any, it leaves no marks in traces.
+        frames_max: a fault that has a rate hits no more frames than this.
+        frames: how many it has hit. To open or close a connection takes a frame, too.
+    """
+
+    text: str = ""
+    frames_max: float = math.inf
+    frames: int = 0
+    _lock: threading.Lock = attrs.field(factory=threading.Lock, repr=False)
+
+    def hit(self) -> bool:
+        """Count a frame; False if the fault is used up."""
+        with self._lock:
+            is_hit = self.frames < self.frames_max
+            self.frames += is_hit
+        return is_hit
+
+
+class FrameHit(NamedTuple):
+    """A fault has hit a frame on the `way` `n1>n2`, whose connection began with `greeting`."""
+
+    at: float
+    way: str
+    greeting: bytes
+    frame: bytes
+    outcome: str
+    delay_s: float
+
+
 @attrs.frozen(kw_only=True)
 class FaultRule:
     """One fault, as data.
@@ -60,6 +95,7 @@ class FaultRule:
         bytes_per_second: capacity of a slow link.
         message: name of a message type. The rule then applies to these messages alone, and each of
             them travels in a frame of its own if necessary (drop, delay, duplicate, reorder).
+        tally: counts the frames that it hits.
     """
 
     kind: Kind
@@ -72,6 +108,7 @@ class FaultRule:
     window_s: float = 0.0
     bytes_per_second: int = 0
     message: str | None = None
+    tally: FaultTally = attrs.field(factory=FaultTally, eq=False)
 
     def __attrs_post_init__(self) -> None:
         """Check the fields.
@@ -136,6 +173,7 @@ class Path:
         bytes_per_second: capacity of the slowest of the slow links; infinite without one.
         rules: rules for whole frames, in the order in which they were added.
         by_message: rules for single message types.
+        barriers: a rule of each fault that cuts the path or, if none does, that holds frames.
     """
 
     is_cut: bool = False
@@ -143,6 +181,7 @@ class Path:
     bytes_per_second: float = math.inf
     rules: tuple[FaultRule, ...] = ()
     by_message: tuple[FaultRule, ...] = ()
+    barriers: tuple[FaultRule, ...] = ()
 
     @property
     def delays(self) -> tuple[FaultRule, ...]:
@@ -167,10 +206,12 @@ class FaultTable:
     Attributes:
         counters: frames that were "lost", "delayed", "duplicated", "reordered", "corrupted" or
             "held" (at a clog or a slow link) by faults since the start.
+        on_hit: is told of each hit, for a trace.
     """
 
     def __init__(self) -> None:
         self.counters: Final[dict[str, int]] = dict.fromkeys(COUNTED, 0)
+        self.on_hit: Callable[[FrameHit], None] | None = None
         self._faults: list[Fault] = []
         self._paths: dict[tuple[Host, Host], Path] = {}
         self._watchers: list[Callable[[], None]] = []
@@ -301,8 +342,10 @@ class FaultTable:
             return CLEAR
         by_name = ("cut", "clog", "slow_link")
         rates = [rule.bytes_per_second for rule in rules if rule.kind == "slow_link"]
+        cuts = [rule for rule in rules if rule.kind == "cut"]
         return Path(
-            is_cut=any(rule.kind == "cut" for rule in rules),
+            is_cut=bool(cuts),
+            barriers=tuple({r.tally: r for r in cuts or rules if r.kind in by_name}.values()),
             is_clogged=any(rule.kind == "clog" for rule in rules),
             bytes_per_second=min(rates, default=math.inf),
             rules=tuple(r for r in rules if r.message is None and r.kind not in by_name),

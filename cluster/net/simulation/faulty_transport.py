@@ -61,6 +61,12 @@ class FaultyTransport:
         self._rng: Final = rng
         self._limits: Final = limits
 
+    def around(self, inner: Transport, limits: ConnectionLimits) -> "FaultyTransport":
+        """Return another transport of this host, with the same faults."""
+        return FaultyTransport(
+            inner, self._me, self._table, self._name_of, self._rng, limits=limits
+        )
+
     @asynccontextmanager
     async def dial(self, address: str, *, timeout_s: float) -> AsyncIterator[Connection]:
         """Opens a connection; see `Transport.dial`."""

@@ -14,15 +14,18 @@ import random
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Final, Protocol, TypeAlias
 
 import attrs
 
-from cluster.net.simulation.fault_rules import CLEAR, FaultTable, Host, Path
+from cluster.net.simulation.fault_rules import CLEAR, FaultRule, FaultTable, FrameHit, Host, Path
 from cluster.net.simulation.frame_faults import apply_faults, delay_of
 
 LatencyS: TypeAlias = tuple[float, float]
 """Lowest and highest latency in seconds; drawn uniformly."""
+
+_VERBS: Final = {"lost": "dropped", "reordered": "delayed"}
+"""Where traces have another word than the counters."""
 
 
 class Scheduler(Protocol):
@@ -40,9 +43,11 @@ class Direction(Protocol):
 
     Attributes:
         last_arrival: when the last frame sent so far arrives; later frames do not arrive earlier.
+        greeting: the first frame of the connection.
     """
 
     last_arrival: float
+    greeting: bytes
 
 
 class Owner(Protocol):
@@ -115,8 +120,9 @@ class FrameDelivery:
             self._schedule(source, target, order, frame, self._latency())
             return
         fate = apply_faults(path, frame, self._rng)
-        for word in fate.counts:
+        for word, rule, struck, late_s in fate.hits:
             self._faults.counters[word] += 1
+            self._mark(source, target, order, struck, _VERBS.get(word, word), rule, late_s)
         for lost, why in fate.lost:
             self._owner.booked(order, lost)
             self._owner.lose(order, lost, why)
@@ -143,6 +149,15 @@ class FrameDelivery:
         self._scheduler.call_at(arrival, partial(self._happen, source, target, event))
 
     # ----------------------------------------------------------------------- on the way
+
+    def _mark(
+        self, source: Host, target: Host, order: Direction, frame: bytes, verb: str,
+        rule: FaultRule, delay_s: float = 0.0, ago_s: float = 0.0,
+    ) -> None:  # fmt: skip
+        if (on_hit := self._faults.on_hit) and rule.tally.text:
+            way = ">".join(host if isinstance(host, str) else host[0] for host in (source, target))
+            at = self._scheduler.current_time() - ago_s
+            on_hit(FrameHit(at, way, order.greeting, frame, f"{verb}: {rule.tally.text}", delay_s))
 
     def _latency(self) -> float:
         return 0.0 if self._latency_s is None else self._rng.uniform(*self._latency_s)
@@ -179,21 +194,26 @@ class FrameDelivery:
         if path is CLEAR and not self._waiting:
             self._owner.deliver(order, frame)
             return
-        self._deliver_or_hold(
-            path,
-            source,
-            target,
-            len(frame),
-            partial(self._owner.deliver, order, frame),
-            partial(self._lose, order, frame),
-        )
+        mark = partial(self._mark, source, target, order, frame)
+        since = self._scheduler.current_time()
+
+        def deliver() -> None:
+            if path.barriers:
+                held_s = self._scheduler.current_time() - since
+                mark("delayed", path.barriers[0], held_s, held_s)
+            self._owner.deliver(order, frame)
+
+        def lose() -> None:
+            self._faults.counters["lost"] += 1
+            mark("dropped", self._faults.path(source, target).barriers[0])
+            self._owner.lose(order, frame, "cut")
+
+        if path.is_clogged and not path.is_cut:
+            mark("held", path.barriers[0])  # perhaps for ever
+        self._deliver_or_hold(path, source, target, len(frame), deliver, lose)
 
     def _happen(self, source: Host, target: Host, event: Callable[[], None]) -> None:
         self._deliver_or_hold(self._faults.path(source, target), source, target, 0, event, _nothing)
-
-    def _lose(self, order: Direction, frame: bytes) -> None:
-        self._faults.counters["lost"] += 1
-        self._owner.lose(order, frame, "cut")
 
     # ----------------------------------------------------------------------- clogs, slow links
 
@@ -207,6 +227,8 @@ class FrameDelivery:
         lose: Callable[[], None],
     ) -> None:
         """Lose, hold or deliver a frame or event that has reached the end of its line."""
+        for rule in path.barriers:
+            rule.tally.hit()
         if path.is_cut:
             lose()
             return

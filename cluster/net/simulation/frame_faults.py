@@ -10,7 +10,7 @@ byte, lacks its end, or has extra bytes after its end.
 
 import math
 import random
-from typing import Final
+from typing import Final, TypeAlias
 
 import attrs
 
@@ -31,6 +31,12 @@ same, so that a second rule does not repair what the first one has damaged.
 """
 _FLIPS_MAX: Final = 8
 _GARBAGE_BYTES_MAX: Final = 16
+
+_ALSO_CALLED: Final = {"DirectWrite": "ReplicaWrite", "DirectRead": "ReplicaRead"}
+"""A rule for the requests to replicas also applies to those of the direct path."""
+
+Hits: TypeAlias = list[tuple[str, FaultRule, bytes, float]]
+"""Of each hit: its key in `FaultTable.counters`, the rule, the frame before, the added delay."""
 
 
 @attrs.frozen
@@ -55,31 +61,32 @@ class FaultedFrame:
     Attributes:
         parts: the frames that arrive, in the order of sending; empty if none does.
         lost: the frames that are lost, each with the reason.
-        counts: the faults that struck, as keys of `FaultTable.counters`.
+        hits: the faults that struck; their tallies have counted them.
     """
 
     parts: tuple[Arrival, ...]
     lost: tuple[tuple[bytes, str], ...]
-    counts: tuple[str, ...]
+    hits: Hits = attrs.field(factory=list, eq=False)
 
 
 def apply_faults(path: Path, frame: bytes, rng: random.Random) -> FaultedFrame:
     """Decide what happens to `frame` on `path`. `frame_delivery` handles clogs and slow links."""
     if path.is_cut:
-        return FaultedFrame((), ((frame, "cut"),), ("lost",))
-    counts: list[str] = []
+        cuts = [rule for rule in path.barriers if rule.tally.hit()]
+        return FaultedFrame((), ((frame, "cut"),), [("lost", cuts[0], frame, 0.0)])
+    hits: Hits = []
     for rule in path.rules:
         if rule.kind == "drop" and _applies(rule, rng):
-            return FaultedFrame((), ((frame, "dropped"),), ("lost",))
+            return FaultedFrame((), ((frame, "dropped"),), [("lost", rule, frame, 0.0)])
     parts: list[Arrival] = [Arrival(frame)]
     lost: list[tuple[bytes, str]] = []
     if path.by_message:
-        parts, lost = _by_message(path.by_message, frame, rng, counts)
+        parts, lost = _by_message(path.by_message, frame, rng, hits)
     for kind in ("delay", "duplicate", "reorder", "corrupt"):
         for rule in path.rules:
             if rule.kind == kind:
-                parts = [done for part in parts for done in _apply(rule, part, rng, counts)]
-    return FaultedFrame(tuple(parts), tuple(lost), tuple(counts))
+                parts = [done for part in parts for done in _apply(rule, part, rng, hits)]
+    return FaultedFrame(tuple(parts), tuple(lost), hits)
 
 
 def delay_of(rule: FaultRule, rng: random.Random) -> float:
@@ -96,29 +103,29 @@ def delay_of(rule: FaultRule, rng: random.Random) -> float:
 
 
 def _applies(rule: FaultRule, rng: random.Random) -> bool:
-    return rng.random() < rule.rate
+    return rng.random() < rule.rate and rule.tally.hit()
 
 
-def _apply(rule: FaultRule, part: Arrival, rng: random.Random, counts: list[str]) -> list[Arrival]:
+def _apply(rule: FaultRule, part: Arrival, rng: random.Random, hits: Hits) -> list[Arrival]:
     """Apply a rule other than a drop to a frame that arrives."""
     if rule.kind == "delay":
-        counts.append("delayed")
-        return [attrs.evolve(part, delay_s=part.delay_s + delay_of(rule, rng))]
+        rule.tally.hit()
+        hits.append(("delayed", rule, part.frame, late_s := delay_of(rule, rng)))
+        return [attrs.evolve(part, delay_s=part.delay_s + late_s)]
     if not _applies(rule, rng):
         return [part]
     if rule.kind == "duplicate":
-        counts.append("duplicated")
+        hits.append(("duplicated", rule, part.frame, 0.0))
         return [part, part]
     if rule.kind == "reorder":
-        counts.append("reordered")
-        late_s = part.delay_s + rng.uniform(0.0, rule.window_s)
-        return [attrs.evolve(part, delay_s=late_s, in_order=False)]
-    counts.append("corrupted")
+        hits.append(("reordered", rule, part.frame, late_s := rng.uniform(0.0, rule.window_s)))
+        return [attrs.evolve(part, delay_s=part.delay_s + late_s, in_order=False)]
+    hits.append(("corrupted", rule, part.frame, 0.0))
     return [attrs.evolve(part, frame=_damaged(part.frame, rng))]
 
 
 def _by_message(
-    rules: tuple[FaultRule, ...], frame: bytes, rng: random.Random, counts: list[str]
+    rules: tuple[FaultRule, ...], frame: bytes, rng: random.Random, hits: Hits
 ) -> tuple[list[Arrival], list[tuple[bytes, str]]]:
     """Take the messages that a rule strikes out of the frame; the others travel on together."""
     whole = dissect(frame)
@@ -128,19 +135,19 @@ def _by_message(
     apart: list[Arrival] = []
     lost: list[tuple[bytes, str]] = []
     for number, name in enumerate(whole.names):
-        own = [rule for rule in rules if rule.message == name]
+        own = [rule for rule in rules if rule.message in (name, _ALSO_CALLED.get(name))]
         if not own:
             untouched.append(number)
             continue
         alone = whole.frame_of([number])
-        if any(rule.kind == "drop" and _applies(rule, rng) for rule in own):
-            counts.append("lost")
+        if drop := next((r for r in own if r.kind == "drop" and _applies(r, rng)), None):
+            hits.append(("lost", drop, alone, 0.0))
             lost.append((alone, f"dropped {name}"))
             continue
         parts = [Arrival(alone)]
         for rule in own:
             if rule.kind != "drop":
-                parts = [done for part in parts for done in _apply(rule, part, rng, counts)]
+                parts = [done for part in parts for done in _apply(rule, part, rng, hits)]
         if parts == [Arrival(alone)]:
             untouched.append(number)
         else:

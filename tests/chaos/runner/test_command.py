@@ -186,7 +186,7 @@ def test_a_name_that_nobody_has_ends_the_run_with_trace_and_seed_kept(
     assert "UnknownName: there is no node 'n9'; there are n1, n2, n3\n" in out
     assert f"\n  traces, log and history: {kept}\n" in out
     assert out.endswith(f"\n  again: python -m chaos run {path} --seed 7 --nodes 3\n")
-    assert len(list(kept.glob("*.trace"))) == 3
+    assert len(list(kept.glob("n*.trace"))) == 3
 
 
 @pytest.mark.parametrize("arguments", [["--nodes", "0"], ["--option", "replication_factor=abc"]])

@@ -81,9 +81,9 @@ def test_a_scenario_that_holds(written, tmp_path):
         ("world.freeze_actor('n1', 'x')", Verdict.USAGE, "mine.py:3: NotPossible: node n1 has no"),
         ("await world.sleep(-1)", Verdict.USAGE, "mine.py:3: ScenarioError: sleep"),
         ("await world.settle(timeout=0)", Verdict.USAGE, "ScenarioError: settle"),
-        ("raise KeyError('k')", Verdict.CRASHED, "mine.py:3: KeyError: 'k'"),
+        ("raise KeyError('k')", Verdict.FAILED, "mine.py:3: KeyError: 'k'"),
         ("world.explode('n1')", Verdict.USAGE, "'explode'; there are add_node, boot_"),
-        ("len(7)", Verdict.CRASHED, "mine.py:3: TypeError: "),
+        ("len(7)", Verdict.FAILED, "mine.py:3: TypeError: "),
         ("world.crash('n1')", Verdict.USAGE, "mine.py:3: crash(...) was never awaited: `await` is"),
         ("await world.crash('n1'); x = world.sleep(1)", Verdict.USAGE, "mine.py:3: sleep(...) was"),
         ("assert world.settle() is None", Verdict.USAGE, "mine.py:3: settle(...) was never"),
@@ -169,7 +169,7 @@ def test_the_verdict_is_the_gravest_of_what_was_violated():
     assert verdict_of(violations(LIVENESS, CONVERGENCE)) is Verdict.VIOLATED
     assert verdict_of(violations(CONVERGENCE, NO_CRASH, LIVENESS)) is Verdict.CRASHED
     codes = [each.exit_code for each in Verdict]
-    assert codes == [0, 1, 2, 3, 5]
+    assert codes == [0, 1, 2, 3, 5, 5]
 
 
 # --------------------------------------------------------------------------- what is left
@@ -181,7 +181,8 @@ def test_a_failure_leaves_traces_log_and_history(written, tmp_path):
     assert run.verdict is Verdict.VIOLATED
     assert run.trace_dir == str(tmp_path / "kept")
     kept = sorted(path.name for path in (tmp_path / "kept").iterdir())
-    assert kept == ["n1-life1.trace", "n2-life1.trace", "n3-life1.trace", "nodes.log", "run.json"]
+    assert {"c1.trace", "faults.trace"} <= set(kept[:-5])
+    assert kept[-5:] == [*(f"n{n}-life1.trace" for n in (1, 2, 3)), "nodes.log", "run.json"]
     left = json.loads((tmp_path / "kept" / "run.json").read_text())
     assert left["verdict"] == "violated"
     assert left["exit_code"] == 1

@@ -34,6 +34,10 @@ def frame_of(*messages, codec="msgpack"):
     return Codec(codec).encode(HEADER, messages, 0.0)
 
 
+def counts(fate):
+    return tuple(word for word, *_ in fate.hits)
+
+
 def path(table):
     return table.path("a", "b")
 
@@ -46,12 +50,12 @@ def decided(make, frame, rng=None, count=1):
 
 
 def test_without_faults_nothing_happens_and_nothing_is_drawn():
-    assert apply_faults(CLEAR, b"x", NoDraws()) == FaultedFrame((Arrival(b"x"),), (), ())
+    assert apply_faults(CLEAR, b"x", NoDraws()) == FaultedFrame((Arrival(b"x"),), ())
 
 
 def test_a_cut_loses_without_drawing():
     (fate,) = decided(lambda table: table.cut("a", "b"), b"x", NoDraws())
-    assert fate == FaultedFrame((), ((b"x", "cut"),), ("lost",))
+    assert fate == FaultedFrame((), ((b"x", "cut"),))
 
 
 @pytest.mark.parametrize(("rate", "low", "high"), [(0, 0, 0), (0.3, 240, 360), (1, 1000, 1000)])
@@ -59,7 +63,7 @@ def test_drops(rate, low, high):
     fates = decided(lambda table: table.drop("a", "b", rate), b"x", count=1000)
     lost = [fate for fate in fates if not fate.parts]
     assert low <= len(lost) <= high
-    assert all(fate == FaultedFrame((), ((b"x", "dropped"),), ("lost",)) for fate in lost)
+    assert all(fate == FaultedFrame((), ((b"x", "dropped"),)) for fate in lost)
 
 
 def test_drops_add_up():
@@ -80,7 +84,7 @@ def test_delays_add_up_and_keep_the_order():
         (part,) = fate.parts
         assert 11 <= part.delay_s <= 12
         assert part.in_order
-        assert fate.counts == ("delayed", "delayed")
+        assert counts(fate) == ("delayed", "delayed")
 
 
 @pytest.mark.parametrize("distribution", ["uniform", "exponential", "pareto"])
@@ -98,7 +102,7 @@ def test_the_distributions_lie_as_promised(distribution):
 
 def test_duplicates_follow_each_other():
     (fate,) = decided(lambda table: table.duplicate("a", "b", 1), b"x")
-    assert fate == FaultedFrame((Arrival(b"x"), Arrival(b"x")), (), ("duplicated",))
+    assert fate == FaultedFrame((Arrival(b"x"), Arrival(b"x")), ())
 
 
 def test_reordered_frames_are_late_and_overtaken():
@@ -123,7 +127,7 @@ def test_damage_is_always_noticed(name):
     damaged = decided(lambda table: table.corrupt("a", "b", 1), frame, count=500)
     for fate in damaged:
         (part,) = fate.parts
-        assert fate.counts == ("corrupted",)
+        assert counts(fate) == ("corrupted",)
         with pytest.raises(ProtocolError):
             Codec(name).decode(part.frame, 0.0)
     assert len({fate.parts[0].frame for fate in damaged}) > 100
@@ -158,7 +162,7 @@ def test_one_type_of_message_is_dropped_and_the_rest_travels_on(name):
     assert Codec(name).decode(part.frame, 0.0).header == HEADER
     assert [message_names(lost) for lost, _ in fate.lost] == [("ReplicaWrite",)] * 2
     assert {why for _, why in fate.lost} == {"dropped ReplicaWrite"}
-    assert fate.counts == ("lost", "lost")
+    assert counts(fate) == ("lost", "lost")
 
 
 def test_packed_frames_suffer_as_others_do():
@@ -188,7 +192,7 @@ def test_frames_without_that_message_and_no_frames_are_left_alone():
         (fate,) = decided(
             lambda table: table.drop("a", "b", 1, message="ReplicaWrite"), frame, NoDraws()
         )
-        assert fate == FaultedFrame((Arrival(frame),), (), ())
+        assert fate == FaultedFrame((Arrival(frame),), ())
 
 
 def test_delayed_messages_travel_alone_and_are_overtaken():

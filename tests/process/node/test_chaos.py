@@ -115,7 +115,7 @@ def test_crash_pause_and_what_is_wrong_inside_a_node(tmp_path):
         ("n4", "up"),
     ]
     assert run.trace_dir == str(tmp_path / "kept")
-    left = sorted(each.name for each in (tmp_path / "kept").glob("*.trace"))
+    left = sorted(each.name for each in (tmp_path / "kept").glob("n*.trace"))
     assert left == ["n1.trace", "n2.1.trace", "n2.trace", "n3.trace", "n4.trace"]
     assert json.loads((tmp_path / "kept" / "run.json").read_text())["seed"] == 1
 

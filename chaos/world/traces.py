@@ -1,0 +1,82 @@
+"""The part of a run that no node records: the calls of clients, and the hits of faults.
+
+Both become trace records only if the files of the run are kept, since decoding frames is slow.
+"""
+
+from collections import Counter, deque
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+import attrs
+
+from actors.tracing import Kind, TraceLog
+from chaos.history.result import FailedCall, RunEvent
+from cluster.core.telemetry.calls import OK, Call
+from cluster.net.simulation.fault_marks import mark
+from cluster.net.simulation.fault_rules import FaultTally, FrameHit
+from cluster.services.call_records import trace_of_calls
+
+KEPT: Final = 50_000
+"""Most calls, and most hits, that are kept: the newest."""
+FAILURES_SHOWN: Final = 3
+
+
+class RunTraces:
+    """Collects calls and hits. Their times are those of trio's clock.
+
+    Attributes:
+        anchor_s: the wall clock minus trio's.
+        start_s: the start of the run.
+        outcomes: how many calls have ended in each way.
+        tallies: of network faults, by the number of their event.
+        effects: of other faults, by the number of their event: on which node or actor, and a verb.
+    """
+
+    def __init__(self) -> None:
+        self.anchor_s = self.start_s = 0.0
+        self.outcomes: Final = Counter[str]()
+        self.hits: Final = deque[FrameHit](maxlen=KEPT)
+        self.tallies: Final[dict[int, FaultTally]] = {}
+        self.effects: Final[dict[int, tuple[str, str]]] = {}
+        self._calls: Final = deque[tuple[str, Call]](maxlen=KEPT)
+
+    def called(self, client: str, call: Call) -> None:
+        """Take a call that has ended."""
+        self.outcomes[call.outcome] += 1
+        self._calls.append((client, call))
+
+    def counted(self, events: Sequence[RunEvent]) -> Iterator[RunEvent]:
+        """Yield the events, each network fault with the number of frames that it has hit."""
+        for number, event in enumerate(events):
+            tally = self.tallies.get(number)
+            yield event if tally is None else attrs.evolve(event, frames=tally.frames)
+
+    def last_failures(self) -> Iterator[FailedCall]:
+        """Yield the last failed calls. Errors are preferred: the end of a run cancels calls."""
+        failed = [each for each in self._calls if each[1].outcome != OK]
+        errors = [each for each in failed if each[1].outcome != "cancelled"]
+        for client, call in (errors or failed)[-FAILURES_SHOWN:]:
+            key = call.key.decode(errors="backslashreplace")
+            text = f"{client} {call.name} {key:.100}: {call.outcome} after {call.took_s:.3f} s"
+            yield FailedCall(call.started - self.start_s, text, call.chain)
+
+    def logs(self, events: Sequence[RunEvent], duration_s: float) -> Iterator[TraceLog]:
+        """Yield a trace for each client that has made a call, and one for all faults."""
+        for client in dict(self._calls):
+            calls = (call for name, call in self._calls if name == client)
+            yield trace_of_calls(client, calls, self.anchor_s)
+        marks: list[tuple[float, FrameHit | int]] = [(hit.at, hit) for hit in self.hits]
+        marks += [(self.start_s + events[number].at_s, number) for number in self.effects]
+        at = 0.0
+        log = TraceLog(
+            "faults", prefix=0, capacity=4 * KEPT, clock=lambda: at, anchor_s=self.anchor_s
+        )
+        for at, each in sorted(marks, key=lambda pair: pair[0]):  # noqa: B007 - the clock reads it
+            if isinstance(each, FrameHit):
+                mark(log, each)
+                continue
+            event, (actor, verb) = events[each], self.effects[each]
+            took = (duration_s if event.end_s is None else event.end_s) - event.at_s
+            log.add(Kind.FAULT.value, actor, "", outcome=f"{verb}: {event.text}", took=took)
+        if marks:
+            yield log
