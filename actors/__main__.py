@@ -8,16 +8,22 @@ filters, a message says so, and the exit status is 1.
 
 import argparse
 import itertools
+import json
 import os
+import shutil
 import sys
+import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack
+from pathlib import Path
 from typing import Final
 
+from actors._calls.search import Source, files_as_source
 from actors._errors import TraceFormatError
 from actors._trace_files.entries import Entry, Filter, entries_of, merged
 from actors._trace_files.reader import TraceReader
+from actors._views import calls as calls_view
 from actors._views import follow as follow_view
 from actors._views import lines as lines_view
 from actors._views import perfetto as perfetto_view
@@ -32,6 +38,22 @@ EXIT_BAD_FILE: Final = 2
 EXIT_INTERRUPTED: Final = 130  # the exit status that shells give for SIGINT
 EXIT_PIPE: Final = 141  # the exit status that shells give for SIGPIPE
 LINES_AT_ONCE: Final = 1000
+
+
+def _of_calls(source: Source, wanted: Filter, args: argparse.Namespace) -> list[str]:
+    """The lines about calls; none if the view or the trace is about the messages of actors."""
+    if args.failed or (args.slow and args.actor is None):
+        count = args.failed or args.slow
+        calls = calls_view.listed_calls(source, count, failed=bool(args.failed), wanted=wanted)
+        if args.json:
+            return list(map(json.dumps, calls))
+        return list(calls_view.table(calls)) if calls else ["no call failed"] * bool(args.failed)
+    if (args.tree or args.sequence) and wanted.chain and not (args.actor or args.type or args.node):
+        (call,) = calls_view.calls_in(source, [wanted.chain])
+        if call.is_call:
+            tree = calls_view.tree_as_json if args.json else calls_view.tree
+            return list(tree(call) if args.tree else calls_view.call_diagram(call))
+    return []
 
 
 def _lines(
@@ -67,6 +89,17 @@ def _open(files: list[str], stack: ExitStack, errors: list[str]) -> list[TraceRe
     return readers
 
 
+def _as_file(name: str, stack: ExitStack) -> str:
+    """Copy a pipe to a file, since calls are found in several passes."""
+    if not (os.access(name, os.R_OK) and Path(name).is_fifo()):
+        return name
+    copy = stack.enter_context(tempfile.NamedTemporaryFile())  # noqa: SIM115 - the stack closes it
+    with Path(name).open("rb") as pipe:
+        shutil.copyfileobj(pipe, copy)
+    copy.flush()
+    return copy.name
+
+
 def _print(lines: Iterator[str]) -> None:
     while some := list(itertools.islice(lines, LINES_AT_ONCE)):
         some.append("")
@@ -86,12 +119,15 @@ def _show(args: argparse.Namespace) -> int:
             filled = _filled(streams)
             if filled or not _filters(args):
                 shown = nodes if args.node is None else nodes & {args.node}
+                source = files_as_source([reader.path for reader in readers], errors)
+                _print(iter(calls := _of_calls(source, wanted, args) if readers else []))
                 try:
-                    _print(_lines(filled or streams, shown, chain or 0, args))
+                    if not (calls or args.failed) or (args.slow and args.json):
+                        _print(_lines(filled or streams, shown, chain or 0, args))
                 except perfetto_view.OutputError as error:
                     errors.append(str(error))
                 break
-    for message in errors:
+    for message in dict.fromkeys(errors):
         _tell(f"error: {message}")
     if not filled and _filters(args) and readers:
         _tell(f"nothing found of {_filters(args)}; these files are of {', '.join(sorted(nodes))}")
@@ -138,7 +174,10 @@ def main(argv: list[str] | None = None) -> int:
     """Print the requested view. Return the exit status: see the module; 130 after Ctrl-C."""
     args = parse(argv)
     try:
-        return _follow(args) if args.follow else _show(args)
+        with ExitStack() as stack:
+            if args.slow or args.failed or args.tree or args.sequence:
+                args.files = [_as_file(name, stack) for name in args.files]
+            return _follow(args) if args.follow else _show(args)
     except KeyboardInterrupt:
         return EXIT_INTERRUPTED
     except BrokenPipeError:

@@ -6,11 +6,17 @@
     system.trace.chain(chain_id)
 """
 
+from collections.abc import Iterable
+from pathlib import Path
+
+from actors._calls.explanation import explain
+from actors._calls.search import files_as_source
 from actors._trace import CAPACITY, FIELDS, Kind, Record, TraceLog, TraceRecord
 from actors._trace_files.ids import ids_of
 from actors._trace_files.reader import TraceHeader, TraceReader
 from actors._trace_files.writer import FORMAT, VERSION, TraceWriter, sampled, write_ring
-from actors._views.lines import line_of
+from actors._views.calls import calls_in
+from actors._views.lines import line_of, printable
 from actors._views.sequence import diagram as sequence_diagram
 
 __all__ = [
@@ -25,9 +31,16 @@ __all__ = [
     "TraceReader",
     "TraceRecord",
     "TraceWriter",
+    "explain_calls",
     "ids_of",
     "line_of",
     "sampled",
     "sequence_diagram",
     "write_ring",
 ]
+
+
+def explain_calls(paths: Iterable[str | Path], chains: Iterable[int]) -> dict[int, str]:
+    """Return where the time of each call went, by the readable parts of these trace files."""
+    calls = calls_in(files_as_source(paths, []), chains)
+    return {call.chain: printable(explain(call)) for call in calls}

@@ -39,8 +39,9 @@ def _parser() -> argparse.ArgumentParser:
     view("--stats", action="store_true", help="statistics per actor")
     view(
         "--slow", type=_count, nargs="?", const=COUNT, metavar="N",
-        help=f"the N longest waits and handlings ({COUNT}); put it after the files",
+        help=f"the N slowest calls ({COUNT}), with --actor messages; put it after the files",
     )  # fmt: skip
+    view("--failed", type=_count, nargs="?", const=COUNT, metavar="N", help="the last failed calls")
     view("--perfetto", metavar="OUT.json", help="write a file for ui.perfetto.dev")
     view("--follow", action="store_true", help="the last records, and new ones until Ctrl-C")
     return parser

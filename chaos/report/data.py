@@ -8,10 +8,12 @@ since JavaScript's numbers are exact only up to 2**53. Times are seconds since t
 import math
 import shlex
 from collections.abc import Iterable, Sequence
+from pathlib import Path
 from typing import Any, Final
 
 import attrs
 
+from actors.calls import calls_in, files_as_source, listed_calls, tree
 from chaos.history.operations import Operation
 from chaos.history.result import Flow, Run, RunEvent
 from chaos.history.violation import Violation
@@ -25,6 +27,8 @@ from chaos.report.summary import activity, finite, latency_rows, member_spans
 
 VIOLATIONS_MAX: Final = 100
 VIOLATION_OPERATIONS_MAX: Final = 60
+CALLS_MAX: Final = 10
+TREE_LINES_MAX: Final = 200
 EVENTS_MAX: Final = 400
 COUNTERS_MAX: Final = 2_000
 TYPES_MAX: Final = 24
@@ -70,6 +74,7 @@ def page_data(run: Run) -> dict[str, Any]:
         "activity": activity(run.history.operations, run.duration_s),
         "violations": [_violation(each) for each in violations],
         "operations": _table(OPERATION_FIELDS, map(_operation, operations)),
+        "calls": _calls(run.trace_dir),
         "events": [_event(each) for each in events],
         "members": member_spans(run.members, run.duration_s),
         "flows": _table(FLOW_FIELDS, map(_flow, flows)),
@@ -91,6 +96,22 @@ def page_data(run: Run) -> dict[str, Any]:
     }
 
 
+def _calls(trace_dir: str) -> dict[str, list[dict[str, Any]]]:
+    """Return the slowest and the last failed calls, with their trees."""
+    source = files_as_source(sorted(Path(trace_dir).glob("*.trace")) if trace_dir else (), [])
+    lists = {
+        sort: listed_calls(source, CALLS_MAX, failed=sort == "failed")
+        for sort in ("slow", "failed")
+    }
+    rows = [*lists["slow"], *lists["failed"]]
+    calls = calls_in(source, [int(row["chain_id"], 16) for row in rows])
+    trees = {_chain(call.chain): list(tree(call)) for call in calls}
+    for row in rows:
+        lines = trees[row["chain_id"]]
+        row["tree"] = lines if len(lines) <= TREE_LINES_MAX else [*lines[:TREE_LINES_MAX], "…"]
+    return lists
+
+
 def _head(run: Run) -> dict[str, Any]:
     return {
         "scenario": run.scenario,
@@ -104,6 +125,7 @@ def _head(run: Run) -> dict[str, Any]:
         "command": _cut(run.command, LONG_TEXT_MAX),
         "has_traces": bool(run.trace_dir),
         "trace_files": f"{shlex.quote(run.trace_dir or 'TRACES')}/*.trace",
+        "calls": run.calls,
         "faults": len(run.faults),
     }
 
@@ -157,6 +179,7 @@ def _event(each: RunEvent) -> dict[str, Any]:
         "end_s": None if each.end_s is None else finite(each.end_s),
         "kind": each.kind,
         "text": _cut(each.text),
+        "frames": each.frames,
         "subjects": list(each.subjects),
     }
 

@@ -5,6 +5,7 @@ const VERDICTS = {
   "violated": ["✗", "A promise was broken: see the violations."],
   "not live": ["…", "Something that must succeed in the healed cluster did not."],
   "crashed": ["!", "The run ended with an error of its own."],
+  "failed": ["✗", "An assertion of the scenario did not hold, or its code raised an error."],
   "usage": ["?", "The scenario cannot be run as it was asked for."],
 };
 
@@ -23,6 +24,7 @@ function drawHead() {
       ["nodes", String(head.nodes)],
       [head.simulated ? "virtual duration" : "duration", seconds(head.duration_s)],
       ["operations", data.whole.operations.toLocaleString("en")],
+      ["calls", Object.entries(head.calls).map(([outcome, count]) => `${count} ${outcome}`).join(", ")],
       ["faults", head.faults.toLocaleString("en")],
       ["violations", data.whole.violations.toLocaleString("en")],
       ["digest", head.digest],
@@ -44,8 +46,8 @@ function operationTable() {
 }
 
 function jumpLinks() {
-  const names = [["violations", "Violations"], ["timeline", "Time line"], ["messages", "Messages"],
-    ["members", "Members"], ["counters", "Counters"]];
+  const names = [["violations", "Violations"], ["calls", "Calls"], ["timeline", "Time line"],
+    ["messages", "Messages"], ["members", "Members"], ["counters", "Counters"]];
   return el("nav", { "aria-label": "parts of the page" },
     names.map(([id, name]) => el("a", { href: `#${id}` }, name)));
 }

@@ -1,4 +1,14 @@
-/* Members and counters as tables. */
+/* Calls, members and counters as tables. */
+
+function drawCalls() {
+  const row = (call) => [call.seconds * 1000, call.caller, call.type, call.outcome,
+    el("details", {}, el("summary", {}, call.why), el("pre", {}, call.tree.join("\n")))];
+  const list = (calls, caption) => (calls.length
+    ? table(["ms", "caller", "call", "outcome", "why"], calls.map(row), caption) : "");
+  document.getElementById("calls").append(el("h2", { id: "calls-title" }, "Calls"),
+    data.head.has_traces ? "" : el("p", { class: "note" }, "Run with --trace DIR to see them."),
+    list(data.calls.slow, "The slowest"), list(data.calls.failed, "The last failed ones"));
+}
 
 function drawMemberTable() {
   const section = document.getElementById("members");

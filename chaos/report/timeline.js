@@ -151,7 +151,7 @@ function drawSpan(pen, event, kind) {
   pen.hits.push({ x0, x1, y0: pen.y, y1: pen.y + BAND, facts: [
     [event.kind, event.text], ["from", seconds(event.at_s, 0.1)],
     ["until", event.end_s === null ? "the end of the run" : seconds(event.end_s, 0.1)],
-    ["subjects", event.subjects.join(", ")]] });
+    ["subjects", event.subjects.join(", ")], ["frames hit", event.frames]] });
   pen.add(
     svg("rect", { class: kind, x: x0, y: pen.y + 2, width: x1 - x0, height: BAND - 4 }),
     svg("text", { class: "span-name", x: leftwards ? x0 - 5 : x0 + 5, y: pen.y + 13,

@@ -177,7 +177,7 @@ class Node:
             trace=trace,
             on_crash=self._on_crash,
             on_slow=self._on_slow,
-            on_timers=LoopLag(self.registry).observe,
+            on_timers=LoopLag(self.registry, trace).observe,
         )
 
     def _make_control(self) -> ControlApi:

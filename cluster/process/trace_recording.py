@@ -4,21 +4,25 @@ The trace itself, its file format and the program that reads the files belong to
 """
 
 import errno
+import fcntl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from pathlib import Path
 from typing import Final
 
 import trio
 from loguru import logger
 
-from actors import CrashReport
-from actors.tracing import TraceLog, TraceWriter, line_of
+from actors import CrashReport, TraceFormatError
+from actors.tracing import TraceLog, TraceReader, TraceWriter, line_of
 from cluster.core.telemetry.metrics import Counter, Registry
 from cluster.errors import NodeFailed
 
 LAST_LINES_MAX: Final = 20
 """Lines of the flight recorder that are logged with a crash."""
 
+START_RECORDS_MAX: Final = 5_000
+"""A boot with fewer records, and none of a request, has hardly run."""
 
 TRACE_FAILURES: Final = "hypercache_dist_trace_failures_total"
 
@@ -32,7 +36,7 @@ async def recording(
     """Write the trace to a file while the block runs, including the orderly stop of its actors.
 
     Args:
-        path: the file, created or overwritten; None: no trace is written.
+        path: the file; an earlier trace in it is kept beside it. None: no trace is written.
         trace: the trace of the actors that run in the block.
         sample: part of the chains to write, 0 to 1.
         registry: counts failures to write the file. The block continues after them.
@@ -48,6 +52,10 @@ async def recording(
     failures = registry.counter(
         TRACE_FAILURES, "Times that tracing ended because its file could not be written."
     ).labels()
+    try:
+        _keep_earlier(Path(path))
+    except OSError as error:
+        logger.warning("cannot keep the earlier trace in {}: {}", path, error.strerror)
     writer = TraceWriter(path, trace, sample=sample, threads=threads)
     failure: Exception | None = None
     async with trio.open_nursery() as nursery:
@@ -62,6 +70,36 @@ async def recording(
             scope.cancel("its actors have ended")
     if failure is not None:
         raise failure
+
+
+def _keep_earlier(path: Path) -> None:
+    """Rename `n1.trace` to `n1.previous.trace`, and that to `n1.earlier.trace` if its boot has run.
+
+    So a series of failed starts does not push out the trace of the crash before them.
+    """
+    if not path.is_file() or not path.stat().st_size:
+        return
+    path = path.resolve()
+    previous, earlier = (path.with_stem(f"{path.stem}.{age}") for age in ("previous", "earlier"))
+    with path.open("rb") as file:
+        try:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return  # another process writes it, so the writer refuses it
+        except OSError as error:  # a file system without locks
+            logger.debug("{} is not locked: {}", path, error)
+        if previous.is_file() and _has_run(previous):
+            previous.replace(earlier)
+        path.replace(previous)
+        path.touch(previous.stat().st_mode)
+
+
+def _has_run(path: Path) -> bool:
+    try:
+        with TraceReader(path) as reader:
+            return any(it.chain_id or at >= START_RECORDS_MAX for at, it in enumerate(reader))
+    except TraceFormatError:  # it ends before any request
+        return False
 
 
 async def _write(

@@ -8,13 +8,18 @@ was due. So they show every long pause, and a sample of the short ones.
 
 from typing import Final
 
+from actors import TraceLog
 from cluster.core.telemetry.metrics import Registry
+
+STALL_S: Final = 0.01
+"""Timers that are so late leave a note in the trace, which explains the slow calls of that time."""
 
 
 class LoopLag:
     """Records how late timers fire; see the module."""
 
-    def __init__(self, registry: Registry) -> None:
+    def __init__(self, registry: Registry, trace: TraceLog) -> None:
+        self._trace: Final = trace
         self._lag: Final = registry.histogram(
             "hypercache_dist_loop_lag_seconds",
             "How late timers fired: the delay that this process or its machine adds.",
@@ -27,5 +32,7 @@ class LoopLag:
         """Record that timers fired this many seconds late."""
         late_s = max(0.0, late_s)
         self._lag.observe(late_s)
+        if late_s >= STALL_S:
+            self._trace.add("note", f"/{self._trace.node}", "Stall", took=late_s)
         if late_s > self._worst.value:
             self._worst.set(late_s)

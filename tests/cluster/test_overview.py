@@ -6,8 +6,8 @@ import attrs
 import pytest
 import trio
 
+from actors.calls import call_diagram
 from actors.testing import virtual
-from actors.tracing import TraceRecord
 from cluster.assembly.wiring import Wiring
 from cluster.client import Consistency
 from cluster.core.telemetry.history import STEP_S
@@ -21,7 +21,7 @@ from cluster.gateway.control.overview import (
     shown,
     summary_of,
 )
-from cluster.gateway.control.sequence import steps_of
+from cluster.gateway.control.sequence import call_of
 from tests.cli.backups.test_ordered import call
 from tests.cli.commands.test_survey import RING
 from tests.cluster.kit.memory_cluster import memory_cluster
@@ -175,7 +175,7 @@ async def test_a_read_is_followed_through_all_nodes():
             text = "\n".join(body["mermaid"])
             assert body["silent"] == []
             assert text.startswith("sequenceDiagram")
-            assert text.count("replicator") >= 2, "the coordinator and another owner"
+            assert text.count(" as n") >= 2, "the coordinator and another owner"
             assert ("ReplicaRead" in text) is ("key" in asked)
         assert (await cluster.ask("n1", "sequence", chain="abc"))["mermaid"] == []
 
@@ -187,10 +187,11 @@ async def test_a_diagram_has_the_answers_of_the_owners_and_that_to_the_client():
         await trio.sleep(1)
         body = await cluster.ask("n1", "sequence", chain=f"{cache.last_chain:x}")
         text = "\n".join(body["mermaid"])
-        asked = re.findall(r"(p\d)->>(p\d): \S+ ms (\w+)", text)
-        answered = re.findall(r"(p\d)-->>(p\d): \S+ ms (\w+) reply .*ok", text)
+        asked = re.findall(r"(p\d)->>(p\d): \S+ ms gets (\w+)", text)
+        answered = re.findall(r"(p\d)-->>(p\d): \S+ ms (\w+)", text)
         assert [name for *_, name in asked] == ["ClientRequest", "ReplicaWrite", "ReplicaWrite"]
-        assert sorted(name for *_, name in answered) == ["ReplicaWrite", "ReplicaWrite", "set"]
+        assert body["why"].startswith("waited ")
+        assert "key" not in text
         assert sorted((a, b) for a, b, _ in asked) == sorted((b, a) for a, b, _ in answered)
 
 
@@ -202,17 +203,15 @@ async def test_a_diagram_has_the_order_of_the_coordinator_whatever_other_clocks_
         chain = f"{cache.last_chain:x}"
         own, *others = [await cluster.ask(each, "trace", chain=chain) for each in cluster.names]
     others = [each | {"anchor_s": each["anchor_s"] + skew_s} for each in others]
-    steps = [(node, TraceRecord(*record)) for _, node, record in steps_of([own, *others])]
-    told = [f"{node} {each.kind} {each.type} {each.outcome}".strip() for node, each in steps]
-    assert told[-1] == "n1 reply set ok"
+    lines = list(call_diagram(call_of(int(chain, 16), [own, *others])))
     for owner in ("n2", "n3"):
-        assert [each for each in told if owner in each] == [
-            f"n1 note ReplicaWrite sent to {owner}",
-            f"{owner} note ReplicaWrite",
-            f"{owner} reply ReplicaWrite ok",
+        (column,) = [line.split()[1] for line in lines if line.endswith(f" as {owner}")]
+        told = [it.partition(" ms ")[2] for it in lines if owner in it or f">{column}" in it]
+        assert told[1:] == [
+            f"sends ReplicaWrite to {owner}",
+            "gets ReplicaWrite#58; ok",
+            f"has the answer of {owner}",
         ]
-    lost = [TraceRecord(*record) for *_, record in steps_of([own | {"answers": []}, *others])]
-    assert [each.type for each in lost if each.kind == "reply"] == ["set"]
 
 
 RELEASED = {

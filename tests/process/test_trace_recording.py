@@ -7,7 +7,7 @@ import trio
 
 from actors import ActorSystem, Behaviour, ChildSpec, Restart, SupervisorSpec
 from actors.testing import virtual
-from actors.tracing import TraceReader
+from actors.tracing import TraceLog, TraceReader
 from cluster.core.telemetry.metrics import Registry
 from cluster.errors import NodeFailed
 from cluster.process.trace_recording import LAST_LINES_MAX, TRACE_FAILURES, last_lines, recording
@@ -81,3 +81,39 @@ async def test_a_crash_shows_at_most_so_many_lines_of_that_actor():
     assert all(" n1 " in line and " /n1/a.1 " in line for line in lines)
     assert " fail " in lines[-1]
     assert "ValueError" in lines[-1]
+
+
+async def boot(path, boot_id, chain):
+    trace = TraceLog("n1", prefix=1, boot_id=boot_id)
+    async with recording(str(path), trace, 1.0, Registry(), threads=False):
+        trace.add("note", "/n1/a", "Step", chain=chain)
+
+
+def boots_in(folder):
+    found = {}
+    for path in folder.iterdir():
+        with TraceReader(path) as reader:
+            found[path.name] = reader.header.boot_id
+    return found
+
+
+@virtual()
+async def test_two_earlier_traces_are_kept_and_failed_starts_do_not_push_out_a_crash(tmp_path):
+    path = tmp_path / "n1.trace"
+    path.touch(0o600)
+    for number in range(1, 5):
+        await boot(path, number, chain=7)
+    assert boots_in(tmp_path) == {"n1.trace": 4, "n1.previous.trace": 3, "n1.earlier.trace": 2}
+    for number in range(5, 10):
+        await boot(path, number, chain=0)
+    assert boots_in(tmp_path) == {"n1.trace": 9, "n1.previous.trace": 8, "n1.earlier.trace": 4}
+    assert {each.stat().st_mode & 0o777 for each in tmp_path.iterdir()} == {0o600}
+
+
+@virtual()
+async def test_the_file_of_a_running_node_is_not_taken_away(tmp_path):
+    path = tmp_path / "n1.trace"
+    async with recording(str(path), TraceLog("n1", prefix=1), 1.0, Registry(), threads=False):
+        with pytest.raises(NodeFailed, match="another process writes"):
+            await boot(path, 2, chain=7)
+    assert boots_in(tmp_path) == {"n1.trace": 0}

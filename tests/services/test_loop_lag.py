@@ -1,12 +1,14 @@
 """The lag of the event loop, measured by timers."""
 
+from actors import TraceLog
 from cluster.core.telemetry.metrics import Registry
 from cluster.services.loop_lag import LoopLag
 
 
 def test_the_latest_timer_is_kept_and_one_that_fires_a_hair_early_is_in_time():
     registry = Registry()
-    lag = LoopLag(registry)
+    trace = TraceLog("n1", prefix=1, clock=lambda: 1.0)
+    lag = LoopLag(registry, trace)
     for late_s in (0.002, 0.3, -1e-9, 0.01):
         lag.observe(late_s)
     series = {family.name: family.labels() for family in registry.families()}
@@ -14,3 +16,4 @@ def test_the_latest_timer_is_kept_and_one_that_fires_a_hair_early_is_in_time():
     histogram = series["hypercache_dist_loop_lag_seconds"]
     assert sum(histogram.counts) == 4
     assert histogram.counts[0] == 1
+    assert [each.took for each in trace.where(type="Stall")] == [0.3, 0.01]

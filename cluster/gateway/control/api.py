@@ -15,6 +15,8 @@ import attrs
 import trio
 
 from actors import ActorSystem, AskFailed, Request
+from actors.calls import records_of, with_silences
+from actors.tracing import TraceRecord
 from cluster.config import Config
 from cluster.core.identity.identity import UNRESTRICTED, Identity
 from cluster.core.journal.ledger import BEHIND_S
@@ -479,20 +481,31 @@ class ControlApi(ControlAccess):
         """The newest trace records of one request that are in memory.
 
         `chain` is its id, in any form that is displayed. `anchor_s` added to the times of the
-        records is the wall clock. `answers` are the arrivals of the answers to its rounds: they
-        belong to no chain, since a round serves several requests.
+        records is the wall clock. `answers` are the arrivals of the answers to its rounds, which
+        belong to no chain. `related` has linked requests, waits and faults, and `holds` the times
+        in which this node did no work. Keys are left out.
         """
         ids, trace = given.ids("chain"), self._system.trace
         chain = next(filter(trace.chain, ids), ids[0])
-        found = trace.chain(chain)
-        rounds = {each.message_id for each in found if each.kind == "note"} - {0, chain}
-        answers = [each for each in trace.where(kind="note", chain=0) if each.cause_id in rounds]
+        ring = [*with_silences((trace.anchor_s + it[1], trace.node, it) for it in trace.raw())]
+        call = records_of(lambda: ring, [chain])[chain]
+        found: list[TraceRecord] = []
+        answers: list[TraceRecord] = []
+        related: list[TraceRecord] = []
+        for record in (TraceRecord(*each[2]) for each in call.entries):
+            is_answer = record.kind == "note" and not record.chain_id
+            if record.type != "Key":
+                (found if record.chain_id == chain else answers if is_answer else related).append(
+                    record
+                )
         return {
             "chain": f"{chain:x}",
             "node": self._node.node_id,
             "anchor_s": trace.anchor_s,
             "records": [trace_row(each) for each in found[-TRACE_RECORDS_MAX:]],
             "answers": [trace_row(each) for each in answers[-TRACE_RECORDS_MAX:]],
+            "related": [trace_row(each) for each in related[-TRACE_RECORDS_MAX:]],
+            "holds": [trace_row(TraceRecord(*each[2])) for each in call.holds[-TRACE_RECORDS_MAX:]],
             "left_off": max(0, len(found) - TRACE_RECORDS_MAX),
         }
 

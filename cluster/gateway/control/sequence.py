@@ -4,19 +4,15 @@ Every node remembers the trace records of the last requests: on a busy node, of 
 This node gathers those of one request from all members, and draws them like `python -m actors
 --sequence` draws trace files. The request is one that a client has made, or a read of a key that
 this node makes for the purpose.
-
-The clocks of two nodes often differ by more than a message takes. So the order is that of the
-coordinator, which notes when it sends a round and when each answer arrives. The step of an owner is
-moved between these two if its clock says otherwise.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final, TypeAlias
 
-import attrs
 import trio
 
-from actors.tracing import FIELDS, Record, sequence_diagram
+from actors.calls import CallRecords, CallStructure, call_diagram, explain
+from actors.tracing import FIELDS, Record
 from cluster.client import connect
 from cluster.client.values import PassOn
 from cluster.diagnosis.answers import ALIVE
@@ -31,39 +27,8 @@ STRAGGLERS_S: Final = 0.02
 """How long owners that the answer did not need have for their part, before traces are gathered."""
 _IDS: Final = ("message_id", "cause_id", "chain_id")
 _Row: TypeAlias = Mapping[str, Any]
-_NONE: Final[Iterator["_DiagramStep"]] = iter(())
-
-
-@attrs.define
-class _DiagramStep:
-    """A trace record of a node, as a row of `trace` that is changed until it can be drawn."""
-
-    order: tuple[float, int, int]
-    """Wall clock, number of the record, and -1 or 1 for just before or after that record."""
-    node: str
-    row: dict[str, Any]
-
-    @classmethod
-    def each_of(cls, body: _Row, field: str) -> Iterator["_DiagramStep"]:
-        """The rows in one field of an answer to `trace`; earlier releases have no `answers`."""
-        for row in body.get(field, ()):
-            yield cls((body["anchor_s"] + row["at"], row["seq"], 0), body["node"], dict(row))
-
-    @property
-    def own_id(self) -> str:
-        """A message id for this step that no message has."""
-        return f"{-1 - self.row['seq']:x}"
-
-    def as_answer_to(self, send: "_DiagramStep", owner: str) -> "_DiagramStep":
-        """This arrival of an answer, as an arrow from the owner to the sender of the round."""
-        row = send.row | {
-            "kind": "reply",
-            "actor": self.row["actor"].replace(f"/{self.node}/", f"/{owner}/", 1),
-            "message_id": self.own_id,
-            "cause_id": self.row["cause_id"],
-            "outcome": self.row.get("said", "received"),
-        }
-        return _DiagramStep(self.order, owner, row)
+LINKS_MAX: Final = 32
+"""Most chains of one call for which the nodes are asked."""
 
 
 class SequenceTopic:
@@ -82,7 +47,8 @@ class SequenceTopic:
     async def _sequence(self, given: Arguments, timeout_s: float) -> Any:
         """The diagram of a request as lines of Mermaid; none if no node remembers it.
 
-        The request is the one with the id `chain`, or a new read of `key`.
+        The request is the one with the id `chain`, or a new read of `key`. `why` says where its
+        time went.
         """
         members = (await self._answer("members", {}, timeout_s))["members"]
         if given.has("key", "key_b64"):
@@ -90,9 +56,9 @@ class SequenceTopic:
         else:
             chain = f"{given.ids('chain')[0]:x}"
         traces: list[Mapping[str, Any]] = []
-        silent = [each["id"] for each in members if each["state"] != ALIVE]
+        silent = {each["id"] for each in members if each["state"] != ALIVE}
 
-        async def gather(node_id: str, address: str) -> None:
+        async def gather(node_id: str, address: str, chain: str) -> None:
             try:
                 if node_id == self._node.node_id:
                     body = await self._answer("trace", {"chain": chain}, timeout_s)
@@ -101,20 +67,27 @@ class SequenceTopic:
                     found = {"chain": chain}
                     body = await ask_member(self._node, node_id, address, "trace", found, limit_s)
             except ClusterError:
-                silent.append(node_id)
+                silent.add(node_id)
             else:
                 traces.append(body)
 
-        async with trio.open_nursery() as nursery:
-            for each in members:
-                if each["state"] == ALIVE:
-                    nursery.start_soon(gather, each["id"], each["address"])
-        # Nodes of earlier releases have no anchor.
-        entries = steps_of([each for each in traces if "anchor_s" in each])
-        # Nodes forget old trace records: a message without one may have arrived all the same. So no
-        # node counts as complete.
-        lines = list(sequence_diagram(entries, int(chain, 16), set()))
-        return {"chain": chain, "mermaid": lines, "silent": sorted(silent)}
+        chains = [chain]
+        for asked in chains:  # grows by the requests that carried the call
+            async with trio.open_nursery() as nursery:
+                for each in members:
+                    if each["id"] not in silent:
+                        nursery.start_soon(gather, each["id"], each["address"], asked)
+            rows = [row for body in traces for row in body["records"]]
+            links = {row["message_id"] for row in rows if row["kind"] in {"call", "attempt"}}
+            chains += sorted(links - {"0", *chains})[: LINKS_MAX - len(chains)]
+        call = call_of(int(chain, 16), traces)
+        why = explain(call) if call.end else ""
+        return {
+            "chain": chain,
+            "mermaid": [*call_diagram(call)],
+            "why": why,
+            "silent": sorted(silent),
+        }
 
     async def _read(
         self, key: bytes, members: Sequence[Mapping[str, Any]], timeout_s: float
@@ -136,53 +109,24 @@ class SequenceTopic:
             return cache.last_chain
 
 
-def steps_of(traces: Sequence[_Row]) -> list[tuple[float, str, Record]]:
-    """The steps of one request with their answers, in order: wall clock, node and record.
+def call_of(chain: int, traces: Sequence[_Row]) -> CallStructure:
+    """Put a call together from answers to `trace`; those of earlier releases lack some fields."""
 
-    Args:
-        traces: the answers of the nodes to `trace`.
-    """
-    arrivals: dict[tuple[str, str], list[_DiagramStep]] = {}  # by round and owner
-    sends: dict[tuple[str, str], _DiagramStep] = {}
-    steps: list[_DiagramStep] = []
-    for body in traces:
-        for step in _DiagramStep.each_of(body, "answers"):
-            arrivals.setdefault((step.row["cause_id"], step.row["outcome"]), []).append(step)
-        for step in _DiagramStep.each_of(body, "records"):
-            steps.append(step)
-            row = step.row
-            if row["kind"] != "note" or row["message_id"] == row["chain_id"]:
-                continue
-            if row["message_id"] != "0":
-                sends.setdefault((row["message_id"], row["outcome"]), step)
-                row["outcome"] = f"sent to {row['outcome']}"
-            elif row["cause_id"] == row["chain_id"]:  # it is complete: the client is answered
-                row |= {"kind": "reply", "message_id": step.own_id, "cause_id": "0"}
-    _place_owners(steps, sends, arrivals)
-    for key, found in arrivals.items():
-        steps += [each.as_answer_to(sends[key], key[1]) for each in found if key in sends]
-    steps.sort(key=lambda each: each.order)
-    return [(each.order[0], each.node, record_of(each.row)) for each in steps]
+    def entries(*fields: str) -> list[tuple[float, str, Record]]:
+        rows = [
+            (body, row)
+            for body in traces
+            if "anchor_s" in body
+            for field in fields
+            for row in body.get(field, ())
+        ]
+        return sorted(
+            {(it["anchor_s"] + row["at"], it["node"], record_of(row)) for it, row in rows}
+        )
 
-
-def _place_owners(
-    steps: Sequence[_DiagramStep],
-    sends: Mapping[tuple[str, str], _DiagramStep],
-    arrivals: Mapping[tuple[str, str], Sequence[_DiagramStep]],
-) -> None:
-    """Move each step of an owner between the sending of its round and the arrival of its answer.
-
-    Its outcome goes to that answer. Both mappings are by round and owner.
-    """
-    unmatched = {key: iter(found) for key, found in arrivals.items()}
-    for step in steps:
-        key = step.row["cause_id"], step.node
-        if key not in sends:
-            continue
-        step.order = max(step.order, (*sends[key].order[:2], 1))
-        if step.row["outcome"] != "expired" and (arrival := next(unmatched.get(key, _NONE), None)):
-            step.order = min(step.order, (*arrival.order[:2], -1))
-            arrival.row["said"], step.row["outcome"] = step.row["outcome"], ""
+    return CallStructure(
+        chain, CallRecords(entries("records", "answers", "related"), entries("holds"))
+    )
 
 
 def record_of(row: Mapping[str, Any]) -> Record:

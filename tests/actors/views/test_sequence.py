@@ -60,7 +60,7 @@ def steps_of(capsys, *args):
 
 
 def test_a_request_that_travels_in_batches(capsys, tmp_path):
-    steps, lines = steps_of(capsys, *batched(tmp_path))
+    steps, lines = steps_of(capsys, *batched(tmp_path), "--actor", "/")
     assert lines[:12] == [
         "sequenceDiagram",
         "    title chain abc at 1000.004000",
@@ -93,10 +93,10 @@ def test_a_request_that_travels_in_batches(capsys, tmp_path):
 
 def test_an_undelivered_message_ends_in_a_cross(capsys, tmp_path):
     files = batched(tmp_path, lost=True)
-    steps, lines = steps_of(capsys, *files)
+    steps, lines = steps_of(capsys, *files, "--actor", "/")
     assert "p1-xp3: +2.000 ms Write n3, no record of it there" in steps
     assert "    participant p3 as /n3/replicator" in lines
-    steps, _ = steps_of(capsys, *files[:2])
+    steps, _ = steps_of(capsys, *files[:2], "--actor", "/")
     assert "Note over p1: +2.000 ms Write n3" in steps, "without a file of n3 nobody knows"
 
 

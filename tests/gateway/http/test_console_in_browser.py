@@ -94,8 +94,8 @@ def look_around(browser, data):
     page.get_by_text("This key does not exist.").wait_for()
     page.go_back()
     page.get_by_role("table", name="Slow requests").get_by_role("link").first.click()
-    page.locator(".sequence svg").get_by_text("replicator").first.wait_for()
-    page.locator(".sequence .answer").get_by_text(re.compile(r"^[gs]et: ok after")).wait_for()
+    page.get_by_text(re.compile(r"^This call waited [\d.]+ ms for ")).wait_for()
+    page.locator(".sequence svg").get_by_text(re.compile(r"^\w+: ok after")).first.wait_for()
 
     page.get_by_role("link", name="Ring").click()
     page.get_by_label("Change", exact=True).select_option("leave")

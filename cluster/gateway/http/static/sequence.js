@@ -6,16 +6,16 @@ import { keyFrom, keyText } from "./format.js";
 import { Loader } from "./parts.js";
 
 const TIMES = 84;
-const HEAD_WIDTH = 110;
+const HEAD_WIDTH = 130;
 const SCALE_MIN = 0.58; // a diagram that is still too wide is scrolled
 const ROW = 34;
 const HEAD = 52;
 const TERMS = [
-  ["Columns", "The client, and the actors that worked on its request: parts of a node, each with a queue."],
+  ["Columns", "The client, and the nodes that worked on its call."],
   ["Solid arrows", "Requests, at the time when they arrived. A cross at the end: the message got lost."],
-  ["Dashed arrows", "Answers, at the time when they reached the coordinator or left it for the client. Red ones are failures."],
-  ["Dots", "Steps within an actor."],
-  ["Times", "Since the request arrived. Those of solid arrows between nodes are only as exact as their clocks agree."],
+  ["Dashed arrows", "Answers, at the time when they arrived. Red ones are failures."],
+  ["Dots", "Steps within a node or client."],
+  ["Times", "Since the call began. Those of solid arrows between nodes are only as exact as their clocks agree."],
 ];
 
 export class SequencePage {
@@ -24,8 +24,9 @@ export class SequencePage {
     this.drawing = element("div", { class: "sequence card", tabindex: "0", role: "region", "aria-label": "Sequence diagram" });
     this.steps = element("ol", { class: "for-readers" });
     this.silent = element("p", { class: "quiet" });
+    this.why = element("p", { class: "why" });
     this.title = element("h2", {}, chain ? `Request ${chain}` : `A read of ${keyText(keyFrom(key))}`);
-    const content = element("div", {}, this.silent, this.drawing, this.steps, explained("How to read this", TERMS));
+    const content = element("div", {}, this.silent, this.why, this.drawing, this.steps, explained("How to read this", TERMS));
     this.loader = new Loader(content, () => this.load(chain, key));
     const back = chain ? element("a", { href: "#/requests" }, "← Requests") : element("a", { href: `#/keys/${encodeURIComponent(key)}` }, "← Keys");
     this.root = element("div", {}, element("p", {}, back), element("div", { class: "page-head" }, this.title), this.loader.root);
@@ -37,9 +38,8 @@ export class SequencePage {
   async load(chain, key) {
     let body = chain ? await get("/actors/sequence", { chain }) : { mermaid: [], silent: [] };
     let told = "";
-    // Without the records of its coordinator, only fragments of a request are left.
-    const hasClient = parse(body.mermaid).participants.some((each) => !each.box);
-    if (!hasClient && key) {
+    // Without its end, only fragments of a call are left.
+    if (!body.why && key) {
       body = await get("/actors/sequence", { key_b64: key });
       if (chain) {
         fill(this.title, `A read of ${keyText(keyFrom(key))}`);
@@ -48,6 +48,7 @@ export class SequencePage {
     }
     const { participants, steps } = parse(body.mermaid);
     fill(this.silent, told + (body.silent.length ? `${body.silent.join(", ")} did not answer.` : ""));
+    fill(this.why, body.why ? `This call ${body.why}.` : "");
     if (!steps.length) {
       fill(this.drawing, "The nodes have forgotten the trace of this request. Start them with --trace to keep traces in files.");
       return;
@@ -61,12 +62,9 @@ export class SequencePage {
 function parse(lines) {
   const participants = [];
   const steps = [];
-  let box = "";
   for (const line of lines.map((each) => each.trim())) {
     let found;
-    if ((found = line.match(/^box transparent (.*)$/))) box = decoded(found[1]);
-    else if (line === "end") box = "";
-    else if ((found = line.match(/^participant (\w+) as (.*)$/))) participants.push({ id: found[1], box, name: box ? decoded(found[2]) : "client" });
+    if ((found = line.match(/^participant (\w+) as (.*)$/))) participants.push({ id: found[1], name: decoded(found[2]) });
     else if ((found = line.match(/^Note over (\w+): (.*)$/))) steps.push({ from: found[1], text: decoded(found[2]) });
     else if ((found = line.match(/^(\w+?)(-->>|->>|--x|-x)(\w+): (.*)$/))) steps.push({ from: found[1], sign: found[2], to: found[3], text: decoded(found[4]) });
   }
@@ -80,21 +78,20 @@ function decoded(text) {
 
 function nameOf(participants, id) {
   const found = participants.find((each) => each.id === id);
-  return found ? `${found.box} ${found.name}`.trim() : id;
+  return found ? found.name : id;
 }
 
 function draw(participants, steps) {
   const column = window.innerWidth < 740 ? 170 : 240;
   const x = new Map(participants.map((each, at) => [each.id, TIMES + HEAD_WIDTH / 4 + column * at]));
-  const [width, height] = [Math.max(...x.values()) + HEAD_WIDTH, HEAD + ROW * (steps.length + 0.6)];
+  const [width, height] = [Math.max(...x.values()) + column, HEAD + ROW * (steps.length + 0.6)];
   const parts = participants.map((each) =>
     shape(
       "g",
       {},
       shape("line", { class: "life", x1: x.get(each.id), x2: x.get(each.id), y1: HEAD - 8, y2: height }),
       shape("rect", { x: x.get(each.id) - HEAD_WIDTH / 2, y: 1, width: HEAD_WIDTH, height: HEAD - 9, rx: 6 }),
-      shape("text", { class: "node", x: x.get(each.id), y: each.box ? 19 : 27 }, each.box || each.name),
-      shape("text", { class: "actor", x: x.get(each.id), y: 35 }, each.box ? each.name.split("/").at(-1) : ""),
+      shape("text", { class: "node", x: x.get(each.id), y: 27 }, each.name),
     ),
   );
   steps.forEach((step, at) => parts.push(drawStep(step, x, HEAD + ROW * (at + 0.8))));
@@ -115,10 +112,10 @@ function drawStep(step, x, y) {
   const isLost = step.sign.endsWith("x");
   const isAnswer = step.sign.startsWith("--");
   const head = isLost ? `M${to - 5} ${y - 5}l10 10m0 -10l-10 10` : `M${to - 8 * side} ${y - 4}L${to} ${y}L${to - 8 * side} ${y + 4}`;
-  const label = text.replace(/ reply took (\S+ ms) (.*)/, ": $2 after $1").replace(" reply ", ": ");
+  const label = text.replace(/^(gets|has the) /, "");
   return shape(
     "g",
-    { class: isLost || (isAnswer && !/ (ok|received)$/.test(text)) ? "failed" : isAnswer ? "answer" : "" },
+    { class: isLost || (isAnswer && /: (?!ok)/.test(text)) ? "failed" : isAnswer ? "answer" : "" },
     when,
     shape("path", { class: isAnswer ? "arrow dashed" : "arrow", d: `M${from} ${y}H${to}` }),
     shape("path", { class: "arrow", d: head }),

@@ -1,0 +1,1 @@
+"""Calls in a trace: their records, their structure, and where their time went."""

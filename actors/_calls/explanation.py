@@ -1,0 +1,254 @@
+"""Says where the time of a call went.
+
+Only the critical path counts: from the end of the call back to the answer that it waited for, to
+the sending of that request, and so on. A slow owner that the call did not need is never named.
+Each moment on this path gets the cause that a record shows for it. Without such a record, the text
+only says between which places the time passed.
+"""
+
+import itertools
+import math
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from actors._calls.search import SILENCE_S
+from actors._calls.structure import HALTS, CallEvent, CallStructure, PeerExchange, PlaceWork
+
+SAME_S: Final = 2e-6  # wall clocks as floats are no more exact
+PROMPT_S: Final = 0.001  # a step that follows an answer so soon is its effect
+NEXT_ROUND_S: Final = 0.02  # the same for a new round, which no timer begins so soon
+SHARE_MIN: Final = 0.1
+PARTS_MAX: Final = 3
+WAITS: Final = {
+    "disk": "the disk of {}",
+    "contention": "other changes of the same key (contention)",
+    "backoff": "the next attempt (backoff)",
+    "blocked": "an element (a blocking pop)",
+    "loader": "the loader",
+}
+
+
+class _Leg(NamedTuple):
+    """A time in which a place waited for answers, for something else, or worked itself."""
+
+    begin_s: float
+    end_s: float
+    exchanges: tuple[PeerExchange, ...] = ()
+    wait: CallEvent | None = None
+
+
+class _Blame(NamedTuple):
+    whom: str
+    why: str = ""
+    frame: CallEvent | None = None
+
+
+def milliseconds(seconds: float) -> str:
+    """Format a duration with the digits that matter."""
+    return f"{seconds * 1000:.{0 if seconds >= 0.01 else 1}f} ms"  # noqa: PLR2004
+
+
+def fault_text(fault: CallEvent) -> str:
+    """Describe the effect of a fault, and name the fault."""
+    verb, _, name = fault.record.outcome.partition(": ")
+    return f"{verb} by {name}"
+
+
+def explain(call: CallStructure) -> str:
+    """Return one line that says where the time of a call went."""
+    if call.end is None:
+        return "the end of this call is not in the trace"
+    path = _CriticalPath(call)
+    seconds: dict[tuple[tuple[str, str], ...], float] = defaultdict(float)
+    frames: dict[object, set[_Blame]] = defaultdict(set)
+    for begin_s, end_s in itertools.pairwise(sorted(path.moments)):
+        if blames := path.at_work(call.roots[0], (begin_s + end_s) / 2, set()):
+            part = tuple(sorted({each[:2] for each in blames}))
+            seconds[part] += end_s - begin_s
+            frames[part].update(each for each in blames if each.frame)
+    rest_s = total_s = sum(seconds.values())
+    texts: list[str] = []
+    for part in sorted(seconds, key=lambda each: -round(seconds[each], 5))[:PARTS_MAX]:
+        if texts and seconds[part] < SHARE_MIN * total_s:
+            break
+        rest_s -= seconds[part]
+        causes = []
+        for why in dict.fromkeys(why for _, why in part):
+            whom = " and ".join(name for name, its in part if its == why)
+            count = sum(each.why == why for each in frames[part])
+            counted = f"{count} frame{'s' * (count > 1)} {why}" if count else why
+            causes.append(f"{whom}: {counted}" if why else whom)
+        texts.append(f"{milliseconds(seconds[part])} for {', and for '.join(causes)}")
+    if rest_s > SHARE_MIN * total_s:
+        texts.append(f"{milliseconds(rest_s)} in shorter steps")
+    line = f"waited {'; '.join(texts)}" if texts else "ended at once"
+    for hold in call.holds if call.end.record.outcome != "ok" else ():
+        is_down = hold.record.outcome.startswith(HALTS) and _covers(hold, call.end.end_s)
+        if is_down and fault_text(hold) not in line:
+            line += f"; meanwhile {hold.place} was {fault_text(hold)}"
+    return line
+
+
+def _covers(span: CallEvent | _Leg, at_s: float) -> bool:
+    return span.begin_s <= at_s < span.end_s
+
+
+def _trips(exchange: PeerExchange) -> Iterator[_Leg]:
+    """Yield the times from a first sending to the next answer, which may never come."""
+    answered_s = -math.inf
+    for send in exchange.sends:
+        if send.end_s >= answered_s:
+            later = (each.end_s for each in exchange.answers if each.end_s > answered_s)
+            answered_s = next((each for each in later if each >= send.end_s - SAME_S), math.inf)
+            yield _Leg(send.end_s, answered_s, (exchange,))
+
+
+def _legs(work: PlaceWork) -> Iterator[_Leg]:
+    """Yield the critical path through the work of one place; of two legs, the first one counts."""
+    waits = [_Leg(it.begin_s, it.end_s, (), it) for it in work.events if it.record.kind == "wait"]
+    trips = [trip for each in work.exchanges.values() for trip in _trips(each)]
+    spans = [(it.begin_s, it.end_s, it.record.outcome == "ok") for it in work.events if it.is_end]
+    if trips and not spans:
+        spans = [(work.begin_s, max(each.end_s for each in trips + waits), False)]
+    for begin_s, end_s, is_ok in spans:
+        at_s, prompt_s = end_s, math.inf if is_ok else PROMPT_S
+        while at_s > begin_s + SAME_S:
+            leg = _leg_before(at_s, [it for it in trips + waits if it.end_s > begin_s], prompt_s)
+            yield leg._replace(begin_s=max(begin_s, leg.begin_s))
+            at_s = leg.begin_s
+            is_new_round = any(
+                each.sends[0].record.kind == "note"
+                and not any(
+                    it.exchanges[0].id == each.id and it.begin_s < at_s - PROMPT_S for it in trips
+                )
+                for each in leg.exchanges
+            )
+            prompt_s = NEXT_ROUND_S if is_new_round else PROMPT_S
+    yield from waits
+
+
+def _leg_before(at_s: float, legs: list[_Leg], prompt_s: float) -> _Leg:
+    """Return what a place waited for until it took a step."""
+    begun = [each for each in legs if each.begin_s < at_s - SAME_S]
+    last = max(begun, key=lambda each: each.begin_s, default=_Leg(-math.inf, -math.inf))
+    ended = [each for each in begun if each.end_s <= at_s + SAME_S]
+    done = max(ended, key=lambda it: (it.end_s, it.begin_s), default=_Leg(-math.inf, -math.inf))
+    if done.end_s >= at_s - SAME_S:
+        return done
+    # Stragglers of earlier rounds hold up nothing.
+    unanswered = [
+        each
+        for each in begun
+        if each.end_s > at_s
+        and each.exchanges
+        and last.exchanges
+        and (each.exchanges[0].id == last.exchanges[0].id or each.begin_s > last.begin_s - SAME_S)
+    ]
+    if unanswered and (done.end_s <= last.begin_s or at_s - done.end_s > prompt_s):
+        exchanges = tuple(each.exchanges[0] for each in unanswered)
+        return _Leg(max(each.begin_s for each in unanswered), at_s, exchanges)
+    if last.wait and last.end_s > at_s:
+        return last._replace(end_s=at_s)
+    return _Leg(done.end_s, at_s)
+
+
+class _CriticalPath:
+    """Finds what a call waited for at any time; that changes only at its `moments`."""
+
+    def __init__(self, call: CallStructure) -> None:
+        self._holds = call.holds
+        self._legs = {work: list(_legs(work)) for work in call.works.values()}
+        self.moments = {at_s for each in call.events for at_s in (each.begin_s, each.end_s)}
+
+    def at_work(self, work: PlaceWork, at_s: float, seen: set[PlaceWork]) -> list[_Blame]:
+        leg = next((each for each in self._legs[work] if _covers(each, at_s)), None)
+        if leg is None or work in seen:
+            return []
+        seen.add(work)
+        if why := self._held(work.place, at_s, leg.end_s):
+            return [_Blame(work.place, why)]
+        if leg.wait:
+            reason = leg.wait.record.type
+            faults = [
+                it
+                for it in self._holds_at(work.place, at_s)
+                if it.record.outcome.startswith(f"{reason}: ")
+            ]
+            whom = WAITS[reason].format(work.place) if reason in WAITS else reason
+            return [_Blame(whom, ", ".join(it.record.outcome.partition(": ")[2] for it in faults))]
+        blames = []
+        for each in leg.exchanges:
+            inner = each.work and self.at_work(each.work, at_s, seen)
+            blames += inner or [self._on_the_way(each, at_s, leg.end_s)]
+        is_client = any(each.record.actor == work.place for each in work.events)
+        return blames or [
+            _Blame(work.place, "no request was under way" if is_client else "its own work")
+        ]
+
+    def _on_the_way(self, exchange: PeerExchange, at_s: float, until_s: float) -> _Blame:
+        """Explain a moment of an exchange in which the peer did not work on it."""
+        peer, sender = exchange.peer, exchange.sends[0].place
+        for fault in exchange.faults:
+            is_stuck = fault.record.outcome.startswith("held") and not exchange.answers
+            if _covers(fault, at_s) or (is_stuck and fault.begin_s <= at_s):
+                return _Blame(peer, fault_text(fault))
+        served = [each.begin_s for each in exchange.work.events] if exchange.work else []
+        served_s = min([until_s, *(each for each in served if each > at_s)])
+        lost = [
+            each
+            for each in exchange.faults
+            if each.begin_s <= at_s and each.record.outcome.startswith(("dropped", "corrupted"))
+        ]
+        sent_s = max(each.end_s for each in exchange.sends if each.end_s <= at_s)
+        if lost and lost[-1].begin_s >= sent_s - PROMPT_S:
+            return _Blame(peer, fault_text(lost[-1]), lost[-1])
+        is_overdue = min([until_s, *served]) > max(at_s, exchange.sends[0].end_s + SILENCE_S)
+        if why := self._held(peer, at_s, served_s) or (
+            is_overdue and self._silent(peer, exchange.sends[0].end_s + SILENCE_S, served_s)
+        ):
+            return _Blame(peer, why)
+        if peer == sender:
+            return _Blame(peer, "its own work")
+        if all(each.record.type == "lost" for each in exchange.answers):
+            return _Blame(
+                peer,
+                "the connection was lost" if exchange.answers else f"no answer reached {sender}",
+            )
+        return _Blame(peer, f"the round trip from {sender}")
+
+    def _holds_at(self, place: str, at_s: float, until_s: float = -math.inf) -> list[CallEvent]:
+        """Return the holds at a moment. One that ended long before the wait has not caused it."""
+        return [
+            each
+            for each in self._holds
+            if each.place == place
+            and _covers(each, at_s)
+            and until_s - each.end_s < (each.end_s - each.begin_s) / 2
+        ]
+
+    def _held(self, place: str, at_s: float, until_s: float) -> str:
+        """Return why a node could not work at a moment; empty if no record says so."""
+        holds = self._holds_at(place, at_s, until_s)
+        halts = [fault_text(each) for each in holds if each.record.outcome.startswith(HALTS)]
+        stalls = [_stall_text(each) for each in holds if each.record.type == "Stall"]
+        queues = [each.record.actor for each in holds if each.record.kind == "deliver"]
+        frozen = [
+            f"{it.record.actor} {fault_text(it)}"
+            for it in holds
+            if it.record.kind == "fault" and it.record.actor in queues
+        ]
+        return [*halts, *stalls, *frozen, *(f"in the mailbox of {each}" for each in queues), ""][0]
+
+    def _silent(self, place: str, at_s: float, until_s: float) -> str:
+        """Describe a gap in the trace of a node. Its timers show only the last part of a stall."""
+        for hold in self._holds_at(place, at_s, until_s):
+            if hold.record.type == "Silence":
+                last = self._holds_at(place, hold.end_s - PROMPT_S)
+                stalls = [_stall_text(each) for each in last if each.record.type == "Stall"]
+                return stalls[0] if stalls else "it stood still, or nothing reached it"
+        return ""
+
+
+def _stall_text(stall: CallEvent) -> str:
+    return f"it stood still for {milliseconds(stall.record.took)} or more"

@@ -1,0 +1,183 @@
+"""Finds calls, and all records of a call.
+
+A call links to the requests that carried it, and these to their rounds. A link may be recorded
+after the records that it leads to, so the source is read until a pass finds no new link.
+"""
+
+import heapq
+import math
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
+from typing import Final, TypeAlias
+
+import attrs
+
+from actors._errors import TraceFormatError
+from actors._trace import Record
+from actors._trace_files.entries import (
+    ACTOR,
+    CAUSE_ID,
+    CHAIN_ID,
+    KIND,
+    MESSAGE_ID,
+    OUTCOME,
+    TOOK,
+    TYPE,
+    WAITED,
+    Entry,
+    Filter,
+    entries_of,
+)
+from actors._trace_files.reader import TraceReader
+
+Source: TypeAlias = Callable[[], Iterable[Entry]]
+"""Returns all entries from the start; those of each node are in order."""
+
+RECORDS_MAX: Final = 20_000  # of one call that are kept; further ones are only counted
+HOLDS_MAX: Final = 2_000  # around one call
+PASSES_MAX: Final = 10
+AROUND_S: Final = 0.2  # a hold may be recorded this long after the records that it delayed
+SILENCE_S: Final = 0.02
+MAILBOX_S: Final = 0.001
+LINKS: Final = frozenset({"call", "attempt"})
+OF_CALLS: Final = LINKS | {"answer", "wait", "fault", "note"}
+
+
+def is_end(record: Record) -> bool:
+    """Whether a record ends a call, or a request at its coordinator."""
+    if record[KIND] != "note":
+        return record[KIND] == "call"
+    return 0 != record[CAUSE_ID] == record[CHAIN_ID] and record[TYPE].islower()
+
+
+def is_hold(record: Record) -> bool:
+    """Whether a record is about a time in which a whole node may have done no work."""
+    if record[KIND] == "fault":
+        return ">" not in record[ACTOR]
+    return record[TYPE] in {"Stall", "Silence"}
+
+
+def span_of(entry: Entry) -> tuple[float, float]:
+    """Return the begin and the end of what a record describes, on the wall clock."""
+    wall_s, _, record = entry
+    at_s = wall_s - record[WAITED]
+    if record[KIND] == "deliver":
+        return at_s, wall_s
+    return (at_s, at_s + record[TOOK]) if record[KIND] == "fault" else (at_s - record[TOOK], at_s)
+
+
+def with_silences(entries: Iterable[Entry]) -> Iterator[Entry]:
+    """Add a note `Silence` wherever the complete trace of one node has a gap."""
+    last_s = math.inf
+    for entry in entries:
+        wall_s, node, record = entry
+        if record[KIND] not in {"send", "timer"}:  # which go on in a simulated pause
+            if (gap_s := wall_s - last_s) >= SILENCE_S and record[ACTOR].startswith("/"):
+                silence = *record[:2], "note", "", 0, 0, 0, 0, "Silence", 0, 0, gap_s, "", 0
+                yield wall_s, node, silence
+            last_s = wall_s
+        yield entry
+
+
+def files_as_source(paths: Iterable[str | Path], errors: list[str]) -> Source:
+    """Return a source that reads files as far as they are good; each pass adds to `errors`."""
+    names = list(paths)
+
+    def read() -> Iterator[Entry]:
+        for name in names:
+            try:
+                with TraceReader(name) as reader:
+                    yield from with_silences(entries_of(reader, Filter(), errors))
+            except (OSError, TraceFormatError) as error:
+                errors.append(str(error))
+
+    return read
+
+
+@attrs.define(eq=False)
+class CallRecords:
+    """The records of one call, and the holds of nodes at that time."""
+
+    entries: list[Entry] = attrs.field(factory=list)
+    holds: list[Entry] = attrs.field(factory=list)
+    left_out: int = 0
+
+
+def records_of(source: Source, chains: Iterable[int]) -> dict[int, CallRecords]:
+    """Return the records of each of these calls."""
+    found = {chain: CallRecords() for chain in chains}
+    calls_by_id = {chain: {chain} for chain in found}
+    spans: dict[int, tuple[float, float]] = {}
+    for _ in range(PASSES_MAX if found else 0):
+        found = {chain: CallRecords() for chain in found}
+        _read(source(), calls_by_id, spans, found)
+        known = sum(map(len, calls_by_id.values())), dict(spans)
+        for chain, records in found.items():
+            for entry in records.entries:
+                if (record := entry[2])[KIND] in OF_CALLS:
+                    times = *span_of(entry), *spans.get(chain, ())
+                    spans[chain] = min(times), max(times)
+                    if link := record[MESSAGE_ID] or record[CAUSE_ID]:
+                        calls_by_id.setdefault(link, set()).add(chain)
+        if known == (sum(map(len, calls_by_id.values())), spans):
+            break
+    return found
+
+
+def _read(
+    entries: Iterable[Entry],
+    calls_by_id: dict[int, set[int]],
+    spans: dict[int, tuple[float, float]],
+    found: dict[int, CallRecords],
+) -> None:
+    in_hand: dict[str, Entry] = {}  # by actor: the batch about whose requests it makes notes
+    for entry in entries:
+        record = entry[2]
+        if record[KIND] in {"deliver", "handle"}:  # only the first has `waited`
+            in_hand[record[ACTOR]] = entry
+        if not record[CHAIN_ID] and record[KIND] not in OF_CALLS:
+            continue
+        for chain in calls_by_id.get(record[CHAIN_ID] or record[CAUSE_ID], ()):
+            records, batch = found[chain], in_hand.get(record[ACTOR])
+            if len(records.entries) >= RECORDS_MAX:
+                records.left_out += 1
+                continue
+            records.entries.append(entry)
+            if batch and record[KIND] == "note" and batch[2][WAITED] >= MAILBOX_S:
+                records.holds.append(batch)
+        if is_hold(record):
+            begin_s, end_s = span_of(entry)
+            for chain, (first_s, last_s) in spans.items():
+                is_near = begin_s < last_s + AROUND_S and end_s > first_s - AROUND_S
+                if is_near and len(found[chain].holds) < HOLDS_MAX:
+                    found[chain].holds.append(entry)
+
+
+def worst_calls(source: Source, count: int, wanted: Filter, *, failed: bool) -> list[Entry]:
+    """Return the ends of the slowest calls, or of the last failed ones.
+
+    A request counts as a call unless there is a call that it was a part of. The time in which a
+    pop has waited for an element does not make it slow.
+    """
+
+    def ranked() -> Iterator[tuple[float, Entry]]:
+        blocked: dict[int, float] = {}
+        for entry in source():
+            _, node, record = entry
+            if record[TYPE] == "blocked":
+                blocked[record[CHAIN_ID]] = blocked.get(record[CHAIN_ID], 0.0) + record[TOOK]
+            elif is_end(record):
+                took_s = record[TOOK] - blocked.pop(record[CHAIN_ID], 0.0)
+                if any(wanted.of_file(node, [record])) and not (failed and record[OUTCOME] == "ok"):
+                    yield span_of(entry)[1] if failed else took_s, entry
+
+    worst: dict[int, Entry] = {}
+    for _, end in heapq.nlargest(count + RECORDS_MAX, ranked()):
+        if end[2][KIND] == "call":
+            worst.pop(end[2][CHAIN_ID], None)
+        worst.setdefault(end[2][CHAIN_ID], end)
+    for _, _, record in source() if worst else ():
+        part = record[KIND] in LINKS and worst.get(record[MESSAGE_ID])
+        if part and (record[MESSAGE_ID] != record[CHAIN_ID] or part[2][KIND] != "call"):
+            del worst[record[MESSAGE_ID]]
+    return list(worst.values())[:count]

@@ -1,0 +1,188 @@
+"""The structure of a call: work at one place has exchanges with others, which lead to work there.
+
+Clocks often differ by more than a message takes. So the records of each place are moved by the
+least time that puts them between the requests to it and its answers.
+"""
+
+import math
+from collections import defaultdict
+from typing import Final
+
+import attrs
+
+from actors._calls.search import OF_CALLS, CallRecords, is_end, span_of
+from actors._trace import TraceRecord
+from actors._trace_files.entries import KIND, Entry
+
+DEPTH_MAX: Final = 20
+SKEW_S: Final = 0.005
+HALTS: Final = ("paused", "killed", "stopped")
+REQUESTS: Final = frozenset({"ClientRequest", "DirectRead", "DirectWrite"})
+
+
+@attrs.define(eq=False)
+class CallEvent:
+    """A record with the node or client where it happened, and its times on the caller's clock."""
+
+    record: TraceRecord
+    place: str
+    clock: str
+    begin_s: float
+    end_s: float
+    is_end: bool
+
+    @classmethod
+    def of(cls, entry: Entry) -> "CallEvent":
+        """Read an entry; a node also records for clients, and about the faults of others."""
+        node, record = entry[1], TraceRecord(*entry[2])
+        place = node if record.actor[:1] in {"", "/"} else record.actor
+        if record.kind == "fault":
+            place = record.actor.removeprefix("/").partition("/")[0]
+        clock = node if record.kind == "fault" else place
+        return cls(record, place, clock, *span_of(entry), is_end(entry[2]))
+
+
+@attrs.define(eq=False)
+class PeerExchange:
+    """One request or round between two places, with all its sendings."""
+
+    id: int
+    peer: str
+    sends: list[CallEvent] = attrs.field(factory=list)
+    answers: list[CallEvent] = attrs.field(factory=list)
+    faults: list[CallEvent] = attrs.field(factory=list)
+    halts: list[CallEvent] = attrs.field(factory=list)
+    work: "PlaceWork | None" = None
+
+
+@attrs.define(eq=False)
+class PlaceWork:
+    """The part of one place in a call, request or round."""
+
+    place: str
+    events: list[CallEvent] = attrs.field(factory=list)
+    exchanges: dict[tuple[int, str], PeerExchange] = attrs.field(factory=dict)
+
+    @property
+    def begin_s(self) -> float:
+        """The time of its first record."""
+        sends = [each.sends[0] for each in self.exchanges.values()]
+        return min(each.begin_s for each in self.events + sends)
+
+    def add_send(self, send: CallEvent, peer: str) -> None:
+        """Add a sending to the exchange with a peer."""
+        key = send.record.message_id, peer
+        self.exchanges.setdefault(key, PeerExchange(*key)).sends.append(send)
+
+
+class CallStructure:
+    """One call.
+
+    Attributes:
+        end: Its end at the caller, or else at the coordinator; None if neither is recorded.
+        is_call: False for a chain of plain messages between actors.
+        roots: The work that has this end, then all work that no recorded exchange leads to.
+        holds: The times in which nodes may have done no work.
+    """
+
+    def __init__(self, chain: int, records: CallRecords) -> None:
+        events = [CallEvent.of(each) for each in records.entries if each[2][KIND] in OF_CALLS]
+        events.sort(key=lambda each: each.end_s)
+        ends = [each for each in events if each.is_end and each.record.chain_id == chain]
+        self.chain, self.left_out = chain, records.left_out
+        self.end = max(
+            ends, key=lambda end: (end.record.kind == "call", end.record.took), default=None
+        )
+        self.is_call = bool(ends) or any(
+            it.record.kind != "note" or it.record.type in REQUESTS for it in events
+        )
+        self.holds = [CallEvent.of(each) for each in dict.fromkeys(records.holds)]
+        self.roots: list[PlaceWork] = []
+        self.works: dict[tuple[int, str], PlaceWork] = {}
+        self._answers: dict[tuple[int, str, str], list[CallEvent]] = defaultdict(list)
+        self._faults: dict[int, list[CallEvent]] = defaultdict(list)
+        self._exchanges: list[PeerExchange] = []
+        for event in events:
+            self._sort_in(event)
+        self._seen: set[PlaceWork] = set()
+        for work in sorted(
+            self.works.values(), key=lambda each: (self.end not in each.events, not each.exchanges)
+        ):
+            if work not in self._seen:
+                self.roots.append(work)
+                self._connect(work, 0)
+        placed = {fault for each in self._exchanges for fault in each.faults}
+        if rest := [each for each in events if each.record.kind == "fault" and each not in placed]:
+            self.roots.append(PlaceWork("", rest))
+        self.events = events + self.holds
+        self._align()
+        halts = [it for it in self.holds if it.record.outcome.startswith(HALTS)]
+        for each in self._exchanges:
+            sent_s = each.sends[0].end_s
+            until_s = [*each.answers, self.end or each.sends[-1]][0].end_s
+            each.halts = [
+                it
+                for it in halts
+                if it.place == each.peer and it.begin_s < until_s and it.end_s > sent_s
+            ]
+
+    def _sort_in(self, event: CallEvent) -> None:
+        record, end = event.record, self.end and self.end.record
+        is_note = record.kind == "note"
+        if record.kind == "fault":
+            self._faults[record.cause_id].append(event)
+            return
+        if record.kind == "answer" or (is_note and not record.chain_id):
+            self._answers[record.cause_id, event.place, record.outcome].append(event)
+            return
+        key = record.chain_id or record.cause_id
+        if is_note and not record.message_id:
+            key = record.cause_id or key
+        if end and (end.kind, end.actor, end.chain_id) == ("call", record.actor, key):
+            key = 0  # the first request of a call may have its id, and run at the same node
+        work = self.works.setdefault((key, event.place), PlaceWork(event.place))
+        if record.kind == "attempt" or (is_note and record.message_id not in {0, record.chain_id}):
+            work.add_send(event, record.outcome or event.place)
+            return
+        work.events.append(event)
+        if record.kind == "call" and record.message_id:  # one request, to the caller's own node
+            work.add_send(attrs.evolve(event, end_s=event.begin_s, is_end=False), event.place)
+            self._answers[record.message_id, event.place, event.place].append(event)
+
+    def _connect(self, work: PlaceWork, depth: int) -> None:
+        self._seen.add(work)
+        for key, exchange in work.exchanges.items():
+            self._exchanges.append(exchange)
+            ways = f"{work.place}>{exchange.peer}", f"{exchange.peer}>{work.place}"
+            exchange.answers = self._answers[exchange.id, work.place, exchange.peer]
+            exchange.faults = [each for each in self._faults[exchange.id] if each.place in ways]
+            if depth < DEPTH_MAX and (there := self.works.get(key)) and there is not work:
+                exchange.work = there
+                if there not in self._seen:
+                    self._connect(there, depth + 1)
+
+    def _align(self) -> None:
+        shifts: dict[str, float] = {}
+        for first in self._exchanges:
+            shifts.setdefault(first.sends[0].clock, 0.0)
+            if first.peer in shifts or not first.work:
+                continue
+            least_s, most_s = -math.inf, math.inf
+            for each in self._exchanges:
+                shift_s = shifts.get(each.sends[0].clock)
+                if each.peer == first.peer and each.work and shift_s is not None:
+                    least_s = max(least_s, each.sends[0].end_s + shift_s - each.work.begin_s)
+                    if each.answers and each.answers[-1].record.type != "lost":
+                        most_s = min(most_s, each.answers[-1].end_s + shift_s - _done_s(each.work))
+            # A clock that is far off says nothing, and requests wait more often than answers.
+            shift_s = most_s if least_s > SKEW_S and most_s < math.inf else min(0.0, most_s)
+            shifts[first.peer] = max(least_s, shift_s)
+        for event in {*self.events, *(each.sends[0] for each in self._exchanges)}:
+            event.begin_s += shifts.get(event.clock, 0.0)
+            event.end_s += shifts.get(event.clock, 0.0)
+
+
+def _done_s(work: PlaceWork) -> float:
+    """Return a time before which a place cannot have answered."""
+    first = {(each.record.kind, each.record.type): each.end_s for each in reversed(work.events)}
+    return max(first.values(), default=work.begin_s)

@@ -1,0 +1,191 @@
+"""Shows calls: one as a tree or a diagram, and the slowest or failed ones as a table."""
+
+import json
+from collections.abc import Iterable, Iterator
+from typing import Any, Final, NamedTuple
+
+from actors._calls.explanation import explain, fault_text, milliseconds
+from actors._calls.search import Source, records_of, span_of, worst_calls
+from actors._calls.structure import CallEvent, CallStructure, PeerExchange, PlaceWork
+from actors._trace_files.entries import CHAIN_ID, TOOK, Filter
+from actors._views.columns import aligned
+from actors._views.lines import as_json, printable, time_text
+from actors._views.mermaid import Diagram
+from actors._views.sequence import ANSWERED, HANDLED, LOST
+
+CALLS_AT_ONCE: Final = 100  # whose records are in memory together
+HEADINGS: Final = ("ms", "since", "caller", "call", "outcome", "chain", "why")
+
+
+class _ShownStep(NamedTuple):
+    depth: int
+    at_s: float
+    event: CallEvent
+    text: str
+    arrow: tuple[str, str, str] | None = None  # source, sign and target; no name: the client
+
+
+def calls_in(source: Source, chains: Iterable[int]) -> Iterator[CallStructure]:
+    """Yield the call of each chain."""
+    wanted = list(chains)
+    for start in range(0, len(wanted), CALLS_AT_ONCE):
+        for chain, records in records_of(source, wanted[start : start + CALLS_AT_ONCE]).items():
+            yield CallStructure(chain, records)
+
+
+def _steps(call: CallStructure) -> list[_ShownStep]:
+    seen: set[PlaceWork] = set()
+    return [step for root in call.roots for step in _of_work(root, "", 0, seen)]
+
+
+def _in_order(groups: list[list[_ShownStep]]) -> list[_ShownStep]:
+    """Sort steps by time, each with those below it."""
+    groups = sorted(filter(None, groups), key=lambda group: round(group[0].at_s, 5))
+    return [step for group in groups for step in group]
+
+
+def _of_work(work: PlaceWork, asker: str, depth: int, seen: set[PlaceWork]) -> list[_ShownStep]:
+    if work in seen:
+        return []
+    seen.add(work)
+    key = "".join(f" {it.record.outcome!r}" for it in work.events if it.record.type == "Key")
+    first, steps, ends = [], [], []
+    for event in work.events:
+        name, outcome, took = (
+            event.record.type,
+            event.record.outcome,
+            milliseconds(event.record.took),
+        )
+        if event.record.kind == "call":
+            first.append(_ShownStep(depth, event.begin_s, event, f"calls {name}{key}"))
+        if event.is_end:
+            arrow = None if asker or event.record.kind == "call" else (work.place, ANSWERED, "")
+            ends.append(
+                [_ShownStep(depth, event.end_s, event, f"{name}: {outcome} after {took}", arrow)]
+            )
+        elif event.record.kind == "wait":
+            ends.append(
+                [_ShownStep(depth, event.end_s, event, f"waited {took}: {name} {outcome}".strip())]
+            )
+        elif event.record.kind == "fault":
+            steps.append([_of_fault(event, depth)])
+        elif name != "Key":
+            text = f"gets {name}: {outcome}" if outcome else f"gets {name}"
+            steps.append(
+                [_ShownStep(depth, event.end_s, event, text, (asker, HANDLED, work.place))]
+            )
+    steps += [_of_exchange(each, depth, seen) for each in work.exchanges.values()]
+    return first + _in_order(steps + ends)
+
+
+def _of_exchange(exchange: PeerExchange, depth: int, seen: set[PlaceWork]) -> list[_ShownStep]:
+    first, *again = exchange.sends
+    place, peer, below = first.place, exchange.peer, depth + 1
+    groups = [[_ShownStep(below, it.end_s, it, f"sends it to {peer} again")] for it in again]
+    groups += [
+        [_of_fault(each, below)] for each in exchange.faults if each.place.startswith(f"{place}>")
+    ]
+    groups += [
+        [_ShownStep(below, max(it.begin_s, first.end_s), it, f"is {fault_text(it)}")]
+        for it in exchange.halts
+    ]
+    for step in _of_work(exchange.work, place, below, seen) if exchange.work else ():
+        if step.depth == below:
+            groups.append([])
+        groups[-1].append(step)
+    groups += [
+        [_of_fault(each, below)]
+        for each in exchange.faults
+        if not each.place.startswith(f"{place}>")
+    ]
+    for each in exchange.answers:
+        said = f": {each.record.type}" if each.record.kind == "answer" else ""
+        groups.append(
+            [
+                _ShownStep(
+                    below,
+                    each.end_s,
+                    each,
+                    f"has the answer of {peer}{said}",
+                    (peer, ANSWERED, place),
+                )
+            ]
+        )
+    return [
+        _ShownStep(depth, first.end_s, first, f"sends {first.record.type} to {peer}"),
+        *_in_order(groups),
+    ]
+
+
+def _of_fault(fault: CallEvent, depth: int) -> _ShownStep:
+    source, _, target = fault.place.partition(">")
+    length = f"{milliseconds(fault.record.took)} " if fault.record.took else ""
+    arrow = (source, LOST, target) if fault.record.outcome.startswith("dropped") else None
+    return _ShownStep(
+        depth, fault.begin_s, fault, f"{fault.record.type} {length}{fault_text(fault)}", arrow
+    )
+
+
+def tree(call: CallStructure) -> Iterator[str]:
+    """Yield the steps as indented lines, and last where the time went."""
+    steps = _steps(call)
+    yield f"chain {call.chain:x} at {time_text(steps[0].at_s)}"
+    for step in steps:
+        since_ms = (step.at_s - steps[0].at_s) * 1000
+        yield printable(f"{since_ms:z9.1f} ms  {'  ' * step.depth}{step.event.place} {step.text}")
+    if call.left_out:
+        yield f"... and {call.left_out} more records"
+    yield printable(explain(call))
+
+
+def tree_as_json(call: CallStructure) -> Iterator[str]:
+    """Yield the steps with the fields of a tree of messages; the end of the call has `why`."""
+    for depth, at_s, event, text, _ in _steps(call):
+        record = event.record
+        yield json.dumps({
+            "depth": depth, "message_id": f"{record.message_id:x}",
+            "cause_id": f"{record.cause_id:x}", "type": record.type, "actor": record.actor,
+            "node": event.place, "at_s": at_s, "bytes": record.bytes, "waited_s": 0.0,
+            "ends": [f"{record.kind}:{record.outcome}"] if record.outcome else [], "text": text,
+            "took_s": record.took, **({"why": explain(call)} if event is call.end else {}),
+        })  # fmt: skip
+
+
+def call_diagram(call: CallStructure) -> Iterator[str]:
+    """Return the steps as a Mermaid diagram, with a column for each node and client."""
+    if not (steps := _in_order([[each] for each in _steps(call)])):
+        return iter(())
+    diagram = Diagram(f"chain {call.chain:x} at {time_text(steps[0].at_s)}")
+    for step in steps:
+        text = f"{(step.at_s - steps[0].at_s) * 1000:+z.3f} ms {step.text}"
+        if step.arrow:
+            source, sign, target = step.arrow
+            diagram.arrow(("", source or "client"), sign, ("", target or "client"), text)
+        else:
+            diagram.note(("", step.event.place.partition(">")[0]), text)
+    diagram.left_out += call.left_out
+    return diagram.lines()
+
+
+def listed_calls(
+    source: Source, count: int, *, failed: bool = False, wanted: Filter | None = None
+) -> list[dict[str, Any]]:
+    """Return the slowest or the last failed calls: their end, `seconds`, `caller` and `why`."""
+    ends = worst_calls(source, count, wanted or Filter(), failed=failed)
+    calls = calls_in(source, [end[2][CHAIN_ID] for end in ends])
+    return [
+        {
+            "slow": "call", "seconds": end[2][TOOK], "since": time_text(span_of(end)[0]),
+            "caller": CallEvent.of(end).place, "why": explain(call), **json.loads(as_json(end)),
+        }
+        for end, call in zip(ends, calls, strict=True)
+    ]  # fmt: skip
+
+
+def table(calls: list[dict[str, Any]]) -> Iterator[str]:
+    """Return listed calls as lines."""
+    fields = ("since", "caller", "type", "outcome", "chain_id", "why")
+    rows = [
+        (f"{it['seconds'] * 1000:.1f}", *(printable(it[name]) for name in fields)) for it in calls
+    ]
+    return aligned([HEADINGS, *rows], frozenset(range(1, len(HEADINGS))))

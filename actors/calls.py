@@ -1,0 +1,14 @@
+"""Calls in a trace, for the console and the reports of runs. These names are not public."""
+
+# ruff: noqa: PLC0414 - only public modules have `__all__`
+
+from actors._calls.explanation import explain as explain
+from actors._calls.search import CallRecords as CallRecords
+from actors._calls.search import files_as_source as files_as_source
+from actors._calls.search import records_of as records_of
+from actors._calls.search import with_silences as with_silences
+from actors._calls.structure import CallStructure as CallStructure
+from actors._views.calls import call_diagram as call_diagram
+from actors._views.calls import calls_in as calls_in
+from actors._views.calls import listed_calls as listed_calls
+from actors._views.calls import tree as tree

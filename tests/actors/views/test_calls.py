@@ -1,0 +1,208 @@
+"""Calls in made-up traces: the explanation names what the call waited for, and nothing else."""
+
+import json
+import os
+import random
+from pathlib import Path
+
+import pytest
+
+from actors.tracing import explain_calls
+from tests.actors.kit.trace_files import CHAIN, add, log, run, save
+
+ROUND, NEXT_ROUND = 0x51, 0x52
+
+
+class Story:
+    """The records of a request that n1 coordinates; times in milliseconds."""
+
+    def __init__(self, folder, capsys, skew_s):
+        self.folder, self.capsys, self.skew_s, self.rows = folder, capsys, skew_s, []
+        self.add(0, "n1", "note", "ClientRequest", message_id=CHAIN)
+
+    def add(self, ms, node, kind, name, actor="", **more):
+        self.rows.append(
+            (ms, node, kind, actor or f"/{node}/replicator", {"type_name": name, **more})
+        )
+
+    def trip(self, peer, sent, served=None, answered=None, round_id=ROUND):
+        self.add(sent, "n1", "note", "Write", message_id=round_id, cause=CHAIN, outcome=peer)
+        if served is not None:
+            self.add(served, peer, "note", "Write", cause=round_id, outcome="ok")
+        if answered is not None:
+            self.add(answered, "n1", "note", "Reply", chain=0, cause=round_id, outcome=peer)
+
+    def fault(self, ms, where, outcome, took=0.0):
+        cause = ROUND if ">" in where else 0
+        self.add(
+            ms, "net", "fault", "Write", where, chain=0, cause=cause, outcome=outcome, took=took
+        )
+
+    def files(self):
+        logs = {
+            node: log(node, anchor_s=1.7e9 + self.skew_s * (node == "n2"))
+            for _, node, *_ in self.rows
+        }
+        for ms, node, kind, actor, more in sorted(self.rows, key=lambda row: row[0]):
+            add(logs[node], ms / 1000, kind, actor, **more)
+        return [save(each, self.folder) for each in logs.values()]
+
+    def show(self, *view):
+        status, lines, error = run(self.capsys, *self.files(), *view)
+        assert (status, error) == (0, "")
+        return lines
+
+    def end(self, ms, outcome="ok"):
+        self.add(ms, "n1", "note", "set", cause=CHAIN, took=ms / 1000, outcome=outcome)
+        return explain_calls(self.files(), [CHAIN])[CHAIN]
+
+
+@pytest.fixture(params=[0.0, -7200.0, 5.0], ids="clock of n2 {:+} s".format)
+def story(request, tmp_path, capsys):
+    return Story(tmp_path, capsys, request.param)
+
+
+def test_drops_stand_where_they_struck(story):
+    for ms in (0, 200):
+        story.trip("n2", ms)
+        story.fault(ms, "n1>n2", "dropped: fault 1")
+    story.trip("n2", 400, 401, 402)
+    story.end(402)
+    *steps, why = story.show("--chain", "abc", "--tree")[1:]
+    assert [line[14:] for line in steps] == [
+        "n1 gets ClientRequest",
+        "n1 sends Write to n2",
+        "  n1>n2 Write dropped by fault 1",
+        "  n1 sends it to n2 again",
+        "  n1>n2 Write dropped by fault 1",
+        "  n1 sends it to n2 again",
+        "  n2 gets Write: ok",
+        "  n1 has the answer of n2",
+        "n1 set: ok after 402 ms",
+    ]
+    assert why == "waited 400 ms for n2: 2 frames dropped by fault 1"
+
+
+def test_a_fault_at_an_owner_that_was_not_needed_is_not_blamed(story):
+    story.trip("n2", 0, 4, 8)
+    story.trip("n3", 0, 300, 301)
+    story.fault(0, "n1>n3", "delayed: fault 1", 0.3)
+    assert story.end(8) == "waited 8.0 ms for n2: the round trip from n1"
+
+
+def test_a_hedge_blames_the_owner_that_did_not_answer(story):
+    story.trip("n3", 0)
+    story.trip("n2", 50, 51, 52)
+    assert story.end(52) == "waited 50 ms for n3: no answer reached n1"
+
+
+def test_a_timeout_does_not_blame_an_owner_that_answered_late(story):
+    story.trip("n2", 0, 400, 800)
+    story.trip("n3", 0)
+    assert story.end(1000, "timeout") == "waited 1000 ms for n3: no answer reached n1"
+
+
+def test_a_slow_coordinator_does_not_blame_a_straggler(story):
+    story.trip("n3", 0)
+    story.trip("n2", 0, 0.5, 1)
+    story.trip("n2", 11, 11.5, 12, NEXT_ROUND)
+    assert story.end(52) == "waited 50 ms for n1: its own work"
+
+
+def test_a_coordinator_that_stood_still_does_not_blame_the_owner(story):
+    story.trip("n2", 0, 1, 300)
+    story.add(300, "n1", "note", "Stall", chain=0, took=0.29)
+    assert story.end(300) == "waited 290 ms for n1: it stood still for 290 ms or more"
+
+
+def test_a_stall_that_ended_long_before_the_answer_is_not_blamed(story):
+    story.trip("n2", 0, 1, 300)
+    story.add(100, "n1", "note", "Stall", chain=0, took=0.09)
+    assert story.end(300) == "waited 300 ms for n2: the round trip from n1"
+
+
+def test_a_pause_after_the_answer_has_left_is_not_blamed(story):
+    story.trip("n3", 0, 1, 301)
+    story.fault(1, "n3>n1", "delayed: fault 1", 0.3)
+    story.fault(5, "n3", "paused: fault 2", 1.0)
+    assert story.end(301) == "waited 300 ms for n3: delayed by fault 1"
+
+
+def test_the_disk_of_an_owner(story):
+    story.trip("n2", 0, 1, 202)
+    story.add(201, "n2", "wait", "disk", chain=0, cause=ROUND, took=0.2)
+    assert story.end(202) == "waited 200 ms for the disk of n2"
+
+
+def test_the_mailbox_of_an_owner(story):
+    story.add(201, "n2", "deliver", "PeerBatch", chain=0, waited=0.2)
+    story.trip("n2", 0, 201, 202)
+    assert story.end(202) == "waited 200 ms for n2: in the mailbox of /n2/replicator"
+
+
+@pytest.mark.parametrize(
+    ("name", "why"),
+    [
+        ("Stall", "it stood still for 100 ms or more"),
+        ("Other", "it stood still, or nothing reached it"),
+    ],
+)
+def test_a_gap_in_a_trace_is_a_stall_only_if_a_timer_proves_it(story, name, why):
+    story.add(-5, "n3", "handle", "Tick", chain=0)
+    story.trip("n3", 0, 300, 301)
+    story.add(300, "n3", "note", name, chain=0, took=0.1)
+    assert story.end(301) == f"waited 300 ms for n3: {why}"
+
+
+def test_lists_have_a_call_as_its_caller_saw_it_and_not_its_requests(story):
+    story.end(2, "timeout")
+    assert story.show("--failed")[1].split()[2:6] == ["n1", "set", "timeout", "abc"]
+    reported = {"actor": "c\x1b1", "chain": 7}
+    story.add(900, "n3", "attempt", "Write", message_id=CHAIN, outcome="n1", waited=0.9, **reported)
+    story.add(900, "n3", "call", "set", outcome="ok", took=0.4, waited=0.5, **reported)
+    assert story.show("--failed") == ["no call failed"]
+    (row,) = story.show("--slow")[1:]
+    assert row.split()[:6] == ["400.0", "22:13:20.000000", "c\\x1b1", "set", "ok", "7"]
+    tree = story.show("--chain", "7", "--tree")
+    assert row.endswith(tree[-1])
+    assert "".join(tree).isprintable()
+    assert json.loads(story.show("--slow", "--json")[0])["seconds"] == 0.4
+
+
+def test_a_pipe_is_read_like_a_file(story, capsys):
+    story.end(2)
+    out, into = os.pipe()
+    with os.fdopen(out), os.fdopen(into, "wb") as pipe:
+        pipe.write(Path(story.files()[0]).read_bytes())
+        pipe.close()
+        assert run(capsys, f"/dev/fd/{out}", "--slow")[1] == story.show("--slow")
+
+
+def test_any_mix_of_records_is_shown(tmp_path, capsys):
+    for seed in range(60):
+        pick, story = random.Random(seed).choice, Story(tmp_path, capsys, 0.0)
+        nodes, ids = ("n1", "n2"), (0, CHAIN, ROUND)
+        for _ in range(seed):
+            story.add(
+                pick(range(50)),
+                pick(nodes),
+                pick(("note", "call", "attempt", "answer", "wait", "fault")),
+                pick(("set", "Key", "Stall", "disk")),
+                pick(("", "", "c1", "n1>n2")),
+                message_id=pick(ids),
+                cause=pick(ids),
+                chain=pick(ids),
+                outcome=pick((*nodes, "", "ok", "paused: x")),
+                took=pick((0.0, 0.01, -0.01)),
+            )
+        for view in ("--tree", "--sequence", "--failed"):
+            assert story.show("--chain", "abc", view)
+
+
+def test_files_of_release_0_2_0_are_explained(capsys):
+    files = sorted(Path(__file__).with_name("traces-0.2.0").iterdir())
+    status, (_, row), _ = run(capsys, *files, "--slow", "1")
+    assert status == 0
+    _, tree, _ = run(capsys, *files, "--chain", row.split()[5], "--tree")
+    assert {line.split()[2] for line in tree if " gets " in line} == {"n1", "n2", "n3"}
+    assert tree[-1] == "waited 100 ms for n3: it stood still, or nothing reached it"
