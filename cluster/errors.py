@@ -53,7 +53,7 @@ class ClusterError(Exception):
     detail: int = 0
     """The `FailureDetail` of a node's refusal; 0 for other errors."""
     chain: int = 0
-    """The id of the failed call in traces; 0: it failed before it began, as for a bad argument."""
+    """The id of the failed call in traces; 0 if no request has failed, as for a bad argument."""
 
     def __init_subclass__(cls, **options: Any) -> None:
         super().__init_subclass__(**options)
@@ -63,6 +63,13 @@ class ClusterError(Exception):
     def with_detail(self, detail: int) -> Self:
         """Set `detail`, and return this error."""
         self.detail = detail
+        return self
+
+    def with_chain(self, chain: int) -> Self:
+        """Set `chain` unless it is set, name it in tracebacks, and return this error."""
+        if chain and not self.chain:
+            self.chain = chain
+            self.add_note(f"chain {chain:x} in the traces of the nodes")
         return self
 
 

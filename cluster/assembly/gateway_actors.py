@@ -138,7 +138,7 @@ def _http(wiring: Wiring, gateway: GatewayParts) -> HttpActor:
     data = DataEndpoints(
         client.cache, config.value_max_bytes, config.read_consistency, config.write_consistency
     )
-    app = make_app(_control(wiring), data)
+    app = make_app(_control(wiring), data, wiring.node)
     return HttpActor(
         app,
         client,

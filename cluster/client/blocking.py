@@ -253,7 +253,7 @@ class Cache:
 
     @property
     def last_chain(self) -> int:
-        """Chain id of the last request, to find it in the traces of the nodes; 0: none."""
+        """The id in traces of the call that has ended last; 0: none."""
         return self._session.last_chain
 
     def statistics(self) -> Statistics:

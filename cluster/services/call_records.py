@@ -4,9 +4,29 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 from actors.tracing import TraceLog
-from cluster.core.telemetry.calls import Call
+from cluster.core.telemetry.calls import OK, SLOW_S, Call
+from cluster.core.telemetry.slow_requests import SlowRequest
+from cluster.core.values import Level
+from cluster.services.node_context import NodeContext
 
 KEY_BYTES_MAX: Final = 100
+
+
+def note_call(node: NodeContext, actor: str, call: Call, now: float) -> None:
+    """Record a call at a node, and offer it to the list of slow requests."""
+    record_call(node.trace, actor, call, now)
+    if call.took_s > SLOW_S or call.outcome != OK:
+        slow = SlowRequest(
+            took_s=call.took_s,
+            at_ms=node.environment.wall_ms() - int(1000 * (now - call.ended)),
+            op=call.name,
+            level=next((each.name for each in Level if each == call.level), ""),
+            outcome=call.outcome,
+            chain=call.chain,
+            keys=(call.key,) if call.key else (),
+            key_count=call.key_count,
+        )
+        node.actor("replicator").tell(slow)
 
 
 def record_call(trace: TraceLog, actor: str, call: Call, now: float) -> None:

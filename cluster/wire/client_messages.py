@@ -86,6 +86,7 @@ CLIENT_MESSAGES: Final[Mapping[int, type[Any]]] = MappingProxyType(
         15: op.AtomicReply,
         16: Follow,
         17: Changed,
+        18: op.CallReport,
         22: op.ReplicaWriteReply,
         24: op.ReplicaReadReply,
         31: RingRequest,

@@ -24,7 +24,7 @@ PROTOCOL_VERSION_MIN: Final = 1
 PROTOCOL_VERSION: Final = 1
 """The newest protocol version that this release supports."""
 
-REQUEST_TAG_MAX: Final = 16
+REQUEST_TAG_MAX: Final = 18
 """The highest tag of client requests that this release knows."""
 
 NONCE_BYTES: Final = 32

@@ -1,6 +1,9 @@
 """The chain id by which a caller finds its last request in the traces of the nodes."""
 
-from cluster.core.messages.operations import Read, Write, chain_of
+import pytest
+
+from cluster.core.messages.operations import FailureCode, Read, Refused, Write, chain_of
+from cluster.errors import WrongValue
 from tests.client.kit.fake_cluster import everywhere, until
 
 
@@ -30,3 +33,15 @@ async def test_every_session_has_chains_of_its_own(town):
         assert half
         await one.delete("key")
         assert one.last_chain >> 32 == half
+
+
+@everywhere()
+async def test_a_failed_call_is_reported_while_the_client_is_idle(town):
+    for node in town.nodes:
+        node.script = lambda message: Refused(message.request_id, FailureCode.WRONG_VALUE, "no")
+    async with town.connect() as cache:
+        with pytest.raises(WrongValue) as raised:
+            await cache.incr("key")
+        await until(lambda: any(node.reports for node in town.nodes))
+    [report] = [each for node in town.nodes for each in node.reports]
+    assert (report.chain, report.name, report.key) == (raised.value.chain, "incr", b"key")

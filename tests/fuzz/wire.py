@@ -10,6 +10,7 @@ import msgpack
 from cluster.core.identity.proofs import key_of
 from cluster.core.messages.following import Follow
 from cluster.core.messages.operations import (
+    CallReport,
     ClientRequest,
     DirectRequest,
     ReplicaReadReply,
@@ -50,6 +51,7 @@ CODECS = {name: Codec(name) for name in ("msgpack", "json")}
 HANDSHAKE = (Hello, Welcome, Reject, Challenge, Proof)
 REQUESTS = (
     *ClientRequest.__args__, *DirectRequest.__args__, Settled, Follow, RingRequest, ControlRequest,
+    CallReport,
 )  # fmt: skip
 """Messages of clients."""
 AMONG_NODES = (

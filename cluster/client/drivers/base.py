@@ -68,8 +68,10 @@ class Driver(Protocol):
             WrongContext: the client does not work in this thread, process or event loop.
         """
 
-    def run(self, operation: BatchOperation) -> Awaitable[Any]:
+    def run(self, operation: BatchOperation, name: str = "") -> Awaitable[Any]:
         """Start an operation; await the returned object until every key has its outcome.
+
+        With the `name` of a method it is a call in traces.
 
         Raises:
             Unavailable: the client is closed.

@@ -183,8 +183,12 @@ class ClientConnections:
     def close(self, reason: str) -> None:
         """Fail all operations in flight, and close all connections."""
         self.core.close(reason)
-        for operation in self.actions.take()[3]:
+        if completed := self.actions.take()[3]:
+            self.core.calls.completed(completed, self._now())
+        for operation in completed:
             self._sockets.complete(operation)
+        if self.core.calls.pending:
+            self._report(self._now())
         for address, channel in self._channels.items():
             self._hang_up(address, channel, CLOSE_NORMAL, "")
         self._channels = {}
@@ -264,6 +268,10 @@ class ClientConnections:
         self.core.tick(now)
         self.actions.wake_by(self._give_up_at)
         self.carry_out()
+        if (calls := self.core.calls).due_at < inf:
+            if now >= calls.due_at:
+                self._report(now)
+            self.actions.wake_by(calls.due_at)
 
     def carry_out(self) -> None:
         """Carry out the actions of the core; called after every event."""
@@ -272,6 +280,7 @@ class ClientConnections:
             actions.dirty = False
             if actions.completed:
                 completed, actions.completed = actions.completed, []
+                self.core.calls.completed(completed, self._now())
                 for operation in completed:
                     sockets.complete(operation)
             if actions.closes:
@@ -288,6 +297,14 @@ class ClientConnections:
                     self._flush(address)
 
     # ---------------------------------------------------------------- inside
+
+    def _report(self, now: float) -> None:
+        """Tell a node about calls that have ended."""
+        found = self.core.reports(now)
+        if found and (channel := self._channels.get(found[0])):
+            for data in self._framed(channel, found[1], now):
+                if not self._sockets.send(found[0], data):
+                    channel.is_full = True
 
     def _dial(self, address: str) -> None:
         websocket = self._sockets.dial(address) or ClientWebSocket(

@@ -22,10 +22,10 @@ from cluster.client.drivers import host
 from cluster.client.drivers.access import ClientAccess
 from cluster.client.drivers.client_connections import ClientConnections
 from cluster.client.drivers.limits import ATTEMPT_S
+from cluster.client.machine.call_log import begin
 from cluster.client.machine.core import ClientCore
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.machine.statistics import Statistics
-from cluster.client.machine.trace_context import current_context
 from cluster.errors import Unavailable, WrongContext
 from cluster.net.addresses import parse_address
 from cluster.net.tcp.dns_threads import LookupResult, SocketAddress, find
@@ -207,7 +207,7 @@ class AsyncioDriver:
             raise WrongContext(self._closed) if self._is_forked else self._elsewhere()
         return self.now() + timeout_s
 
-    def run(self, operation: BatchOperation) -> Awaitable[Any]:
+    def run(self, operation: BatchOperation, name: str = "") -> Awaitable[Any]:
         """Start an operation; await the returned object until every key has its outcome.
 
         Raises:
@@ -216,7 +216,7 @@ class AsyncioDriver:
         """
         if self._closed:
             raise (WrongContext if self._is_forked else Unavailable)(self._closed)
-        operation.trace = current_context()
+        begin(operation, name, self.now())
         self.core.submit(operation)
         if not self._is_send_scheduled and self.core.actions.dirty:
             self._is_send_scheduled = True
@@ -224,6 +224,7 @@ class AsyncioDriver:
         elif self.core.actions.wake_at < self._wakes_at:
             self.set_timer()  # it waits, and may have the earliest deadline
         if operation.done:
+            self.core.calls.completed((operation,), self.now())
             return asyncio.sleep(0)
         operation.waiter = future = self._loop.create_future()
         return self._outcome(operation, future)
@@ -262,6 +263,7 @@ class AsyncioDriver:
             Unavailable: no node answered in time, or all refused the handshake.
         """
         connections = self.connections
+        self.core.calls.on_due = self._wake
         connections.carry_out()
         self.set_timer()
         with contextlib.suppress(TimeoutError):
@@ -310,12 +312,16 @@ class AsyncioDriver:
     def set_timer(self) -> None:
         """Set the timer to the time of the exchange's next `tick`; called after every event."""
         self._news.set()
-        wake_at = self.connections.actions.wake_at
+        wake_at = min(self.connections.actions.wake_at, self.core.calls.due_at)
         if wake_at < self._wakes_at and not self._closed:
             if self._timer is not None:
                 self._timer.cancel()
             self._wakes_at = wake_at
             self._timer = self._loop.call_later(max(0.0, wake_at - self.now()), self._tick)
+
+    def _wake(self) -> None:
+        if not self._closed and not self._loop.is_closed():
+            self._loop.call_soon_threadsafe(self.set_timer)
 
     def _settle(self) -> None:
         self._is_send_scheduled = False
@@ -334,6 +340,7 @@ class AsyncioDriver:
         except BaseException:  # the caller was cancelled or garbage-collected
             operation.waiter = None
             self.core.forget(operation)
+            self.core.calls.completed((operation,), self.now())
             raise
 
     def _start(

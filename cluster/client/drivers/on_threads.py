@@ -31,10 +31,10 @@ from cluster.client.drivers.access import ClientAccess
 from cluster.client.drivers.background import CHECK_EVERY_S, Background, IdleWatch
 from cluster.client.drivers.client_connections import ClientConnections
 from cluster.client.drivers.plain_sockets import PlainSockets
+from cluster.client.machine.call_log import begin
 from cluster.client.machine.core import ClientCore
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.machine.statistics import Statistics
-from cluster.client.machine.trace_context import current_context
 from cluster.errors import Timeout, Unavailable, WrongContext
 from cluster.wire.codec import CodecName
 
@@ -166,11 +166,11 @@ class ThreadsDriver:
         """Return the time `timeout_s` seconds from now, on the client's clock."""
         return self.now() + timeout_s
 
-    def run(self, operation: BatchOperation) -> Awaitable[None]:
+    def run(self, operation: BatchOperation, name: str = "") -> Awaitable[None]:
         """Run an operation; returns when every key has its outcome."""
         self._refuse_nesting()
-        caller, operation.trace = _Caller(), current_context()
-        operation.waiter = caller
+        begin(operation, name, self.now())
+        operation.waiter = caller = _Caller()
         is_nested = self._leader_thread == caller.thread  # called by a signal handler
         try:
             self._asked.append(operation)
@@ -323,7 +323,7 @@ class ThreadsDriver:
         connections = self._connections
         self._sockets.handle(happened, connections)
         self._checked_at = now = self.now()
-        if connections.actions.wake_at <= now:
+        if connections.actions.wake_at <= now or connections.core.calls.due_at <= now:
             connections.tick()
 
     def _handle_missed_events(self) -> None:
@@ -554,6 +554,7 @@ class ThreadsDriver:
                 elif operation in self._waiting:
                     del self._waiting[operation]
                     connections.core.forget(operation)
+                    connections.core.calls.completed((operation,), self.now())
                 if self._leader is operation:
                     self._leader = None
                 self._end()

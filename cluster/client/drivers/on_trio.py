@@ -21,9 +21,9 @@ from cluster.client.drivers.client_connections import ClientConnections
 from cluster.client.drivers.framing import WholeFrames
 from cluster.client.drivers.limits import DIAL_TIMEOUT_S
 from cluster.client.drivers.loops import elsewhere
+from cluster.client.machine.call_log import begin
 from cluster.client.machine.core import ClientCore
 from cluster.client.machine.operation import BatchOperation
-from cluster.client.machine.trace_context import current_context
 from cluster.environment import Environment
 from cluster.errors import ConnectionLost, Unavailable, WrongContext
 from cluster.net.forking import notify_after_fork
@@ -100,6 +100,8 @@ class TrioDriver:
         )  # fmt: skip
         self.core: Final[ClientCore] = self._connections.core
         self.statistics: Final = self.core.statistics
+        self.core.calls.on_call = getattr(environment, "on_call", None)
+        self.core.calls.on_due = self._wake
         self._environment = environment
         self._nursery = nursery
         self._by_address: dict[str, _TrioConnection] = {}
@@ -134,7 +136,7 @@ class TrioDriver:
         except RuntimeError:  # trio's own text does not name the client or a solution
             raise elsewhere("a client that was connected in trio") from None
 
-    def run(self, operation: BatchOperation) -> Awaitable[Any]:
+    def run(self, operation: BatchOperation, name: str = "") -> Awaitable[Any]:
         """Start an operation; await the returned object until every key has its outcome.
 
         If the caller is cancelled, its operation is dropped. This is not a coroutine itself, which
@@ -152,7 +154,7 @@ class TrioDriver:
                 "this client was connected in another trio.run: connect once in each, or pass the "
                 "call on by trio.from_thread.run"
             )
-        operation.trace = current_context()
+        begin(operation, name, self.now())
         core.submit(operation)
         if self._worker is not None and (
             core.actions.dirty or core.actions.wake_at < self._wakes_at
@@ -160,9 +162,10 @@ class TrioDriver:
             trio.lowlevel.reschedule(self._worker)
             self._worker = None
         if operation.done:
+            core.calls.completed((operation,), self.now())
             return trio.lowlevel.checkpoint()  # noqa: ASYNC105 - the caller awaits it
         operation.waiter = trio.lowlevel.current_task()
-        abort = partial(_leave, core, operation)
+        abort = partial(_leave, self, operation)
         return trio.lowlevel.wait_task_rescheduled(abort)  # noqa: ASYNC105 - as above
 
     def start_soon(self, function: Callable[..., Awaitable[None]], *arguments: Any) -> None:
@@ -212,6 +215,8 @@ class TrioDriver:
             "'spawn' or by trio.run_process"
         )
         if in_trio:
+            self.core.calls.on_call = lambda _: None  # the parent reports them
+            self.core.calls.pending.clear()
             self._connections.close("this process was forked off")
 
     # ---------------------------------------------------------------- time and callers
@@ -227,6 +232,13 @@ class TrioDriver:
                     self._wind()
                     self._worker = trio.lowlevel.current_task()
                     await trio.lowlevel.wait_task_rescheduled(self._stop_waiting)
+
+    def _wake(self) -> None:
+        """Have `_work` tick; from another thread, this is left to its next turn."""
+        is_here = trio.lowlevel.in_trio_run() and trio.lowlevel.current_trio_token() is self._run
+        if is_here and self._worker is not None and not self._closed:
+            trio.lowlevel.reschedule(self._worker)
+            self._worker = None
 
     def _stop_waiting(self, _: Any) -> trio.lowlevel.Abort:
         self._worker = None
@@ -345,8 +357,9 @@ def _buggified_options(environment: Environment) -> dict[str, Any]:
     return options
 
 
-def _leave(core: ClientCore, operation: BatchOperation, _: Any) -> trio.lowlevel.Abort:
+def _leave(driver: TrioDriver, operation: BatchOperation, _: Any) -> trio.lowlevel.Abort:
     """Drop the operation of a cancelled caller."""
     operation.waiter = None
-    core.forget(operation)
+    driver.core.forget(operation)
+    driver.core.calls.completed((operation,), driver.now())
     return trio.lowlevel.Abort.SUCCEEDED

@@ -18,6 +18,7 @@ from math import inf
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final
 
+from cluster.client.machine.call_log import REPORT_AFTER_S, CallLog
 from cluster.client.machine.heartbeat import ASLEEP_S, Heartbeat, is_forgotten
 from cluster.client.machine.in_flight.answers import REPLY_TYPES, Answers
 from cluster.client.machine.in_flight.bundles import BYTES_MAX, FRAME_SHARE
@@ -36,7 +37,7 @@ from cluster.client.machine.routing import Router
 from cluster.client.machine.seen_stamps import SeenStamps
 from cluster.client.machine.statistics import Statistics, of_link
 from cluster.core.messages.following import Changed
-from cluster.core.messages.operations import Settled, chain_of
+from cluster.core.messages.operations import CallReport, Settled
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.values import CoreError
 from cluster.errors import InvalidValue
@@ -52,6 +53,9 @@ FORGOTTEN: Final = f"nothing was said for {ASLEEP_S:.0f} s: this client stood st
 
 KEYS_BEFORE_DIRECT: Final = 32
 """Keys that a client requests through coordinators before it uses the direct path."""
+
+REPORT_TAG: Final = 18
+"""The tag of `CallReport`, which nodes up to release 0.2.0 do not know."""
 
 SETTLED_EVERY: Final = 256
 """Requests to a node after which the client tells it which outcomes to drop from its reply
@@ -92,6 +96,7 @@ class ClientCore:
     ) -> None:
         self.session = session = SeenStamps()
         self.actions: Final = Actions()
+        self.calls: Final = CallLog(session_id)
         self.feed: Feed | None = None
         """Receives invalidations for the near cache; None: the client has none."""
         self.value_bytes_max = inf
@@ -113,8 +118,9 @@ class ClientCore:
         self._header = FrameHeader(0, 0, 0)
         """The header of the last frame; the next one has it, too, unless the clock has advanced."""
         self._operations = OperationsInFlight(
-            self._router, self._links, self._slow_nodes, rng, now, self.actions, in_flight_max
-        )
+            self._router, self._links, self._slow_nodes, rng, now, self.actions, in_flight_max,
+            session_id,
+        )  # fmt: skip
         self._requests: Final = self._operations.requests
         self._answers = Answers(
             session,
@@ -143,12 +149,6 @@ class ClientCore:
     def view(self) -> "RingView | None":
         """The ring by which requests are routed."""
         return self._router.view
-
-    @property
-    def last_chain(self) -> int:
-        """Chain id of the last request; 0: there was none."""
-        last_id = self._requests.last_id
-        return chain_of(self.session_id, last_id) if last_id else 0
 
     @property
     def members(self) -> Mapping[str, tuple[str, ...]]:
@@ -238,6 +238,24 @@ class ClientCore:
             header = FrameHeader(self.session.clock, header.epoch, header.digest)
             self._header = header
         return Flush(header, messages, link.writing)
+
+    def reports(self, now: float) -> tuple[str, Flush] | None:
+        """Take the calls to report, for the node that was heard last; None: no node takes them."""
+        calls = self.calls
+        links = [e for e in self._links.up.values() if e.request_tag_max >= REPORT_TAG]
+        link = max(links, key=lambda each: (not each.is_awaited, each.heard_at), default=None)
+        if link is None:
+            calls.due_at = inf if self._links.up else now + REPORT_AFTER_S
+            if self._links.up:  # all run an earlier release
+                calls.pending.clear()
+            return None
+        calls.due_at, messages = inf, []
+        while calls.pending:
+            call = calls.pending.popleft()
+            steps = [(float(now - step[0]), *step[1:]) for step in call.kept_steps()]
+            head = call.chain, call.name, call.key, call.key_count, call.level, call.outcome
+            messages.append(CallReport(*head, call.took_s, now - call.ended, steps))
+        return link.address, Flush(self._header, messages, has_more=False)
 
     def _add_notes(self, link: ClientLink, messages: list[Any]) -> None:
         """Add what the node should know besides the requests."""
@@ -374,6 +392,7 @@ class ClientCore:
             session_keys=len(self.session),
             links=tuple(map(of_link, self._links.by_address.values())),
             direct=0 if direct is None else direct.begun,
+            unreported_calls=self.calls.unreported,
             handed_over=0 if direct is None else direct.handed_over,
         )
 

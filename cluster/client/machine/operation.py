@@ -25,7 +25,9 @@ from cluster.core.messages.operations import (
     Write,
 )
 from cluster.core.storage.clock import STAMP_BYTES
+from cluster.core.telemetry.calls import Step
 from cluster.core.values import Level, Stamp
+from cluster.errors import ClusterError
 from cluster.wire.control import ControlRequest
 
 if TYPE_CHECKING:  # programs that only import the client need no links
@@ -100,6 +102,14 @@ class BatchOperation:
     """Whether its requests are no longer bundled with others."""
     trace: bytes = attrs.field(init=False, default=b"")
     """The span of the caller, sent with its requests; empty: it is not traced."""
+    origin: tuple[str, float, Any, Any] | None = attrs.field(init=False, default=None)
+    """Name, start, enclosing call and span, until `call_log` has seen its end."""
+    steps: tuple[list[Step], ...] = attrs.field(init=False, default=())
+    """The attempts and answers of each request that has carried some of it."""
+    chain: int = attrs.field(init=False, default=0)
+    """The chain of its first request that has carried nothing else; 0: there is none."""
+    error: ClusterError | None = attrs.field(init=False, default=None)
+    """The error of one of its keys."""
     waiter: Any = attrs.field(init=False, default=None)
     """The waiting caller, in a form that only the driver knows."""
 
@@ -151,10 +161,12 @@ class BatchOperation:
         if self.outcomes[index] is OPEN:
             self.outcomes[index] = outcome
             self.open -= 1
+            if type(outcome) is not bytes and isinstance(outcome, ClusterError):
+                self.error = outcome
 
     def set_same_outcome(self, indices: Sequence[int], outcome: Any) -> None:
         """Give many keys the same outcome."""
-        if type(indices) is range:  # a slice of a batch; nearly always all its keys are open
+        if type(indices) is range and type(outcome) is bytes:  # nearly always all keys are open
             piece, count = slice(indices.start, indices.stop), len(indices)
             if self.outcomes[piece].count(OPEN) == count:
                 self.outcomes[piece] = [outcome] * count
@@ -334,6 +346,8 @@ class NodePart:
     """Keys that were requested from another node as well, by index, because this node is late. If
     it refuses them, that does not count.
     """
+    steps: list[Step] | None = None
+    """The attempt and answer of the request in which it was sent last."""
 
     def index_of(self, position: int) -> int:
         """Return the index in the operation of the key at a position in the message."""

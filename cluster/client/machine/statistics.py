@@ -107,6 +107,7 @@ class Statistics:
         loads: problems of the cluster in `get_or_load`.
         near: counters of the near cache; None: the client has none.
         direct: operations that were started on the direct path: the client asked the owners itself.
+        unreported_calls: slow or failed calls that no node was told about, as there were too many.
         handed_over: how often a coordinator had to continue one of these.
     """
 
@@ -125,6 +126,7 @@ class Statistics:
     loads: LoadStatistics = attrs.field(factory=LoadStatistics)
     near: NearStatistics | None = None
     direct: int = 0
+    unreported_calls: int = 0
     handed_over: int = 0
 
 

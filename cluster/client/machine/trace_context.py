@@ -8,6 +8,7 @@ import sys
 from contextvars import ContextVar
 from typing import Any, Final
 
+from cluster.core.telemetry.calls import OK, Call
 from cluster.core.telemetry.spans import SPAN_ID_BYTES, TRACE_ID_BYTES
 
 CONTEXT: Final = "opentelemetry.context"
@@ -28,5 +29,29 @@ def current_context() -> bytes:
     span = trace.get_current_span().get_span_context()
     if not (span.is_valid and span.trace_flags.sampled):
         return ASKED_IN.get()
+    return _context_of(span)
+
+
+def start_span(name: str, context: bytes) -> tuple[Any, bytes]:
+    """Start the span of a traced call; returns it, or None, and the context for its requests."""
+    if context is ASKED_IN.get():
+        return None, context
+    trace: Any = sys.modules[TRACE]
+    span = trace.get_tracer("hypercache").start_span(name, kind=trace.SpanKind.CLIENT)
+    return (span, _context_of(span.get_span_context())) if span.is_recording() else (None, context)
+
+
+def end_span(span: Any, call: Call) -> None:
+    """End the span of a call, if it has one."""
+    if span is None:
+        return
+    span.set_attribute("db.system.name", "hypercache")
+    span.set_attribute("hypercache.chain", f"{call.chain or call.first_request:x}")
+    if call.outcome != OK:
+        span.set_status(sys.modules[TRACE].StatusCode.ERROR, call.outcome)
+    span.end()
+
+
+def _context_of(span: Any) -> bytes:
     trace_id, span_id = int(span.trace_id), int(span.span_id)
     return trace_id.to_bytes(TRACE_ID_BYTES, "big") + span_id.to_bytes(SPAN_ID_BYTES, "big")

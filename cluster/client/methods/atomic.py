@@ -10,7 +10,7 @@ from typing import Any, Final, TypeVar
 
 from cluster.client.entry import Consistency, Stamp
 from cluster.client.machine.operation import AtomicOperation
-from cluster.client.methods.calls import all_or_raise, single
+from cluster.client.methods.calls import all_or_raise, one_call, single
 from cluster.client.methods.data import DataCache
 from cluster.client.methods.retry_pauses import Waiting
 from cluster.client.values import (
@@ -167,16 +167,17 @@ class AtomicCache(DataCache):
             ValueTooLarge: the new value is larger than the nodes allow.
         """
         waiting = Waiting(self._driver, self._timeout_s if timeout is None else timeout)
-        while True:
-            was_stored, value = await self._try_update(key, function, ttl, timeout)
-            if was_stored:
-                return value
-            await waiting.pause(
-                Contended(
-                    "update: others changed the key at every attempt; nothing was "
-                    "written: try again, or wait longer (timeout)"
+        with one_call(self._driver, "update"):
+            while True:
+                was_stored, value = await self._try_update(key, function, ttl, timeout)
+                if was_stored:
+                    return value
+                await waiting.pause(
+                    Contended(
+                        "update: others changed the key at every attempt; nothing was "
+                        "written: try again, or wait longer (timeout)"
+                    )
                 )
-            )
 
     async def _try_update(
         self,
@@ -191,7 +192,7 @@ class AtomicCache(DataCache):
         between the read and the write, and that value.
         """
         operation = self._reading([self._key(key)], Consistency.LINEARIZABLE, timeout_s)
-        await self._run(operation)
+        await self._run(operation, "update")
         record = single(operation.outcomes)
         if has_value(record):
             value = function(self._values.decode(record))
@@ -265,7 +266,9 @@ class AtomicCache(DataCache):
         """Run one atomic operation on each of several keys; returns outcomes and errors by key."""
         level, deadline = self._how(Consistency.LINEARIZABLE, timeout_s)
         operation = AtomicOperation(level, deadline, keys, kind, bodies, [], ttl_to_ms(ttl))
-        outcomes = dict(zip(items, await self._run_unique(keys, operation), strict=True))
+        outcomes = dict(
+            zip(items, await self._run_unique(keys, operation, f"{kind.verb}_many"), strict=True)
+        )
         errors = {key: each for key, each in outcomes.items() if isinstance(each, ClusterError)}
         return {key: each for key, each in outcomes.items() if key not in errors}, errors
 

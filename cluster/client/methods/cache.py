@@ -15,7 +15,7 @@ from cluster.client.entry import Consistency
 from cluster.client.machine.operation import ControlOperation
 from cluster.client.machine.statistics import Statistics
 from cluster.client.methods.atomic import AtomicCache
-from cluster.client.methods.calls import single
+from cluster.client.methods.calls import one_call, single
 from cluster.client.methods.lease import Lease
 from cluster.client.methods.load_request import Loading
 from cluster.client.methods.loads import Loads
@@ -113,9 +113,7 @@ class Cache(AtomicCache):
         key = encode_key(name) + LOCK_SUFFIX
         new_waiting = partial(Waiting, self._driver, check_timeout(timeout))
         return LockBlock(
-            lambda: hold(
-                name, self._lease(key, seconds_of(ttl)), new_waiting, self._driver.new_block
-            )
+            lambda: hold(name, self._lease(key, seconds_of(ttl)), new_waiting, self._driver)
         )
 
     async def get_or_load(
@@ -219,7 +217,8 @@ class Cache(AtomicCache):
         """
         level, _ = self._how(consistency, timeout)
         delete_many = partial(self.delete_many, consistency=level, timeout=timeout)
-        await self._listed(prefix, "", timeout).delete(delete_many)
+        with one_call(self._driver, "clear"):
+            await self._listed(prefix, "", timeout).delete(delete_many)
 
     def _listed(self, prefix: Key, match: Key, timeout: Duration | None) -> "KeyIterator":
         from cluster.client.methods.listing import KeyIterator  # noqa: PLC0415 - most programs do without
@@ -258,13 +257,12 @@ class Cache(AtomicCache):
 
     @property
     def last_chain(self) -> int:
-        """Chain id of the last request, to find it in the traces of the nodes; 0: none.
+        """The id in traces of the call that has ended last; 0: none.
 
-        It is meant for callers that make one request at a time. A batch travels as several
-        requests, and this is the id of the last one. Requests that were sent as one bundle share
-        one chain id, which may be that of another caller's request.
+        It is meant for callers that make one call at a time. Reading it makes the client report
+        that call to a node, as it does with slow and failed ones.
         """
-        return self._driver.core.last_chain
+        return self._driver.core.calls.last_chain()
 
     def statistics(self) -> Statistics:
         """Return the client's counters and the state of every connection."""

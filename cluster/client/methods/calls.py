@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import attrs
 
 from cluster.client.entry import Consistency, Stamp
+from cluster.client.machine.call_log import WholeCall
 from cluster.client.machine.operation import (
     AtomicOperation,
     BatchOperation,
@@ -31,6 +32,7 @@ from cluster.client.values import (
     ttl_to_ms,
 )
 from cluster.core.messages.operations import AtomicKind
+from cluster.core.telemetry.calls import Call
 from cluster.core.values import COUNTER_BITS
 from cluster.errors import BatchError, ClusterError, ValueTooLarge
 
@@ -42,6 +44,7 @@ if TYPE_CHECKING:
 K = TypeVar("K", str, bytes, str | bytes)
 
 _MS: Final = 1000
+_VERBS: Final = {kind: kind.verb for kind in AtomicKind}
 
 
 class Calls:
@@ -57,7 +60,7 @@ class Calls:
         """
         self._driver = driver
         self._near = near
-        self._run: Callable[[BatchOperation], Awaitable[Any]] = (near or driver).run
+        self._run: Callable[[BatchOperation, str], Awaitable[Any]] = (near or driver).run
         self._consistency = settings.consistency
         self._timeout_s = settings.timeout_s
         self._values = ValueCodec(settings.serializer)
@@ -104,14 +107,16 @@ class Calls:
         level, deadline = self._how(consistency, timeout_s)
         return ReadOperation(level, deadline, keys)
 
-    async def _run_unique(self, encoded: list[bytes], operation: BatchOperation) -> list[Any]:
+    async def _run_unique(
+        self, encoded: list[bytes], operation: BatchOperation, name: str
+    ) -> list[Any]:
         """Run an operation with each key once; returns an outcome for each key of the caller."""
         if not encoded:
             await self._driver.sleep(0)
             return []
         operation, too_large = self._without_too_large(operation)
         if operation.keys:
-            await self._run(operation)
+            await self._run(operation, name)
         if len(operation.keys) == len(encoded):
             return operation.outcomes
         by_key = dict(zip(operation.keys, operation.outcomes, strict=True)) | too_large
@@ -149,7 +154,7 @@ class Calls:
         operation = AtomicOperation(
             level, deadline, [self._key(key)], kind, bodies, conditions, ttl_ms
         )
-        await self._run(operation)
+        await self._run(operation, _VERBS[kind])
         outcome: tuple[bytes, bytes | None] = single(operation.outcomes)
         return outcome
 
@@ -173,6 +178,11 @@ class Calls:
 
 class _TooLargeInBatch(BatchError, ValueTooLarge):
     """Some values of a batch are too large; programs can catch either base class."""
+
+
+def one_call(driver: "Driver", name: str) -> WholeCall:
+    """Return a block whose operations are one call in traces."""
+    return WholeCall(Call(name, driver.deadline(0.0)), driver.now, driver.core.calls.end)
 
 
 def cluster_time_s(driver: "Driver") -> float:
@@ -214,5 +224,5 @@ def all_or_raise(
             f"{method}: {len(errors)} of {asked} keys failed, see `errors`; the first: {first}",
             results,
             errors,
-        )
+        ).with_chain(max(error.chain for error in errors.values()))
     return results

@@ -59,7 +59,7 @@ class DataCache(Calls):
             if held is not MISSED:
                 return default if held is ABSENT else held
         operation = self._reading([encoded], consistency, timeout)
-        await self._run(operation)
+        await self._run(operation, "get")
         record = single(operation.outcomes)
         return self._values.decode(record) if has_value(record) else default
 
@@ -79,7 +79,7 @@ class DataCache(Calls):
             InvalidValue: the value cannot be decoded.
         """
         operation = self._reading([self._key(key)], consistency, timeout)
-        await self._run(operation)
+        await self._run(operation, "get_entry")
         record = single(operation.outcomes)
         if not has_value(record):
             return None
@@ -105,7 +105,9 @@ class DataCache(Calls):
         Raises:
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
         """
-        return await self.ttl(key, consistency=consistency, timeout=timeout) is not None
+        operation = self._reading([self._key(key)], consistency, timeout)
+        await self._run(operation, "exists")
+        return has_value(single(operation.outcomes))
 
     async def ttl(
         self,
@@ -122,7 +124,7 @@ class DataCache(Calls):
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
         """
         operation = self._reading([self._key(key)], consistency, timeout)
-        await self._run(operation)
+        await self._run(operation, "ttl")
         record = single(operation.outcomes)
         if not has_value(record):
             return None
@@ -158,7 +160,7 @@ class DataCache(Calls):
         level, deadline = self._how(consistency, timeout)
         ttl_ms = 0 if ttl is None else ttl_to_ms(ttl)
         operation = WriteOperation(level, deadline, [self._key(key)], [body], ttl_ms)
-        await self._run(operation)
+        await self._run(operation, "set")
         return Stamp(single(operation.outcomes))
 
     @overload
@@ -199,7 +201,7 @@ class DataCache(Calls):
         if expected is None:
             level, deadline = self._how(consistency, timeout)
             operation = DeleteOperation(level, deadline, [self._key(key)])
-            await self._run(operation)
+            await self._run(operation, "delete")
             return Stamp(single(operation.outcomes))
         if consistency is not None:
             raise InvalidValue("delete with `expected` is always LINEARIZABLE: leave consistency")
@@ -228,7 +230,7 @@ class DataCache(Calls):
             raise InvalidValue("touch needs a ttl in seconds; expire takes None, for no end")
         level, deadline = self._how(consistency, timeout)
         operation = TouchOperation(level, deadline, [self._key(key)], ttl_to_ms(ttl))
-        await self._run(operation)
+        await self._run(operation, "touch")
         return bool(single(operation.outcomes))
 
     async def expire(
@@ -258,7 +260,7 @@ class DataCache(Calls):
         """
         level, deadline = self._how(consistency, timeout)
         operation = ExpireOperation(level, deadline, [self._key(key)], ttl_to_ms(ttl))
-        await self._run(operation)
+        await self._run(operation, "expire")
         return bool(single(operation.outcomes))
 
     # ---------------------------------------------------------------- batches
@@ -293,7 +295,7 @@ class DataCache(Calls):
     ) -> tuple[dict[K, Any], dict[K, ClusterError]]:
         """Ask the nodes for several keys; returns the values and the errors."""
         operation = self._reading(list(dict.fromkeys(encoded)), consistency, timeout_s)
-        outcomes = await self._run_unique(encoded, operation)
+        outcomes = await self._run_unique(encoded, operation, "get_many")
         found: dict[K, Any] = {}
         errors: dict[K, ClusterError] = {}
         decode = self._values.decode
@@ -368,7 +370,7 @@ class DataCache(Calls):
         ttl_ms = ttl_to_ms(ttl)
         level, deadline = self._how(consistency, timeout)
         operation = WriteOperation(level, deadline, list(unique), bodies, ttl_ms)
-        outcomes = await self._run_unique(encoded, operation)
+        outcomes = await self._run_unique(encoded, operation, "set_many")
         return stamps_of("set_many", keys, outcomes)
 
     async def delete_many(
@@ -389,5 +391,5 @@ class DataCache(Calls):
         encoded = self._keys(asked)
         level, deadline = self._how(consistency, timeout)
         operation = DeleteOperation(level, deadline, list(dict.fromkeys(encoded)))
-        outcomes = await self._run_unique(encoded, operation)
+        outcomes = await self._run_unique(encoded, operation, "delete_many")
         return stamps_of("delete_many", asked, outcomes)

@@ -33,8 +33,9 @@ from typing import TYPE_CHECKING, Any, Final
 import attrs
 
 from cluster.client.entry import Consistency, Entry
+from cluster.client.machine.call_log import waiting_for
 from cluster.client.machine.statistics import LoadStatistics
-from cluster.client.methods.calls import cluster_time_s
+from cluster.client.methods.calls import cluster_time_s, one_call
 from cluster.client.methods.data import DataCache
 from cluster.client.methods.lease import Lease
 from cluster.client.methods.load_request import Loading
@@ -139,12 +140,13 @@ class Loads:
         if held is not MISSED and held is not ABSENT:
             return held
         waiting = Waiting(self._driver, timeout_s)
-        entry, fault = await self._read_first(wanted, min(self._call_timeout_s, timeout_s))
-        if entry is None:
-            return await self._get_missing(wanted, fault, waiting)
-        if self._is_fresh(wanted, entry):
-            return entry.value
-        return await self._refresh(wanted, entry)
+        with one_call(self._driver, "get_or_load"):
+            entry, fault = await self._read_first(wanted, min(self._call_timeout_s, timeout_s))
+            if entry is None:
+                return await self._get_missing(wanted, fault, waiting)
+            if self._is_fresh(wanted, entry):
+                return entry.value
+            return await self._refresh(wanted, entry)
 
     # ---------------------------------------------------------------- there is no value
 
@@ -157,7 +159,9 @@ class Loads:
         has_waited = False
         try:  # Ctrl-C in a thread may come as soon as the turn is ours
             while (turn := self._turns.setdefault(key, mine)) is not mine:  # one step for threads
-                if not await turn.over.wait(waiting.left_s):
+                with waiting_for("loader"):
+                    is_over = await turn.over.wait(waiting.left_s)
+                if not is_over:
                     raise _others_load()
                 if has_waited or turn.is_second:
                     turn.raise_failure()
@@ -268,7 +272,8 @@ class Loads:
     async def _call(self, wanted: Loading, turn: _Turn) -> Any:
         """Call the loader, for all callers of this process."""
         try:
-            value = await wanted.load()
+            with waiting_for("loader"):
+                value = await wanted.load()
         except Exception as error:
             from cluster.client._interruption import is_of_signal_handler  # noqa: PLC0415 - seldom needed
 

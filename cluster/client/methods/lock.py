@@ -17,7 +17,6 @@ happens without such tokens.
 from collections.abc import AsyncIterator, Callable
 from contextlib import (
     AbstractAsyncContextManager,
-    AbstractContextManager,
     AsyncContextDecorator,
     asynccontextmanager,
 )
@@ -27,13 +26,14 @@ from typing import TYPE_CHECKING, Final
 import attrs
 
 from cluster.client.entry import Stamp
+from cluster.client.methods.calls import one_call
 from cluster.client.methods.lease import Lease
 from cluster.client.methods.retry_pauses import PASSING, Waiting
 from cluster.client.values import Key
 from cluster.errors import ClusterError, Contended, LockLost, WrongContext
 
 if TYPE_CHECKING:
-    from cluster.client.drivers.base import Block
+    from cluster.client.drivers.base import Driver
 
 LOCK_SUFFIX: Final = b":lock"
 """Added to a lock's name to make its key. So the lock does not touch a value stored under that
@@ -105,13 +105,14 @@ async def hold(
     name: Key,
     lease: Lease,
     new_waiting: Callable[[], Waiting],
-    new_block: Callable[[], AbstractContextManager["Block"]],
+    driver: "Driver",
 ) -> AsyncIterator[Lock]:
     """Hold a lease as a lock while a block runs; see `Cache.lock`."""
     try:
-        await _take(lease, new_waiting())
+        with one_call(driver, "lock"):
+            await _take(lease, new_waiting())
         assert lease.token is not None, "it was taken"
-        with new_block() as block:
+        with driver.new_block() as block:
             async with lease.held(on_loss=block.cancel):
                 yield Lock(name, lease.token, lease)
     finally:

@@ -2,11 +2,13 @@
 
 from typing import TYPE_CHECKING, Final
 
+from cluster.client.machine.call_log import waiting_for
 from cluster.client.values import Duration, check_timeout
 from cluster.core.backoff import RetryDelays
 from cluster.errors import (
     ClockSkew,
     ClusterError,
+    Contended,
     Draining,
     InternalError,
     NotOwner,
@@ -68,4 +70,5 @@ class Waiting:
         delay_s = self._backoff.next_delay()
         if isinstance(why, Overloaded):
             delay_s += why.retry_after_s
-        await self._sleep(min(delay_s, left_s))
+        with waiting_for("contention" if isinstance(why, Contended) else "backoff"):
+            await self._sleep(min(delay_s, left_s))

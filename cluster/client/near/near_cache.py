@@ -205,7 +205,7 @@ class NearCache:
 
     # ---------------------------------------------------------------- operations
 
-    async def run(self, operation: BatchOperation) -> None:
+    async def run(self, operation: BatchOperation, name: str = "") -> None:
         """Run an operation, and update the entries of its keys; see `Driver.run`."""
         self._join()
         kind, session = type(operation), self._driver.core.session
@@ -213,7 +213,7 @@ class NearCache:
         if kind not in _HARMLESS:
             self._change(NearStore.end, operation.keys)
         try:
-            await self._driver.run(operation)
+            await self._driver.run(operation, name)
         finally:
             self._change(self._rules[kind], operation, asked)
 

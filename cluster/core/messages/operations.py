@@ -303,6 +303,24 @@ class DirectMissed:
     nodes: list[str]
 
 
+@attrs.frozen
+class CallReport:
+    """A call as the client's caller saw it, see `telemetry.calls.Call`. There is no answer.
+
+    `ago_s` and the times of steps are seconds before the report was sent.
+    """
+
+    chain: int
+    name: str
+    key: bytes
+    key_count: int
+    level: int
+    outcome: str
+    took_s: float
+    ago_s: float
+    steps: list[tuple[float, str, str, str, int, float]]
+
+
 def sum_of(boots: Iterable[tuple[str, int]]) -> int:
     """The sum by which a client identifies the boots that it last received: `DirectWrite.heard`."""
     return sum(boot for _, boot in boots) & _U64_MAX
@@ -540,3 +558,18 @@ class ReplicaReadReply:
 
 ReplicaRequest: TypeAlias = ReplicaWrite | ReplicaRead
 ReplicaReply: TypeAlias = ReplicaWriteReply | ReplicaReadReply
+
+
+def answer_name(reply: object) -> str:
+    """How traces name an answer: `ok`, the reason for a refusal, or `newer`.
+
+    That means that the owner holds a higher stamp or ballot.
+    """
+    if failures := getattr(reply, "failures", None):
+        return _CODE_NAMES[failures[0].code]
+    if code := reply.code if type(reply) is Refused else getattr(reply, "refused", 0):
+        return _CODE_NAMES.get(code, "refused")
+    return "newer" if getattr(reply, "higher", None) else "ok"
+
+
+_CODE_NAMES: Final = {code.value: code.name.lower() for code in FailureCode}

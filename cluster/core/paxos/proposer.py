@@ -78,6 +78,7 @@ class _KeyQueue:
     proposal: Proposal | None = None
     duels: int = 0
     """Attempts of the proposal that another proposer has blocked."""
+    paused_at: float = 0.0
 
 
 class Proposer:
@@ -558,6 +559,7 @@ class Proposer:
         queue.proposal = None
         if queue.waiting:
             self.ready[proposal.key] = None
+            self._note_wait(queue.waiting[:STRIDE])
         else:
             del self.queues[proposal.key]
 
@@ -572,7 +574,15 @@ class Proposer:
 
     def _rest(self, proposal: Proposal, pause_s: float) -> None:
         proposal.listens = False
+        self.queues[proposal.key].paused_at = self._context.now
         heapq.heappush(self._pauses, (self._context.now + pause_s, self._number(), proposal))
+
+    def _note_wait(self, steps: Sequence[AtomicStep], since: float | None = None) -> None:
+        """Note for the trace that steps have waited, by default since their requests came."""
+        now, waits = self._context.now, self._context.effects.contention
+        for step in steps:
+            if step.open:
+                waits[step.request.chain] = now - (since or step.request.started)
 
     def _number(self) -> int:
         self._numbers += 1
@@ -592,12 +602,14 @@ class Proposer:
             queue = self.queues.get(proposal.key)
             if queue is None or queue.proposal is not proposal:
                 continue
+            self._note_wait(proposal.steps, queue.paused_at)
             self._attempt(proposal)
 
     def _expire(self, step: AtomicStep) -> None:
         key = step.request.keys[step.index]
         proposal = self.queues[key].proposal
         if proposal is None or step not in proposal.steps:
+            self._note_wait((step,))
             if step.tried:
                 self._fail(None, step, FailureCode.TIMEOUT, _UNKNOWN)
             else:

@@ -230,6 +230,8 @@ class Effects:
     """Completed writes that an owner has missed, by owner."""
     doubtful: list[bytes] = attrs.field(factory=list)
     """Keys of writes that ended without being done: their owners may differ."""
+    contention: dict[int, float] = attrs.field(factory=dict)
+    """Seconds that requests have just waited for others on their keys, by chain; for the trace."""
 
 
 class Registers(Protocol):

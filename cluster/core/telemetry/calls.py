@@ -10,7 +10,7 @@ import attrs
 
 OK: Final = "ok"
 SLOW_S: Final = 0.01
-"""Faster calls are never listed as slow."""
+"""Calls that take longer count as slow."""
 STEPS_MAX: Final = 128
 """Steps that are kept of a call: half of them from its start, and half from its end."""
 
@@ -24,7 +24,7 @@ class Call:
 
     Attributes:
         key: the first of its keys.
-        level: name of its consistency level.
+        level: its consistency level; 0: unknown.
         steps: a list for each request or wait. Calls in one request share its list, which also gets
             the answers that come after their end.
         chain: its id in traces; 0: it has none yet.
@@ -36,7 +36,7 @@ class Call:
     ended: float = 0.0
     key: bytes = b""
     key_count: int = 0
-    level: str = ""
+    level: int = 0
     steps: list[list[Step]] = attrs.field(factory=list)
     chain: int = 0
     outcome: str = ""
@@ -45,6 +45,11 @@ class Call:
     def took_s(self) -> float:
         """How long the caller has waited."""
         return self.ended - self.started
+
+    @property
+    def first_request(self) -> int:
+        """The chain of its first request; 0: it has sent none."""
+        return next((step[4] for some in self.steps for step in some), 0)
 
     def kept_steps(self) -> list[Step]:
         """Return at most `STEPS_MAX` steps, in order of time."""

@@ -22,9 +22,11 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Match, Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from cluster.client.machine.call_log import WholeCall
 from cluster.client.machine.trace_context import ASKED_IN
 from cluster.core.identity.identity_resolver import ANONYMOUS
 from cluster.core.storage import record as records
+from cluster.core.telemetry.calls import OK, Call
 from cluster.core.telemetry.prometheus_text import CONTENT_TYPE, render_prometheus
 from cluster.core.telemetry.spans import TRACE_ID_BYTES, context_of
 from cluster.errors import (
@@ -75,6 +77,8 @@ from cluster.gateway.http.principal import is_known, keys_of, permission_for, pr
 from cluster.gateway.http.request import arguments_of, query_of, standing_clock
 from cluster.gateway.http.value_bodies import BYTES, JSON, MSGPACK, TEXT
 from cluster.net.throttled_log import ThrottledLog
+from cluster.services.call_records import note_call
+from cluster.services.node_context import NodeContext
 from cluster.services.ring.ring_agreement import DECIDE_S
 
 REQUESTS_MAX: Final = 32
@@ -92,6 +96,7 @@ millisecond each."""
 LARGE_BYTES: Final = 16 * 1024
 """Larger answers count towards `KeptBytes` until the client has taken them."""
 RETRY_AFTER_S: Final = 1.0
+CHAIN_HEADER: Final = "x-hypercache-chain"
 
 DECIDED: Final = ("change", "cancel")
 """Topics that wait until a majority of the members has decided."""
@@ -123,6 +128,8 @@ NAMES_BY_STATUS: Final[Mapping[int, str]] = {
     415: "UnsupportedMediaType",
 }
 """Names of the errors that Starlette raises, by status."""
+ANSWERS: Final = (404, 412)
+"""Statuses that say something about a key, so that the call has not failed."""
 CONTENT_TYPE_BY_ENCODING: Final[Mapping[int, str]] = {
     records.BYTES: BYTES,
     records.STR: TEXT,
@@ -146,8 +153,10 @@ class _Anything(StringConvertor):
 register_url_convertor("any", _Anything())
 
 
-def make_app(control: ControlAccess, data: DataEndpoints) -> Starlette:
-    """Create the HTTP application of one node."""
+def make_app(
+    control: ControlAccess, data: DataEndpoints, node: NodeContext | None = None
+) -> Starlette:
+    """Create the HTTP application of one node; with `node`, requests for data are traced."""
     pages, batches = _ControlEndpoints(control), BatchEndpoints(control, data)
     by_method: Mapping[str, Page] = {"GET": data.get, "PUT": data.put, "DELETE": data.delete}
     by_path: Mapping[str, Page] = {
@@ -180,6 +189,8 @@ def make_app(control: ControlAccess, data: DataEndpoints) -> Starlette:
         if each.is_data:
             own_page = _shown(by_path.get(each.path) or by_method[each.method])
             page = flights.guard(data_gate.guard(own_page))
+            if node is not None:
+                page = _as_call(page, f"{each.method} {each.path}", node)
             timeout_s *= 2  # the client may need it for connecting, and again for the operation
         elif each.path in PROBES:
             page = probe_gate.guard(own[each.path])
@@ -402,10 +413,12 @@ class _Gate:
 
 
 def _shown(page: Page) -> Page:
-    """The page, with a content type that browsers show if one opens it; see `host_check`."""
+    """The page with its chain, and a content type that browsers can show; see `host_check`."""
 
     async def shown(request: Request) -> ASGIApp:
         response = await page(request)
+        if isinstance(response, Response):
+            response.headers.update(_chain_header(request))
         if isinstance(response, Response) and is_opened(request.headers):
             kind = response.headers.get("content-type", "")
             if kind and not kind.startswith(("text/", JSON)):
@@ -415,10 +428,38 @@ def _shown(page: Page) -> Page:
     return shown
 
 
+def _chain_header(request: Request) -> dict[str, str]:
+    chain = getattr(request.state, "chain", 0)
+    return {CHAIN_HEADER: f"{chain:x}"} if chain else {}
+
+
 def _party_of(request: Request) -> str:
     """The party behind a request; by its address if the page is open to all."""
     principal: Principal | None = getattr(request.state, "principal", None)
     return request.scope["client"][0] if principal is None else principal.party
+
+
+def _as_call(page: Page, name: str, node: NodeContext) -> Page:
+    """The page as one call in traces, with all requests that it makes."""
+    actor, now = f"/{node.node_id}/http", node.environment.now
+
+    async def as_call(request: Request) -> ASGIApp:
+        call = Call(name, now(), chain=node.new_id())
+        request.state.chain = call.chain
+        whole = WholeCall(call, now, lambda _: note_call(node, actor, call, call.ended))
+        with whole:
+            try:
+                response = await page(request)
+            except trio.Cancelled:
+                call.outcome = "timeout" if request.state.limit.cancel_called else ""
+                raise
+            except HTTPException as error:
+                call.outcome = OK if error.status_code in ANSWERS else "invalid_value"
+                raise
+            call.outcome = whole.failure  # of some keys of a batch
+            return response
+
+    return as_call
 
 
 def _answered(page: Page, timeout_s: float, log: ThrottledLog) -> Page:
@@ -432,7 +473,8 @@ def _answered(page: Page, timeout_s: float, log: ThrottledLog) -> Page:
                 ASKED_IN.set(context_of(request.headers.get("traceparent", "")))
                 return await page(request)
         except trio.TooSlowError:
-            return _error(Timeout(f"{request.url.path}: not done in {timeout_s:g} s"))
+            late = Timeout(f"{request.url.path}: not done in {timeout_s:g} s")
+            return _error(late.with_chain(getattr(request.state, "chain", 0)))
         except ClusterError as error:
             return _error(error)
         except HTTPException:
@@ -450,7 +492,7 @@ def _answered(page: Page, timeout_s: float, log: ThrottledLog) -> Page:
 
 def _error(error: ClusterError) -> Response:
     status = STATUS_BY_ERROR.get(type(error), 500)
-    headers = {}
+    headers = {CHAIN_HEADER: f"{error.chain:x}"} if error.chain else {}
     if isinstance(error, Unauthorized):
         headers["www-authenticate"] = 'Bearer realm="hypercache"'
     if isinstance(error, Overloaded):
@@ -469,7 +511,7 @@ async def _refused(request: Request, error: Exception) -> Response:
         return Response(status_code=204)  # asks about the server as a whole
     if error.status_code == 404 and message == "Not Found":  # noqa: PLR2004 - the code itself
         message = f"no endpoint {request.url.path}; /openapi.json lists them"
-    headers = dict(error.headers or {})
+    headers = dict(error.headers or {}) | _chain_header(request)
     if error.status_code == 405:  # noqa: PLR2004 - the code itself
         headers["Allow"] = ", ".join(_methods_of(request))
         if request.method == "OPTIONS":

@@ -41,6 +41,7 @@ from cluster.errors import ClusterError, ConnectionLost
 from cluster.gateway.access.access_control import AccessControl, Principal
 from cluster.gateway.access.client_slots import ClientSlots
 from cluster.gateway.access.low_priority import LowPriorityQueue
+from cluster.gateway.websocket.call_reports import CallReports
 from cluster.gateway.websocket.client_writer import ClientWriter, HangUp, weigh
 from cluster.gateway.websocket.connected_principals import ConnectedPrincipals
 from cluster.gateway.websocket.graceful_close import GracefulClose
@@ -192,6 +193,7 @@ class FrontDoor(Behaviour[Any]):
             options.access_control,
             LowPriorityQueue(node.environment, node.registry),
             RequestSamples(node),
+            CallReports(node),
         )
         self._connected: Final[dict[int, tuple[Principal, InFlight, float]]] = {}
         """By number: the clients, their requests in flight, and when they connected."""

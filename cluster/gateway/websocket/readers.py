@@ -24,6 +24,7 @@ from cluster.core.messages.following import Follow
 from cluster.core.messages.operations import (
     UNANSWERED,
     Atomic,
+    CallReport,
     Delete,
     DirectMissed,
     DirectRead,
@@ -65,6 +66,7 @@ from cluster.errors import Forbidden, ProtocolError, Unauthorized
 from cluster.gateway.access.access_control import AccessControl, Principal
 from cluster.gateway.access.low_priority import LowPriorityQueue
 from cluster.gateway.access.permissions import REQUESTS
+from cluster.gateway.websocket.call_reports import CallReports
 from cluster.gateway.websocket.client_writer import SendRing
 from cluster.gateway.websocket.request_samples import RequestSamples
 from cluster.net.interface import Connection
@@ -131,6 +133,7 @@ class ReaderContext:
     access_control: AccessControl
     pauses: LowPriorityQueue
     samples: RequestSamples
+    reports: CallReports
     view: RingView | None = None
     header: FrameHeader = attrs.field(factory=lambda: FrameHeader(0, 0, 0))
     links: dict[str, Ref[Any]] = attrs.field(factory=dict)
@@ -280,6 +283,9 @@ class ClientReader:
             self._ring_told = 0
         elif isinstance(message, Follow):
             self._follow(message)
+        elif isinstance(message, CallReport):
+            if self._principal.may(REQUESTS[CallReport], (message.key,)):
+                self._context.reports.take(self._session_id, message)
         else:
             raise ProtocolError(f"a client sends no {type(message).__name__}")
 

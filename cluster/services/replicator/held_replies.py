@@ -13,14 +13,14 @@ the disk hangs, replies are dropped after `HELD_MAX_S`: their requests have time
 """
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 import attrs
 
 from actors import Ref
 from cluster.core.journal.ledger import JournalLedger
-from cluster.core.messages.operations import ClientRequest, ReplicaWrite, Settled
+from cluster.core.messages.operations import ClientRequest, ReplicaWrite, Settled, chain_of
 from cluster.core.replication.context import CoordinatorContext, Effects, NodeReply, NodeRequest
 from cluster.core.reserved_keys import PREFIX, reserved_prefix
 from cluster.core.storage.promises import AWAITED
@@ -47,6 +47,16 @@ class ReplyBatch:
     at: float
     answers: dict[str, list[Any]]
     replies: dict[int, list[Any]]
+
+    def requests(self) -> Iterator[tuple[int, int]]:
+        """Return chain and id of what is answered; the round of a peer has no chain."""
+        for answers in self.answers.values():
+            yield from ((0, each.round_id) for each in answers if isinstance(each, NodeReply))
+        for session_id, replies in self.replies.items():
+            for each in replies:
+                number = each.round_id if isinstance(each, NodeReply) else each.request_id
+                chain = chain_of(session_id, number)
+                yield chain, chain
 
 
 class HeldReplies:

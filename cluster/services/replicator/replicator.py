@@ -23,7 +23,6 @@ from cluster.core.journal.turns import (
     JournalQuestion,
 )
 from cluster.core.messages.operations import (
-    UNANSWERED,
     ClientRequest,
     DirectMissed,
     DirectRequest,
@@ -42,6 +41,7 @@ from cluster.core.requests.reply_cache import without_values
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.memory.limit import make_memory_limit, make_table
+from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.services.messages.failure_detector import ProbeNow
 from cluster.services.messages.front_door import BootProven, CloseSlowClient, Replies
 from cluster.services.messages.journal import SaveNow
@@ -105,6 +105,13 @@ _EXPIRE: Final = _Expire()
 def weigh(message: Any) -> int:
     """Return how many bytes a message holds while it waits for the replicator."""
     return message.size_bytes if isinstance(message, (ClientBatch, PeerBatch)) else 0
+
+
+def _outcome_of(answer: NodeReply | None) -> str:
+    """Return what an owner notes about a request."""
+    if answer is None:
+        return "expired"
+    return "refused" if answer.refused else "newer" if getattr(answer, "higher", None) else "ok"
 
 
 class Replicator(Behaviour[Any]):
@@ -186,6 +193,7 @@ class Replicator(Behaviour[Any]):
             GetSlowRequests: lambda ctx, _: ctx.reply(
                 self._metrics.slow.slowest(self._context.wall_ms)
             ),
+            SlowRequest: lambda _, call: self._metrics.slow.add(call),
             Deliver: self._pushes.deliver,
             **self._digests.handlers,
             **self._recovering.handlers,
@@ -293,7 +301,7 @@ class Replicator(Behaviour[Any]):
         self._journal.vote = vote.row
         self._node.actor("journal").tell_control(SaveNow(), cause=ctx.message_id)
 
-    def _on_saved(self, _ctx: Context[Any], message: ChangesSaved) -> None:
+    def _on_saved(self, ctx: Context[Any], message: ChangesSaved) -> None:
         """Send the replies and reports that waited for the disk."""
         assert self._journal is not None, "else nothing is saved"
         assert self._held is not None, "there is a journal"
@@ -302,7 +310,11 @@ class Replicator(Behaviour[Any]):
         if self._journal.is_strict:
             self._held.save(self._journal.next_saved)
         for batch in self._held.release(message.turn):
-            header = self._mail.header()
+            header, took_s = self._mail.header(), self._context.now - batch.at
+            for chain, cause in batch.requests():
+                self._node.trace.add(
+                    "wait", ctx.path, "disk", chain=chain, cause=cause, took=took_s
+                )
             for node, answers in batch.answers.items():
                 self._mail.send(node, Outgoing(header, answers))
             self._reply(header, batch.replies)
@@ -315,12 +327,6 @@ class Replicator(Behaviour[Any]):
         if not self._reply_routes.heard(session_id, batch.connection, batch.reply_to):
             return  # the connection has ended: an answer would not arrive
         is_sure = self._dispatcher.hear_client(batch.header.clock)
-        chains = [
-            chain_of(session_id, request.request_id)
-            for request in batch.requests
-            if not isinstance(request, UNANSWERED)
-        ]
-        ctx.notes("ClientRequest", chains, message_id=None, cause=ctx.message_id)
         same_ring = is_sure and batch.header.digest == self._mail.ring_digest
         requests: list[ClientRequest | Settled] = []
         unanswered = 0
@@ -329,15 +335,26 @@ class Replicator(Behaviour[Any]):
                 requests.append(request)
                 continue
             reply = self._direct.serve(session_id, request, same_ring=same_ring)
+            if isinstance(request, DirectMissed):
+                continue
+            chain, outcome = chain_of(session_id, request.request_id), _outcome_of(reply)
+            name, keys = type(request).__name__, len(request.keys)
+            ctx.note(name, chain=chain, cause=chain, outcome=outcome, bytes=keys)
             if reply is not None:
                 if isinstance(reply, ReplicaReadReply):
                     self._metrics.read(reply.records, context.wall_ms)
                 context.answer(session_id, reply)
-            elif not isinstance(request, UNANSWERED):
+            else:
                 unanswered += 1  # it came too late
         if self._spans is not None:
             self._spans.received(session_id, requests, context.now)
         if requests:
+            chains = [
+                chain_of(session_id, request.request_id)
+                for request in requests
+                if not isinstance(request, Settled)
+            ]
+            ctx.notes("ClientRequest", chains, message_id=None, cause=ctx.message_id)
             unanswered += self._submit(batch, requests)
         if unanswered:
             batch.on_unanswered(unanswered)
@@ -371,11 +388,9 @@ class Replicator(Behaviour[Any]):
                     self._mail.answer(batch.sender, each)
                 continue
             answer = dispatcher.serve(batch.sender, message, same_ring=same_ring)
-            outcome = "expired"
             if answer is not None:
-                outcome = "refused" if answer.refused else "ok"
                 self._answer(batch.sender, message, answer)
-            self._note_served(ctx, batch.sender, message, outcome)
+            self._note_served(ctx, batch.sender, message, _outcome_of(answer))
 
     def _answer(self, node: str, message: NodeRequest, answer: NodeReply) -> None:
         reserved = self._reserved
@@ -404,6 +419,10 @@ class Replicator(Behaviour[Any]):
         answers: dict[str, list[Any]],
         header: FrameHeader,
     ) -> None:
+        for chain, took_s in output.contention.items():
+            self._node.trace.add(
+                "wait", ctx.path, "contention", chain=chain, cause=chain, took=took_s
+            )
         if self._spans is not None:
             self._spans.sent(output.sends, self._context.now)
         for node, requests in output.sends.items():

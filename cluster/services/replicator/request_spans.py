@@ -111,7 +111,7 @@ class RequestSpans:
                     "hypercache.chain": f"{chain:x}",
                     "hypercache.peer": sender,
                 },
-                error="" if outcome == "ok" else outcome,
+                error="" if outcome in ("ok", "newer") else outcome,
             )
             self._spans.emit(span)
 

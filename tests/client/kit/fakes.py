@@ -10,6 +10,7 @@ import trio
 from cluster.core.messages.following import Follow
 from cluster.core.messages.operations import (
     Atomic,
+    CallReport,
     Delete,
     DirectMissed,
     DirectRead,
@@ -97,6 +98,7 @@ class FakeNode:
     remember: bool = True
     reject: str = ""
     request_tag_max: int = REQUEST_TAG_MAX
+    reports: list[CallReport] = attrs.field(factory=list)
     """The highest tag of requests that it knows; an older release knows fewer."""
     seen: int = 0
     """The highest clock reading that a client, or this node, has sent."""
@@ -127,6 +129,9 @@ class FakeNode:
             replies.append(RingState(list(self.ring.as_wire())))
         for message in messages:
             if isinstance(message, RingRequest):
+                continue
+            if isinstance(message, CallReport):
+                self.reports += [message] if self.remember else []
                 continue
             if self.remember:
                 self.requests.append(message)

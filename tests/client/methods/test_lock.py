@@ -4,7 +4,6 @@ import linecache
 import random
 import sys
 from contextlib import nullcontext
-from functools import partial
 from itertools import count
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -131,6 +130,7 @@ class Alone:
 
     def __init__(self):
         self.rng, self.core, self.held = random.Random(1), SimpleNamespace(all_away=False), None
+        self.core.calls = Mock()
 
     def now(self):
         return self.time
@@ -157,6 +157,9 @@ class Alone:
         if not arguments:  # nothing renews the lock here
             result_of(function())
 
+    def new_block(self):
+        return nullcontext(Mock())
+
     async def finish(self, function, _limit_s):
         await function()
 
@@ -166,7 +169,7 @@ def block_of(driver):
 
     def new():
         lease = Lease(driver.decide, driver, b"job:lock", 60.0, 1.0)
-        return hold("job", lease, lambda: Waiting(driver, 1.0), partial(nullcontext, Mock()))
+        return hold("job", lease, lambda: Waiting(driver, 1.0), driver)
 
     return LockBlock(new)
 

@@ -11,6 +11,7 @@ from actors.testing import virtual
 from cluster.config import Config
 from cluster.core.identity.identity_resolver import ANONYMOUS
 from cluster.core.messages.following import Follow
+from cluster.core.messages.operations import CallReport
 from cluster.errors import ClusterError, Forbidden, Unauthorized
 from cluster.gateway.access.access_control import Principal
 from cluster.gateway.access.host_check import WebNames
@@ -72,7 +73,7 @@ def test_every_page_is_in_the_table_and_in_the_docs():
 
 
 def test_every_request_of_clients_is_in_the_table_and_in_the_docs():
-    assert set(REQUESTS) == readers._REQUESTS | {Follow}, (
+    assert set(REQUESTS) == readers._REQUESTS | {Follow, CallReport}, (
         "a new request needs an entry in permissions.py"
     )
     assert {kind.__name__: names_of(scopes) for kind, scopes in REQUESTS.items()} == REQUESTS_SHOWN

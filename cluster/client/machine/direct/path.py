@@ -41,6 +41,8 @@ from cluster.core.messages.operations import (
     Refused,
     ReplicaReadReply,
     ReplicaWriteReply,
+    answer_name,
+    chain_of,
     sum_of,
 )
 from cluster.core.owners.calm import Calm
@@ -297,6 +299,8 @@ class DirectQuorums:
                 link.unanswered_since = min(link.unanswered_since, now)
                 round_.waits_for[link.node_id] = link
                 messages.append(round_.message(link))
+                name = type(messages[-1]).__name__
+                round_.steps.append((now, "attempt", name, link.node_id, round_.chain, 0.0))
         return messages
 
     def _begin(self, round_: "DirectRound", now: float) -> None:
@@ -308,6 +312,14 @@ class DirectQuorums:
         reading = self.clock.tick(now, self._session.clock)
         self._session.observe(reading)
         round_.begin(self._requests.new_id(), stamp(reading, self._boot))
+        round_.chain, steps = (
+            chain_of(self._requests.session_id, round_.request_id),
+            (round_.steps,),
+        )
+        for operation, _ in round_.pieces:
+            operation.steps += steps
+        if len(round_.pieces) == 1 and not operation.chain:
+            operation.chain = round_.chain
         if round_.is_mixed:
             view = self._router.view
             assert view is not None, "a change of the ring ends all rounds"
@@ -341,7 +353,7 @@ class DirectQuorums:
                 return True
         round_ = self._open.get(reply.round_id)
         if round_ is not None:
-            self._has_answered(round_, node)
+            self._has_answered(round_, node, answer_name(reply), now)
             if reply.refused:
                 self._note_refusal(round_, node, reply.refused, now)
             elif not self._count(round_, node, reply, now):
@@ -381,7 +393,7 @@ class DirectQuorums:
         round_ = self._open.get(reply.request_id)
         if round_ is None:
             return False
-        self._has_answered(round_, link.node_id)
+        self._has_answered(round_, link.node_id, answer_name(reply), now)
         self._note_refusal(round_, link.node_id, reply.code, now)
         self._go_on(round_, now)
         return True
@@ -465,7 +477,8 @@ class DirectQuorums:
             self._apply(round_, findings, now)
             self._go_on(round_, now)
 
-    def _has_answered(self, round_: "DirectRound", node: NodeId) -> None:
+    def _has_answered(self, round_: "DirectRound", node: NodeId, how: str, now: float) -> None:
+        round_.steps.append((now, "answer", how, node, round_.chain, 0.0))
         link = round_.waits_for.pop(node, None)
         if link is not None:
             link.outstanding -= 1
@@ -567,7 +580,7 @@ class DirectQuorums:
             if not isinstance(each, DirectMissed) and not each.request_id:
                 self._dissolve(each)
         for round_ in [each for each in self._open.values() if link in each.asked]:
-            self._has_answered(round_, link.node_id)
+            self._has_answered(round_, link.node_id, "lost", now)
             round_.refused[link.node_id] = FailureCode.INTERNAL
             if round_.is_done:
                 self._request_hints(round_)

@@ -31,6 +31,7 @@ from cluster.core.replication.verdict import WriteKind, WriteVerdict
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import hlc_of
 from cluster.core.storage.memory.watermarks import is_watermark
+from cluster.core.telemetry.calls import Step
 from cluster.core.values import COUNTER_BITS, BootId, NodeId, Stamp, quorum
 
 _UNFIT: Final = "the answer does not fit the request"
@@ -81,6 +82,9 @@ class DirectRound(ABC):
     size_bytes: int = 0
     request_id: int = 0
     """0: it was not sent yet."""
+    chain: int = 0
+    steps: list[Step] = attrs.field(factory=list)
+    """Its attempts and answers, which its operations share."""
     look_at: float = inf
     """When the round counts as too slow."""
     alone_at: float = inf

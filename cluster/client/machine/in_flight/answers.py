@@ -36,6 +36,7 @@ from cluster.core.messages.operations import (
     TouchReply,
     Write,
     WriteReply,
+    answer_name,
 )
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.record import HEADER_BYTES
@@ -88,6 +89,7 @@ class Answers:
     def take(self, link: ClientLink, reply: Any, epoch: int, now: float) -> None:
         """Handle an answer from a frame that has the epoch of the node's ring."""
         request_id = reply.request_id
+        self._requests.note_answer(request_id, answer_name(reply), now)
         bundle = self._requests.bundles.find(request_id)
         if type(reply) is Refused:
             if request_id == GOODBYE_ID:

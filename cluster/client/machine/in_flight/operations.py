@@ -88,6 +88,7 @@ class OperationsInFlight:
         now: seconds on the client's clock.
         actions: get completed operations, and the time of the next `tick`.
         in_flight_max: most operations that may be in flight.
+        session_id: of this client.
     """
 
     def __init__(
@@ -99,9 +100,10 @@ class OperationsInFlight:
         now: float,
         actions: Actions,
         in_flight_max: int,
+        session_id: int,
     ) -> None:
         self.budget = RetryBudget(now)
-        self.requests: Final = Requests(actions)
+        self.requests: Final = Requests(actions, session_id)
         self.wake_by: Final = actions.wake_by
         self.request_bytes_max = FRAME_BYTES_DEFAULT // 2
         self.active = 0
@@ -271,6 +273,7 @@ class OperationsInFlight:
         Apart from reads, requests that the node may have executed wait until it is connected again.
         """
         for part in self.requests.of_link(link):
+            self.requests.note_answer(part.request_id, "lost", now)
             part.on_wire = part.put_off = False
             if part.sent and not part.operation.moves_freely:
                 continue

@@ -23,6 +23,7 @@ from cluster.client.machine.links import ClientLink, LinkState
 from cluster.client.machine.operation import BatchOperation, NodePart, Request
 from cluster.client.machine.output import Actions
 from cluster.core.backoff import RetryDelays
+from cluster.core.messages.operations import chain_of
 from cluster.core.values import Level
 
 GATHERED_FROM: Final = 3
@@ -53,10 +54,12 @@ class Requests:
 
     Args:
         actions: get the addresses of links whose outbox is no longer empty.
+        session_id: of this client.
     """
 
-    def __init__(self, actions: Actions) -> None:
+    def __init__(self, actions: Actions, session_id: int) -> None:
         self.bundles: Final = Bundles(self.new_id)
+        self.session_id: Final = session_id
         self.last_id = 0
         """Id of the last request; 0: there was none."""
         self._actions = actions
@@ -120,7 +123,26 @@ class Requests:
         else:
             requests = self.bundles.pack(parts, now, link.bundle_bytes_max)
         link.unsettled += len(requests)
+        for request in requests:
+            chain, bundle = (
+                chain_of(self.session_id, request.request_id),
+                self.bundles.find(request.request_id),
+            )
+            steps = [(now, "attempt", type(request).__name__, link.node_id, chain, 0.0)]
+            for part in bundle.members if bundle else (known[request.request_id],):
+                part.steps = steps
+                part.operation.steps += (steps,)
+            if not bundle and not part.operation.chain:
+                part.operation.chain = chain
         return requests
+
+    def note_answer(self, request_id: int, name: str, now: float) -> None:
+        """Note how a request has ended, for the calls that wait for it."""
+        bundle = self.bundles.find(request_id)
+        part = bundle.members[0] if bundle else self._parts.get(request_id)
+        if part is not None and part.steps is not None and len(part.steps) == 1:
+            _, _, _, node, chain, _ = part.steps[0]
+            part.steps.append((now, "answer", name, node, chain, 0.0))
 
     def take_back(self, part: NodePart) -> None:
         """Mark a part as no longer sent, although it was not answered."""

@@ -1,0 +1,195 @@
+"""Gives each call one chain, and picks the calls that a node is told about.
+
+Only the client knows how long its caller has waited, and which requests belong together. A message
+about each call would cost too much. So it reports the slowest, and those whose chain the program
+gets to see: by an error or by `last_chain`.
+
+Any thread may call this module. A race can only cost a report, or allow one more.
+"""
+
+import heapq
+import re
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
+from itertools import count
+from math import inf
+from typing import Any, Final
+from weakref import ref
+
+from cluster.client.machine.operation import BatchOperation
+from cluster.client.machine.trace_context import current_context, end_span, start_span
+from cluster.core.messages.operations import chain_of
+from cluster.core.telemetry.calls import OK, SLOW_S, STEPS_MAX, Call, Step
+from cluster.errors import ClusterError
+
+PERIOD_S: Final = 10.0
+SLOWEST: Final = 5
+OTHERS_MAX: Final = 50
+"""In each period a client reports calls that are among the `SLOWEST` so far, and so many others."""
+REPORT_AFTER_S: Final = 0.5
+"""How long a report waits for late answers and further reports."""
+CANCELLED: Final = "cancelled"
+
+_WHOLE: Final["ContextVar[ref[WholeCall] | None]"] = ContextVar("hypercache_call", default=None)
+"""The current call. The reference is weak, since Ctrl-C may skip the end of its block."""
+
+
+def begin(operation: BatchOperation, name: str, now: float) -> None:
+    """Begin an operation, in the task or thread of its caller."""
+    current, context, span = _WHOLE.get(), current_context(), None
+    whole = None if current is None else current()
+    if whole is not None and whole.call.outcome:  # this task has outlived the call that started it
+        whole = None
+    if whole is not None:
+        context = whole.context or context
+    elif context and name:
+        span, context = start_span(name, context)
+    operation.trace, operation.origin = context, (name, now, whole, span)
+
+
+@contextmanager
+def waiting_for(what: str) -> Iterator[None]:
+    """Note a block as a wait of the current call. Calls within the block are no part of that."""
+    whole = None if (current := _WHOLE.get()) is None else current()
+    if whole is None or whole.call.outcome:
+        yield
+        return
+    with WholeCall(Call(what, whole.now(), outcome=OK), whole.now, whole.add_wait):
+        yield
+
+
+class WholeCall:
+    """A `with` block whose operations make up one call.
+
+    Args:
+        call: has begun. Operations join it while it has no outcome.
+        now: returns the time on its clock.
+        on_end: takes the call at its end, and gives it a chain if it has none.
+    """
+
+    __slots__ = ("__weakref__", "_on_end", "_outer", "_span", "call", "context", "failure", "now")
+
+    def __init__(self, call: Call, now: Callable[[], float], on_end: Callable[[Call], Any]) -> None:
+        self.call, self.now, self._on_end = call, now, on_end
+        self._outer, self._span, self.context = _WHOLE.get(), None, current_context()
+        self.failure = ""
+        """The outcome of the last operation that has failed."""
+
+    def __enter__(self) -> None:
+        if self.context and not self.call.outcome:
+            self._span, self.context = start_span(self.call.name, self.context)
+        _WHOLE.set(ref(self))
+
+    def __exit__(self, kind: object, error: BaseException | None, _: object) -> None:
+        call = self.call
+        call.outcome = call.outcome or _outcome_of(error)
+        if kind is not GeneratorExit:  # else the caller and its clock are gone
+            _WHOLE.set(self._outer)
+            call.ended = self.now()
+            self._on_end(call)
+            end_span(self._span, call)
+            if isinstance(error, ClusterError):
+                error.with_chain(call.chain)
+
+    def add_wait(self, wait: Call) -> None:
+        """Add a wait to the call."""
+        self.add([[(wait.ended, "wait", wait.name, "", 0, wait.took_s)]])
+
+    def add(self, steps: Sequence[list[Step]]) -> None:
+        """Add steps to the call, unless it has ended."""
+        if not self.call.outcome:
+            self.call.steps += steps
+            del self.call.steps[STEPS_MAX // 2 : -STEPS_MAX // 2]
+
+
+class CallLog:
+    """The calls of one session that have ended.
+
+    Attributes:
+        on_call: takes every call, in place of reports.
+        on_due: called when `due_at` has moved forward.
+        pending: calls to report.
+        due_at: when to report them.
+        unreported: calls that were not reported because of a limit.
+    """
+
+    def __init__(self, session_id: int) -> None:
+        self.on_call: Callable[[Call], None] | None = None
+        self.on_due: Callable[[], Any] = lambda: None
+        self.pending: Final = deque[Call]()
+        self.due_at = inf
+        self.unreported = 0
+        self._session_id: Final = session_id
+        self._numbers: Final = count(-1, -1)  # those of requests count up
+        self._last: Call | None = None
+        self._is_last_known = False
+        """Whether the last call has its final chain."""
+        self._slowest, self._others, self._until = [SLOW_S] * SLOWEST, 0, -inf
+
+    def last_chain(self) -> int:
+        """Return the chain of the call that has ended last, and report that call; 0: none has."""
+        call = self._last
+        if call is not None and not self._is_last_known:
+            self.end(call, is_wanted=True)
+        return 0 if call is None else call.chain
+
+    def completed(self, operations: Sequence[BatchOperation], now: float) -> None:
+        """End operations that have their outcomes, or whose callers have left."""
+        fast_s = -inf if self.on_call else self._slowest[0] if now < self._until else SLOW_S
+        for each in operations:
+            if each.origin is None:
+                continue
+            (name, started, whole, span), each.origin = each.origin, None
+            if whole is not None:
+                call = whole.call
+                if name and not call.key_count:
+                    call.key, call.key_count = each.keys[0], len(each.keys)
+                    call.level, call.chain = each.level, call.chain or each.chain
+                whole.add(each.steps)
+                if each.error:
+                    whole.failure = _outcome_of(each.error)
+            elif name and (now - started > fast_s or each.error or span or each is operations[-1]):
+                keys, outcome = each.keys, CANCELLED if each.open else _outcome_of(each.error)
+                steps, level = [*each.steps], each.level
+                call = Call(
+                    name, started, now, keys[0], len(keys), level, steps, each.chain, outcome
+                )
+                self.end(call)
+                end_span(span, call)
+                for error in each.outcomes if each.error else ():
+                    if isinstance(error, ClusterError):
+                        error.with_chain(call.chain)
+
+    def end(self, call: Call, *, is_wanted: bool = False) -> None:
+        """Take a call that has ended."""
+        if call.ended >= self._until:
+            self._slowest, self._others, self._until = [SLOW_S] * SLOWEST, 0, call.ended + PERIOD_S
+        is_slow = call.ended - call.started > self._slowest[0]
+        is_known = is_slow or is_wanted or call.outcome != OK or self.on_call is not None
+        self._last, self._is_last_known = call, is_known
+        if not is_known:
+            return
+        if is_slow:
+            heapq.heapreplace(self._slowest, call.took_s)
+        else:
+            self._others += 1
+        has_room = (is_slow or self._others <= OTHERS_MAX) and len(self.pending) < 2 * OTHERS_MAX
+        if not has_room and self.on_call is None:
+            self.unreported += 1
+            call.chain = call.chain or call.first_request  # nodes know that one
+        call.chain = call.chain or chain_of(self._session_id, next(self._numbers))
+        if self.on_call is not None:
+            self.on_call(call)
+        elif has_room:
+            self.pending.append(call)
+            if self.due_at == inf:
+                self.due_at = call.ended + REPORT_AFTER_S
+                self.on_due()
+
+
+def _outcome_of(error: BaseException | None) -> str:
+    if not isinstance(error, Exception):
+        return OK if error is None else CANCELLED
+    return re.sub(r"(?<=[a-z])(?=[A-Z])", "_", type(error).__name__).lower()

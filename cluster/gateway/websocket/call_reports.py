@@ -1,0 +1,55 @@
+"""Records the calls that clients report, up to a limit for the whole node."""
+
+from math import inf
+from typing import Final
+
+from cluster.core.messages.operations import CallReport, chain_of
+from cluster.core.telemetry.calls import STEPS_MAX, Call
+from cluster.errors import ProtocolError
+from cluster.services.call_records import note_call
+from cluster.services.node_context import NodeContext
+
+PER_SECOND_MAX: Final = 200
+TEXT_MAX: Final = 64
+KEY_MAX: Final = 1024
+SECONDS_MAX: Final = 1e8
+_KINDS: Final = ("attempt", "answer", "wait")
+
+
+class CallReports:
+    """The reports of all clients of one node."""
+
+    def __init__(self, node: NodeContext) -> None:
+        self._node: Final = node
+        self._left, self._until = 0, -inf
+        self._dropped: Final = node.registry.counter(
+            "hypercache_dist_call_reports_dropped_total",
+            f"Calls that clients have reported beyond {PER_SECOND_MAX} a second; traces lack them.",
+        ).labels()
+
+    def take(self, session_id: int, report: CallReport) -> None:
+        """Record a call; raises `ProtocolError` if it makes no sense."""
+        now = self._node.environment.now()
+        if now >= self._until:
+            self._left, self._until = PER_SECOND_MAX, now + 1.0
+        if not self._left:
+            self._dropped.value += 1
+            return
+        self._left -= 1
+        steps = [
+            (now - _seconds(ago_s), kind, name[:TEXT_MAX], node[:TEXT_MAX], link, _seconds(took_s))
+            for ago_s, kind, name, node, link, took_s in report.steps[:STEPS_MAX]
+            if kind in _KINDS  # later releases may have more
+        ]
+        ended, chain = now - _seconds(report.ago_s), chain_of(session_id, report.chain)
+        call = Call(
+            report.name[:TEXT_MAX], ended - _seconds(report.took_s), ended, report.key[:KEY_MAX],
+            report.key_count, report.level, [steps], chain, report.outcome[:TEXT_MAX],
+        )  # fmt: skip
+        note_call(self._node, f"client-{chain >> 32:x}", call, now)
+
+
+def _seconds(given: float) -> float:
+    if abs(given) > SECONDS_MAX:
+        raise ProtocolError(f"CallReport: a time of {given:g} s")
+    return max(0.0, given)

@@ -1,0 +1,233 @@
+"""A call is one chain in the traces of the nodes, with the time that its caller saw."""
+
+import traceback
+from contextlib import suppress
+from functools import partial
+
+import httpx2
+import pytest
+import trio
+from opentelemetry import trace
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+
+from actors.testing import virtual
+from cluster.client.machine.call_log import OTHERS_MAX, SLOWEST
+from cluster.client.values import PassOn
+from cluster.errors import BatchError, ClusterError, Contended, Timeout, WrongValue
+from cluster.gateway.http.app import make_app
+from cluster.gateway.http.data_endpoints import DataEndpoints
+from cluster.gateway.websocket import call_reports
+from tests.cluster.kit.memory_cluster import QUIET, memory_cluster
+from tests.cluster.requests.test_spans import traced_cluster
+from tests.services.context import context_of
+
+NODES = ("n1", "n2", "n3")
+CALLS = {
+    "set": ("a", 1),
+    "get": ("a",),
+    "get_entry": ("a",),
+    "exists": ("a",),
+    "ttl": ("a",),
+    "touch": ("a", 99),
+    "expire": ("a", 99),
+    "delete": ("a",),
+    "set_many": ({"a": 1, "b": 2},),
+    "get_many": (["a", "b"],),
+    "delete_many": (["a", "b"],),
+    "add": ("r", 1),
+    "replace": ("r", 2),
+    "incr": ("r",),
+    "add_many": ({"r": 1, "s": 1},),
+    "incr_many": ({"r": 1, "s": 1},),
+    "update": ("r", lambda _: 5),
+    "get_or_load": ("l", partial(trio.sleep, 0.1)),
+    "clear": ("r",),
+}
+
+
+def records(cluster, **wanted):
+    return [each for name in NODES for each in cluster[name].node.system.trace.where(**wanted)]
+
+
+@pytest.mark.parametrize("direct", [True, False])
+@pytest.mark.parametrize("fault", ["none", "drop", "delay"])
+@virtual()
+async def test_every_call_has_the_time_that_its_caller_saw(direct, fault):
+    async with memory_cluster(**QUIET) as cluster, cluster.client(direct=direct) as cache:
+        faults, seen = cluster.network.faults, {}
+        await cache.get("first")
+        if fault == "drop":  # not on the way from the client, where reports would be lost
+            faults.drop(NODES, (*NODES, "client-1"), 0.3)
+        elif fault == "delay":
+            faults.delay((*NODES, "client-1"), NODES, 0.02, 0.2)
+        for name, arguments in CALLS.items():
+            began, is_ok = trio.current_time(), False
+            with suppress(ClusterError):
+                await getattr(cache, name)(*arguments)
+                is_ok = True
+            seen[cache.last_chain] = name, pytest.approx(trio.current_time() - began), is_ok
+        faults.clear()
+        await trio.sleep(10)
+        calls = [each for each in records(cluster, kind="call") if each.chain_id in seen]
+        assert len(seen) == len(CALLS)
+        assert {e.chain_id: (e.type, e.took, e.outcome == "ok") for e in calls} == seen
+        noted = {
+            (e.actor.split("/")[1], e.chain_id)
+            for e in records(cluster, kind="note")
+            if "/" in e.actor
+        }
+        for each in records(cluster, kind="attempt"):
+            assert each.type == "ControlRequest" or (each.outcome, each.message_id) in noted
+
+
+@virtual()
+async def test_a_direct_write_has_every_owner_and_answer_but_no_value():
+    async with memory_cluster(**QUIET) as cluster:
+        async with cluster.client(direct=True) as cache:
+            await trio.sleep(0.1)
+            await cache.get("first")
+            await cache.set("a", "secret")
+            chain = cache.last_chain
+            await trio.sleep(1)
+        for kind in ("attempt", "answer"):
+            assert sorted(e.outcome for e in records(cluster, kind=kind, chain=chain)) == [*NODES]
+        served = records(cluster, kind="note", type="DirectWrite", chain=chain)
+        assert [each.outcome for each in served] == ["ok"] * 3
+        assert [each.outcome for each in records(cluster, type="Key")] == ["a"]
+        assert "secret" not in repr(records(cluster))
+
+
+@pytest.mark.parametrize("direct", [True, False])
+@virtual()
+async def test_slow_calls_in_one_request_have_chains_of_their_own(direct):
+    async with memory_cluster(**QUIET) as cluster, cluster.client(direct=direct) as cache:
+        await trio.sleep(0.1)
+        await cache.get("first")
+        cluster.network.faults.delay(NODES, "client-1", 0.03, 0.03)
+        async with trio.open_nursery() as nursery:
+            for number in range(SLOWEST):
+                nursery.start_soon(cache.set, f"k{number}", 1)
+        await trio.sleep(1)
+        chains = {f"{each.chain_id:x}" for each in records(cluster, kind="call")}
+        assert (
+            len({e.message_id for e in records(cluster, kind="attempt")}) < len(chains) == SLOWEST
+        )
+        rows = [e for name in NODES for e in (await cluster.ask(name, "slow_requests"))["requests"]]
+        assert {each["chain"] for each in rows if each["took_s"] >= 0.03} == chains
+
+
+@virtual()
+async def test_errors_name_their_chains():
+    async with memory_cluster(**QUIET) as cluster, cluster.client() as cache:
+        async with cache.lock("job"):
+            with pytest.raises(Contended) as lock:
+                async with cache.lock("job", timeout=0.2):
+                    pass
+        fault = cluster.network.faults.drop(NODES, "client-1", 1.0, message="WriteReply")
+        with pytest.raises(Timeout) as one:
+            await cache.set("a", 1, timeout=0.2)
+        with pytest.raises(BatchError) as batch:
+            await cache.set_many({"a": 1, "b": 1}, timeout=0.2)
+        with trio.move_on_after(0.2):
+            await cache.delete("a")
+        fault.stop()
+        await trio.sleep(2)
+        failed = [each for each in records(cluster, kind="call") if each.outcome != "ok"]
+        assert {each.chain_id: (each.type, each.outcome) for each in failed} == {
+            lock.value.chain: ("lock", "contended"),
+            one.value.chain: ("set", "timeout"),
+            batch.value.chain: ("set_many", "timeout"),
+            cache.last_chain: ("delete", "cancelled"),
+        }
+        assert [each.took for each in failed] == pytest.approx([0.2] * 4, abs=0.01)
+        assert records(cluster, kind="wait", type="contention", chain=lock.value.chain)
+        assert f"{one.value.chain:x}" in "".join(traceback.format_exception(one.value))
+
+
+@virtual()
+async def test_clients_and_nodes_limit_reports(monkeypatch):
+    monkeypatch.setattr(call_reports, "PER_SECOND_MAX", 10)
+    async with memory_cluster(**QUIET) as cluster, cluster.only("n1") as cache:
+        await cache.set("a", "text")
+        for _ in range(OTHERS_MAX + 7):
+            with pytest.raises(WrongValue):
+                await cache.incr("a")
+        await trio.sleep(1)
+        dropped = cluster["n1"].total("hypercache_dist_call_reports_dropped_total")
+        assert len(records(cluster, kind="call")) == 10
+        assert 0 < cache.statistics().unreported_calls == OTHERS_MAX + 7 - 10 - dropped
+
+
+@virtual()
+async def test_waits_for_the_disk_and_for_a_key_are_noted():
+    async with (
+        memory_cluster(data_dir="data", fsync_interval_s=0, **QUIET) as cluster,
+        cluster.client() as cache,
+    ):
+        for name in NODES:
+            cluster.break_disk(name, 0.1, 0)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(cache.incr, "a")
+            await trio.sleep(0.01)
+            await cache.incr("a")
+            chain = cache.last_chain
+        [behind] = records(cluster, kind="wait", type="contention", chain=chain)
+        assert behind.took > 0.05
+        rounds = {each.message_id for each in records(cluster, chain=chain)}
+        disk = records(cluster, kind="wait", type="disk")
+        assert max(each.took for each in disk if each.cause_id in rounds) > 0.05
+
+
+@virtual()
+async def test_an_http_request_is_one_call():
+    async with memory_cluster(**QUIET) as cluster, cluster.client(serializer=PassOn()) as cache:
+
+        async def client():
+            return cache
+
+        n1 = cluster["n1"].node
+        node = context_of(lambda name: n1.system.find(f"/n1/{name}", beside=""), n1.environment)
+        app = make_app(n1.control, DataEndpoints(client, 1 << 20), node)
+        async with httpx2.AsyncClient(transport=httpx2.ASGITransport(app)) as http:
+
+            async def traced(method, path, **options):
+                began = trio.current_time()
+                answer = await http.request(method, f"http://127.0.0.1/v1/{path}", **options)
+                *steps, call = node.trace.chain(int(answer.headers["x-hypercache-chain"], 16))
+                assert call.took == pytest.approx(trio.current_time() - began)
+                return call.outcome, [each.type for each in steps if each.kind == "attempt"]
+
+            assert await traced("GET", "cache/a") == ("ok", ["Read"])
+            new = {"content": b"x", "headers": {"if-none-match": "*"}}
+            assert await traced("PUT", "cache/a", **new) == ("ok", ["Read", "Atomic"])
+            cluster.network.faults.drop(NODES, NODES, 1.0)
+            assert await traced("DELETE", "cache/b") == ("timeout", ["Delete"])
+
+
+@virtual()
+async def test_a_call_of_several_requests_is_one_span_of_the_program(monkeypatch):
+    provider, exported = TracerProvider(), InMemorySpanExporter()
+    provider.add_span_processor(SimpleSpanProcessor(exported))
+    monkeypatch.setattr(trace, "get_tracer", provider.get_tracer)
+    async with traced_cluster() as (cluster, spans), cluster.client() as cache:
+        with provider.get_tracer("shop").start_as_current_span("page"):
+            await cache.set("b", 1)
+            await cache.update("a", lambda _: 1)
+        one, update, page = exported.get_finished_spans()
+        assert update.attributes["hypercache.chain"] == f"{cache.last_chain:x}"
+    for call, names in ((one, ["Set"]), (update, ["Get", "Add"])):
+        assert call.parent == page.context
+        assert [e.name for e in spans if e.parent == call.context.span_id.to_bytes(8)] == names
+    assert {each.context[:16] for each in spans} == {page.context.trace_id.to_bytes(16)}
+
+
+@virtual()
+async def test_nodes_of_earlier_releases_get_no_report(monkeypatch):
+    monkeypatch.setattr("cluster.wire.handshake.REQUEST_TAG_MAX", 16)
+    async with memory_cluster(**QUIET) as cluster, cluster.client() as cache:
+        await cache.set("a", 1)
+        assert records(cluster, chain=cache.last_chain)
+        await trio.sleep(2)
+        assert not records(cluster, kind="call")
