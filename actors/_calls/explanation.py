@@ -49,10 +49,10 @@ def milliseconds(seconds: float) -> str:
     return f"{seconds * 1000:.{0 if seconds >= 0.01 else 1}f} ms"  # noqa: PLR2004
 
 
-def fault_text(fault: CallEvent) -> str:
+def fault_text(fault: CallEvent, length: str = "") -> str:
     """Describe the effect of a fault, and name the fault."""
     verb, _, name = fault.record.outcome.partition(": ")
-    return f"{verb} by {name}"
+    return f"{verb}{length} (fault: {name})"
 
 
 def explain(call: CallStructure) -> str:
@@ -176,7 +176,7 @@ class _CriticalPath:
                 if it.record.outcome.startswith(f"{reason}: ")
             ]
             whom = WAITS[reason].format(work.place) if reason in WAITS else reason
-            return [_Blame(whom, ", ".join(it.record.outcome.partition(": ")[2] for it in faults))]
+            return [_Blame(whom + "".join(fault_text(it).removeprefix(reason) for it in faults))]
         blames = []
         for each in leg.exchanges:
             inner = each.work and self.at_work(each.work, at_s, seen)

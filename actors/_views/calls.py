@@ -64,9 +64,8 @@ def _of_work(work: PlaceWork, asker: str, depth: int, seen: set[PlaceWork]) -> l
                 [_ShownStep(depth, event.end_s, event, f"{name}: {outcome} after {took}", arrow)]
             )
         elif event.record.kind == "wait":
-            ends.append(
-                [_ShownStep(depth, event.end_s, event, f"waited {took}: {name} {outcome}".strip())]
-            )
+            text = f"waited {took}: {name} {outcome}".strip()
+            steps.append([_ShownStep(depth, event.end_s, event, text)])
         elif event.record.kind == "fault":
             steps.append([_of_fault(event, depth)])
         elif name != "Key":
@@ -119,10 +118,10 @@ def _of_exchange(exchange: PeerExchange, depth: int, seen: set[PlaceWork]) -> li
 
 def _of_fault(fault: CallEvent, depth: int) -> _ShownStep:
     source, _, target = fault.place.partition(">")
-    length = f"{milliseconds(fault.record.took)} " if fault.record.took else ""
+    length = f" {milliseconds(fault.record.took)}" if fault.record.took else ""
     arrow = (source, LOST, target) if fault.record.outcome.startswith("dropped") else None
     return _ShownStep(
-        depth, fault.begin_s, fault, f"{fault.record.type} {length}{fault_text(fault)}", arrow
+        depth, fault.begin_s, fault, f"{fault.record.type} {fault_text(fault, length)}", arrow
     )
 
 

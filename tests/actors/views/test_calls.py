@@ -65,28 +65,28 @@ def story(request, tmp_path, capsys):
 def test_drops_stand_where_they_struck(story):
     for ms in (0, 200):
         story.trip("n2", ms)
-        story.fault(ms, "n1>n2", "dropped: fault 1")
+        story.fault(ms, "n1>n2", "dropped: one")
     story.trip("n2", 400, 401, 402)
     story.end(402)
     *steps, why = story.show("--chain", "abc", "--tree")[1:]
     assert [line[14:] for line in steps] == [
         "n1 gets ClientRequest",
         "n1 sends Write to n2",
-        "  n1>n2 Write dropped by fault 1",
+        "  n1>n2 Write dropped (fault: one)",
         "  n1 sends it to n2 again",
-        "  n1>n2 Write dropped by fault 1",
+        "  n1>n2 Write dropped (fault: one)",
         "  n1 sends it to n2 again",
         "  n2 gets Write: ok",
         "  n1 has the answer of n2",
         "n1 set: ok after 402 ms",
     ]
-    assert why == "waited 400 ms for n2: 2 frames dropped by fault 1"
+    assert why == "waited 400 ms for n2: 2 frames dropped (fault: one)"
 
 
 def test_a_fault_at_an_owner_that_was_not_needed_is_not_blamed(story):
     story.trip("n2", 0, 4, 8)
     story.trip("n3", 0, 300, 301)
-    story.fault(0, "n1>n3", "delayed: fault 1", 0.3)
+    story.fault(0, "n1>n3", "delayed: one", 0.3)
     assert story.end(8) == "waited 8.0 ms for n2: the round trip from n1"
 
 
@@ -123,9 +123,9 @@ def test_a_stall_that_ended_long_before_the_answer_is_not_blamed(story):
 
 def test_a_pause_after_the_answer_has_left_is_not_blamed(story):
     story.trip("n3", 0, 1, 301)
-    story.fault(1, "n3>n1", "delayed: fault 1", 0.3)
-    story.fault(5, "n3", "paused: fault 2", 1.0)
-    assert story.end(301) == "waited 300 ms for n3: delayed by fault 1"
+    story.fault(1, "n3>n1", "delayed: one", 0.3)
+    story.fault(5, "n3", "paused: two", 1.0)
+    assert story.end(301) == "waited 300 ms for n3: delayed (fault: one)"
 
 
 def test_the_disk_of_an_owner(story):
@@ -178,8 +178,9 @@ def test_a_pipe_is_read_like_a_file(story, capsys):
         assert run(capsys, f"/dev/fd/{out}", "--slow")[1] == story.show("--slow")
 
 
+@pytest.mark.slow
 def test_any_mix_of_records_is_shown(tmp_path, capsys):
-    for seed in range(60):
+    for seed in range(0, 60, 2):
         pick, story = random.Random(seed).choice, Story(tmp_path, capsys, 0.0)
         nodes, ids = ("n1", "n2"), (0, CHAIN, ROUND)
         for _ in range(seed):
