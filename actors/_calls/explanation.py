@@ -83,11 +83,20 @@ def explain(call: CallStructure) -> str:
     if rest_s > SHARE_MIN * total_s:
         texts.append(f"{milliseconds(rest_s)} in shorter steps")
     line = f"waited {'; '.join(texts)}" if texts else "ended at once"
-    for hold in call.holds if call.end.record.outcome != "ok" else ():
-        is_down = hold.record.outcome.startswith(HALTS) and _covers(hold, call.end.end_s)
-        if is_down and fault_text(hold) not in line:
-            line += f"; meanwhile {hold.place} was {fault_text(hold)}"
-    return line
+    return line + _meanwhile(call, call.end, line)
+
+
+def _meanwhile(call: CallStructure, end: CallEvent, line: str) -> str:
+    """Name the faults around a failed call: nodes send nothing to owners that they cannot reach."""
+    places, faults = {each.place for each in call.works.values()}, {}
+    for hold in call.holds if end.record.outcome in {"timeout", "unavailable"} else ():
+        if not _covers(hold, end.end_s) or (text := fault_text(hold)) in line:
+            continue
+        if text.startswith(HALTS):
+            faults[text] = f"{hold.place} was {text}"
+        elif ">" in hold.place and places.intersection(hold.place.split(">")):
+            faults[text] = f"other frames were {text}"
+    return f"; around that time {', '.join(faults.values())}" if faults else ""
 
 
 def _covers(span: CallEvent | _Leg, at_s: float) -> bool:

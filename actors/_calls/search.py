@@ -38,6 +38,7 @@ HOLDS_MAX: Final = 2_000  # around one call
 PASSES_MAX: Final = 10
 AROUND_S: Final = 0.2  # a hold may be recorded this long after the records that it delayed
 SILENCE_S: Final = 0.02
+LOST_PROBE_S: Final = 2.0  # how long a lost probe or handshake may keep a peer unreachable
 MAILBOX_S: Final = 0.001
 LINKS: Final = frozenset({"call", "attempt"})
 OF_CALLS: Final = LINKS | {"answer", "wait", "fault", "note"}
@@ -51,9 +52,9 @@ def is_end(record: Record) -> bool:
 
 
 def is_hold(record: Record) -> bool:
-    """Whether a record is about a time in which a whole node may have done no work."""
+    """Whether a record is about a time in which a whole node may have been out of reach."""
     if record[KIND] == "fault":
-        return ">" not in record[ACTOR]
+        return not record[CAUSE_ID] and (">" not in record[ACTOR] or "dropped" in record[OUTCOME])
     return record[TYPE] in {"Stall", "Silence"}
 
 
@@ -63,6 +64,8 @@ def span_of(entry: Entry) -> tuple[float, float]:
     at_s = wall_s - record[WAITED]
     if record[KIND] == "deliver":
         return at_s, wall_s
+    if ">" in record[ACTOR] and not record[CAUSE_ID]:
+        return at_s, at_s + LOST_PROBE_S
     return (at_s, at_s + record[TOOK]) if record[KIND] == "fault" else (at_s - record[TOOK], at_s)
 
 

@@ -207,3 +207,21 @@ def test_files_of_release_0_2_0_are_explained(capsys):
     _, tree, _ = run(capsys, *files, "--chain", row.split()[5], "--tree")
     assert {line.split()[2] for line in tree if " gets " in line} == {"n1", "n2", "n3"}
     assert tree[-1] == "waited 100 ms for n3: it stood still, or nothing reached it"
+
+
+def test_a_refusal_names_the_faults_of_that_time(story):
+    story.fault(-9000, "n2", "paused: long ago", 1.0)
+    story.fault(-5000, "n3", "killed: one", 10.0)
+    story.add(-500, "net", "fault", "Ping", "n1>n2", chain=0, outcome="dropped: two")
+    story.add(-500, "net", "fault", "Ping", "n4>n5", chain=0, outcome="dropped: elsewhere")
+    assert story.end(0, "unavailable") == (
+        "ended at once; around that time n3 was killed (fault: one), "
+        "other frames were dropped (fault: two)"
+    )
+
+
+def test_a_pop_that_waited_for_an_element_is_not_the_slowest_call(story):
+    story.end(20)
+    story.add(5000, "n1", "wait", "blocked", chain=7, took=5.0)
+    story.add(5001, "n1", "call", "BLPOP", chain=7, took=5.001, outcome="ok")
+    assert [row.split()[3] for row in story.show("--slow")[1:]] == ["set", "BLPOP"]
