@@ -198,8 +198,9 @@ class ReadOperation(BatchOperation):
 
     def request(self, request_id: int, indices: Sequence[int] | None) -> Read:
         """Make a `Read`."""
-        keys = rows(self.keys, indices)
-        return Read(request_id, self._level_of(indices), self.deadline, keys, self.trace)
+        keys = self.keys if indices is None else rows(self.keys, indices)
+        level = self._level_of(indices) if self.sought else self.level
+        return Read(request_id, level, self.deadline, keys, self.trace)
 
 
 @attrs.define(eq=False)
@@ -222,7 +223,7 @@ class WriteOperation(BatchOperation):
             bodies,
             self.ttl_ms,
             self.trace,
-            self._tried_of(indices),
+            self._tried_of(indices) if self.tried else b"",
         )
 
 
@@ -281,17 +282,14 @@ class AtomicOperation(BatchOperation):
 
     def request(self, request_id: int, indices: Sequence[int] | None) -> Atomic:
         """Make an `Atomic`."""
+        keys, bodies, conditions = self.keys, self.bodies, self.conditions
+        if indices is not None:
+            keys, bodies = rows(keys, indices), bodies and rows(bodies, indices)
+            conditions = conditions and rows(conditions, indices)
         return Atomic(
-            request_id,
-            self.level,
-            self.deadline,
-            rows(self.keys, indices),
-            self.kind,
-            rows(self.bodies, indices) if self.bodies else [],
-            rows(self.conditions, indices) if self.conditions else [],
-            self.ttl_ms,
+            request_id, self.level, self.deadline, keys, self.kind, bodies, conditions, self.ttl_ms,
             self.trace,
-        )
+        )  # fmt: skip
 
 
 @attrs.define(eq=False)

@@ -147,10 +147,10 @@ class Calls:
         timeout: Duration | None = None,  # noqa: ASYNC109 - as in the methods of a cache
     ) -> tuple[bytes, bytes | None]:
         """Run one atomic operation on one key; returns its outcome, see `AtomicOperation`."""
-        level, deadline = self._how(Consistency.LINEARIZABLE, timeout)
+        level, deadline = Consistency.LINEARIZABLE, self._how(None, timeout)[1]
         bodies = [body] if body else []
         conditions = [condition] if condition else []
-        ttl_ms = ttl_to_ms(ttl)
+        ttl_ms = 0 if ttl is None else ttl_to_ms(ttl)
         operation = AtomicOperation(
             level, deadline, [self._key(key)], kind, bodies, conditions, ttl_ms
         )

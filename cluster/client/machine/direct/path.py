@@ -312,12 +312,9 @@ class DirectQuorums:
         reading = self.clock.tick(now, self._session.clock)
         self._session.observe(reading)
         round_.begin(self._requests.new_id(), stamp(reading, self._boot))
-        round_.chain, steps = (
-            chain_of(self._requests.session_id, round_.request_id),
-            (round_.steps,),
-        )
+        round_.chain = chain_of(self._requests.session_id, round_.request_id)
         for operation, _ in round_.pieces:
-            operation.steps += steps
+            operation.steps += (round_.steps,)
         if len(round_.pieces) == 1 and not operation.chain:
             operation.chain = round_.chain
         if round_.is_mixed:
@@ -432,7 +429,9 @@ class DirectQuorums:
     def _settle(self, piece: "Piece", outcome: Any, asked: int) -> None:
         """Give keys of an operation their outcome."""
         operation, indices = piece
-        session, ring, keys = self._session, self._router.ring, rows(operation.keys, indices)
+        session, ring, keys = self._session, self._router.ring, operation.keys
+        if len(keys) > 1:
+            keys = rows(keys, indices)
         if isinstance(operation, ReadOperation):
             session.read(keys, outcome)
             operation.set_outcomes(indices, outcome)

@@ -180,7 +180,7 @@ class DirectRound(ABC):
 
     def column(self) -> list[bytes]:
         """Return all keys, in the order of the pieces."""
-        return [key for operation, indices in self.pieces for key in rows(operation.keys, indices)]
+        return [operation.keys[at] for operation, indices in self.pieces for at in indices]
 
     def among(self, positions: Collection[int]) -> list[Piece]:
         """Return the pieces for the keys at these positions."""

@@ -85,7 +85,8 @@ class Bundle:
         self.members.append(part)
         self.keys += message.keys
         self.size_bytes += size_bytes
-        self.deadline = max(self.deadline, message.deadline)
+        if message.deadline > self.deadline:  # noqa: PLR1730 - a call of `max` takes longer
+            self.deadline = message.deadline
         if type(message) is Write:
             self.bodies += message.bodies
         if type(message) is not Read:
@@ -190,6 +191,8 @@ def _size_of(part: NodePart) -> int:
     if kind not in _TYPES or part.operation.alone or len(message.keys) > BUNDLE_KEYS_MAX // 4:
         return 0
     bodies = message.bodies if kind is Write else ()
+    if len(message.keys) == 1:
+        return len(message.keys[0]) + (len(bodies[0]) if bodies else 0)
     return sum(map(len, message.keys)) + sum(map(len, bodies))
 
 

@@ -94,6 +94,8 @@ class Requests:
         """
         link = part.link
         link.outbox.append(part.request_id)
+        if link.gathering:
+            return
         can_wait = part.operation.level is Level.LINEARIZABLE and len(link.outbox) < WAITING_MAX
         if not (can_wait and link.outstanding >= GATHERED_FROM) or link.is_late or link.silent:
             self.send_now(link)
@@ -124,10 +126,8 @@ class Requests:
             requests = self.bundles.pack(parts, now, link.bundle_bytes_max)
         link.unsettled += len(requests)
         for request in requests:
-            chain, bundle = (
-                chain_of(self.session_id, request.request_id),
-                self.bundles.find(request.request_id),
-            )
+            chain = chain_of(self.session_id, request.request_id)
+            bundle = self.bundles.find(request.request_id)
             steps = [(now, "attempt", type(request).__name__, link.node_id, chain, 0.0)]
             for part in bundle.members if bundle else (known[request.request_id],):
                 part.steps = steps
