@@ -62,7 +62,7 @@ class Town:
             rng=random.Random(1),
             is_closed=False,
             deadline=lambda timeout_s: self.now + timeout_s,
-            run=lambda _operation: _Parked(),
+            run=lambda _operation, _name: _Parked(),
         )
         near = Near(lease=LEASE_S, entries=entries)
         self.near = kind(near, driver, ValueCodec().decode, lambda: self.now, 0)
