@@ -8,7 +8,8 @@ notes = []  # nodes write notes about each request; all of them have its chain i
 for path in sys.argv[1:]:
     with TraceReader(path) as trace:
         node, anchor_s = trace.header.node, trace.header.anchor_s
-        notes += [(anchor_s + each.at, node, each) for each in trace if each.kind == "note"]
+        own = (each for each in trace if each.kind == "note" and each.type != "Key")
+        notes += [(anchor_s + each.at, node, each) for each in own]
 
 slowest = max((note for _, _, note in notes), key=lambda note: note.took)
 print(f"{slowest.type} took {slowest.took * 1000:.0f} ms: {slowest.outcome}")

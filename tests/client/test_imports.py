@@ -16,12 +16,13 @@ CLIENT = {
         "arguments", "atomic", "cache", "calls", "data", "lease", "load_request", "loads", "lock",
         "retry_pauses",
     ],
-    "cluster.client.machine": ["operation", "statistics"],
+    "cluster.client.machine": ["call_log", "operation", "statistics", "trace_context"],
     "cluster.client.drivers": ["host", "loops"],
     "cluster.client.near": ["options", "outcomes"],
     "cluster.core": ["backoff", "values"],
     "cluster.core.messages": ["operations"],
     "cluster.core.storage": ["clock", "record"],
+    "cluster.core.telemetry": ["calls", "spans"],
     "cluster.net": ["addresses"],
     "cluster.wire": ["control"],
 }  # fmt: skip
@@ -43,7 +44,7 @@ OTHERS = [
 ]  # fmt: skip
 """Modules that a program without trio does not need."""
 
-MODULES_MAX = 90
+MODULES_MAX = 92
 """The most modules of this project in a client without trio. Each delays the start of every
 program.
 """

@@ -114,7 +114,10 @@ def busiest_keys(bodies: Iterable[Any]) -> list[Row]:
 def slowest_requests(bodies: Iterable[Any]) -> list[Row]:
     """Return the requests in answers to `slow_requests`, each with its `node`."""
     rows = [{**row, "node": body["node"]} for body in bodies for row in body["requests"]]
-    return sorted(rows, key=lambda row: -float(row["took_s"]))
+    longest: dict[str, Row] = {}  # a call and its request may both be listed
+    for row in sorted(rows, key=lambda row: -float(row["took_s"])):
+        longest.setdefault(row["chain"], row)
+    return list(longest.values())
 
 
 def _greatest(bodies: Iterable[Any], size: Callable[[Row], float]) -> list[Row]:

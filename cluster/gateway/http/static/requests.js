@@ -72,7 +72,8 @@ function hottest(answers) {
 
 function slowest(answers) {
   const rows = answers.flatMap((each) => each.requests.map((row) => ({ ...row, node: each.node, id: `${each.node} ${row.chain}` })));
-  return rows.sort((a, b) => b.took_s - a.took_s);
+  const seen = new Set(); // a call and its request may both be listed
+  return rows.sort((a, b) => b.took_s - a.took_s).filter((row) => !seen.has(row.chain) && seen.add(row.chain));
 }
 
 function largest(answers) {
