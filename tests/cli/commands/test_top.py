@@ -108,6 +108,7 @@ def test_of_each_key_the_busiest_node_counts():
 def test_keys_cannot_control_the_terminal():
     key = {"key": "\x1b[2J\n", "reads_per_s": 1.0, "writes_per_s": 0.0}
     request = {
+        "chain": "1f",
         "took_s": 2.0,
         "at_ms": 0,
         "op": "get",
