@@ -19,6 +19,10 @@ PREFIX: Final = b"\xffordered:"
 ROOM_PREFIX: Final = PREFIX + b"room:"
 """Writing a key that begins with this asks its owners whether they have memory left."""
 
+SCRIPT_PREFIX: Final = b"redis-script:"
+INNER_PREFIXES: Final = PREFIX, SCRIPT_PREFIX
+"""Scripts are ordinary keys, but no client has named them either: lists for people omit both."""
+
 WHY_CLOSED: Final = (
     "keys that begin with \\xffordered: are the storage of the ordered databases: use these by the "
     "Redis port, as databases 16 to 31"

@@ -85,6 +85,8 @@ async def _ask(shell: Shell, topic: str, **arguments: int) -> list[Any]:
     for each in answers:
         if each.body is None and each.member.is_owner:
             shell.output.remark(f"node {each.member.id} is {each.member.silence(each.error)}")
+        for gap in (each.body or {}).get("gaps", ()):
+            shell.output.remark(f"keys may be missing: {gap}")
     return [each.body for each in answers if each.body is not None]
 
 

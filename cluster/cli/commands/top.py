@@ -39,7 +39,7 @@ QUIT: Final = ("q", "\x03", "\x04")
 def add_commands(commands: Commands) -> None:
     """Add the command."""
     top = commands.add(
-        "top", _top, "watch requests, latency, memory and hot keys", without_level=EACH_BY_ITSELF
+        "top", _top, "watch requests, latency, memory, queues and hot keys", without_level=EACH_BY_ITSELF
     )
     top.add_argument("--once", action="store_true", help="print it once and end, as in a pipe")
     top.add_argument(
@@ -75,9 +75,13 @@ async def look(shell: Shell) -> View:
     try:
         hot = await ask_all(shell, members, "hot_keys")
         slow = await ask_all(shell, members, "slow_requests")
+        queues = await ask_all(shell, members, "queues") if overview.get("databases") else []
     except (Unauthorized, Forbidden):  # this identity may not read keys
         return View(overview)
-    return View(overview, busiest_keys(_bodies(hot)), slowest_requests(_bodies(slow)))
+    rows = [row for body in _bodies(queues) for row in body["queues"]]
+    rows.sort(key=lambda row: -row["length"])
+    gaps = [gap for each in queues for gap in (each.body["gaps"] if each.body else [each.error])]
+    return View(overview, busiest_keys(_bodies(hot)), slowest_requests(_bodies(slow)), rows, gaps)
 
 
 def with_members(shell: Shell, view: View) -> Shell:

@@ -1,6 +1,6 @@
 """The text that `hypercache top` shows, made by pure functions from the answers of the nodes.
 
-The answers are those to the control topics `overview`, `hot_keys` and `slow_requests`.
+The answers are those to the control topics `overview`, `queues`, `hot_keys` and `slow_requests`.
 """
 
 import time
@@ -34,7 +34,7 @@ PIPED_COLUMNS: Final = (
 )
 """Columns for scripts, with plain numbers: each keeps its name and place in later releases."""
 LINES_MAX: Final = 8
-"""Most hot keys, and most slow requests, on the page."""
+"""Most queues, hot keys and slow requests on the page."""
 CURVE_MS: Final = 600_000
 """Time span of the curves."""
 CURVE_CHARS: Final = 60
@@ -53,6 +53,9 @@ class View:
     """The keys with the most requests at a single node, the hottest first."""
     slow_requests: Sequence[Mapping[str, Any]] = ()
     """The slowest requests of all nodes, each with its `node`."""
+    queues: Sequence[Mapping[str, Any]] = ()
+    gaps: Sequence[str] = ()
+    """The queues of all ordered databases, the longest first, and why some may be missing."""
 
     def nodes(self, sort: str) -> list[Mapping[str, Any]]:
         """Return the rows of the nodes: by name, or the greatest first; silent ones last."""
@@ -81,6 +84,7 @@ def page(view: View, sort: str, width: int | None = None) -> str:
         _problems(overview["findings"]),
         _ring_change(overview["ring"]["change"]),
         drawn(COLUMNS, [_node_cells(row) for row in view.nodes(sort)], width=width),
+        _queues(view, width),
         _curves(overview["history"], overview["at_ms"], width or CURVE_CHARS + CURVE_ROOM),
     ]
     if view.hot_keys:
@@ -99,6 +103,22 @@ def page(view: View, sort: str, width: int | None = None) -> str:
         columns = ["slow requests", "took", "at", "node", "outcome", "keys"]
         parts.append(drawn(columns, cells, width=width))
     return "\n\n".join(filter(None, parts))
+
+
+def _queues(view: View, width: int | None) -> str:
+    cells = [
+        [
+            readable(bytes_of(row["key"])),
+            f"{row['length']:,}",
+            f"{row['growth_per_s']:+,g}/s" if row["growth_per_s"] else "steady",
+            f"{row['waiting']:,}",
+            readable(row["leader"] or "none"),
+        ]
+        for row in view.queues[:LINES_MAX]
+    ]
+    columns = ["queues", "length", "trend", "waiting workers", "leader"]
+    gaps = [f"queues may be missing: {readable(each)}" for each in view.gaps[:1]]
+    return "\n".join([drawn(columns, cells, width=width), *gaps] if cells else gaps)
 
 
 def _totals(overview: Mapping[str, Any]) -> str:
@@ -195,7 +215,7 @@ def _request_cells(row: Mapping[str, Any]) -> list[str]:
     keys = _keys(row["keys"])
     more = row["key_count"] - len(row["keys"])
     return [
-        f"{row['op']} {row['level']}",
+        f"{row['op']} {row['level']}".rstrip(),
         _duration(row["took_s"]),
         _clock(row["at_ms"]),
         readable(row["node"]),

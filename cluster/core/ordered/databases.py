@@ -3,7 +3,12 @@
 from typing import Final
 
 from cluster.core.messages.ordered import OrderedPart
-from cluster.core.ordered.flows import Flows
+from cluster.core.ordered.flows import Flow, Flows
+from cluster.core.ordered.head import Head
+from cluster.core.ordered.leading.checkpoints import LoadedTree
+from cluster.core.ordered.leading.queues import SEARCH_S, DatabaseQueues, QueueWatch
+from cluster.core.ordered.names import register_key
+from cluster.core.ordered.storing import DatabaseStore, recent_heads
 from cluster.core.ordered.parts import PartJoiner, parts_of
 from cluster.core.ordered.sender import DatabaseSender
 from cluster.core.ordered.transactions import LeadInstead, NotLeading, TransactionBatch
@@ -22,12 +27,33 @@ class OrderedDatabases:
         self.flows: Final = flows
         self.used: Final[dict[int, DatabaseSender]] = {}
         self._joiner: Final = PartJoiner()
+        self._leaderless: Final[dict[int, tuple[Head, QueueWatch]]] = {}
+        """The databases without a leader whose queues this node reports."""
 
     def sender(self, database: int) -> DatabaseSender:
         """The part of this node in a database."""
         if database not in self.used:
             self.used[database] = DatabaseSender(self.flows, database)
         return self.used[database]
+
+    def queues(self) -> Flow[list[DatabaseQueues]]:
+        """The queues of the databases that this node reports; raises `StoreFailedError`."""
+        flows, found = self.flows, list[DatabaseQueues]()
+        until = flows.now + SEARCH_S
+        for database, head in (yield from recent_heads(flows)).items():
+            known = self._leaderless.pop(database, None)
+            nodes = head.leader, *flows.owners_of(register_key(database)), flows.node
+            if next(x for x in nodes if x == flows.node or x in flows.reachable) != flows.node:
+                continue
+            leader = self.used[database].leader if database in self.used else None
+            look = leader.queues(until) if leader and head.leader == flows.node else None
+            if look is None:
+                if known is None or known[0] != head:
+                    tree = LoadedTree(flows, DatabaseStore(flows, database), head)
+                    known = head, QueueWatch(flows, database, tree)
+                self._leaderless[database], look = known, known[1].look(None, until)
+            found.append((yield from look))
+        return found
 
     def on_part(self, node: NodeId, part: OrderedPart) -> None:
         """Take a message of another node; raises `UnpackError` if it is none."""

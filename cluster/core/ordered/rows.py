@@ -6,7 +6,7 @@ and value (4 bytes each), the key and the value. A deleted key has the highest l
 
 import struct
 from bisect import bisect_left, insort
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from math import inf
 from typing import Final
 
@@ -53,6 +53,7 @@ class Rows:
         tail_bytes: the length of `tail`.
         clears: how often `clear` was called and kept.
         rows_left: how many more rows may be read and written.
+        on_keep: called by `keep` with the keys that have changed, and a map with their values.
     """
 
     def __init__(
@@ -70,6 +71,7 @@ class Rows:
         self._undo: Final[list[tuple[bytes, bool, bytes | None] | _Cleared]] = []
         """For each change: the key, whether it had one before, and that one."""
         self.rows_left = self._bytes_left = inf
+        self.on_keep: Callable[[Iterable[bytes], Mapping[bytes, bytes | None]], None] | None = None
 
     def allow(self, rows_max: float, bytes_max: float) -> None:
         """Limit what is read and written from now on."""
@@ -191,6 +193,8 @@ class Rows:
             self._written[key] = row
         has_changed = bool(self._undo)
         self._undo.clear()
+        if has_changed and self.on_keep is not None:
+            self.on_keep(keys, self._changes)
         return has_changed
 
     # ------------------------------------------------------------------ the tail

@@ -14,7 +14,8 @@ import attrs
 
 from cluster.core.ordered.commands import layout
 from cluster.core.ordered.commands.entries import SEQUENCES
-from cluster.core.ordered.commands.keys import key_in
+from cluster.core.ordered.commands.keys import KeyRows, key_in
+from cluster.core.ordered.commands.all_keys import SAMPLES
 from cluster.core.ordered.head import Head
 from cluster.core.ordered.pieces import STREAM, STRING, KeyPiece, Member, weight_of
 from cluster.core.ordered.rows import Rows
@@ -31,6 +32,8 @@ KEYS_AHEAD: Final = 32
 """Keys whose first members are loaded together: they lie anywhere in the tree."""
 NEIGHBOURS_FIRST: Final = 4
 """Pages that are loaded together at first."""
+SIZES_BYTES: Final = 4 << 20
+"""`sizes` ends when it has loaded this much."""
 
 _TYPE_NAMES: Final = {b"l": "list", b"h": "hash", b"u": "set", b"z": "zset", b"x": STREAM}
 _PLACE: Final = struct.Struct(f">{layout.DIGEST_BYTES}sQ")
@@ -91,6 +94,25 @@ class Snapshot:
         """The next keys."""
         rows, after = yield from self._key_rows(cursor, is_wanted)
         return SnapshotKeys([key_in(row) for _, row in rows], after)
+
+    def sizes(self, cursor: bytes) -> Loading[tuple[list[tuple[int, bytes]], bytes | None]]:
+        """The next keys after their bytes, as MEMORY USAGE estimates them; and the next cursor.
+
+        Each collection costs a page, so only the `KEYS_AHEAD` with most members are measured.
+        """
+        rows, after = yield from self._key_rows(cursor, lambda _: True)
+        collections = [row for _, row in rows if row[:1] in _TYPE_NAMES]
+        longest = sorted(collections, key=lambda row: -_piece_of(row).length)[:KEYS_AHEAD]
+        yield from self._load_ahead(longest)
+        keys, sizes = KeyRows(self._rows, self._wall_ms, 0, 0, ()), list[tuple[int, bytes]]()
+        bytes_max = self._cache.memory_bytes + SIZES_BYTES
+        for digest, row in rows:
+            if self._cache.memory_bytes > bytes_max:
+                return sizes, digest
+            if row[:1] not in _TYPE_NAMES or row in longest:
+                cell = keys.cell_in(row)
+                sizes.append(((yield from _loading(partial(cell.size_bytes, SAMPLES))), cell.key))
+        return sizes, after
 
     def first_piece(self, key: bytes, weight_max: int) -> Loading[KeyPiece | None]:
         """The beginning of a key; None if it is absent."""

@@ -66,7 +66,11 @@ class DatabaseStore:
         """Read the last commit."""
         request_id, deadline = self._flows.new_request()
         reply = _checked((yield Read(request_id, Level.LINEARIZABLE, deadline, [self._register])))
-        return _head_in(self._value_in(reply.records[0]) or b"")
+        return self.head_in(reply.records[0])
+
+    def head_in(self, record: bytes | None) -> Head:
+        """The commit that a record of the register holds."""
+        return _head_in(self._value_in(record) or b"")
 
     def take_over(self) -> Flow[tuple[Stamp, Head]]:
         """Name this node as the leader, whatever the register holds; returns what it holds then.
@@ -188,12 +192,26 @@ class DatabaseStore:
 
 def used_databases(flows: Flows) -> Flow[list[int]]:
     """The databases that have a register; raises `StoreFailedError`."""
+    return [*(yield from _registers(flows))]
+
+
+def recent_heads(flows: Flows) -> Flow[dict[int, Head]]:
+    """The same with a recent head of each, as a rule by one read that disturbs no leader."""
+    heads = dict[int, Head]()
+    for database, record in (yield from _registers(flows)).items():
+        store = DatabaseStore(flows, database)
+        heads[database] = store.head_in(record) if record else (yield from store.read_head())
+    return heads
+
+
+def _registers(flows: Flows) -> Flow[dict[int, bytes | None]]:
+    """The record of each register; None if the reply had no room for it."""
     request_id, deadline = flows.new_request()
     reply = yield Read(request_id, Level.QUORUM, deadline, [*map(register_key, DATABASES)])
     if isinstance(reply, Refused) or not _are_left_out(reply.failures):
         _checked(reply)
     left_out = [each.index for each in reply.failures]
-    return [each for at, each in enumerate(DATABASES) if reply.records[at] or at in left_out]
+    return {DATABASES[at]: each for at, each in enumerate(reply.records) if each or at in left_out}
 
 
 def _in_requests(values: Mapping[bytes, bytes], bytes_max: int) -> Iterator[list[bytes]]:

@@ -5,7 +5,7 @@ stamps and summaries of that format are not used.
 """
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from cluster.core.telemetry.metrics import AnyFamily, Histogram, Registry
@@ -13,9 +13,10 @@ from cluster.core.telemetry.metrics import AnyFamily, Histogram, Registry
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
 
-def render_prometheus(registry: Registry) -> str:
-    """Write all families, by name, each line ended by a newline."""
-    return "".join(f"{line}\n" for family in registry.families() for line in _family_lines(family))
+def render_prometheus(registry: Registry, instead: Iterable[AnyFamily] = ()) -> str:
+    """Write all families, by name; those of `instead` replace the ones that have their names."""
+    families = {each.name: each for each in (*registry.families(), *instead)}.values()
+    return "".join(f"{line}\n" for family in families for line in _family_lines(family))
 
 
 def _family_lines(family: AnyFamily) -> Iterator[str]:

@@ -98,6 +98,7 @@ TOPICS: Final[Mapping[str, Permission]] = {
     "slow_requests": _needs(READ, keys=Keys.SOME),
     "hot_keys": _needs(READ, keys=Keys.SOME),
     "large_keys": _needs(READ, keys=Keys.SOME),
+    "queues": _needs(READ, keys=Keys.SOME),
     "publish": _needs(ADMIN),
     "channels": _needs(ADMIN),
     "config": _needs(ADMIN),

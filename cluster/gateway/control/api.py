@@ -8,7 +8,7 @@ The method of each topic describes its answer.
 """
 
 from collections.abc import Callable, Mapping
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, Final
 
 import attrs
@@ -45,6 +45,7 @@ from cluster.gateway.control.drain_topic import DrainTopic
 from cluster.gateway.control.fault_topic import FaultsTopic, NodeFaults
 from cluster.gateway.control.forwarding import MEMBER, pass_on
 from cluster.gateway.control.live_topics import LiveTopics
+from cluster.gateway.control.ordered.queues import queue_families, queues_topic, scrape
 from cluster.gateway.control.ordered.reading import OrderedTopics
 from cluster.gateway.control.ordered.storing import OrderedImport
 from cluster.gateway.control.overview import Overview
@@ -116,6 +117,7 @@ class ControlAccess:
 
     Attributes:
         registry: metrics of the node.
+        scrape: returns them as text, as an identity may see them.
         events: event log of the node.
         access_control: checks permissions.
         web_names: names under which browsers may use this node.
@@ -134,6 +136,7 @@ class ControlAccess:
         self._node: Final = node
         self._config: Final = config
         self.registry: Final = node.registry
+        self.scrape: Final = partial(scrape, node)
         self.events: Final = events
         self.timeout_s: Final = config.request_timeout_s
         self.wall_ms: Final = node.environment.wall_ms
@@ -275,13 +278,14 @@ class ControlApi(ControlAccess):
         self._started_at = node.environment.now()
         self._drain: Final = DrainTopic(node, self._own_status, end)
         self._ring: Final = RingTopics(node, self._own_status)
-        self._live: Final = LiveTopics(node, self.answer, config.virtual_nodes)
+        self._live: Final = LiveTopics(node, self.answer, config.virtual_nodes, self.ordered)
         self._overview: Final = Overview(node, self.answer, config.cluster_name)
         self._sequence: Final = SequenceTopic(node, self.answer)
         self._topics: Final = self._all_topics()
         self._permissive_mode: Final = PermissiveMode(
             config, access_control.authority, certificates, node.registry
         )
+        queue_families(node.registry)
         node.registry.gauge(
             "hypercache_dist_access_unrestricted",
             "1: other machines can reach this node, and it has no access control or accepts "
@@ -329,6 +333,7 @@ class ControlApi(ControlAccess):
             **self.records.topics,
             **self.ordered.topics,
             "ordered_import": OrderedImport(self._node, self._config.value_max_bytes).answer,
+            "queues": partial(queues_topic, self._node),
             "config": self._configuration,
             "sync": self._sync,
             "drain": self._drain.answer,

@@ -23,6 +23,7 @@ MEMBER: Final = "member"
 ROWS: Final[Mapping[str, str]] = {
     "hot_keys": "keys",
     "large_keys": "keys",
+    "queues": "queues",
     "slow_requests": "requests",
 }
 """Topics whose answers are rows about keys, and the field with these rows."""
@@ -92,7 +93,7 @@ def permitted(topic: str, body: Mapping[str, Any], asker: Identity, limit: int) 
         row
         for row in body[field]
         if all(
-            _bytes_of(key).startswith(asker.key_prefixes) for key in row.get("keys") or [row["key"]]
+            _bytes_of(key).startswith(asker.key_prefixes) for key in row.get("keys") or [row.get("key", "")]
         )
     ]
     return {**body, field: rows[:limit]}

@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
 import attrs
@@ -10,7 +11,12 @@ import trio
 from cluster.core.messages.operations import FailureDetail
 from cluster.core.telemetry.history import STEP_S, Sample
 from cluster.diagnosis.node_answers import METRICS
-from cluster.errors import Timeout
+from cluster.errors import ClusterError, Timeout
+from cluster.core.ordered.pieces import name_of
+from cluster.core.ordered.snapshots import Snapshot
+from cluster.core.reserved_keys import INNER_PREFIXES
+from cluster.gateway.control.ordered.queues import reported_by
+from cluster.gateway.control.ordered.reading import OrderedTopics
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import text_or_b64
 from cluster.gateway.control.topics import NUMBER_MAX, ROWS_DEFAULT, ROWS_MAX, Topic
@@ -36,6 +42,7 @@ class LiveTopics:
         node: this node.
         answer: answers another topic, given its name, arguments and a timeout in seconds.
         partitions: number of partitions of the ring.
+        ordered: reads the ordered databases.
     """
 
     def __init__(
@@ -43,10 +50,11 @@ class LiveTopics:
         node: NodeContext,
         answer: Callable[[str, Mapping[str, Any], float], Awaitable[Any]],
         partitions: int,
+        ordered: OrderedTopics,
     ) -> None:
         self._node: Final = node
         self._answer: Final = answer
-        self._largest: Final = LargestKeys(node, partitions)
+        self._largest: Final = LargestKeys(node, partitions, ordered)
         self.topics: Final[dict[str, Topic]] = {
             "report": self._report,
             "slow_requests": self._slow_requests,
@@ -112,11 +120,11 @@ class LiveTopics:
         return {"node": self._node.node_id, "keys": rows[:limit]}
 
     async def _large_keys(self, given: Arguments, timeout_s: float) -> Any:
-        """The largest records of this node, in bytes of key and record."""
+        """The largest records of this node, and keys of the ordered databases that it reports."""
         limit, sees = _limit(given), _sees(given)
         found = await self._largest.find(timeout_s)
         rows = [{"key": text_or_b64(key), "bytes": size} for size, key in found if sees(key)]
-        return {"node": self._node.node_id, "keys": rows[:limit]}
+        return {"node": self._node.node_id, "keys": rows[:limit], "gaps": [*self._largest.gaps]}
 
     async def _clients(self, _: Arguments, timeout_s: float) -> Any:
         """The connected clients, also those of Redis, the latest first."""
@@ -141,16 +149,21 @@ class LargestKeys:
     Args:
         node: this node.
         partitions: number of partitions of the ring.
+        ordered: reads the ordered databases, which are searched last.
+
+    Attributes:
+        gaps: why keys of these may be missing.
     """
 
-    def __init__(self, node: NodeContext, partitions: int) -> None:
+    def __init__(self, node: NodeContext, partitions: int, ordered: OrderedTopics) -> None:
+        self._ordered: Final = ordered
         self._node: Final = node
         self._partitions: Final = partitions
-        self._done: list[tuple[int, bytes]] | None = None
-        """The result, once the search is complete."""
+        self.gaps: list[str] = []
         self._began = -math.inf
         self._found: list[tuple[int, bytes]] = []
-        self._partition = 0
+        self._partition: int | None = 0
+        self._cursors: dict[int, bytes] | None = None
         """Where the search continues that has found these."""
         self._searching: Final = trio.Lock()
 
@@ -164,11 +177,9 @@ class LargestKeys:
         until = now() + timeout_s / 2
         async with self._searching:
             if now() > self._began + SEARCH_AGE_S:
-                self._began, self._done, self._found, self._partition = now(), None, [], 0
-            if self._done is not None:
-                return self._done
-            partition: int | None = self._partition
-            while partition is not None:
+                self._began, self._found, self._partition = now(), [], 0
+                self._cursors, self.gaps = None, []
+            while (partition := self._partition) is not None:
                 if now() >= until:
                     done = 100 * partition // self._partitions
                     text = f"large_keys: {done} % of the keys are searched: ask again"
@@ -177,10 +188,33 @@ class LargestKeys:
                 request = FindLargeKeys(partition, ROWS_MAX, over)
                 page: LargeKeys = await ask(self._node, "replicator", request, timeout_s)
                 self._found = sorted([*self._found, *page.keys], reverse=True)[:ROWS_MAX]
-                partition = page.partition
-                self._partition = partition or 0
-            self._done = self._found
-            return self._done
+                self._partition = page.partition
+            while self._cursors != {}:
+                if now() >= until:
+                    self._began = now()  # a large database takes longer than `SEARCH_AGE_S`
+                    text = "large_keys: the ordered databases are being searched: ask again"
+                    raise Timeout(text).with_detail(FailureDetail.UNFINISHED)
+                try:
+                    await self._search_ordered(timeout_s / 3)
+                except ClusterError as error:
+                    self._cursors = dict([*(self._cursors or {}).items()][1:])
+                    self.gaps.append(str(error))
+            return self._found
+
+    async def _search_ordered(self, timeout_s: float) -> None:
+        if self._cursors is None:
+            reported = await reported_by(self._node, timeout_s)
+            self._cursors = {each.database: b"" for each in reported}
+            return
+        database, cursor = next(iter(self._cursors.items()))
+        read = partial(Snapshot.sizes, cursor=cursor)
+        sizes, after = await self._ordered.at_last_commit(database, read, timeout_s)
+        named = [(size, name_of(database, key)) for size, key in sizes]
+        self._found = sorted([*self._found, *named], reverse=True)[:ROWS_MAX]
+        if after is None:
+            del self._cursors[database]
+        else:
+            self._cursors[database] = after
 
 
 def _limit(given: Arguments) -> int:
@@ -188,6 +222,6 @@ def _limit(given: Arguments) -> int:
 
 
 def _sees(given: Arguments) -> Callable[[bytes], bool]:
-    """Whether the identity that asks may see a key."""
-    prefixes = given.asker.key_prefixes
-    return lambda key: not prefixes or key.startswith(prefixes)
+    """Whether the identity that asks may see a key, and it is a key of clients."""
+    prefixes = given.asker.key_prefixes or b""
+    return lambda key: key.startswith(prefixes) and not key.startswith(INNER_PREFIXES)

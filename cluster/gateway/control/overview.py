@@ -133,14 +133,19 @@ class Overview:
             row_of(row, answer, self._watched[row["id"]].samples.values(), ring)
             for row, answer in zip(members, reports, strict=True)
         ]
+        databases = ordered.body["databases"] if ordered and ordered.body else []
+        summary = summary_of(rows, is_changing=bool(ring["change"]))
+        if summary["keys"] is not None and ordered is not None:
+            summary["keys"] += sum(each.get("keys", 0) for each in databases)
+            summary["is_estimate"] |= not ordered.body or any("error" in each for each in databases)
         return {
             "cluster": self._cluster_name,
             "node": self._node.node_id,
             "at_ms": environment.wall_ms(),
             "interval_s": max(INTERVAL_S, INTERVAL_PER_NODE_S * len(members)),
             "findings": findings_of(reports, ordered),
-            "databases": ordered.body["databases"] if ordered and ordered.body else [],
-            "summary": summary_of(rows, is_changing=bool(ring["change"])),
+            "databases": databases,
+            "summary": summary,
             "nodes": rows,
             "ring": {name: each for name, each in ring.items() if name != "nodes"},
             "history": list(self._history.values()),

@@ -109,6 +109,7 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
     "report": (_whole("after", "only samples with a greater number", 0, NUMBER_MAX),),
     "overview": (Parameter("history_of", "a member: `history` is about it alone"),),
     "slow_requests": (_LIMIT,),
+    "queues": (_LIMIT,),
     "hot_keys": (_LIMIT,),
     "large_keys": (_LIMIT,),
     "sequence": (

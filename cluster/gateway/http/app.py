@@ -27,7 +27,7 @@ from cluster.client.machine.trace_context import ASKED_IN
 from cluster.core.identity.identity_resolver import ANONYMOUS
 from cluster.core.storage import record as records
 from cluster.core.telemetry.calls import OK, Call
-from cluster.core.telemetry.prometheus_text import CONTENT_TYPE, render_prometheus
+from cluster.core.telemetry.prometheus_text import CONTENT_TYPE
 from cluster.core.telemetry.spans import TRACE_ID_BYTES, context_of
 from cluster.errors import (
     ClusterError,
@@ -284,11 +284,10 @@ class _ControlEndpoints:
             raise Unavailable(reason)
         return JSONResponse({"status": "ready"})
 
-    async def metrics(self, _: Request) -> Response:
+    async def metrics(self, request: Request) -> Response:
         """Metrics as text."""
-        return Response(
-            render_prometheus(self._control.registry), headers={"content-type": CONTENT_TYPE}
-        )
+        text = await self._control.scrape(request.state.principal.identity)
+        return Response(text, headers={"content-type": CONTENT_TYPE})
 
     async def internal_get(self, request: Request) -> Response:
         """Answer with this node's own copy of a key."""

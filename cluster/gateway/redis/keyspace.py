@@ -29,7 +29,7 @@ from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.redis.cell import cell_of
 from cluster.core.redis.expiry import type_
 from cluster.core.redis.patterns import glob
-from cluster.core.reserved_keys import PREFIX
+from cluster.core.reserved_keys import PREFIX, SCRIPT_PREFIX
 from cluster.core.storage import record as rec
 from cluster.core.values import partition_of, partition_shift
 from cluster.errors import ClusterError
@@ -55,8 +55,7 @@ LISTED_AT_ONCE: Final = 500
 READ_AT_ONCE_BYTES: Final = 16 * 1024
 """Bytes of records whose type is found out before other tasks run."""
 
-_SCRIPTS: Final = b"redis-script:"
-_SCRIPT: Final = re.compile(_SCRIPTS + rb"[0-9a-f]{40}\Z")
+_SCRIPT: Final = re.compile(SCRIPT_PREFIX + rb"[0-9a-f]{40}\Z")
 _OTHER: Final = b"redis-"
 _OTHERS: Final = re.compile(rb"redis-db(1[0-5]|[1-9]):|" + _SCRIPT.pattern)
 
@@ -68,7 +67,7 @@ def prefix_of(database: int) -> bytes:
 
 def script_key(name: str) -> bytes:
     """The key that holds the script with this SHA-1."""
-    return _SCRIPTS + name.encode("latin-1")
+    return SCRIPT_PREFIX + name.encode("latin-1")
 
 
 def database_of(key: bytes) -> int | None:
@@ -259,7 +258,7 @@ class Keyspace(StoredKeys):
 
     async def flush_scripts(self) -> None:
         """Delete the scripts that are stored in the cluster."""
-        pages = self.stored(_SCRIPTS)
+        pages = self.stored(SCRIPT_PREFIX)
         await self._delete_all([*filter(_SCRIPT.match, keys)] async for keys in pages)
 
     async def _own_pages(self, prefix: bytes) -> AsyncGenerator[list[bytes], None]:

@@ -8,6 +8,7 @@ import attrs
 from actors import Request
 from cluster.core.messages.ordered import OrderedPart
 from cluster.core.ordered.head import Head
+from cluster.core.ordered.leading.queues import DatabaseQueues
 from cluster.core.ordered.transactions import Transaction, TransactionOutcome
 
 
@@ -68,6 +69,13 @@ class ReadPages(Request[dict[bytes, bytes]]):
 @attrs.frozen
 class ListDatabases(Request[list[int]]):
     """Asks for the numbers of the ordered databases that have ever been used."""
+
+
+@attrs.frozen
+class GetQueues(Request[list[DatabaseQueues]]):
+    """Asks for the queues that this node reports, given whether it stores parts of databases."""
+
+    has_records: bool
 
 
 @attrs.frozen

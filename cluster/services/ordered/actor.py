@@ -42,6 +42,7 @@ from cluster.services.messages.link import Outgoing
 from cluster.services.messages.ordered import (
     AbandonPop,
     ConfirmPop,
+    GetQueues,
     ListDatabases,
     OrderedHeard,
     ReadHead,
@@ -132,6 +133,7 @@ class OrderedActor(Behaviour[Any]):
             ReadHead: self._on_read_head,
             ReadPages: self._on_read_pages,
             ListDatabases: lambda ctx, _: self._read(ctx.take_reply(), used_databases(self._flows)),
+            GetQueues: self._on_get_queues,
             KeysListed: lambda _, reply: self._flows.on_reply(reply),
             Refused: lambda _, reply: self._flows.on_reply(reply),
             CloseSlowClient: lambda _ctx, _: None,  # replies were dropped: their requests time out
@@ -241,6 +243,12 @@ class OrderedActor(Behaviour[Any]):
 
     def _on_read_pages(self, ctx: Context[Any], read: ReadPages) -> None:
         self._read(ctx.take_reply(), DatabaseStore(self._flows, read.database).load(read.ids))
+
+    def _on_get_queues(self, ctx: Context[Any], get: GetQueues) -> None:
+        if get.has_records or (self._session_id and self._core.used):
+            self._read(ctx.take_reply(), self._core.queues())
+        else:
+            ctx.reply([])
 
     def _read(self, reply: Reply[Any], flow: Flow[Any]) -> None:
         def answer() -> Flow[None]:

@@ -25,31 +25,15 @@ CACHES_MAX: Final = 8
 """One transaction or checkpoint loads at most so many times the size of the cache."""
 
 
-class Checkpoints:
-    """See the module.
+class LoadedTree:
+    """The `rows` of a commit with all changes since, and the pages that are loaded for them."""
 
-    Attributes:
-        rows: of the database, with all changes that this leader has made.
-        damage: why no checkpoint can be made until the database is flushed; empty: one can.
-    """
-
-    def __init__(
-        self, flows: Flows, store: DatabaseStore, space: DatabaseSpace, head: Head
-    ) -> None:
+    def __init__(self, flows: Flows, store: DatabaseStore, head: Head) -> None:
         self._flows: Final = flows
         self._store: Final = store
-        self._space: Final = space
         self._cache: Final = PageCache()
         self.rows: Final = Rows(self._cache, head.root, head.tail)
-        self.damage = ""
-        self._replaced: list[PageId] = []
-        """By checkpoints whose root is not committed yet."""
-        self._writing: Collection[PageId] = ()
-        self._is_running = False
         self._loaders = 0
-        self._changed_at = flows.now if head.tail else inf
-        self._not_before = -inf
-        self._clears = 0
 
     def loading(self, read: Callable[[], T], *, needs_all: bool = False) -> Flow[T]:
         """Call a function until it misses no page, and return at once after that call.
@@ -98,6 +82,28 @@ class Checkpoints:
         """Forget pages beyond the size of the cache, unless a flow is collecting them."""
         if not self._loaders:
             self._cache.trim(self._flows.limits.cache_bytes)
+
+
+class Checkpoints(LoadedTree):
+    """See the module.
+
+    Attributes:
+        damage: why no checkpoint can be made until the database is flushed; empty: one can.
+    """
+
+    def __init__(
+        self, flows: Flows, store: DatabaseStore, space: DatabaseSpace, head: Head
+    ) -> None:
+        super().__init__(flows, store, head)
+        self._space: Final = space
+        self.damage = ""
+        self._replaced: list[PageId] = []
+        """By checkpoints whose root is not committed yet."""
+        self._writing: Collection[PageId] = ()
+        self._is_running = False
+        self._changed_at = flows.now if head.tail else inf
+        self._not_before = -inf
+        self._clears = 0
 
     def changed(self) -> None:
         """Note that rows have changed."""

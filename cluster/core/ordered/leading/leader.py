@@ -19,6 +19,7 @@ from cluster.core.ordered.head import NODE_BYTES, Head
 from cluster.core.ordered.leading import redelivery
 from cluster.core.ordered.leading.checkpoints import Checkpoints
 from cluster.core.ordered.leading.execution import SHARE_BYTES, SHARE_ROWS, SHARE_S, Executor
+from cluster.core.ordered.leading.queues import DatabaseQueues, QueueWatch
 from cluster.core.ordered.leading.space import DatabaseSpace
 from cluster.core.ordered.names import register_key
 from cluster.core.ordered.packing import packed, unpacked
@@ -85,6 +86,11 @@ class DatabaseLeader:
     def damage(self) -> str:
         """See the class."""
         return "" if self._term is None or self.has_ended else self._term.damage
+
+    def queues(self, until: float) -> Flow[DatabaseQueues] | None:
+        """A flow that returns the queues, see `QueueWatch.look`; None unless it leads."""
+        term = None if self.has_ended else self._term
+        return None if term is None else term.queues.look(term.executor.waiters.counts(), until)
 
     def take(self, node: NodeId, batch: TransactionBatch) -> None:
         """Take a batch for the next commit."""
@@ -172,6 +178,7 @@ class _Term:
         self.last_of: Final = head.last_of
         self._tree: Final = Checkpoints(flows, store, space, head)
         self._rows: Final = self._tree.rows
+        self.queues: Final = QueueWatch(flows, database, self._tree)
         self.executor: Final = Executor(flows, database, self._rows, stamp)
         self._upkeep_at = flows.now + UPKEEP_S
         self.damage = ""

@@ -62,6 +62,10 @@ class Waiters:
         """The nodes that have pops here."""
         return [*dict.fromkeys(node for node, _ in self._all)]
 
+    def counts(self) -> dict[Awaited, int]:
+        """How many pops wait for each key."""
+        return {awaited: len(queue) for awaited, queue in self._queues.items()}
+
     @property
     def due_at(self) -> float:
         """When `wake` has something to do."""

@@ -2,7 +2,8 @@
 
 import { Charts } from "./chart.js";
 import { compare, element, fill, meter, Table } from "./dom.js";
-import { bytes, clock, counted, number, percent, seconds, span, UNKNOWN } from "./format.js";
+import { bytes, clock, counted, keyBase64, number, percent, seconds, span, UNKNOWN } from "./format.js";
+import { keyLink, Part } from "./requests.js";
 import { diskTrouble } from "./summary.js";
 
 const FULL = 0.9;
@@ -14,6 +15,8 @@ export class OverviewPage {
     this.well = element("ul", { class: "checks" });
     this.change = element("section", { class: "change card", hidden: true, "aria-label": "Ring change" });
     this.members = new Table("Members", COLUMNS);
+    this.queues = new Part("Queues", "/dist/queues", QUEUE_COLUMNS, longest, "No ordered database has a queue.");
+    this.queues.root.hidden = true;
     this.charts = new Charts();
     this.events = new Table("Events", EVENT_COLUMNS, { key: (row) => row.number, empty: "No events since this node started." });
     this.root = element(
@@ -22,6 +25,7 @@ export class OverviewPage {
       element("section", { "aria-label": "Findings" }, this.trouble, element("details", {}, this.count, this.well)),
       this.change,
       element("section", { class: "card members" }, this.members.root),
+      this.queues.root,
       this.charts.root,
       element("section", { class: "card events" }, this.events.root),
     );
@@ -37,6 +41,14 @@ export class OverviewPage {
     const limits = body.nodes.filter((each) => !each.error).map((each) => each.memory_max ?? 0);
     this.charts.update(body, limits.every(Boolean) ? limits.reduce((a, b) => a + b, 0) : 0);
     this.events.update([...body.events].reverse());
+    this.showQueues(body);
+  }
+
+  /** Leaders report their queues. For one that is away, any other node may. */
+  showQueues({ databases = [], nodes }) {
+    const leaders = databases.map(({ leader }) => nodes.find((each) => each.id === leader && !each.error));
+    this.queues.root.hidden = !databases.length;
+    if (databases.length) this.queues.load(leaders.every(Boolean) ? [...new Set(leaders)] : nodes);
   }
 
   showFindings(findings) {
@@ -134,6 +146,20 @@ export function stateOf(row) {
   if (!row.ready) return ["not ready", "bad"];
   return [row.role === "owner" ? "ready" : "ready, owns nothing", ""];
 }
+
+function longest(answers) {
+  const rows = answers.flatMap((each) => each.queues.map((row) => ({ ...row, id: `${each.node} ${row.type} ${keyBase64(row.key)}` })));
+  return rows.sort((a, b) => b.length - a.length);
+}
+
+const QUEUE_COLUMNS = [
+  { label: "Queue", means: "A list, sorted set or stream of an ordered database.", wide: true, of: (row) => keyLink(row.key) },
+  { label: "Type", of: (row) => row.type },
+  { label: "Length", number: true, of: (row) => number(row.length) },
+  { label: "Trend", means: "Change of the length, on average over up to a minute.", number: true, of: ({ growth_per_s: rate }) => (rate ? `${rate > 0 ? "+" : ""}${number(rate)}/s` : "steady") },
+  { label: "Waiting workers", means: "Clients that wait in a blocking pop. Busy workers do not count.", number: true, of: (row) => number(row.waiting) },
+  { label: "Leader", means: "The node that executes the commands of the database. If there is none, the next command finds one.", of: (row) => row.leader ?? "none" },
+];
 
 const EVENT_COLUMNS = [
   { label: "Time", of: (row) => clock(row.wall_ms) },

@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 import { element, fill, Table } from "./dom.js";
-import { bytes, clock, keyBase64, keyText, number, seconds } from "./format.js";
+import { bytes, clock, keyBase64, keyFrom, keyText, number, seconds, UNKNOWN } from "./format.js";
 import { Loader } from "./parts.js";
 
 const ROWS = 20;
@@ -36,7 +36,7 @@ export class RequestsPage {
 }
 
 /** A table of what all members answer to one question. */
-class Part {
+export class Part {
   constructor(title, path, columns, merge, empty) {
     this.table = new Table(title, columns, { key: (row) => row.id, empty });
     this.loader = new Loader(this.table.root, async () => {
@@ -46,7 +46,8 @@ class Part {
       const found = answers.filter((each) => each.status === "fulfilled").map((each) => each.value);
       if (!found.length && answers.length) throw answers[0].reason;
       const silent = this.members.filter((each) => answers[running.indexOf(each)]?.status !== "fulfilled").map((each) => each.id);
-      fill(this.silent, silent.length ? `Without ${silent.join(", ")}: no answer.` : "");
+      const gaps = found.flatMap((each) => each.gaps ?? []).map((gap) => ` Some may be missing: ${gap}.`);
+      fill(this.silent, (silent.length ? `Without ${silent.join(", ")}: no answer.` : "") + gaps.join(""));
       this.table.update(merge(found).slice(0, ROWS));
     });
     this.silent = element("p", { class: "quiet" });
@@ -92,20 +93,32 @@ const HOT = [
 const LARGE = [KEY, { label: "Size", means: "Memory of the key and its value in one replica.", number: true, of: (row) => bytes(row.size) }];
 
 const SLOW = [
-  { label: "Request", means: "What the client asked for. The link shows its way through all nodes.", of: (row) => element("a", { href: `#/request/${row.chain}/${encodeURIComponent(keyBase64(row.keys[0]))}` }, row.op) },
+  { label: "Request", means: "What the client asked for. The link shows its way through all nodes.", of: requestLink },
   { label: "Latency", means: "From reading the request to answering it.", number: true, of: (row) => seconds(row.took_s) },
   { label: "Time", number: true, of: (row) => clock(row.at_ms) },
   { label: "Coordinator", means: "The node that the client asked. It asks the replicas of the keys.", of: (row) => row.node },
-  { label: "Consistency", means: "How many replicas had to answer: ONE, a majority (QUORUM), or ALL. LINEARIZABLE: a majority that agrees on the order of changes.", of: (row) => row.level },
+  { label: "Consistency", means: "How many replicas had to answer: ONE, a majority (QUORUM), or ALL. LINEARIZABLE: a majority that agrees on the order of changes.", of: (row) => row.level || UNKNOWN },
+  { label: "Client", means: "Address and name of a Redis client.", of: (row) => row.client || UNKNOWN },
   { label: "Outcome", of: (row) => element("span", { class: row.outcome === "ok" ? "" : "state bad" }, row.outcome) },
   { label: "Keys", wide: true, of: keysOf },
 ];
 
-/** The keys in which an ordered database is stored have no page: they stand for their database. */
-function keyLink(key) {
-  const reserved = typeof key !== "string" && /^\xffordered:(\d*)/.exec(atob(key.b64));
-  if (reserved) return element("span", { title: keyText(key) }, reserved[1] ? `ordered database ${reserved[1]}` : "ordered databases");
-  return element("a", { class: "key", href: `#/keys/${encodeURIComponent(keyBase64(key))}` }, keyText(key));
+/** The Redis database in the name of a key, and the rest of it in base64. */
+function placeOf(name) {
+  const [, database = "", rest] = /^(?:redis-db([12]\d|3[01]|[1-9]):)?(.*)$/s.exec(atob(keyBase64(name)));
+  return [Number(database), btoa(rest)];
+}
+
+export function keyLink(name) {
+  const [database, key] = placeOf(name);
+  const link = element("a", { class: "key", href: `#/keys/${encodeURIComponent(key) || "-"}${database ? `/${database}` : ""}` }, keyText(keyFrom(key)));
+  return database ? element("span", {}, link, element("span", { class: "quiet" }, ` in database ${database}`)) : link;
+}
+
+/** A new read of its key can stand in for a forgotten request, but not for a Redis command. */
+function requestLink({ chain, op, keys, client }) {
+  const key = keys.length && !client ? `/${encodeURIComponent(keyBase64(keys[0]))}` : "";
+  return element("a", { href: `#/request/${chain}${key}` }, op);
 }
 
 function keysOf(row) {
