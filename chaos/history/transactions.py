@@ -63,6 +63,7 @@ class RecordedTransaction:
         outcome: what the client learnt.
         after: the number of the transaction before it in its pipeline; 0: none.
         blocks: whether it is a pop that waits for an element.
+        chain: its id in traces; 0: unknown.
         error: why it did not succeed.
         node: to which it was sent.
         confirmed_s: for a pop that `--resp-redeliver` may undo: when the next transaction on its
@@ -77,6 +78,7 @@ class RecordedTransaction:
     outcome: OperationOutcome = OperationOutcome.UNKNOWN
     after: int = 0
     blocks: bool = False
+    chain: int = attrs.field(default=0, kw_only=True)
     error: str = ""
     node: str = ""
     confirmed_s: float = -math.inf
@@ -96,4 +98,4 @@ class RecordedTransaction:
         outcome = f"{self.outcome}: {self.error}" if self.error else self.outcome
         return (
             f"{self.name} of {self.client}, {span}: {', '.join(map(str, self.steps))} ({outcome})"
-        )
+        ) + (f" chain {self.chain:x}" if self.chain else "")

@@ -26,6 +26,7 @@ from cluster.gateway.http.app import make_app
 from cluster.gateway.http.data_endpoints import DataEndpoints
 from cluster.gateway.own_client import HttpDataClient, OwnDriver
 from cluster.gateway.redis.actor import RedisActor
+from cluster.gateway.redis.command_log import CommandLog
 from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.keyspace import Keyspace
 from cluster.gateway.redis.ordered import OrderedAccess
@@ -159,6 +160,7 @@ def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort, channels: Chann
         int.from_bytes(environment.entropy(SESSION_ID_BITS // 8)),  # `rng` repeats at a restart
         config.request_timeout_s,
         wiring.node.actor("front_door"),
+        node_id=config.node_id,
         own=LocalReads(wiring.copy_reader, wiring.registry, environment.wall_ms),
         registry=wiring.registry,
     )
@@ -195,7 +197,7 @@ def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort, channels: Chann
         ordered=OrderedAccess(wiring.node, scripts, publisher, config.resp_redeliver),
         reports=Reports(
             store,
-            config.node_id,
+            CommandLog(wiring.node),
             lambda: environment.now() - began,
             settings_of(config, gateway.budget.resp),
             (config.resp_master, address),

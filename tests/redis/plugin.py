@@ -21,7 +21,7 @@ OTHERS = {
     "test_info_with_non_utf8_errorstat": "nodes have metrics instead",
     "test_client_setinfo": "needs a server at port 6379",
     "test_readonly_invalid_cluster_state": "`READONLY` needs no cluster mode here",
-    "test_slowlog": "nodes have traces instead",
+    "test_slowlog": "sets the threshold by CONFIG SET",
 }
 """Tests of features that a cache does not need: the beginning of their names, and the reason."""
 

@@ -189,7 +189,7 @@ class OrderedClient:
     def _end(self, sending: Sending, record: RecordedTransaction, answers: list[Any]) -> None:
         *queued, last = answers
         commands = sending.commands
-        record.complete_s = self._now_s()
+        record.complete_s, record.chain = self._now_s(), self.link.chain
         own = [last] if sending.way == PLAIN else last
         if isinstance(last, ErrorReply) and last != _NOTHING_TO_RENAME:
             self._fail(record, self._error_of(last, commands))
@@ -207,7 +207,7 @@ class OrderedClient:
 
     def _fail(self, record: RecordedTransaction, error: ClusterError) -> None:
         record.complete_s = self._now_s()
-        record.error = str(error)
+        record.error, record.chain = str(error), self.link.chain
         if error.executed is False:
             record.outcome = OperationOutcome.FAILED
 

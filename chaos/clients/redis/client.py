@@ -104,6 +104,9 @@ class RedisClient(RecordingClient):
         self._mode = 0, "RESET"
         """The last of `MODES` that it has sent, and on which connection."""
 
+    def _last_chain(self) -> int:
+        return self._link.chain
+
     def _connection(self) -> int:
         return self._link.count
 

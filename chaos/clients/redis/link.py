@@ -12,7 +12,8 @@ from typing import Any, Final, TypeAlias
 import attrs
 import trio
 
-from chaos.clients.redis.stream import FRAME_BYTES_MAX, RESP_PORT, MemoryStream
+from chaos.clients.redis.stream import FRAME_BYTES_MAX, RESP_PORT, MemoryPort, MemoryStream
+from cluster.core.messages.operations import chain_of
 from cluster.errors import ConnectionLost, Unavailable
 from cluster.net.interface import Transport
 
@@ -42,6 +43,7 @@ class RedisLink:
     Attributes:
         count: how many connections it has opened.
         node: the one that it has dialled last.
+        chain: of its last command in the traces.
     """
 
     def __init__(
@@ -53,7 +55,7 @@ class RedisLink:
         self._stack: Final = AsyncExitStack()
         self._stream: MemoryStream | None = None
         self._buffer = b""
-        self.count = 0
+        self.count = self.chain = 0
         self.node = ""
 
     async def open(self, node: str = "") -> None:
@@ -73,6 +75,7 @@ class RedisLink:
             raise Unavailable(str(lost)) from None
         self._stream, self._buffer = MemoryStream(end, self._rng), b""
         self.count += 1
+        self.chain = chain_of(MemoryPort.session_of(self._stream.end.peer.remote), 0)
 
     async def close(self) -> None:
         """End the connection, if there is one."""
@@ -94,6 +97,7 @@ class RedisLink:
     async def send(self, *commands: Command) -> None:
         """Send commands; raises as `ask`."""
         async with self._using() as stream:
+            self.chain += len(commands)
             await stream.send_all(b"".join(map(_encoded, commands)))
 
     async def receive(self) -> Any:

@@ -218,5 +218,10 @@ class MemoryPort:
         """Return a new poller for the connections of this port."""
         return MemoryPoller()
 
+    @staticmethod
+    def session_of(remote: str) -> int:
+        """Return a session that the client can know, too: no simulated address is used twice."""
+        return zlib.crc32(remote.encode())
+
     def refuse(self) -> None:
         """Do nothing: connections are only accepted while `accept` runs."""

@@ -66,11 +66,11 @@ async def _large_keys(shell: Shell, arguments: argparse.Namespace) -> int:
 async def _slow_requests(shell: Shell, arguments: argparse.Namespace) -> int:
     bodies = await _ask(shell, "slow_requests", limit=arguments.limit)
     rows = [
-        {**row, "at": time.strftime("%H:%M:%S", time.localtime(row["at_ms"] / 1000))}
+        {"client": "", **row, "at": time.strftime("%H:%M:%S", time.localtime(row["at_ms"] / 1000))}
         for row in slowest_requests(bodies)[: arguments.limit]
     ]
     columns = ("took_s", "at", "node", "op", "level", "outcome", "key_count", "chain", "keys")
-    return _show(shell, bodies, columns, rows)
+    return _show(shell, bodies, (*columns, "client"), rows)
 
 
 async def _ask(shell: Shell, topic: str, **arguments: int) -> list[Any]:

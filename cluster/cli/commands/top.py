@@ -39,7 +39,10 @@ QUIT: Final = ("q", "\x03", "\x04")
 def add_commands(commands: Commands) -> None:
     """Add the command."""
     top = commands.add(
-        "top", _top, "watch requests, latency, memory, queues and hot keys", without_level=EACH_BY_ITSELF
+        "top",
+        _top,
+        "watch requests, latency, memory, queues and hot keys",
+        without_level=EACH_BY_ITSELF,
     )
     top.add_argument("--once", action="store_true", help="print it once and end, as in a pipe")
     top.add_argument(

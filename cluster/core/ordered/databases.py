@@ -8,9 +8,9 @@ from cluster.core.ordered.head import Head
 from cluster.core.ordered.leading.checkpoints import LoadedTree
 from cluster.core.ordered.leading.queues import SEARCH_S, DatabaseQueues, QueueWatch
 from cluster.core.ordered.names import register_key
-from cluster.core.ordered.storing import DatabaseStore, recent_heads
 from cluster.core.ordered.parts import PartJoiner, parts_of
 from cluster.core.ordered.sender import DatabaseSender
+from cluster.core.ordered.storing import DatabaseStore, recent_heads
 from cluster.core.ordered.transactions import LeadInstead, NotLeading, TransactionBatch
 from cluster.core.values import NodeId
 

@@ -12,8 +12,16 @@ from typing import Any, Final, TypeAlias, TypeVar
 
 import attrs
 
-from cluster.core.messages.operations import ClientRequest, FailureCode, Refused
-from cluster.core.ordered.transactions import OrderedMessage
+from cluster.core.messages.operations import (
+    Atomic,
+    ClientRequest,
+    FailureCode,
+    Read,
+    Refused,
+    Write,
+    chain_of,
+)
+from cluster.core.ordered.transactions import OrderedMessage, TransactionBatch
 from cluster.core.redis.answers import Answer
 from cluster.core.values import NodeId
 
@@ -21,6 +29,10 @@ T = TypeVar("T")
 
 LATE_S: Final = 1.0
 """How long after its deadline a reply may still come."""
+WAIT_MIN_S: Final = 0.001
+"""Shorter waits are not traced."""
+
+_REQUEST_NAMES: Final[dict[type, str]] = {Atomic: "Commit", Read: "LoadPages"}
 
 
 @attrs.frozen
@@ -105,6 +117,12 @@ class OrderedCounts:
     redelivered: int = 0
 
 
+def answer_in(reply: Any) -> str:
+    """`ok`, or the first failure in a reply of the store."""
+    failures = [reply] if type(reply) is Refused else reply.failures
+    return FailureCode(failures[0].code).name.lower() if failures else "ok"
+
+
 class Flows:
     """The flows of one node, and their surroundings.
 
@@ -121,6 +139,10 @@ class Flows:
         requests: for the store; the caller takes them.
         messages: for nodes, also for this one, each with receiver and database; the same.
         lines: for the log, each with its level; the same.
+        serving: the batches for which a flow works; its requests are traced as their parts.
+        session: of the requests; the caller sets it, and the next two.
+        record: adds kind, type, chain, linked chain, node and duration to the trace.
+        emit_commit: ends the span of a commit, given the context of its parent and its start.
     """
 
     def __init__(
@@ -148,6 +170,10 @@ class Flows:
         self.requests: list[ClientRequest | ListKeys] = []
         self.messages: list[tuple[NodeId, int, OrderedMessage]] = []
         self.lines: list[tuple[str, str]] = []
+        self.serving: Final[dict[Flow[None], Sequence[TransactionBatch]]] = {}
+        self.session = 0
+        self.record: Callable[[str, str, int, int, NodeId, float], None] = lambda *_: None
+        self.emit_commit: Callable[[bytes, float], None] = lambda *_: None
         self._ids: Final = count(1)
         self._asking: Final[dict[int, tuple[Flow[None], float]]] = {}
         """By the id of their request, with the time at which it counts as lost."""
@@ -172,6 +198,11 @@ class Flows:
         """Send a message, which may be lost."""
         self.messages.append((node, database, message))
 
+    def waited(self, chain: int, what: str, since: float) -> None:
+        """Trace the end of a wait."""
+        if chain and (took_s := self.clock() - since) >= WAIT_MIN_S:
+            self.record("wait", what, chain, 0, "", took_s)
+
     def start(self, flow: Flow[None]) -> Flow[None]:
         """Add a flow; it begins at the next `run`."""
         self._sleeping[flow] = self.now
@@ -192,6 +223,9 @@ class Flows:
     def on_reply(self, reply: Any) -> None:
         """Let the flow go on that waits for a reply."""
         if asking := self._asking.pop(reply.request_id, None):
+            for batch in self.serving.get(asking[0], ()):
+                link = chain_of(self.session, reply.request_id)
+                self.record("answer", answer_in(reply), batch.number, link, self.node, 0.0)
             self._resume(asking[0], reply)
             self._has_news = True
 
@@ -203,24 +237,38 @@ class Flows:
             self.on_reply(
                 Refused(request_id, FailureCode.TIMEOUT, "this node had no answer in time")
             )
-        self._has_news |= min(self._sleeping.values(), default=inf) <= self.now
+        self._has_news = self._has_news or min(self._sleeping.values(), default=inf) <= self.now
+        sleeping = self._sleeping
         while self._has_news:
             self._has_news = False
-            for flow in [*self._sleeping]:
-                if self._sleeping.pop(flow, None) is not None:
-                    self._resume(flow, None)
+            for flow in [*sleeping]:
+                if sleeping.pop(flow, None) is not None:
+                    if type(wanted := next(flow, None)) is float:  # nearly all sleep on
+                        sleeping[flow] = wanted
+                    else:
+                        self._let_wait(flow, wanted)
 
     def _resume(self, flow: Flow[None], reply: Any) -> None:
         try:
             wanted = flow.send(reply)
         except StopIteration:
+            wanted = None
+        self._let_wait(flow, wanted)
+
+    def _let_wait(self, flow: Flow[None], wanted: ClientRequest | ListKeys | float | None) -> None:
+        if wanted is None:  # it has ended
             self._has_news = True
-            return
-        if isinstance(wanted, float):
+        elif isinstance(wanted, float):
             self._sleeping[flow] = wanted
         else:
             self._asking[wanted.request_id] = flow, wanted.deadline + LATE_S
             self.requests.append(wanted)
+            for batch in self.serving.get(flow, ()):
+                name = _REQUEST_NAMES.get(type(wanted), "SavePages")
+                link = chain_of(self.session, wanted.request_id)
+                self.record("attempt", name, batch.number, link, self.node, 0.0)
+                if batch.traces and isinstance(wanted, Atomic | Read | Write):
+                    wanted.trace = batch.traces[0]
 
     @property
     def wake_at(self) -> float:

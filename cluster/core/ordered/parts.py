@@ -11,6 +11,7 @@ from typing import Final
 
 from cluster.core.messages.ordered import OrderedPart
 from cluster.core.ordered.packing import (
+    SIZE_BYTES,
     UnpackError,
     packed,
     packed_numbers,
@@ -32,6 +33,7 @@ from cluster.core.ordered.transactions import (
     TransactionOutcome,
     WakePops,
 )
+from cluster.core.telemetry.spans import CONTEXT_BYTES
 from cluster.core.values import NodeId, hash_of
 
 PART_BYTES: Final = 48 * 1024
@@ -39,6 +41,15 @@ PARTS_MAX: Final = 1 << 15
 """Enough for the largest transaction at the highest `--value-max`."""
 
 _BATCH, _COMMITTED, _UNDER_WAY, _NOT_LEADING, _WAKE, _TOOK_OVER, _LEAD_INSTEAD = range(1, 8)
+_NUMBERED_BYTES: Final = 16
+"""Tag and number of a batch, which the contexts of its spans follow."""
+
+
+def batch_of(part: OrderedPart) -> int:
+    """The chain of the batch that the first part of a message is about; else 0."""
+    start = SIZE_BYTES * (int.from_bytes(part.data[:SIZE_BYTES]) + 1)
+    tag, number, *_ = [*unpacked_numbers(part.data[start : start + _NUMBERED_BYTES]), 0, 0]
+    return number if not part.index and tag in (_BATCH, _COMMITTED, _UNDER_WAY) else 0
 
 
 def parts_of(database: int, message: OrderedMessage) -> list[OrderedPart]:
@@ -53,8 +64,9 @@ def parts_of(database: int, message: OrderedMessage) -> list[OrderedPart]:
 
 def _items_of(message: OrderedMessage) -> list[bytes]:
     if isinstance(message, TransactionBatch):
-        numbers = ((_BATCH, message.number), message.left, message.confirmed, message.renewed)
-        return [*map(packed_numbers, numbers), *map(_written_transaction, message.transactions)]
+        first = packed_numbers((_BATCH, message.number)) + b"".join(message.traces)
+        tickets = map(packed_numbers, (message.left, message.confirmed, message.renewed))
+        return [first, *tickets, *map(_written_transaction, message.transactions)]
     if isinstance(message, BatchCommitted):
         outcomes = map(written_outcome, message.outcomes)
         return [packed_numbers((_COMMITTED, message.number, message.last)), *outcomes]
@@ -73,7 +85,9 @@ def _message_in(data: bytes) -> OrderedMessage:
     if tag == _BATCH:
         left, confirmed, renewed = map(unpacked_numbers, items[:3])
         transactions = [*map(_transaction_in, items[3:])]
-        return TransactionBatch(numbers[0], transactions, left, confirmed, renewed)
+        ends = range(_NUMBERED_BYTES + CONTEXT_BYTES, len(first) + 1, CONTEXT_BYTES)
+        traces = tuple([first[end - CONTEXT_BYTES : end] for end in ends])
+        return TransactionBatch(numbers[0], transactions, left, confirmed, renewed, traces)
     if tag == _COMMITTED:
         return BatchCommitted(numbers[0], [*map(outcome_in, items)], numbers[1])
     if tag == _UNDER_WAY:

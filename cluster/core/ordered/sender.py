@@ -67,6 +67,10 @@ class PendingTransaction:
         is_there: returns whether the client of a pop still waits.
         blocks_until: when a pop ends without an element.
         deadline: when it ends as unavailable, if it is still in the queue.
+        chain: its id in traces; 0: it has none.
+        trace: the context of its span; empty: it has none.
+        queued_at: when it has last entered the queue.
+        blocked_s: how long a pop had waited by then.
         is_asleep: whether a pop waits to be woken.
         is_woken: whether it was woken since it was last sent.
     """
@@ -76,6 +80,10 @@ class PendingTransaction:
     is_there: Callable[[], bool] = lambda: True
     blocks_until: float = inf
     deadline: float = 0.0
+    chain: int = 0
+    trace: bytes = b""
+    queued_at: float = 0.0
+    blocked_s: float = 0.0
     is_asleep: bool = False
     is_woken: bool = False
 
@@ -110,6 +118,10 @@ class DatabaseSender:
         self._pops: Final[dict[int, PendingTransaction]] = {}
         """By ticket, the oldest first."""
         self._left: list[int] = []
+        self._chains: list[int] = []
+        """Of the transactions under way."""
+        self._awaited = ""
+        """What the queue waits for."""
         self.confirmations: Final = PopConfirmations(flows)
         self._ask_again_at = self._timeout_at = inf
         flows.start(self._send_all())
@@ -142,6 +154,7 @@ class DatabaseSender:
 
     def _enqueue(self, pending: PendingTransaction) -> None:
         pending.deadline = self._flows.now + self._flows.limits.give_up_s
+        pending.queued_at = self._flows.now
         self._queue.append(pending)
         self._flows.nudge()
 
@@ -149,6 +162,7 @@ class DatabaseSender:
         pending.is_woken = True
         if pending.is_asleep:
             pending.is_asleep = False
+            pending.blocked_s += self._flows.now - pending.queued_at
             self._enqueue(pending)
 
     def _end(self, pending: PendingTransaction, outcome: TransactionOutcome) -> None:
@@ -169,6 +183,7 @@ class DatabaseSender:
         flows, queue = self._flows, self._queue
         while True:
             while queue and queue[0].deadline <= flows.now:
+                flows.waited(queue[0].chain, self._awaited, queue[0].queued_at)
                 self._end(
                     queue.popleft(), TransactionOutcome(Ending.UNAVAILABLE, [self._why.encode()])
                 )
@@ -205,6 +220,7 @@ class DatabaseSender:
         elif isinstance(message, BatchCommitted | BatchUnderWay) and message.number == self._number:
             self.heard(node)
             if isinstance(message, BatchCommitted):
+                self._trace("answer", "ok", node)
                 self._answer = message
                 self._flows.nudge()
 
@@ -267,7 +283,7 @@ class DatabaseSender:
     def _find_leader(self, *, may_renumber: bool) -> Flow[None]:
         """Try once to learn who leads, or to take over."""
         flows = self._flows
-        self._is_asked_to_lead = False
+        self._is_asked_to_lead, self._awaited = False, "a leader"
         is_first, pause_s = not self._pauses.failures, self._pauses.next_delay()
         yield from flows.sleep(0.0 if is_first and not self._number else pause_s)
         try:
@@ -300,6 +316,8 @@ class DatabaseSender:
         confirmed, aged, renewed = self.confirmations.take()
         batch = TransactionBatch(self._number, transactions, self._left, confirmed + aged, renewed)
         self._left, self._is_asked_to_lead = [], False
+        batch.traces = tuple([each.trace for each in sent if each.trace])
+        self._chains, self._awaited = [x.chain for x in sent if x.chain], "the commit before"
         answer = yield from self._exchange(batch, RESEND_S + size_bytes / RESEND_BYTES_S)
         if answer is None or len(answer.outcomes) != len(sent):
             self.confirmations.repeat(confirmed)
@@ -323,6 +341,7 @@ class DatabaseSender:
                 continue
             if transaction.kind in POPS and pending.blocks_until <= self._flows.now:
                 pending.transaction = attrs.evolve(transaction, kind=TransactionKind.POP_LAST)
+            self._flows.waited(pending.chain, self._awaited, pending.queued_at)
             sent.append(pending)
             size_bytes += transaction.size_bytes
         return sent, size_bytes
@@ -333,11 +352,15 @@ class DatabaseSender:
         self._why = "its commit took too long"
         while not self._is_answered() and flows.now < until:
             if (target := self._target) is None:
+                since = flows.now
                 yield from self._find_leader(may_renumber=False)
+                for chain in self._chains:
+                    flows.waited(chain, self._awaited, since)
             elif self._is_silent() and target != flows.node:
                 self._replace(target, f"{target}, which led the database, does not answer")
             else:
                 flows.send(target, self._database, batch)
+                self._trace("attempt", "LeaderBatch", target)
                 self._unanswered += 1
                 self._resend_at = flows.now + resend_s
                 while not self._is_answered() and self._target == target:
@@ -346,6 +369,10 @@ class DatabaseSender:
                     yield wake_at
         return self._answer
 
+    def _trace(self, kind: str, name: str, node: NodeId) -> None:
+        for chain in self._chains:
+            self._flows.record(kind, name, chain, self._number, node, 0.0)
+
     def _is_answered(self) -> bool:
         return self._answer is not None
 
@@ -353,6 +380,7 @@ class DatabaseSender:
         later = list[PendingTransaction]()
         for pending, outcome in zip(sent, answer.outcomes, strict=True):
             if outcome.ending is Ending.LATER:
+                pending.queued_at = self._flows.now
                 later.append(pending)
             elif outcome.ending is Ending.BLOCKED:
                 self._let_sleep(pending, int.from_bytes(b"".join(outcome.answers)))

@@ -13,9 +13,9 @@ from typing import Final, TypeAlias, TypeVar
 import attrs
 
 from cluster.core.ordered.commands import layout
+from cluster.core.ordered.commands.all_keys import SAMPLES
 from cluster.core.ordered.commands.entries import SEQUENCES
 from cluster.core.ordered.commands.keys import KeyRows, key_in
-from cluster.core.ordered.commands.all_keys import SAMPLES
 from cluster.core.ordered.head import Head
 from cluster.core.ordered.pieces import STREAM, STRING, KeyPiece, Member, weight_of
 from cluster.core.ordered.rows import Rows

@@ -103,6 +103,14 @@ class Ending(enum.IntEnum):
     HELD = 8
     """A pop is done, but will be undone unless its ticket is confirmed."""
 
+    @property
+    def word(self) -> str:
+        """Its name in traces."""
+        return "ok" if self in _SUCCEEDED else self.name.lower()
+
+
+_SUCCEEDED: Final = frozenset((Ending.DONE, Ending.HELD))
+
 
 @attrs.define
 class TransactionOutcome:
@@ -127,11 +135,12 @@ class TransactionBatch:
     """The transactions that have waited at one node. It is sent until it is answered.
 
     Attributes:
-        number: higher than that of each earlier batch of the node.
+        number: higher than that of each earlier batch of the node. It is its chain, too.
         transactions: in the order in which they came.
         left: the tickets of pops that wait no longer.
         confirmed: the tickets of pops whose clients have their elements.
         renewed: those of pops of which that is not known yet.
+        traces: the contexts of the spans of its transactions, as far as they have any.
     """
 
     number: int
@@ -139,6 +148,7 @@ class TransactionBatch:
     left: Sequence[int] = ()
     confirmed: Sequence[int] = ()
     renewed: Sequence[int] = ()
+    traces: Sequence[bytes] = ()
 
 
 @attrs.define

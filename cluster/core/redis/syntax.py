@@ -183,6 +183,7 @@ command [COUNT | LIST | INFO [name ...] | DOCS [name ...] | GETKEYS command [arg
 config (GET name [name ...] | RESETSTAT)
 info [section ...]
 memory (USAGE key [SAMPLES count])
+slowlog (GET [count] | LEN | RESET)
 sentinel (MASTERS | MASTER name | GET-MASTER-ADDR-BY-NAME name | REPLICAS name | SENTINELS name)
 role
 time
@@ -196,7 +197,7 @@ SYNTAX: Final[Mapping[str, tuple[str, ...]]] = {
 
 
 _GROUPS: Final = frozenset(
-    ("client", "command", "config", "memory", "pubsub", "script", "sentinel")
+    ("client", "command", "config", "memory", "pubsub", "script", "sentinel", "slowlog")
 )
 """Commands whose first argument chooses what they do."""
 

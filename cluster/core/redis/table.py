@@ -380,6 +380,7 @@ _ALL: Final = (
         last=2,
         step=1,
     ),
+    _other("slowlog", -2, "server", "the latest slow commands at this node"),
     _other("sentinel", -2, "server", "names this node as the master"),
     _other("role", 1, "server", "always `master`"),
     _other("time", 1, "server", "the wall clock of the node"),
@@ -400,6 +401,7 @@ NEEDS_ORDER: Final = f"ERR '{{}}' needs {_ORDERED}"
 READS: Final = frozenset((Scope.READ,))
 WRITES: Final = frozenset((Scope.WRITE,))
 _BOTH: Final = READS | WRITES
+_RESETS: Final = {"config": b"resetstat", "script": b"flush", "slowlog": b"reset"}
 _KINDS: Final[Mapping[bytes, CommandKind]] = {
     **{each.word: STEP for each in _ALL if each.is_write},
     **{each.word: READ for each in _ALL if "readonly" in each.flags},
@@ -426,7 +428,9 @@ def plan_of(command: RedisCommand, words: Sequence[bytes]) -> CommandPlan:
         return CommandPlan(kind, READS, (), words[1:])
     if name == "pubsub":
         return CommandPlan(kind, READS, (), words[2:] if words[1].upper() == b"NUMSUB" else ())
-    return CommandPlan(kind, frozenset(), ())
+    if name in _RESETS and words[1].lower() == _RESETS[name]:
+        return CommandPlan(kind, WRITES, ())
+    return CommandPlan(kind, READS if name == "slowlog" else frozenset(), ())
 
 
 def kind_of(word: bytes, words: Sequence[bytes] = (), options_at: int = 2) -> CommandKind:

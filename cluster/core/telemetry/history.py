@@ -92,18 +92,19 @@ class _Totals:
     @classmethod
     def read(cls, registry: Registry) -> "_Totals":
         return cls(
-            requests=_sum(registry, "operations_total"),
-            failures=_sum(registry, "operations_total") - _sum(registry, "operations_total", "ok"),
-            direct_reads=_sum(registry, "direct_requests_total", "read"),
-            direct_writes=_sum(registry, "direct_requests_total", "write"),
-            hits=_sum(registry, "keys_read_total", "hit"),
-            misses=_sum(registry, "keys_read_total", "miss"),
-            evicted=_sum(registry, "evicted_total"),
-            repaired=_sum(registry, "repair_keys_total", "in")
-            + _sum(registry, "read_repairs_total", "sent")
-            + _sum(registry, "read_repairs_total", "written_back"),
-            hints=_sum(registry, "hints"),
-            memory_bytes=_sum(registry, "memory_bytes"),
+            requests=total_of(registry, "operations_total"),
+            failures=total_of(registry, "operations_total")
+            - total_of(registry, "operations_total", "ok"),
+            direct_reads=total_of(registry, "direct_requests_total", "read"),
+            direct_writes=total_of(registry, "direct_requests_total", "write"),
+            hits=total_of(registry, "keys_read_total", "hit"),
+            misses=total_of(registry, "keys_read_total", "miss"),
+            evicted=total_of(registry, "evicted_total"),
+            repaired=total_of(registry, "repair_keys_total", "in")
+            + total_of(registry, "read_repairs_total", "sent")
+            + total_of(registry, "read_repairs_total", "written_back"),
+            hints=total_of(registry, "hints"),
+            memory_bytes=total_of(registry, "memory_bytes"),
             latency=_counts(registry, "operation_seconds"),
             direct_latency=_counts(registry, "direct_request_seconds"),
         )
@@ -210,7 +211,7 @@ def _growth(before: Sequence[int], after: Sequence[int]) -> list[int]:
     return [b - a for a, b in zip(before, after, strict=True)]
 
 
-def _sum(registry: Registry, name: str, label: str = "") -> int:
+def total_of(registry: Registry, name: str, label: str = "") -> int:
     """The sum of a counter or gauge over its series, or over those with a label value."""
     family = registry.find(_PREFIX + name)
     total = 0.0

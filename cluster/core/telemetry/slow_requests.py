@@ -33,6 +33,8 @@ class SlowRequest:
         chain: its id in the traces.
         keys: its first keys.
         key_count: how many keys it has.
+        database: of a Redis command; None for other requests.
+        client: the address of a Redis client, and its name after a blank.
     """
 
     took_s: float
@@ -43,6 +45,12 @@ class SlowRequest:
     chain: int
     keys: Sequence[bytes]
     key_count: int
+    database: int | None = None
+    client: str = ""
+
+    def is_within(self, prefixes: tuple[bytes, ...]) -> bool:
+        """Whether an identity with these prefixes of keys may see it."""
+        return all(key.startswith(prefixes or b"") for key in self.keys or [b""])
 
 
 class SlowRequests:

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final, TypeAlias
 
 from cluster.client.control.link import ask_node
-from cluster.core.identity.identity import Identity
+from cluster.core.identity.identity import Identity, Scope
 from cluster.errors import Forbidden, InvalidValue
 from cluster.gateway.access.permissions import Keys, permission_of_topic
 from cluster.gateway.arguments import Arguments
@@ -78,7 +78,7 @@ async def pass_on(
     if address is None:
         raise InvalidValue(f"{topic}: there is no member {wanted!r:.80}")
     rest = {name: each for name, each in given.as_scalars().items() if name != MEMBER}
-    if not is_limited:
+    if not (is_limited or (topic == "slow_requests" and Scope.ADMIN not in asker.scopes)):
         return await ask_member(node, wanted, address, topic, rest, timeout_s)
     limit = given.whole("limit", ROWS_DEFAULT, 1, ROWS_MAX)
     rest["limit"] = ROWS_MAX  # most rows may be about other keys
@@ -90,10 +90,11 @@ def permitted(topic: str, body: Mapping[str, Any], asker: Identity, limit: int) 
     """The answer with the first rows about keys that an identity may see."""
     field = ROWS[topic]
     rows = [
-        row
+        row | {"client": ""} if "client" in row and Scope.ADMIN not in asker.scopes else row
         for row in body[field]
         if all(
-            _bytes_of(key).startswith(asker.key_prefixes) for key in row.get("keys") or [row.get("key", "")]
+            _bytes_of(key).startswith(asker.key_prefixes or b"")
+            for key in row.get("keys") or [row.get("key", "")]
         )
     ]
     return {**body, field: rows[:limit]}

@@ -8,17 +8,18 @@ from typing import Any, Final
 import attrs
 import trio
 
+from cluster.core.identity.identity import Scope
 from cluster.core.messages.operations import FailureDetail
-from cluster.core.telemetry.history import STEP_S, Sample
-from cluster.diagnosis.node_answers import METRICS
-from cluster.errors import ClusterError, Timeout
 from cluster.core.ordered.pieces import name_of
 from cluster.core.ordered.snapshots import Snapshot
 from cluster.core.reserved_keys import INNER_PREFIXES
-from cluster.gateway.control.ordered.queues import reported_by
-from cluster.gateway.control.ordered.reading import OrderedTopics
+from cluster.core.telemetry.history import STEP_S, Sample
+from cluster.diagnosis.node_answers import METRICS
+from cluster.errors import ClusterError, Timeout
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import text_or_b64
+from cluster.gateway.control.ordered.queues import reported_by
+from cluster.gateway.control.ordered.reading import OrderedTopics
 from cluster.gateway.control.topics import NUMBER_MAX, ROWS_DEFAULT, ROWS_MAX, Topic
 from cluster.services.asking import ask
 from cluster.services.messages.front_door import GetClients, GetHotKeys
@@ -84,9 +85,12 @@ class LiveTopics:
         return body
 
     async def _slow_requests(self, given: Arguments, timeout_s: float) -> Any:
-        """The slowest requests that this node has coordinated in the last ten minutes."""
+        """The slowest requests and Redis commands at this node in the last ten minutes."""
         limit = _limit(given)
         found = await ask(self._node, "replicator", GetSlowRequests(), timeout_s)
+        if "resp" not in self._node.absent:
+            found = [*found, *await ask(self._node, "resp", GetSlowRequests(), timeout_s)]
+            found.sort(key=lambda each: -each.took_s)
         sees = _sees(given)
         rows = [
             {
@@ -98,9 +102,11 @@ class LiveTopics:
                 "chain": f"{each.chain:x}",
                 "keys": [text_or_b64(key) for key in each.keys],
                 "key_count": each.key_count,
+                "database": each.database,
+                "client": each.client if Scope.ADMIN in given.asker.scopes else "",
             }
             for each in found
-            if all(map(sees, each.keys))
+            if all(map(sees, each.keys or [b""]))
         ]
         return {"node": self._node.node_id, "requests": rows[:limit]}
 

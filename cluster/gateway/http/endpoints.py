@@ -144,6 +144,7 @@ ENDPOINTS: Final = (
     ),
     _question("/dist/large_keys", "The largest records of this node.", "large_keys"),
     _question("/dist/databases", "The ordered databases that were used.", "databases"),
+    _question("/dist/queues", "The longest queues of the databases that it leads.", "queues"),
     _question("/dist/clients", "The clients that are connected to this node.", "clients"),
     _question("/dist/config", "Every option of this node.", "config"),
     Endpoint(

@@ -24,6 +24,7 @@ from cluster.gateway.access.client_slots import ClientSlots
 from cluster.gateway.control.api import AnswerTopic
 from cluster.gateway.own_client import OwnDriver
 from cluster.gateway.redis.client import RespClient
+from cluster.gateway.redis.command_log import RUNNING
 from cluster.gateway.redis.connection import RespConnection
 from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.lone_commands import LONG_COMMANDS, LoneCommands
@@ -50,6 +51,7 @@ from cluster.services.messages.front_door import (
     GetClients,
     Replies,
 )
+from cluster.services.messages.replicator import GetSlowRequests
 
 OPENING_S: Final = 5.0
 """How long a client has to agree on TLS."""
@@ -84,7 +86,7 @@ class _Stranger:
 class RedisActor(Behaviour[Any]):
     """Serves clients of Redis.
 
-    It accepts the replies to local requests, `Drain`, `GetClients` and `AnswerTopic`.
+    It accepts local replies, `Drain`, `GetClients`, `GetSlowRequests` and `AnswerTopic`.
 
     Args:
         services: what connections share.
@@ -168,6 +170,8 @@ class RedisActor(Behaviour[Any]):
             self._local.lose()
         elif isinstance(message, GetClients):
             ctx.reply(self._connected_clients(ctx.now()))
+        elif isinstance(message, GetSlowRequests):
+            ctx.reply(self._services.reports.log.slow.slowest(self._services.wall_ms()))
         elif isinstance(message, AnswerTopic):
             try:
                 ctx.reply(self._services.publisher.channels.answer(message.given))
@@ -310,12 +314,16 @@ class RedisActor(Behaviour[Any]):
                 lambda: nursery.start_soon(self._pass_on, client, connection, stream),
                 pipeline.is_open,
             )
+            connection.call.session = self._port.session_of(stream.remote)
+            RUNNING.set(connection.call)
             try:
                 problem = await self._answer(client, connection, pipeline, stream)
             except OverrunError:
                 problem = f"ERR {self._why_overrun()}"
             finally:
                 self._lone.forget(stream)
+                connection.call.fail("lost")  # if one is running
+                self._services.reports.log.end(connection.call)
                 connection.close()
                 pipeline.close()
             await pipeline.stop()
@@ -387,11 +395,12 @@ class RedisActor(Behaviour[Any]):
         """
         self._open[client.number] = stream
         try:
-            rest = await self._lone.serve(client, stream, parser, connection.own_since())
+            rest = await self._lone.serve(connection.call, stream, parser, connection.own_since())
         finally:
             self._open[client.number] = None
         if rest.write is not None:
-            await connection.send(await rest.write())
+            await connection.finish(rest.parsed.commands, rest.write)
+            rest.parsed = Parsed([])
         if rest.unsent or stream.has_unsent:
             await connection.send(rest.unsent)
         if rest.read is not None:

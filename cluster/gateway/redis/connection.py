@@ -39,6 +39,7 @@ from cluster.gateway.redis.batches import (
     run_large,
 )
 from cluster.gateway.redis.client import RespClient
+from cluster.gateway.redis.command_log import RunningCall
 from cluster.gateway.redis.handlers import HANDLERS, TEXT_CHARS_MAX, Services, wrong_number
 from cluster.gateway.redis.keyspace import prefix_of
 from cluster.gateway.redis.ordered import OrderedCommands
@@ -64,6 +65,7 @@ _WHILE_LISTENING: Final = frozenset(
 """Commands for clients that listen to channels by version 2 of the protocol."""
 _NO_AUTH: Final = frozenset(("auth", "hello", "quit", "reset"))
 """Commands for clients that have not authenticated."""
+_ERROR: Final = ord("-")
 _ATTACKS: Final = frozenset(("post", "host:"))
 """Words by which Redis recognises that a web page makes a browser talk to it."""
 
@@ -81,6 +83,7 @@ class RespConnection:
 
     Attributes:
         reader: how its batches read.
+        call: its commands that are not answered yet.
     """
 
     def __init__(
@@ -98,6 +101,8 @@ class RespConnection:
         self._start: Callable[[], object] | None = start
         self._out: list[bytes] = []
         self._out_bytes = 0
+        self._log: Final = services.reports.log
+        self.call: Final = RunningCall(client)
         self.reader: Final = Reader(self.own_since)
         self._batch = self._new_batch()
         self._ordered: Final = OrderedCommands(services.ordered, client, is_open)
@@ -148,16 +153,28 @@ class RespConnection:
         await self._flush()
         self.reader.begun = None
         await self._send_out()
+        self._log.end(self.call)
+
+    async def finish(
+        self, commands: Sequence[Sequence[bytes]], write: Callable[[], Awaitable[list[bytes]]]
+    ) -> None:
+        """Send the answers to commands that `lone_commands` has begun."""
+        self._log.add(self.call, commands)
+        self._out += await write()
+        await self.answer()
 
     async def take(self, requests: Sequence[Sequence[bytes]]) -> None:
         """Begin commands. The last ones on keys wait for further ones, or for `answer`."""
         self._services.reports.commands += len(requests)
+        self._log.add(self.call, requests)
         self._ordered.moves_on()
         if self._client.has_password:
             await self._client.reauthenticate()
-        is_free, prefix = self._is_free(), prefix_of(self._client.database)
+        is_free, prefix = False, b""
         for words in requests:
             command = SPELLED.get(words[0])
+            if not is_free and command is not None:
+                is_free, prefix = self._is_free(), prefix_of(self._client.database)
             if is_free and command is not None and command.takes(len(words)):
                 if command.last < 0 or not self._batch.add(command, words, prefix):
                     await self._add(command, words)
@@ -165,10 +182,11 @@ class RespConnection:
                 break
             else:
                 await self._answer_checked(words)
-                is_free, prefix = self._is_free(), prefix_of(self._client.database)
+                is_free = False
         if len(self._batch) > BATCH_WEIGHT_MAX:  # refused commands weigh nothing
             await self._flush()
-        await self._send_out()
+        if self._out:
+            await self._send_out()
 
     async def _answer_checked(self, words: Sequence[bytes]) -> None:
         """Execute, note or refuse a command, after all checks."""
@@ -392,7 +410,10 @@ class RespConnection:
 
     async def _send_out(self) -> None:
         if self._out:
-            out, self._out, self._out_bytes = b"".join(self._out), [], 0
+            out = b"".join(self._out)
+            if _ERROR in out:
+                self.call.note_errors(self._out)
+            self._out, self._out_bytes = [], 0
             await self.send(out)
             if len(out) >= SENT_AT_BYTES:  # copying it has taken a while
                 await trio.lowlevel.checkpoint()
@@ -469,6 +490,7 @@ class RespConnection:
     # ------------------------------------------------------------------ transactions
 
     async def _exec(self, _: Sequence[bytes]) -> Answer:
+        self.call.commands = self._transaction.queued
         if self._ordered.is_selected:
             await self._tell_made(await self._transaction.execute_ordered())
             return SAID

@@ -340,13 +340,18 @@ async def _command(services: Services, _: RespClient, arguments: Sequence[bytes]
     return services.reports.command(arguments)
 
 
-async def _config(services: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
-    return services.reports.config(arguments)
+async def _config(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    return services.reports.config(arguments, client.database)
 
 
 async def _info(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     keyspace = services.keyspace if client.may_read_all else None
-    return await services.reports.info(arguments, VERSION, keyspace, services.wall_ms())
+    wall_ms = services.wall_ms()
+    return await services.reports.info(arguments, VERSION, keyspace, wall_ms, client.database)
+
+
+async def _slowlog(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    return services.reports.log.slowlog(client.identity, arguments)
 
 
 async def _sentinel(services: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
@@ -403,6 +408,7 @@ HANDLERS: Final[Mapping[str, Handler]] = {
     "script": _script,
     "select": _select,
     "sentinel": _sentinel,
+    "slowlog": _slowlog,
     "time": _time,
 }
 """The handlers by command name, for the commands that have no function in the table."""

@@ -25,7 +25,7 @@ import trio
 
 from cluster.core.identity.identity import Identity, Scope
 from cluster.core.messages.operations import Atomic, Read
-from cluster.core.redis.answers import OK, Answer, bytes_in, encoded
+from cluster.core.redis.answers import OK, Answer, Problem, bytes_in, encoded
 from cluster.core.redis.calls import execute
 from cluster.core.redis.cell import cell_of
 from cluster.core.redis.table import READ, READS, REPLACE, STEP, WRITES, Join, plan_of
@@ -41,6 +41,7 @@ from cluster.gateway.redis.batches import (
     replaced,
 )
 from cluster.gateway.redis.client import RespClient
+from cluster.gateway.redis.command_log import RunningCall
 from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.keyspace import prefix_of
 from cluster.gateway.redis.parsing import AT_ONCE_BYTES_MAX, Parsed, RequestParser
@@ -73,14 +74,14 @@ class Leftover:
     Attributes:
         parsed: commands to execute.
         read: the finished read of their keys, if there was one.
-        write: finishes writes that this node could not coordinate; returns their answers.
+        write: finishes them instead, if they are writes that have failed; returns their answers.
         unsent: answers to send; if empty, the stream may still have to send the rest of some.
         is_end: whether the client has closed the connection, or the port stops.
     """
 
     parsed: Parsed = attrs.field(factory=lambda: Parsed([]))
     read: LocalCall | None = None
-    write: Callable[[], Awaitable[bytes]] | None = None
+    write: Callable[[], Awaitable[list[bytes]]] | None = None
     unsent: bytes = b""
     is_end: bool = False
 
@@ -89,6 +90,7 @@ class Leftover:
 class _Served:
     """A connection whose task waits; meanwhile, no command can change the state of its client."""
 
+    call: RunningCall
     client: RespClient
     stream: RespStream
     parser: RequestParser
@@ -125,13 +127,14 @@ class LoneCommands:
     def __init__(self, services: Services, poller: Poller) -> None:
         self._services: Final = services
         self._local: Final = services.store.local
+        self._log: Final = services.reports.log
         self._poller: Final = poller
         self._served: Final[dict[RespStream, _Served]] = {}
         self._is_stopping = False
 
     async def serve(
         self,
-        client: RespClient,
+        call: RunningCall,
         stream: RespStream,
         parser: RequestParser,
         own_since: float | None,
@@ -139,14 +142,14 @@ class LoneCommands:
         """Have commands executed until there is work for the caller. Raises what the stream does.
 
         Args:
-            client: has authenticated, and is in no transaction.
+            call: of a client that has authenticated, and is in no transaction.
             stream: holds no received data, and no other task uses it. It stays with the poller,
                 which saves system calls, so call `forget` at its end.
             parser: holds no part of a command.
             own_since: see `RecordStore.begin_read`.
         """
-        parser.is_known = True
-        served = _Served(client, stream, parser, prefix_of(client.database), own_since)
+        parser.is_known, client = True, call.client
+        served = _Served(call, client, stream, parser, prefix_of(client.database), own_since)
         self._poller.add(stream)
         self._served[stream] = served
         try:
@@ -217,7 +220,9 @@ class LoneCommands:
             return 0
         served.parsed = parsed = served.parser.feed(data)
         is_whole = not (parsed.problem or parsed.has_more or served.parser.unfinished_bytes)
-        call = self._begin(served, parsed.commands) if is_whole and parsed.commands else None
+        self._log.begin(served.call)
+        may_begin = is_whole and parsed.commands and not served.call.context
+        call = self._begin(served, parsed.commands) if may_begin else None
         if call is None:
             self._give_back(served, Leftover(parsed))
         elif call.outcomes is None:
@@ -283,26 +288,32 @@ class LoneCommands:
     def _on_done(self, served: _Served, call: LocalCall) -> None:
         try:
             if call.kind is Atomic:
-                self._answer_step(served, self._services.store.end_step(call))
-            elif self._is_served(served):
+                self._answer_step(served, call, self._services.store.end_step(call))
+            elif self._served.get(served.stream) is served:
                 self._answer(served, call)
         except Exception as error:  # noqa: BLE001 - the task of the connection raises it
             self._give_back(served, error)
 
-    def _is_served(self, served: _Served) -> bool:
-        """Whether its task still waits, and was not cancelled."""
-        return self._served.get(served.stream) is served
-
-    def _answer_step(self, served: _Served, outcome: StepOutcome | None) -> None:
+    def _answer_step(self, served: _Served, call: LocalCall, outcome: StepOutcome | None) -> None:
         assert served.parsed is not None, "its command is under way"
-        if not self._is_served(served):
+        if self._served.get(served.stream) is not served:  # its task was cancelled
             return
         if outcome is None:
+            served.call.steps += filter(None, [call.steps])
             self._give_back(served, Leftover(served.parsed))
             return
         self._services.reports.commands += 1
-        answer = problem_of(outcome) if isinstance(outcome, ClusterError) else outcome[0]
-        self._send(served, encoded(answer, served.client.protocol))
+        if isinstance(outcome, ClusterError):
+            self._leave_write(served, call)
+        else:
+            data = encoded(outcome[0], served.client.protocol)
+            served.call.note_errors([data])
+            self._send(served, call, data)
+
+    def _leave_write(self, served: _Served, call: LocalCall) -> None:
+        assert served.parsed is not None, "its commands are under way"
+        write = partial(self._finish_write, served, call)
+        self._give_back(served, Leftover(served.parsed, write=write))
 
     def _answer(self, served: _Served, call: LocalCall) -> None:
         parsed, outcomes = served.parsed, call.outcomes
@@ -317,21 +328,24 @@ class LoneCommands:
         self._services.reports.commands += len(commands)
         if data is None:
             if not call.has_all:
-                self._give_back(served, Leftover(write=partial(self._finish_write, served, call)))
+                self._leave_write(served, call)
                 return
             data = _STORED * len(commands)
-        self._send(served, data)
+        self._send(served, call, data)
 
-    def _send(self, served: _Served, data: bytes) -> None:
-        stream, served.parsed = served.stream, None
-        if not stream.send_now(data):
+    def _send(self, served: _Served, call: LocalCall, data: bytes) -> None:
+        stream, parsed, served.parsed = served.stream, served.parsed, None
+        assert parsed is not None, "its commands were under way"
+        is_sent = stream.send_now(data)
+        self._log.end_lone(served.call, parsed.commands, call.steps)
+        if not is_sent:
             self._give_back(served, Leftover(unsent=data))
         elif stream.has_unsent or stream.has_buffered or self._is_stopping:
             self._give_back(served, Leftover())
         else:
             self._poller.add(stream)
 
-    async def _finish_write(self, served: _Served, call: LocalCall) -> bytes:
+    async def _finish_write(self, served: _Served, call: LocalCall) -> list[bytes]:
         """Answer writes of which some have failed. Only those that never began are sent again."""
         parsed = served.parsed
         assert parsed is not None, "its commands are under way"
@@ -340,7 +354,7 @@ class LoneCommands:
             key: problem_of(outcome) if isinstance(outcome, ClusterError) else OK
             for key, outcome in zip(call.keys, outcomes, strict=True)
         }
-        return b"".join([encoded(answers[served.prefix + words[1]]) for words in parsed.commands])
+        return [encoded(answers[served.prefix + words[1]]) for words in parsed.commands]
 
     def _read_answers(
         self, words: Sequence[bytes], records: Sequence[Any], protocol: int
@@ -363,7 +377,7 @@ class LoneCommands:
                 seed = next(services.store.seeds)
                 cell = cell_of(record, services.wall_ms(), services.value_max, seed)
                 (answer,) = execute([[words[0].lower(), *words[2:]]], cell).answers
-                if bytes_in(answer) >= LARGE_BYTES:
+                if type(answer) is Problem or bytes_in(answer) >= LARGE_BYTES:
                     return None
             parts.append(encoded(answer, protocol))
         return b"".join(parts)

@@ -11,6 +11,7 @@ from typing import Any, Final, TypeAlias
 import attrs
 import trio
 
+from cluster.client.machine.trace_context import ASKED_IN
 from cluster.core.identity.identity import Identity
 from cluster.core.ordered.commands.blocking import wait_of
 from cluster.core.ordered.commands.database import runs
@@ -41,6 +42,7 @@ from cluster.core.redis.table import SCRIPT, RedisCommand, kind_of
 from cluster.core.values import KEY_BYTES_MAX
 from cluster.errors import ClusterError, Draining, Timeout
 from cluster.gateway.redis.client import RespClient
+from cluster.gateway.redis.command_log import RUNNING, add_steps
 from cluster.gateway.redis.keyspace import prefix_of
 from cluster.gateway.redis.publisher import Publisher
 from cluster.gateway.redis.records.store import problem_of
@@ -104,7 +106,22 @@ class OrderedAccess:
 
     async def run(self, request: RunTransaction) -> TransactionOutcome:
         """Execute a transaction; raises `ClusterError`."""
-        return await ask(self.node, "ordered", request, inf)
+        request.chain, request.trace = self.node.new_id(), ASKED_IN.get()
+        since = self.node.environment.now()
+        try:
+            return await ask(self.node, "ordered", request, inf)
+        finally:
+            self._add_steps(request, since)
+
+    def _add_steps(self, request: RunTransaction, since: float) -> None:
+        if (blocked_s := request.blocked_s) and (call := RUNNING.get()):
+            call.blocked_s += blocked_s
+            add_steps([(since + blocked_s, "wait", "blocked", "", 0, blocked_s)])
+        node, chain = self.node.node_id, request.chain
+        attempt = since + blocked_s, "attempt", "Transaction", node, chain, 0.0
+        add_steps(
+            [attempt, (self.node.environment.now(), "answer", request.ending, node, chain, 0.0)]
+        )
 
     async def run_shared(
         self, database: int, protocol: int, words: Words, *, is_write: bool
@@ -129,9 +146,10 @@ class OrderedAccess:
                 shared.request.is_taken = True
                 shared.is_done.set()
         else:
-            at = len(shared.commands)
+            at, since = len(shared.commands), self.node.environment.now()
             shared.commands.append(words)
             await shared.is_done.wait()
+            self._add_steps(shared.request, since)
         outcome = shared.outcome or Timeout(_INTERRUPTED)
         if isinstance(outcome, ClusterError):
             raise outcome
@@ -219,7 +237,7 @@ class OrderedCommands:
         """
         transaction, access = request.transaction, self._access
         try:
-            if command := _shareable(transaction):
+            if not ASKED_IN.get() and (command := _shareable(transaction)):
                 (words,), protocol = transaction.commands, transaction.protocol
                 return await access.run_shared(
                     request.database, protocol, words, is_write=command.is_write

@@ -9,6 +9,7 @@ from typing import Final, Protocol, TypeAlias
 import trio
 
 from cluster.core.telemetry.metrics import Counter
+from cluster.core.values import hash_of
 from cluster.net.tcp.accept_loop import Listeners
 from cluster.net.tcp.bind import bound_address, open_port
 from cluster.net.tls.stream import ByteStream
@@ -86,6 +87,9 @@ class RespPort(Protocol):
     def poller(self) -> Poller:
         """Return a new poller for the connections of this port."""
 
+    def session_of(self, remote: str) -> int:
+        """Return the session in the chains of a new connection from an address."""
+
     def refuse(self) -> None:
         """Refuse all further connections, so that clients find another node."""
 
@@ -145,6 +149,10 @@ class SocketPort:
     def poller(self) -> Poller:
         """Return a new poller for the connections of this port."""
         return SocketPoller()
+
+    def session_of(self, remote: str) -> int:
+        """Return a new session, since addresses are used again."""
+        return hash_of(f"{remote} {trio.current_time()}".encode())
 
     def refuse(self) -> None:
         """Shut down the listening sockets, so that clients find another node."""

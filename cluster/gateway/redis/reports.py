@@ -16,8 +16,11 @@ from cluster.core.redis.patterns import glob
 from cluster.core.redis.syntax import described, wrong_subcommand
 from cluster.core.redis.table import COMMANDS, SCRIPT, RedisCommand, kind_of, plan_of
 from cluster.core.storage.record import expiry_of, is_visible
+from cluster.core.telemetry.calls import SLOW_S
+from cluster.core.telemetry.history import total_of
 from cluster.errors import ClusterError
 from cluster.gateway.redis.client import RespClient
+from cluster.gateway.redis.command_log import SLOWLOG_MAX, CommandLog
 from cluster.gateway.redis.keyspace import DATABASES, Keyspace, database_of
 from cluster.gateway.redis.records.store import RecordStore
 from cluster.net.addresses import parse_address
@@ -28,6 +31,8 @@ SETTINGS: Final[Mapping[str, str]] = {
     "databases": str(ORDERED_DATABASES.stop),
     "notify-keyspace-events": "",
     "save": "",
+    "slowlog-log-slower-than": f"{SLOW_S * 1e6:.0f}",
+    "slowlog-max-len": str(SLOWLOG_MAX),
     "timeout": "0",
 }
 """Answers to CONFIG GET that hold for every node."""
@@ -62,7 +67,7 @@ class Reports:
 
     Args:
         store: the cluster.
-        node_id: of this node.
+        log: records the commands at this node.
         uptime_s: how long the node has run.
         settings: the options of the node as CONFIG GET names them; see `settings_of`.
         master: the name that SENTINEL knows, and the address of this port.
@@ -77,13 +82,14 @@ class Reports:
     def __init__(
         self,
         store: RecordStore,
-        node_id: str,
+        log: CommandLog,
         uptime_s: Callable[[], float],
         settings: Mapping[str, str] | None = None,
         master: tuple[str, str] = ("", ""),
     ) -> None:
         self._store: Final = store
-        self._node_id: Final = node_id
+        self._node_id: Final = log.node.node_id
+        self.log: Final = log
         self._uptime_s: Final = uptime_s
         self._settings: Final = {**SETTINGS, **(settings or {})}
         self._master_name, self._address = master
@@ -92,8 +98,8 @@ class Reports:
         self.listed: Callable[[], Iterable[RespClient]] = tuple
         self.connections: Callable[[], int] = lambda: 0
         self.commands = 0
-        self._reset_connections = 0
-        """How many had connected at the last CONFIG RESETSTAT."""
+        self._reset = Counter[str]()
+        """The totals at the last CONFIG RESETSTAT."""
 
     def command(self, arguments: Sequence[bytes]) -> Answer:
         """COMMAND [COUNT | LIST | INFO [name ...] | DOCS [name ...] | GETKEYS command]."""
@@ -113,16 +119,23 @@ class Reports:
             return _keys_of(rest)
         return wrong_subcommand("command", arguments[0], ("count", "getkeys"))
 
-    def config(self, arguments: Sequence[bytes]) -> Answer:
+    def _settings_in(self, database: int) -> Mapping[str, str]:
+        is_ordered = database in ORDERED_DATABASES
+        return self._settings | ({"maxmemory-policy": "noeviction"} if is_ordered else {})
+
+    def config(self, arguments: Sequence[bytes], database: int) -> Answer:
         """CONFIG GET name [name ...] | RESETSTAT."""
         word, *names = arguments
         what = word.lower()
         if what == b"get" and names:
             wanted = [glob(name.lower()) for name in names]
-            settings = {key.encode(): value.encode() for key, value in self._settings.items()}
+            settings = {
+                key.encode(): value.encode() for key, value in self._settings_in(database).items()
+            }
             return {key: value for key, value in settings.items() if any(f(key) for f in wanted)}
         if what == b"resetstat" and not names:
-            self.commands, self._reset_connections = 0, self.connections()
+            self._reset = Counter(self._totals())
+            self.log.reset()
             return OK
         if what in (b"set", b"rewrite"):
             return Problem("ERR options of a node are set where it is started: see hypercache node")
@@ -167,7 +180,12 @@ class Reports:
         return master if names else [master]
 
     async def info(
-        self, arguments: Sequence[bytes], version: bytes, keyspace: Keyspace | None, wall_ms: int
+        self,
+        arguments: Sequence[bytes],
+        version: bytes,
+        keyspace: Keyspace | None,
+        wall_ms: int,
+        database: int,
     ) -> Answer:
         """Answer INFO [section ...].
 
@@ -176,21 +194,25 @@ class Reports:
             version: of Redis.
             keyspace: None if the client may not read all keys: it gets no sizes then.
             wall_ms: the wall clock.
+            database: of the client.
         """
         named = {word.lower() for word in arguments}
         wants_all = not named or not named.isdisjoint((b"default", b"all", b"everything"))
         sections: dict[str, Callable[[], Awaitable[_Fields | None]]] = {
             "Server": lambda: self._server(version),
             "Clients": self._of_clients,
-            "Memory": _nothing if keyspace is None else self._memory,
+            "Memory": _nothing if keyspace is None else lambda: self._memory(database),
             "Persistence": self._persistence,
             "Stats": self._statistics,
             "Replication": self._replication,
+            "Commandstats": self.log.commandstats,
             "Cluster": self._cluster,
             "Keyspace": _nothing
             if keyspace is None
             else lambda: self._keyspace(keyspace, wall_ms, is_named=b"keyspace" in named),
         }
+        if named.isdisjoint((b"commandstats", b"all", b"everything")):
+            del sections["Commandstats"]
         lines: list[str] = []
         for name, section in sections.items():
             is_wanted = wants_all or name.lower().encode() in named
@@ -213,13 +235,13 @@ class Reports:
     async def _of_clients(self) -> _Fields:
         return {"connected_clients": self.clients(), "blocked_clients": self.blocked()}
 
-    async def _memory(self) -> _Fields:
+    async def _memory(self, database: int) -> _Fields:
         """The memory that the records of this node need."""
         try:
             status = await self._store.ask("status", self._node_id)
         except ClusterError:
             return {}
-        used, policy = status["memory_bytes"], self._settings.get("maxmemory-policy")
+        used, policy = status["memory_bytes"], self._settings_in(database).get("maxmemory-policy")
         return {
             "used_memory": used,
             "used_memory_human": f"{used / 2**20:.2f}M",
@@ -228,9 +250,16 @@ class Reports:
         }
 
     async def _statistics(self) -> _Fields:
+        return {name: total - self._reset[name] for name, total in self._totals().items()}
+
+    def _totals(self) -> dict[str, int]:
+        registry = self.log.node.registry
         return {
-            "total_connections_received": self.connections() - self._reset_connections,
+            "total_connections_received": self.connections(),
             "total_commands_processed": self.commands,
+            "evicted_keys": total_of(registry, "evicted_total"),
+            "keyspace_hits": total_of(registry, "keys_read_total", "hit"),
+            "keyspace_misses": total_of(registry, "keys_read_total", "miss"),
         }
 
     async def _persistence(self) -> _Fields:

@@ -4,6 +4,8 @@ from typing import Any, Final
 
 from actors.tracing import Kind, TraceLog
 from cluster.core.messages.operations import chain_of
+from cluster.core.messages.ordered import OrderedPart
+from cluster.core.ordered.parts import batch_of
 from cluster.errors import ProtocolError
 from cluster.net.simulation.fault_rules import FrameHit
 from cluster.wire.codec import Codec, codec_of
@@ -31,6 +33,8 @@ def mark(trace: TraceLog, hit: FrameHit) -> None:
         cause = getattr(message, "request_id", getattr(message, "round_id", None))
         if cause is not None and isinstance(hello, Hello) and hello.role == ROLE_CLIENT:
             cause = chain_of(hello.boot, cause)
+        elif isinstance(message, OrderedPart):
+            cause = batch_of(message)
         trace.add(
             Kind.FAULT.value, hit.way, type(message).__name__, cause=cause or 0,
             outcome=hit.outcome, took=hit.delay_s, ago=trace.clock() - hit.at,

@@ -25,6 +25,10 @@ class RunTransaction(Request[TransactionOutcome]):
         blocks_s: how long a pop waits.
         is_there: returns whether its client still does. If not, it ends as `Ending.BLOCKED`.
         is_taken: whether the actor has it; until then, commands may be added.
+        chain: its id in traces; 0: it has none.
+        trace: the context of its span; empty: it has none.
+        blocked_s: at its end, how long a pop has waited for an element.
+        ending: how it has ended, for traces.
     """
 
     database: int
@@ -32,6 +36,10 @@ class RunTransaction(Request[TransactionOutcome]):
     blocks_s: float = inf
     is_there: Callable[[], bool] = lambda: True
     is_taken: bool = False
+    chain: int = 0
+    trace: bytes = b""
+    blocked_s: float = 0.0
+    ending: str = "refused"
 
 
 @attrs.frozen

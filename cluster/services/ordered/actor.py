@@ -36,6 +36,7 @@ from cluster.core.ordered.transactions import (
     TransactionOutcome,
 )
 from cluster.core.ring.ring import RingView
+from cluster.core.telemetry.spans import TRACE_ID_BYTES, EndedSpan
 from cluster.errors import ClusterError, Draining, InvalidValue, Timeout, Unavailable
 from cluster.services.messages.front_door import CloseSlowClient, Drain, Replies
 from cluster.services.messages.link import Outgoing
@@ -109,6 +110,7 @@ class OrderedActor(Behaviour[Any]):
         self._has_port: Final = has_port
         self._has_lua: Final = has_lua
         self._node: Final = node
+        self._path: Final = f"/{node.node_id}/ordered"
         self._limits: Final = limits
         self._run_script: Final = run_script
         self._list_keys: Final = list_keys
@@ -159,7 +161,24 @@ class OrderedActor(Behaviour[Any]):
         flows.now, flows.wall_ms = environment.now(), environment.wall_ms()
         flows.clock, flows.owners_of = environment.now, self._owners_of
         flows.peer_lost_at, flows.has_lua = self._peer_lost_at, self._has_lua
+        flows.record, flows.session = self._record, self._session_id
+        flows.emit_commit = self._emit_commit
         return OrderedDatabases(flows)
+
+    def _record(self, kind: str, name: str, chain: int, link: int, node: str, took: float) -> None:
+        trace = self._node.trace
+        sent, cause = (link, 0) if kind == "attempt" else (0, link)
+        trace.append((
+            trace.next_seq(), trace.clock(), kind, self._path, 0, sent, cause, chain, name, 0, 0.0,
+            took, node, 0,
+        ))  # fmt: skip
+
+    def _emit_commit(self, parent: bytes, started: float) -> None:
+        if (spans := self._node.spans) is not None:
+            spans.emit(EndedSpan(
+                name="Commit", context=parent[:TRACE_ID_BYTES] + spans.new_id(),
+                parent=parent[TRACE_ID_BYTES:], started=started, ended=self._flows.clock(),
+            ))  # fmt: skip
 
     @property
     def _flows(self) -> Flows:
@@ -207,6 +226,7 @@ class OrderedActor(Behaviour[Any]):
 
         def end(outcome: TransactionOutcome) -> None:
             self._open -= 1
+            run.blocked_s, run.ending = pending.blocked_s, outcome.ending.word
             if error := _error_of(run.database, outcome):
                 reply.fail(error)
             else:
@@ -222,6 +242,7 @@ class OrderedActor(Behaviour[Any]):
             return
         self._open += 1
         pending = PendingTransaction(run.transaction, end, is_there, self._flows.now + run.blocks_s)
+        pending.chain, pending.trace = run.chain, run.trace
         self._core.sender(run.database).submit(pending)
 
     def _confirmations(self, database: int) -> PopConfirmations:

@@ -1,6 +1,6 @@
 """Metrics of client operations by op, level and outcome: counts, durations, hits and misses."""
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from typing import Final
 
 from cluster.core.replication.context import Counters
@@ -69,7 +69,9 @@ class ReplicatorMetrics:
     It keeps each series, because finding one by its labels costs more than counting.
     """
 
-    def __init__(self, registry: Registry, counters: Counters) -> None:
+    def __init__(self, registry: Registry, counters: Counters, of_redis: Container[int]) -> None:
+        self._of_redis: Final = of_redis
+        """The sessions of the Redis port, which lists slow commands itself."""
         self._requests: Final = registry.counter(
             "hypercache_dist_operations_total",
             "Requests that this node coordinated and answered; a batch is one. Not those that "
@@ -125,6 +127,10 @@ class ReplicatorMetrics:
             self._failures.labels(done.op, done.level_name).value += 1
 
     def _note_slow(self, done: PendingRequest, outcome: str, wall_ms: int) -> None:
+        if done.session_id in self._of_redis or done.verb == "command":
+            return
+        if done.keys[0].startswith(PREFIX):
+            return
         self.slow.add(
             SlowRequest(
                 took_s=done.took_s,

@@ -167,7 +167,9 @@ class Replicator(Behaviour[Any]):
             partitions=options.partitions,
             repair_actors=lambda: node.present("hint_queue", "anti_entropy"),
         )
-        self._metrics: Final = ReplicatorMetrics(node.registry, self._coordinator.counters)
+        self._metrics: Final = ReplicatorMetrics(
+            node.registry, self._coordinator.counters, self._context.early_sessions
+        )
         options.copy_reader.attach(self._context, self._metrics, self._journal)
         self._reply_routes: Final = ReplyRoutes()
         self._held: HeldReplies | None = None

@@ -91,7 +91,7 @@ async def test_a_node_that_has_searched_only_some_keys_is_asked_again():
 async def test_slow_requests_name_their_node_and_keys():
     answers = {"n1": {"requests": [slow(0.5, "a")]}, "n2": {"requests": [slow(2.5, "b", "c\n")]}}
     ran, rows = await run(answers | {"n3": {"requests": [slow(0.1, "a")]}}, "slow-requests")
-    assert [(row[0], row[2], row[-1]) for row in rows] == [
+    assert [(row[0], row[2], row[8]) for row in rows] == [
         ("2.5", "n2", r"$'b c\n'"),
         ("0.5", "n1", "a"),
     ]

@@ -115,6 +115,8 @@ async def test_hot_keys_and_slow_requests():
                 "chain": "1f",
                 "keys": ["own:k"],
                 "key_count": 1,
+                "database": None,
+                "client": "",
             }
         ]
         with pytest.raises(InvalidValue, match="limit is a number of 1 to 100"):
@@ -126,7 +128,7 @@ async def test_rows_of_other_nodes_are_reduced_to_the_same_keys():
     async with fake_node() as node:
         put(node, b"own:k", 1)
         put(node, b"\xffk", 2)
-        for topic in ROWS:
+        for topic in ROWS.keys() - {"queues"}:  # this node has none
             everything = await node.control.answer(topic, {}, 1)
             expected = await node.control.answer(topic, {}, 1, OWN)
             assert expected != everything

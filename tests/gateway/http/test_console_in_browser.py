@@ -10,13 +10,12 @@ import os
 import re
 import shutil
 import sys
-from base64 import b64encode
 
 import pytest
+import redis
 import trio
 
 from cluster.client import connect
-from cluster.core.ordered.names import register_key
 from cluster.launch import launch_cluster
 
 pytestmark = pytest.mark.browser
@@ -127,16 +126,6 @@ def look_around(browser, data):
     assert phone.evaluate(CUT_OFF) == []
 
 
-def see_an_ordered_database_among_the_requests(browser):
-    page = browser.page()
-    head = {"key": {"b64": b64encode(register_key(16)).decode()}, "bytes": 1}
-    page.route("**/dist/large_keys*", lambda route: route.fulfill(json={"keys": [head]}))
-    page.get_by_role("link", name="Requests", exact=True).click()
-    large = page.get_by_role("table", name="Large keys")
-    large.get_by_text("ordered database 16").wait_for()
-    assert large.get_by_role("link").count() == 0, "no page can show this key"
-
-
 def focused(page):
     return page.evaluate("document.activeElement.textContent")
 
@@ -213,7 +202,6 @@ async def test_a_cluster_at_work(tmp_path):
             await cache.get("hot")
         address = nodes.nodes[0].http
         assert await in_browser(address, look_around, data) == []
-        assert await in_browser(address, see_an_ordered_database_among_the_requests) == []
         assert await in_browser(address, use_the_keyboard) == []
         assert await in_browser(address, lose_the_connection) == []
         assert await in_browser(address, stop_a_node) == []
@@ -285,3 +273,22 @@ async def test_a_cluster_with_identities(tmp_path):
     token = (await trio.run_process(make, capture_stdout=True)).stdout.decode().strip()
     async with launch_cluster(1, options=("--auth-file", str(file))) as nodes:
         assert await in_browser(nodes.nodes[0].http, sign_in, token) == []
+
+
+def see_a_queue(browser):
+    page = browser.page()
+    row = page.get_by_role("table", name="Queues").get_by_role("row").last
+    row.get_by_text(f"{EVIL} in database 16").wait_for()
+    assert re.fullmatch(r"list 2 \S+ 0 n1", " ".join(row.get_by_role("cell").all_inner_texts()))
+    page.get_by_role("link", name="Requests", exact=True).click()
+    page.get_by_role("table", name="Large keys").get_by_role("link", name=EVIL).click()
+    page.get_by_text("second task").wait_for()
+
+
+async def test_a_queue():
+    options = ("--resp=127.0.0.1:0", "--request-timeout=30s")
+    async with launch_cluster(1, options=options) as nodes:
+        (node,) = nodes.nodes
+        with redis.from_url(f"redis://{node.resp}/16", socket_timeout=60) as client:
+            client.rpush(EVIL, "first task", "second task")
+        assert await in_browser(node.http, see_a_queue) == []

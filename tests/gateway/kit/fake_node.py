@@ -20,7 +20,7 @@ from cluster.gateway.access.identity_file import Identities
 from cluster.gateway.control.api import ControlApi
 from cluster.services.messages.front_door import ConnectedClient, GetClients, GetHotKeys
 from cluster.services.messages.hint_queue import GetHints, HintStatus, WaitDrained
-from cluster.services.messages.ordered import ListDatabases
+from cluster.services.messages.ordered import GetQueues, ListDatabases
 from cluster.services.messages.peers import GetUnreachable, MemberStatus
 from cluster.services.messages.replicator import (
     Eviction,
@@ -102,7 +102,7 @@ class Ordered(Behaviour):
     """No ordered database has been used."""
 
     def receive(self, ctx, message):
-        assert isinstance(message, ListDatabases)
+        assert isinstance(message, ListDatabases | GetQueues)
         ctx.reply([])
 
 

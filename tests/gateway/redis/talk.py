@@ -130,5 +130,12 @@ def requests_to(replicator, timeout_s=5.0):
     """Return local requests for a replicator that is a fake."""
     own = LocalReads(NoCopies(), Registry(), int)
     return LocalRequests(
-        replicator, trio.current_time, 1, timeout_s, Mock(), own=own, registry=Registry()
+        replicator,
+        trio.current_time,
+        1,
+        timeout_s,
+        Mock(),
+        node_id="n1",
+        own=own,
+        registry=Registry(),
     )

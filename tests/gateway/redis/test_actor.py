@@ -16,6 +16,7 @@ from cluster.gateway.access.client_slots import ClientSlots
 from cluster.gateway.own_client import OwnDriver
 from cluster.gateway.redis import actor, pipelines
 from cluster.gateway.redis.actor import RedisActor
+from cluster.gateway.redis.command_log import CommandLog
 from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.keyspace import Keyspace
 from cluster.gateway.redis.ordered import OrderedAccess
@@ -62,7 +63,7 @@ async def port(connections_max=10, certificates=None, identities=None):
                     publisher=publisher,
                     scripts=scripts,
                     ordered=OrderedAccess(node.context, scripts, publisher, "none"),
-                    reports=Reports(store, "n1", trio.current_time),
+                    reports=Reports(store, CommandLog(node.context), trio.current_time),
                     value_max=VALUE_MAX,
                     wall_ms=lambda: WALL_MS,
                 )

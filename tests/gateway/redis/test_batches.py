@@ -40,10 +40,8 @@ async def test_a_key_that_cannot_be_read_is_not_answered_as_absent():
     async with redis_cluster(1) as cluster:
         say = await talker(cluster)
         failing(say, [bytes(16) + b"\x03\xc2", Unavailable("down")])
-        assert [await say("MGET list"), await say("MGET list lost")] == [
-            [None],
-            "-CLUSTERDOWN down",
-        ]
+        assert await say("MGET list") == [None]
+        assert (await say("MGET list lost")).startswith("-CLUSTERDOWN down (chain ")
 
 
 @pytest.mark.parametrize(
@@ -60,7 +58,7 @@ async def test_a_write_of_several_keys_says_that_nothing_was_done_only_if_so(out
     async with redis_cluster(1) as cluster:
         say = await talker(cluster)
         failing(say, outcomes)
-        assert await say("MSET a 1 b 2") == f"-{answer}"
+        assert (await say("MSET a 1 b 2")).startswith(f"-{answer} (chain ")
 
 
 @pytest.mark.slow

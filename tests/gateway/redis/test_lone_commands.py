@@ -83,8 +83,8 @@ async def test_plain_commands_need_no_task_of_their_own(taken):
         assert await link.ask([["GET", "redis-db2:k"], ["GET", "k"]] * 2, 9) == ["v", None] * 2
         assert await link.ask([["SET", "k", number] for number in range(3)], 9) == ["OK"] * 3
         assert await say(link, "GET k") == "2"
-        assert (await say(link, "GET redis-db2:h")).text.startswith("WRONGTYPE")
         assert taken == ["SELECT 2", "GETSET k v", "SELECT 0"]
+        assert (await say(link, "GET redis-db2:h")).text.startswith("WRONGTYPE")
         assert [await say(link, line) for line in ("MULTI", "GET k", "EXEC")][1] == "QUEUED"
 
 
@@ -241,7 +241,7 @@ async def test_a_step_is_sent_again_only_if_it_never_began(monkeypatch):
         node.pending -= node.settings.requests_max
         with monkeypatch.context() as patch:
             patch.setattr(local_requests, "_outcomes", lambda *_: [Timeout("perhaps")])
-            assert (await say(link, f"INCR {key}")).text == "ERR perhaps"
+            assert (await say(link, f"INCR {key}")).text == f"ERR perhaps (chain {link.chain:x})"
         assert await say(link, f"INCR {key}") == 3
 
 
@@ -264,7 +264,7 @@ async def test_of_several_writes_only_those_that_never_began_are_sent_again(monk
     async with ports() as (cluster, connect):
         (link,), before = await opened(connect, 1), await requests_at(cluster)
         answers = await link.ask([["SET", key, "v"] for key in "abca"], 9)
-        texts = [getattr(answer, "text", answer) for answer in answers]
+        texts = [getattr(answer, "text", answer).partition(" (chain")[0] for answer in answers]
         assert texts == ["OK", "ERR perhaps", "CLUSTERDOWN no client", "OK"]
         assert await requests_at(cluster) - before == 1
 

@@ -1,5 +1,7 @@
 """What a node tells Redis clients about itself is true, or absent."""
 
+from unittest.mock import Mock
+
 import pytest
 import trio
 
@@ -92,7 +94,7 @@ async def test_a_node_names_itself_as_the_master_while_it_is_ready():
             return self
 
     store = Store(ready=True, address="10.0.0.7:7946", partitions=8, partitions_without_quorum=4)
-    ask = reports.Reports(store, "n1", trio.current_time, master=("web", "0.0.0.0:6379")).sentinel
+    ask = reports.Reports(store, Mock(), trio.current_time, master=("web", "0.0.0.0:6379")).sentinel
     where = [b"GET-MASTER-ADDR-BY-NAME", b"web"]
     assert await ask(where) == [b"10.0.0.7", b"6379"]
     assert (await ask([b"masters"]))[0][b"flags"] == b"master"

@@ -115,7 +115,7 @@ async def test_clients_that_only_read_do_not_change_the_scripts_of_the_cluster()
         await say("AUTH all")
         name = await say("SCRIPT LOAD", b"return 7")
         await reader("AUTH reader")
-        assert await reader("SCRIPT FLUSH") == "OK"
+        assert (await reader("SCRIPT FLUSH")).startswith("-NOPERM")
         other = await reader("SCRIPT LOAD", b"return 8")
         assert await reader("EVALSHA_RO", other, b"0") == 8
         say.services.scripts.forget()

@@ -230,7 +230,7 @@ async def test_a_failure_says_whether_keys_were_written():
                 raise error
 
             before_step(say, number, fail)
-            assert await run(say, "DEL old", "INCR n") == start
+            assert (await run(say, "DEL old", "INCR n")).startswith(f"{start} (chain ")
         assert await say("MGET old n") == [b"1", b"1"]
         assert [*counted(say)] == [("several_keys", o) for o in ("refused", "unknown", "partial")]
         assert sum("uses several keys" in line for line in say.cluster.log) == 1

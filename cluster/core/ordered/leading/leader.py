@@ -80,7 +80,8 @@ class DatabaseLeader:
         self._term: _Term | None = None
         self.has_ended = False
         self.failure = ""
-        flows.start(self._lead())
+        self._taken_at: Final[dict[NodeId, float]] = {}
+        self._flow: Final = flows.start(self._lead())
 
     @property
     def damage(self) -> str:
@@ -96,7 +97,7 @@ class DatabaseLeader:
         """Take a batch for the next commit."""
         known = self._waiting.get(node) or self._under_way.get(node)
         if known is None or known.number < batch.number:
-            self._waiting[node] = batch
+            self._waiting[node], self._taken_at[node] = batch, self._flows.clock()
             self._flows.nudge()
         elif known.number == batch.number:
             self._flows.send(node, self._database, BatchUnderWay(batch.number))
@@ -125,25 +126,38 @@ class DatabaseLeader:
             ("info", f"this node does not lead ordered database {self._database}: {why}")
         )
         self.has_ended, self.failure = True, why
+        flows.serving.pop(self._flow, None)
         waiting = [] if self._term is None else self._term.end()
         for node in dict.fromkeys([flows.node, *self._under_way, *self._waiting, *waiting]):
             flows.send(node, self._database, NotLeading())
 
     def _commit_all(self, term: "_Term") -> Flow[None]:
         for commits in count(1):
-            while not self._waiting and term.due_at > self._flows.now:
-                yield term.due_at
+            while not self._waiting and (due_at := term.due_at) > self._flows.now:
+                yield due_at
             self._under_way, self._waiting = self._waiting, {}
             answers = dict[NodeId, BatchCommitted]()
+            began = self._trace_start(is_first=commits == 1)
             for node, batch in self._under_way.items():
                 outcomes = yield from term.execute(node, batch)
                 answers[node] = BatchCommitted(batch.number, outcomes, term.last_of(node))
+            for batch in self._under_way.values():
+                self._flows.waited(batch.number, "execution", max(began, self._flows.now))
             yield from term.commit(has_answers=bool(answers))
+            for trace in [x for batch in self._flows.serving.pop(self._flow) for x in batch.traces]:
+                self._flows.emit_commit(trace, began)
             self._under_way = {}
             for node, answer in answers.items():
                 self._flows.send(node, self._database, answer)
             if not commits % self._flows.limits.hand_over_commits:
                 self._hand_over()
+
+    def _trace_start(self, *, is_first: bool) -> float:
+        flows, what = self._flows, "the takeover" if is_first else "the commit before"
+        flows.serving[self._flow] = [*self._under_way.values()]
+        for node, batch in self._under_way.items():
+            flows.waited(batch.number, what, self._taken_at.pop(node))
+        return flows.clock()
 
     def _hand_over(self) -> None:
         """Without a copy of the register, a commit takes two rounds. An owner needs only one."""

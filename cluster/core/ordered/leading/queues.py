@@ -117,8 +117,8 @@ class QueueWatch:
         seconds, pops = max(1.0, flows.now - self._older[0]), waiting or {}
         awaited = islice((each for each in pops if _PRIORITY not in each[0]), KEPT_MAX)
         queues = [
-            QueueState(*each, length, (length - before.get(each, 0)) / seconds, pops.get(each, 0))
-            for each, length in (dict.fromkeys([*before, *awaited], 0) | lengths).items()
+            QueueState(x[0], x[1], length, (length - before.get(x, 0)) / seconds, pops.get(x, 0))
+            for x, length in (dict.fromkeys([*before, *awaited], 0) | lengths).items()
         ]
         queues.sort(key=lambda each: (-each.length, -each.waiting, each.key))
         return DatabaseQueues(self._database, waiting is not None, tuple(queues), gap)

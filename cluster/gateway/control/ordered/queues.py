@@ -80,7 +80,9 @@ async def scrape(node: NodeContext, asker: Identity) -> str:
         return f"{render_prometheus(node.registry)}# no queues: {type(error).__name__}\n"
     for each in found:
         database, sees = str(each.database), seen_by(asker, each.database, b"")
-        seen = [queue.key for queue in each.queues if Scope.READ in asker.scopes and sees(queue.key)]
+        seen = [
+            queue.key for queue in each.queues if Scope.READ in asker.scopes and sees(queue.key)
+        ]
         names = {key: key.decode(errors="backslashreplace") for key in seen[:NAMED_MAX]}
         leader.labels(database).set(int(each.has_leader))
         for queue in each.queues:

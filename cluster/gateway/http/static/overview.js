@@ -48,7 +48,7 @@ export class OverviewPage {
   showQueues({ databases = [], nodes }) {
     const leaders = databases.map(({ leader }) => nodes.find((each) => each.id === leader && !each.error));
     this.queues.root.hidden = !databases.length;
-    if (databases.length) this.queues.load(leaders.every(Boolean) ? [...new Set(leaders)] : nodes);
+    if (databases.length && !this.queues.loader.isForbidden) this.queues.load(leaders.every(Boolean) ? [...new Set(leaders)] : nodes);
   }
 
   showFindings(findings) {

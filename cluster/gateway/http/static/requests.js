@@ -116,8 +116,8 @@ export function keyLink(name) {
 }
 
 /** A new read of its key can stand in for a forgotten request, but not for a Redis command. */
-function requestLink({ chain, op, keys, client }) {
-  const key = keys.length && !client ? `/${encodeURIComponent(keyBase64(keys[0]))}` : "";
+function requestLink({ chain, op, keys, database = null }) {
+  const key = keys.length && database === null ? `/${encodeURIComponent(keyBase64(keys[0]))}` : "";
   return element("a", { href: `#/request/${chain}${key}` }, op);
 }
 

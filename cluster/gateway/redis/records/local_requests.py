@@ -27,6 +27,7 @@ import attrs
 import trio
 
 from actors import Ref
+from cluster.client.machine.trace_context import ASKED_IN
 from cluster.core.key_limits import REDIS_REQUEST_KEYS_MAX
 from cluster.core.messages.operations import (
     Atomic,
@@ -46,7 +47,10 @@ from cluster.core.messages.operations import (
     Settled,
     Write,
     WriteReply,
+    chain_of,
 )
+from cluster.core.ordered.flows import answer_in
+from cluster.core.telemetry.calls import OK, Step
 from cluster.core.telemetry.hot_keys import HotKeys
 from cluster.core.telemetry.metrics import Registry
 from cluster.core.values import Level
@@ -113,6 +117,7 @@ _NOTHING_DONE: Final = frozenset(
 _HEADER: Final = FrameHeader(0, 0, 0)
 _CONNECTION: Final = 1
 """Each incarnation of the port has a session of its own, which has one connection."""
+_NO_STEPS: Final[list[Step]] = []
 _LOST: Final = "this node had no answer in time: it may or may not have taken effect"
 
 
@@ -126,6 +131,7 @@ class LocalCall:
         has_all: whether each outcome is a record, None or a stamp; then no look at them is needed.
         deadline: of the request, if some of its keys have failed.
         on_done: called when the outcomes are known, for a caller that does not wait.
+        steps: the attempts and answers of its request, for traces.
     """
 
     kind: _Kind
@@ -138,6 +144,7 @@ class LocalCall:
     has_all: bool = False
     outcomes: Sequence[Outcome] | None = None
     on_done: "Callable[[LocalCall], None] | None" = None
+    steps: list[Step] = _NO_STEPS
     _task: trio.lowlevel.Task | None = None
     """The caller while it waits."""
 
@@ -191,6 +198,9 @@ class _Request:
     """When it has left, if it was gathered and has not counted as slow yet."""
     written: dict[bytes, bytes] = attrs.field(factory=dict)
     """The stamps of the keys that were reported before the reply."""
+    steps: list[Step] = attrs.field(factory=list)
+    trace: bytes = b""
+    """The context of the span of its first call; no other one has a span."""
 
     def takes(self, call: LocalCall) -> bool:
         """Whether a call can join."""
@@ -202,6 +212,7 @@ class _Request:
     def add(self, call: LocalCall) -> None:
         """Add the keys of a call."""
         self.calls.append(call)
+        call.steps = self.steps
         places, bodies = self.places, self.bodies
         if not call.bodies:
             for key in call.keys:
@@ -219,12 +230,13 @@ class _Request:
         """The request as the replicator gets it."""
         head = request_id, self.level, self.deadline, list(self.places)
         if self.kind is Read:
-            return Read(*head)
+            return Read(*head, self.trace)
         if self.kind is Write:
-            return Write(*head, self.bodies, self.ttl_ms)
+            return Write(*head, self.bodies, self.ttl_ms, self.trace)
         if self.kind is Atomic:
-            return Atomic(*head, AtomicKind.COMMAND, self.bodies, list(self.calls[0].conditions))
-        return Delete(*head)
+            conditions = list(self.calls[0].conditions)
+            return Atomic(*head, AtomicKind.COMMAND, self.bodies, conditions, trace=self.trace)
+        return Delete(*head, self.trace)
 
     def complete(self, outcomes: Sequence[Outcome]) -> None:
         """Pass each call the outcomes of its keys."""
@@ -261,6 +273,7 @@ class LocalRequests:
         session_id: random bits that no client has.
         timeout_s: for each request.
         front_door: learns which keys are used most.
+        node_id: of this node.
         own: learns the outcomes of writes.
         registry: for the metric.
 
@@ -276,10 +289,12 @@ class LocalRequests:
         timeout_s: float,
         front_door: Ref[Any],
         *,
+        node_id: str,
         own: LocalReads,
         registry: Registry,
     ) -> None:
         self.own: Final = own
+        self._node_id: Final = node_id
         self._slow: Final = registry.counter(
             SLOW_TOTAL, "Requests that held up the commands of several Redis clients."
         ).labels()
@@ -375,9 +390,11 @@ class LocalRequests:
                 )
                 for _ in calls[:APART_MAX]
             ]
+            parts[0].trace = request.trace
             for number, call in enumerate(calls):
+                parts[number % APART_MAX].steps[:] = request.steps
                 parts[number % APART_MAX].add(call)
-            self._hand_over(parts)
+            self._hand_over(parts, now)
         elif request_id < self._answered or request.left_at + STUCK_S <= now:
             self._apart_until, request.left_at = now + APART_S, inf
         else:
@@ -410,7 +427,7 @@ class LocalRequests:
             if self._joinable.get(slot) is request:
                 del self._joinable[slot]
             request.left_at = now
-        self._last = self._hand_over(requests), now + GATHER_S
+        self._last = self._hand_over(requests, now), now + GATHER_S
 
     # ------------------------------------------------------------------ callers
 
@@ -427,8 +444,9 @@ class LocalRequests:
         if self._reply_to is None or self.is_closed or not is_fit:
             return call.elsewhere()
         request = _Request(call.kind, call.level, call.ttl_ms, deadline=deadline)
+        request.trace = ASKED_IN.get()
         request.add(call)
-        self._hand_over([request])
+        self._hand_over([request], self._now())
         return call
 
     def begin(self, call: LocalCall) -> LocalCall:
@@ -436,9 +454,10 @@ class LocalRequests:
         if self._reply_to is None or self.is_closed or call.level not in LEVELS:
             return call.elsewhere()
         slot = call.kind, call.level, call.ttl_ms
-        request = self._joinable.get(slot)
+        request = None if (trace := ASKED_IN.get()) else self._joinable.get(slot)
         if request is None or not request.takes(call) or (self._apart_until and self._is_apart()):
             request = self._joinable[slot] = _Request(*slot)
+            request.trace = trace
             self._gathered.append(request)
         request.add(call)
         if not self._is_held:
@@ -454,7 +473,11 @@ class LocalRequests:
         """Let gathered requests leave: at once, or else by the task of `run`."""
         if self._is_gathering or not self._gathered:
             return
-        if not self._left_to_wait_s():
+        if len(self._gathered) == 1 and self._last[0] not in self._open:  # the port is quiet
+            self._joinable.clear()
+            (request := self._gathered.pop()).left_at = now = self._now()
+            self._last = self._hand_over((request,), now), now + GATHER_S
+        elif not self._left_to_wait_s():
             self._hand_over_next()
         if self._gathered:
             self._is_gathering = True
@@ -462,10 +485,10 @@ class LocalRequests:
 
     # ------------------------------------------------------------------ the replicator
 
-    def _hand_over(self, requests: Sequence[_Request]) -> int:
+    def _hand_over(self, requests: Sequence[_Request], now: float) -> int:
         """Pass requests to the replicator; returns the id of the last one."""
         assert self._reply_to is not None, "requests are only taken while this runs"
-        deadline, size_bytes = self._now() + self._timeout_s, 0
+        deadline, size_bytes = now + self._timeout_s, 0
         messages: list[ClientRequest | DirectRequest | Settled] = []
         ids = []
         for request in requests:
@@ -474,6 +497,8 @@ class LocalRequests:
                 self._front_door.tell(KeysUsed(keys, is_write=request.kind is not Read))
             request_id = self._new_id()
             ids.append(request_id)
+            chain = chain_of(self._session_id, request_id)
+            request.steps.append((now, "attempt", request.kind.__name__, self._node_id, chain, 0.0))
             request.deadline = request.deadline or deadline
             self._open[request_id] = request
             messages.append(request.message(request_id))
@@ -501,6 +526,10 @@ class LocalRequests:
             if request is None:
                 continue
             self._answered = max(self._answered, reply.request_id)
+            steps = request.steps
+            steps.append(
+                (self._now(), "answer", answer_in(reply), self._node_id, steps[-1][4], 0.0)
+            )
             if isinstance(reply, Refused):
                 request.fail(_failed(request, reply.code, reply.message, reply.detail))
                 continue
@@ -519,6 +548,7 @@ class LocalRequests:
             keys = [*request.places]
             stamps = {keys[index]: stamp for index, stamp in reply.restamped}
             self.own.wrote(stamps, stamps.values())
+            request.steps.append((self._now(), "answer", OK, *request.steps[-1][3:]))
             request.complete_early(stamps)
 
     def read_own(self, keys: Sequence[bytes], since: float) -> LocalCall | None:

@@ -14,7 +14,9 @@ import trio
 
 from cluster.core.redis.answers import Answer
 from cluster.core.redis.calls import Call
+from cluster.core.telemetry.calls import Step
 from cluster.errors import ClusterError, Timeout
+from cluster.gateway.redis.command_log import RUNNING, add_steps
 
 WAIT_S: Final = 0.05
 """How long commands wait for a step that is under way."""
@@ -40,6 +42,12 @@ class _Step:
     is_done: trio.Event = attrs.field(factory=trio.Event)
     outcome: StepOutcome | None = None
     """None once it is done: it was not executed."""
+    began: float = 0.0
+    requests: list[list[Step]] = attrs.field(factory=list)
+    """When it was executed, and by which requests."""
+
+    def wait_since(self, since: float) -> list[Step]:
+        return [(self.began, "wait", "contention", "", 0, self.began - since)]
 
 
 class SharedSteps:
@@ -73,12 +81,13 @@ class SharedSteps:
         is_full = len(step.calls) + len(calls) > CALLS_MAX
         if is_full or step.size_bytes + size_bytes > BYTES_MAX:
             return await self._execute(key, calls)
-        start = len(step.calls)
+        start, since = len(step.calls), trio.current_time()
         step.calls += calls
         step.size_bytes += size_bytes
         await step.is_done.wait()
         if step.outcome is None:
             return await self._execute(key, calls)
+        add_steps(step.wait_since(since), *step.requests)
         return _part(step.outcome, start, len(calls))
 
     async def _lead(self, key: bytes, calls: Sequence[Call]) -> StepOutcome:
@@ -97,6 +106,7 @@ class SharedSteps:
 
     async def _wait_and_lead(self, key: bytes, step: _Step) -> StepOutcome:
         """Execute a step once the one before it is done, or has taken too long."""
+        since = trio.current_time()
         try:
             with trio.move_on_after(WAIT_S):
                 await step.may_begin.wait()
@@ -105,7 +115,12 @@ class SharedSteps:
                 self._next[key] = None  # others do not join any more
             step.outcome = Timeout(_UNKNOWN)  # unless there is an answer
             execute = self._lead if is_leader else self._execute
+            step.began = trio.current_time()
+            add_steps(step.wait_since(since))
+            own = call.steps if (call := RUNNING.get()) else []
+            known = len(own)
             step.outcome = await execute(key, step.calls)
+            step.requests = own[known:]
             return step.outcome
         finally:
             if step.outcome is None:  # its client was interrupted before it began

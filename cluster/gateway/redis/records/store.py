@@ -7,9 +7,10 @@ for all other clients.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from functools import partial
 from itertools import count
 from typing import Any, Final
+
+import trio
 
 from cluster.client import Consistency
 from cluster.client.drivers.base import Driver
@@ -22,6 +23,7 @@ from cluster.client.machine.operation import (
 )
 from cluster.core.key_limits import REDIS_REQUEST_KEYS_MAX
 from cluster.core.messages.operations import Atomic, AtomicKind, Delete, Read, Write
+from cluster.core.ordered.flows import WAIT_MIN_S
 from cluster.core.redis.answers import Problem
 from cluster.core.redis.calls import Call, answers_in, body_of_calls
 from cluster.errors import (
@@ -30,11 +32,13 @@ from cluster.errors import (
     Forbidden,
     Overloaded,
     StoreFull,
+    Timeout,
     Unauthorized,
     Unavailable,
     ValueTooLarge,
 )
 from cluster.gateway.own_client import ClientStore
+from cluster.gateway.redis.command_log import RUNNING, add_steps
 from cluster.gateway.redis.records.local_requests import (
     ELSEWHERE,
     LEFT_OUT,
@@ -62,7 +66,10 @@ def problem_of(error: ClusterError) -> Problem:
     """The answer to a command that the cluster could not execute."""
     if isinstance(error, ValueTooLarge):
         return Problem(f"ERR string exceeds maximum allowed size (proto-max-bulk-len): {error}")
-    return Problem(f"{CODES.get(type(error), 'ERR')} {error}", error.effect)
+    text = f"{CODES.get(type(error), 'ERR')} {error}"
+    if isinstance(error, Timeout | Unavailable | Overloaded) and (call := RUNNING.get()):
+        text += f" (chain {call.fail(type(error).__name__.lower()):x})"
+    return Problem(text, error.effect)
 
 
 class RecordStore(ClientStore):
@@ -131,6 +138,7 @@ class RecordStore(ClientStore):
         Records that are `LEFT_OUT` are read again one after the other, unless `leaves_out` is set.
         """
         outcomes = call.outcomes or await call.wait()
+        add_steps(call.steps)
         if call.has_all:
             return outcomes
         outcomes = list(outcomes)
@@ -138,12 +146,28 @@ class RecordStore(ClientStore):
             if outcomes[at] is LEFT_OUT and not leaves_out:
                 again = self.local.begin_alone(LocalCall(Read, call.level, (key,)), call.deadline)
                 (outcomes[at],) = await again.wait()
+                add_steps(again.steps)
         if left := [at for at, outcome in enumerate(outcomes) if outcome is ELSEWHERE]:
-            found = await self._by_client(partial(_operation, call, left), len(left))
+            found = await self._elsewhere(call, left)
             if call.kind in (Write, Delete):
                 self.local.own.wrote([call.keys[at] for at in left], found)
             for at, outcome in zip(left, found, strict=True):
                 outcomes[at] = outcome
+        return outcomes
+
+    async def _elsewhere(self, call: LocalCall, places: Sequence[int]) -> Sequence[Any]:
+        made, since = list[BatchOperation](), trio.current_time()
+
+        def make(deadline: float) -> BatchOperation:
+            made.append(_operation(call, places, deadline))
+            return made[0]
+
+        outcomes = await self._by_client(make, len(places))
+        steps = made[0].steps if made else ()
+        sent_at = steps[0][0][0] if steps and steps[0] else trio.current_time()
+        if sent_at >= since + WAIT_MIN_S:
+            add_steps([(sent_at, "wait", "a connection", "", 0, sent_at - since)])
+        add_steps(*steps)
         return outcomes
 
     async def execute(

@@ -119,6 +119,11 @@ class TransactionCommands:
         """Whether any key is watched."""
         return bool(self._watch.versions)
 
+    @property
+    def queued(self) -> list[Sequence[bytes]]:
+        """The first commands since MULTI."""
+        return [words for _, words in self._queued.commands[:HANDLED_AT_ONCE]]
+
     def refuse(self, name: str, problem: Problem) -> Problem:
         """Take note of a command that was refused; returns its answer."""
         if name == "exec":
