@@ -13,13 +13,21 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from actors._calls.search import SILENCE_S
-from actors._calls.structure import HALTS, CallEvent, CallStructure, PeerExchange, PlaceWork
+from actors._calls.structure import (
+    HALTS,
+    REQUESTS,
+    CallEvent,
+    CallStructure,
+    PeerExchange,
+    PlaceWork,
+)
 
 SAME_S: Final = 2e-6  # wall clocks as floats are no more exact
 PROMPT_S: Final = 0.001  # a step that follows an answer so soon is its effect
 NEXT_ROUND_S: Final = 0.02  # the same for a new round, which no timer begins so soon
 SHARE_MIN: Final = 0.1
 PARTS_MAX: Final = 3
+MISSING: Final = "its records are missing"
 WAITS: Final = {
     "disk": "the disk of {}",
     "contention": "other changes of the same key (contention)",
@@ -118,13 +126,15 @@ def _legs(work: PlaceWork) -> Iterator[_Leg]:
     waits = [_Leg(it.begin_s, it.end_s, (), it) for it in work.events if it.record.kind == "wait"]
     trips = [trip for each in work.exchanges.values() for trip in _trips(each)]
     spans = [(it.begin_s, it.end_s, it.record.outcome == "ok") for it in work.events if it.is_end]
-    if trips and not spans:
+    has_end = bool(spans)  # without it, a gap may lie between two executions of a repeated request
+    if trips and not has_end:
         spans = [(work.begin_s, max(each.end_s for each in trips + waits), False)]
     for begin_s, end_s, is_ok in spans:
         at_s, prompt_s = end_s, math.inf if is_ok else PROMPT_S
         while at_s > begin_s + SAME_S:
             leg = _leg_before(at_s, [it for it in trips + waits if it.end_s > begin_s], prompt_s)
-            yield leg._replace(begin_s=max(begin_s, leg.begin_s))
+            if has_end or leg.exchanges or leg.wait:
+                yield leg._replace(begin_s=max(begin_s, leg.begin_s))
             at_s = leg.begin_s
             is_new_round = any(
                 each.sends[0].record.kind == "note"
@@ -188,16 +198,20 @@ class _CriticalPath:
             return [_Blame(whom + "".join(fault_text(it).removeprefix(reason) for it in faults))]
         blames = []
         for each in leg.exchanges:
-            inner = each.work and self.at_work(each.work, at_s, seen)
+            # While the answer is under way, work on a repeat of the request holds up nothing.
+            is_answered = any(
+                _covers(it, at_s)
+                and it.place.startswith(f"{each.peer}>")
+                and abs(leg.end_s - it.end_s) < NEXT_ROUND_S
+                for it in each.faults
+            )
+            inner = not is_answered and each.work and self.at_work(each.work, at_s, seen)
             blames += inner or [self._on_the_way(each, at_s, leg.end_s)]
-        is_client = any(each.record.actor == work.place for each in work.events)
-        return blames or [
-            _Blame(work.place, "no request was under way" if is_client else "its own work")
-        ]
+        return blames or [_Blame(work.place, _why_no_request(work))]
 
     def _on_the_way(self, exchange: PeerExchange, at_s: float, until_s: float) -> _Blame:
         """Explain a moment of an exchange in which the peer did not work on it."""
-        peer, sender = exchange.peer, exchange.sends[0].place
+        peer = exchange.peer
         for fault in exchange.faults:
             is_stuck = fault.record.outcome.startswith("held") and not exchange.answers
             if _covers(fault, at_s) or (is_stuck and fault.begin_s <= at_s):
@@ -217,14 +231,7 @@ class _CriticalPath:
             is_overdue and self._silent(peer, exchange.sends[0].end_s + SILENCE_S, served_s)
         ):
             return _Blame(peer, why)
-        if peer == sender:
-            return _Blame(peer, "its own work")
-        if all(each.record.type == "lost" for each in exchange.answers):
-            return _Blame(
-                peer,
-                "the connection was lost" if exchange.answers else f"no answer reached {sender}",
-            )
-        return _Blame(peer, f"the round trip from {sender}")
+        return _Blame(peer, _why_unknown(exchange))
 
     def _holds_at(self, place: str, at_s: float, until_s: float = -math.inf) -> list[CallEvent]:
         """Return the holds at a moment. One that ended long before the wait has not caused it."""
@@ -257,6 +264,22 @@ class _CriticalPath:
                 stalls = [_stall_text(each) for each in last if each.record.type == "Stall"]
                 return stalls[0] if stalls else "it stood still, or nothing reached it"
         return ""
+
+
+def _why_no_request(work: PlaceWork) -> str:
+    if any(each.record.actor == work.place for each in work.events):  # a client
+        return "no request was under way"
+    has_begin = any(it.record.kind == "call" or it.record.type in REQUESTS for it in work.events)
+    return "inside that node" if has_begin else MISSING
+
+
+def _why_unknown(exchange: PeerExchange) -> str:
+    sender = exchange.sends[0].place
+    if all(each.record.type == "lost" for each in exchange.answers):
+        return "the connection was lost" if exchange.answers else f"no answer reached {sender}"
+    if exchange.work is None:
+        return MISSING
+    return "inside that node" if exchange.peer == sender else f"the round trip from {sender}"
 
 
 def _stall_text(stall: CallEvent) -> str:

@@ -184,5 +184,9 @@ class CallStructure:
 
 def _done_s(work: PlaceWork) -> float:
     """Return a time before which a place cannot have answered."""
-    first = {(each.record.kind, each.record.type): each.end_s for each in reversed(work.events)}
-    return max(first.values(), default=work.begin_s)
+    first = {(each.record.kind, each.record.type): each for each in reversed(work.events)}
+    done_s = work.begin_s
+    for event in sorted(first.values(), key=lambda each: each.begin_s):
+        if event.begin_s < done_s + SKEW_S:  # later ones may belong to a repeat of the request
+            done_s = max(done_s, event.end_s)
+    return done_s

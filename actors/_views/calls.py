@@ -97,23 +97,12 @@ def _of_exchange(exchange: PeerExchange, depth: int, seen: set[PlaceWork]) -> li
         for each in exchange.faults
         if not each.place.startswith(f"{place}>")
     ]
-    for each in exchange.answers:
+    for each in exchange.answers if peer != place else ():
         said = f": {each.record.type}" if each.record.kind == "answer" else ""
-        groups.append(
-            [
-                _ShownStep(
-                    below,
-                    each.end_s,
-                    each,
-                    f"has the answer of {peer}{said}",
-                    (peer, ANSWERED, place),
-                )
-            ]
-        )
-    return [
-        _ShownStep(depth, first.end_s, first, f"sends {first.record.type} to {peer}"),
-        *_in_order(groups),
-    ]
+        text = f"has the answer of {peer}{said}"
+        groups.append([_ShownStep(below, each.end_s, each, text, (peer, ANSWERED, place))])
+    text = f"sends {first.record.type} to {peer}" if peer != place else f"runs {first.record.type}"
+    return [_ShownStep(depth, first.end_s, first, text), *_in_order(groups)]
 
 
 def _of_fault(fault: CallEvent, depth: int) -> _ShownStep:
@@ -157,7 +146,7 @@ def call_diagram(call: CallStructure) -> Iterator[str]:
     diagram = Diagram(f"chain {call.chain:x} at {time_text(steps[0].at_s)}")
     for step in steps:
         text = f"{(step.at_s - steps[0].at_s) * 1000:+z.3f} ms {step.text}"
-        if step.arrow:
+        if step.arrow and step.arrow[0] != step.arrow[2]:
             source, sign, target = step.arrow
             diagram.arrow(("", source or "client"), sign, ("", target or "client"), text)
         else:

@@ -106,7 +106,7 @@ def test_a_slow_coordinator_does_not_blame_a_straggler(story):
     story.trip("n3", 0)
     story.trip("n2", 0, 0.5, 1)
     story.trip("n2", 11, 11.5, 12, NEXT_ROUND)
-    assert story.end(52) == "waited 50 ms for n1: its own work"
+    assert story.end(52) == "waited 50 ms for n1: inside that node"
 
 
 def test_a_coordinator_that_stood_still_does_not_blame_the_owner(story):
@@ -225,3 +225,37 @@ def test_a_pop_that_waited_for_an_element_is_not_the_slowest_call(story):
     story.add(5000, "n1", "wait", "blocked", chain=7, took=5.0)
     story.add(5001, "n1", "call", "BLPOP", chain=7, took=5.001, outcome="ok")
     assert [row.split()[3] for row in story.show("--slow")[1:]] == ["set", "BLPOP"]
+
+
+def test_a_node_that_has_forgotten_its_records_is_not_blamed_for_the_time(story):
+    story.rows.clear()
+    assert story.end(300) == "waited 300 ms for n1: its records are missing"
+
+
+def test_work_on_a_repeat_is_not_blamed_while_the_first_answer_is_under_way(story):
+    story.trip("n3", 0, 1, 401)
+    story.fault(1, "n3>n1", "delayed: one", 0.4)
+    story.trip("n3", 200, 201)
+    story.add(501, "n3", "wait", "disk", chain=0, cause=ROUND, took=0.3)
+    assert story.end(401) == "waited 400 ms for n3: delayed (fault: one)"
+
+
+def test_a_leader_is_not_blamed_for_the_time_after_its_answer_was_dropped(story):
+    for ms, commit in ((0, 0x61), (250, 0x62)):
+        story.trip("n3", ms, None, 252 if ms else None)
+        story.add(ms, "n3", "attempt", "Commit", chain=ROUND, message_id=commit, outcome="n3")
+        story.add(ms + 1, "n3", "answer", "ok", chain=ROUND, cause=commit, outcome="n3")
+    story.fault(1, "n3>n1", "dropped: one")
+    assert story.end(252) == "waited 249 ms for n3: 1 frame dropped (fault: one)"
+
+
+def test_a_call_may_be_reported_to_a_node_with_any_clock(story):
+    story.trip("n3", 0, 50, 100)
+    story.end(100)
+    reported = {"actor": "c1", "chain": 7}
+    story.add(900, "n2", "attempt", "W", message_id=CHAIN, outcome="n1", waited=0.901, **reported)
+    story.add(900, "n2", "answer", "ok", cause=CHAIN, outcome="n1", waited=0.799, **reported)
+    story.add(900, "n2", "call", "set", outcome="ok", took=0.102, waited=0.799, **reported)
+    assert (
+        story.show("--chain", "7", "--tree")[-1] == "waited 100 ms for n3: the round trip from n1"
+    )

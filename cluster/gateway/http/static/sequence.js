@@ -5,7 +5,7 @@ import { element, explained, fill, shape } from "./dom.js";
 import { keyFrom, keyText } from "./format.js";
 import { Loader } from "./parts.js";
 
-const TIMES = 84;
+const TIMES = 100;
 const HEAD_WIDTH = 130;
 const SCALE_MIN = 0.58; // a diagram that is still too wide is scrolled
 const ROW = 34;
