@@ -5,6 +5,9 @@ import re
 
 import pytest
 
+from actors.tracing import explain_calls, write_ring
+from cluster.core.telemetry.calls import Call
+from cluster.services.call_records import trace_of_calls
 from tests.kit.walk_through import output_of
 
 SCENARIO = """
@@ -75,3 +78,18 @@ def test_the_cause_is_named(cause, direct, tmp_path, monkeypatch):
     data = re.search(r'id="data">(.*?)</script>', (tmp_path / "run.html").read_text())
     reported = json.loads(data[1])["calls"]["slow"][0]
     assert (reported["why"], reported["tree"][:100]) == (why, tree[:100])
+
+
+def test_no_node_is_blamed_for_the_steps_that_a_long_call_leaves_out(tmp_path):
+    steps = [
+        [
+            (at, "attempt", "Atomic", "n1", at, 0.0),
+            (at + 0.01, "answer", "ok", "n1", at, 0.0),
+            (at + 1, "wait", "contention", "", 0, 0.99),
+        ]
+        for at in range(1, 101)
+    ]
+    call = Call("lock", 1, 101, steps=steps, chain=1, outcome="timeout")
+    write_ring(trace_of_calls("c1", [call], 0.0), tmp_path / "c1")
+    why = explain_calls([tmp_path / "c1"], [1])[1]
+    assert re.fullmatch(r"waited \d+ ms for further attempts; \d+ ms for .*\(contention\)", why)

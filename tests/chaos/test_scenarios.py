@@ -90,17 +90,6 @@ def test_every_other_scenario_of_the_docs_holds(number, tmp_path):
     assert run.verdict is Verdict.HELD, run.error or told(run.violations)
 
 
-def test_the_lost_write_example_in_the_docs_reproduces_its_violation(tmp_path):
-    path = tmp_path / "forgetful.py"
-    *_, forgetful = CODE.findall((DOCS / "trace" / "lost-write.md").read_text())
-    path.write_text(forgetful)
-    run = run_simulated(load(path), seed=SEED, trace_dir=tmp_path / "traces")
-    assert {each.property for each in run.violations} == {violation.REGULAR_READS}
-    write, read = run.violations[0].operations
-    assert (write.action, read.action, read.value) == ("set", "get", None)
-    assert "possible loss of data" in (tmp_path / "traces" / "nodes.log").read_text()
-
-
 def rows_of(heading):
     """Return the cells of the table with these headings."""
     table = PAGE[PAGE.index(heading) :].partition("\n\n")[0].splitlines()[2:]

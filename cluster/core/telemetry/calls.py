@@ -54,5 +54,11 @@ class Call:
     def kept_steps(self) -> list[Step]:
         """Return at most `STEPS_MAX` steps, in order of time."""
         steps = sorted((step for some in self.steps for step in some), key=lambda step: step[0])
-        del steps[STEPS_MAX // 2 : -STEPS_MAX // 2]
+        if len(steps) > STEPS_MAX:
+            # Else a node whose answer is left out would seem to have taken all that time.
+            half = STEPS_MAX // 2
+            since = steps[half - 2][0]
+            until = next((it for it in steps[-half:] if it[1] == "attempt"), steps[-half])[0]
+            steps[half - 1 : -half] = [(until, "wait", "further attempts", "", 0, until - since)]
+            steps.sort(key=lambda step: step[0])
         return steps
