@@ -5,6 +5,7 @@ which is the program `cluster.node`, or a thread of `cluster.local`.
 """
 
 import contextlib
+import random
 import socket
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -16,6 +17,7 @@ from loguru import logger
 
 from cluster.assembly.node import Node
 from cluster.config import Config
+from cluster.core.telemetry.metrics import Counter
 from cluster.core.telemetry.spans import EndedSpan
 from cluster.core.values import COUNTER_BITS, WALL_MS_MAX, BootId
 from cluster.environment import RealEnvironment
@@ -25,11 +27,14 @@ from cluster.gateway.access.identity_file import IdentityFile, identities_of
 from cluster.gateway.control.fault_topic import NodeFaults
 from cluster.gateway.http.actor import open_http
 from cluster.gateway.redis.parsing import check_parser
-from cluster.gateway.redis.port import SocketPort, open_resp
+from cluster.gateway.redis.port import Handle, RespStream, SocketPort, open_resp
 from cluster.net.forking import notify_after_fork
 from cluster.net.interface import ConnectionLimits
 from cluster.net.simulation.fault_rules import FaultTable
+from cluster.net.simulation.faulty_connection import FaultyConnection
+from cluster.net.simulation.faulty_stream import serve_with_faults
 from cluster.net.simulation.faulty_transport import FaultyTransport
+from cluster.net.tcp.stream import TcpStream
 from cluster.net.tls.certificates import Certificates
 from cluster.net.tls.files import TlsFiles
 from cluster.net.websocket.transport import LinkTransport
@@ -49,10 +54,36 @@ Attend: TypeAlias = Callable[[Node], contextlib.AbstractAsyncContextManager[trio
 """Opens the nursery in which one boot runs, beside the caller's tasks; they end with the boot."""
 
 
+@attrs.frozen
+class ProgramFaults:
+    """The faults that a program gives one of its nodes and its clients; see `FaultyTransport`."""
+
+    dialled: set[FaultyConnection] | None = None
+    table: FaultTable = attrs.field(factory=FaultTable)
+
+
+class _FaultyPort(SocketPort):
+    """A port for clients of Redis whose connections have the faults of a node's table."""
+
+    def __init__(
+        self, listeners: list[socket.socket], me: str, table: FaultTable, rng: random.Random
+    ) -> None:
+        super().__init__(listeners)
+        self._serve: Final = partial(serve_with_faults, me, table, rng)
+
+    async def accept(self, connections: trio.Nursery, handle: Handle, failures: Counter) -> None:
+        async def serve(stream: RespStream) -> None:
+            assert isinstance(stream, TcpStream), "this port has made it"
+            await self._serve(handle, stream)
+
+        await super().accept(connections, serve, failures)
+
+
 class Boots:
     """What a node keeps from one boot to the next. Made by `open`; `close` it at the end."""
 
     def __init__(self, config: Config, budget: ConnectionBudget) -> None:
+        self.faults: ProgramFaults | None = None
         self._config = config
         self._budget: Final = budget
         self._files: Final = ReloadedFiles()
@@ -141,12 +172,16 @@ class Boots:
     async def _new_boot(self, emit_span: Callable[[EndedSpan], None] | None) -> Node:
         config, certificates = self._config, self._certificates
         journal = None if self._directory is None else await _load(config, self._directory)
-        environment, faults = _environment(config, self._budget, certificates)
+        environment, faults = _environment(config, self._budget, certificates, self.faults)
+        port = SocketPort(self._resp) if self._resp else None
+        if port and self.faults:
+            rng = environment.random("faults of Redis")
+            port = _FaultyPort(self._resp, config.node_id, self.faults.table, rng)
         node = Node(
             config,
             environment,
             http_listeners=self._http,
-            resp_port=SocketPort(self._resp) if self._resp else None,
+            resp_port=port,
             threads=True,
             above=self._above,
             faults=faults,
@@ -280,8 +315,9 @@ def _warn_of_exposure(files: TlsFiles) -> None:
 
 
 def _environment(
-    config: Config, budget: ConnectionBudget, certificates: Certificates | None = None
-) -> tuple[RealEnvironment, NodeFaults | None]:
+    config: Config, budget: ConnectionBudget, certificates: Certificates | None = None,
+    given: ProgramFaults | None = None,
+) -> tuple[RealEnvironment, NodeFaults | None]:  # fmt: skip
     """Return the environment of this machine; with `--chaos`, also the control over its faults."""
     limits = ConnectionLimits(
         frame_bytes_max=config.frame_max_bytes, connections_max=budget.clients + budget.peers
@@ -291,7 +327,8 @@ def _environment(
     environment = RealEnvironment(None, transport, now)
     if not config.chaos:
         return environment, None
-    table, names = FaultTable(), dict[str, str]()
+    given = given or ProgramFaults()
+    table, names = given.table, dict[str, str]()
     faulty = FaultyTransport(
         environment.transport,
         config.node_id,
@@ -299,6 +336,7 @@ def _environment(
         lambda address: names.get(address, address),
         environment.random("faults"),
         limits=limits,
+        dialled=given.dialled,
     )
     broken = RealEnvironment(environment.seed, faulty, now)
     logger.warning(

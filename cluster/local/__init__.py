@@ -14,12 +14,13 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
-    from cluster.local.in_thread import ThreadCluster, ThreadNode, node, nodes
+    from cluster.local.in_thread import ClusterFault, ThreadCluster, ThreadNode, node, nodes
     from cluster.local.shared_node import SharedNode, shared
 
-__all__ = ["SharedNode", "ThreadCluster", "ThreadNode", "node", "nodes", "shared"]
+__all__ = ["ClusterFault", "SharedNode", "ThreadCluster", "ThreadNode", "node", "nodes", "shared"]
 
 _HOMES: Final = {
+    "ClusterFault": "in_thread",
     "SharedNode": "shared_node",
     "ThreadCluster": "in_thread",
     "ThreadNode": "in_thread",

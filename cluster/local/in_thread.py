@@ -3,22 +3,29 @@
 The thread itself is in `node_thread`, which is imported when the first node starts.
 """
 
+import math
 import os
 import socket
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack
-from typing import TYPE_CHECKING, Final, Self
+from fnmatch import fnmatchcase
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 import attrs
 
 from cluster.config import Config, load
 from cluster.errors import ConfigError, WrongContext
 from cluster.local.flags import FREE_PORT, flags_of, redis_url, texts_of
+from cluster.net.simulation.fault_rules import CLIENTS, FaultRule, FaultTally, Hosts, names
 from cluster.process.starting import kept_port
 
 if TYPE_CHECKING:
+    from cluster.assembly.boots import ProgramFaults
     from cluster.local.node_thread import NodeThread
+
+T = TypeVar("T")
 
 _DEFAULTS: Final = {"node_id": "local", "bind": FREE_PORT, "http": "off"}
 
@@ -40,6 +47,7 @@ class ThreadNode:
         self._log: Final = log
         self._process: Final = os.getpid()
         self._thread: NodeThread | None = None
+        self._faults: ProgramFaults | None = None
         self._kept_ports: list[socket.socket] = []
 
     def __repr__(self) -> str:
@@ -96,7 +104,7 @@ class ThreadNode:
         from cluster.local.node_thread import NodeThread  # noqa: PLC0415 - fails under gevent
 
         self.close()
-        self._thread = thread = NodeThread(self._config, log=self._log)
+        self._thread = thread = NodeThread(self._config, log=self._log, faults=self._faults)
         with ExitStack() as unless_started:
             unless_started.callback(self._end)
             thread.start()
@@ -121,6 +129,16 @@ class ThreadNode:
         if thread is not None:
             thread.end()
 
+    def _add_rule(self, rule: FaultRule) -> Callable[[], None]:
+        """Put a rule in force, also for later starts; return the function that ends it."""
+        if self._faults is None:
+            raise ConfigError("these nodes take no faults: start them with chaos=True")
+        return partial(self._call, self._call(partial(self._faults.table.add, rule)).stop)
+
+    def _call(self, function: Callable[[], T]) -> T:
+        self._check_process()
+        return function() if self._thread is None else self._thread.call(function)
+
     def _free_ports(self) -> None:
         while self._kept_ports:
             self._kept_ports.pop().close()
@@ -130,26 +148,110 @@ class ThreadNode:
             raise WrongContext("only the process that has made a node can start and stop it")
 
 
+class ClusterFault:
+    """A fault of a `ThreadCluster`, in force until `stop` or the end of its `with` block."""
+
+    def __init__(self, tally: FaultTally, ends: ExitStack) -> None:
+        self._tally: Final = tally
+        self._ends: Final = ends
+
+    @property
+    def frames(self) -> int:
+        """How many frames it has hit."""
+        return self._tally.frames
+
+    def stop(self) -> None:
+        """End the fault. Calling it again does no harm."""
+        self._ends.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+
 @attrs.frozen
 class ThreadCluster:
     """Nodes in threads of this process; made by `nodes`. A `with` block stops them at its end.
+
+    Faults need the option `chaos`, and are those of scenarios. They name nodes as `n1` or `n*`, all
+    clients as `c*`, and both as `*`. A wrong argument raises `ConfigError`.
 
     Attributes:
         nodes: `n1`, `n2` and so on.
     """
 
     nodes: tuple[ThreadNode, ...]
+    _faults: ExitStack = attrs.field(factory=ExitStack, init=False, eq=False, repr=False)
 
     @property
     def addresses(self) -> list[str]:
         """The addresses of all nodes, for `connect`."""
         return [each.address for each in self.nodes]
 
+    def drop(
+        self, sources: Hosts, targets: Hosts, rate: float, *, message: str | None = None,
+        both: bool = False, times: float = math.inf,
+    ) -> ClusterFault:  # fmt: skip
+        """Lose a part of the frames, or of one kind of message, but no more than `times`."""
+        return self._begin(sources, targets, both, times, kind="drop", rate=rate, message=message)
+
+    def delay(
+        self, sources: Hosts, targets: Hosts, low_ms: float, high_ms: float, *,
+        distribution: str = "uniform", message: str | None = None, both: bool = False,
+    ) -> ClusterFault:  # fmt: skip
+        """Add latency; `distribution` is uniform, exponential or pareto."""
+        return self._begin(
+            sources, targets, both, kind="delay", low_s=low_ms / 1000, high_s=high_ms / 1000,
+            distribution=distribution, message=message,
+        )  # fmt: skip
+
+    def cut(self, sources: Hosts, targets: Hosts, *, both: bool = False) -> ClusterFault:
+        """Lose all frames of one direction."""
+        return self._begin(sources, targets, both, kind="cut")
+
+    def partition(self, one: Hosts, other: Hosts) -> ClusterFault:
+        """Cut two sides from each other, in both directions."""
+        return self.cut(one, other, both=True)
+
+    def heal(self) -> None:
+        """End all faults; lost frames stay lost."""
+        self._faults.close()
+
+    def _begin(
+        self, sources: Hosts, targets: Hosts, both: bool, times: float = math.inf, **fields: Any
+    ) -> ClusterFault:
+        tally = FaultTally(f"{fields['kind']} {sources} {'<' * both}-> {targets}", times)
+        way = self._hosts(sources), self._hosts(targets)
+        with ExitStack() as ends:
+            try:
+                for one, other in (way, way[::-1]) if both else (way,):
+                    rule = FaultRule(sources=one, targets=other, tally=tally, **fields)
+                    for each in self.nodes:
+                        ends.callback(each._add_rule(rule))  # noqa: SLF001 - of this module
+            except ValueError as error:
+                raise ConfigError(str(error)) from None
+            return self._faults.enter_context(ClusterFault(tally, ends.pop_all()))
+
+    def _hosts(self, patterns: Hosts) -> frozenset[str]:
+        """Return ids and addresses: a node that has just started knows only the latter."""
+        known = {each.id: each.address for each in self.nodes} | {CLIENTS: CLIENTS}
+        found: list[str] = []
+        for pattern in map(str, names(patterns)):
+            if not (some := [name for name in known if fnmatchcase(name, pattern)]):
+                ids = ", ".join(each.id for each in self.nodes)
+                raise ConfigError(f"there is no {pattern!r:.80}; there are {ids}, and c*")
+            found += [*some, *(known[name] for name in some)]
+        return frozenset(found)
+
     def close(self) -> None:
         """Stop all nodes, and free their ports."""
         with ExitStack() as all_of_them:
             for each in self.nodes:
                 all_of_them.push(each)
+            if any(each.running for each in self.nodes):
+                self.heal()  # or each step of the shutdown would wait for its timeout
 
     def __enter__(self) -> Self:
         return self
@@ -184,7 +286,11 @@ def nodes(count: int = 3, *, log: bool = False, **options: object) -> ThreadClus
     """
     if count < 1:
         raise ConfigError(f"a cluster has at least one node, not {count}")
+    _refuse_gevent()
+    from cluster.assembly.boots import ProgramFaults  # noqa: PLC0415 - fails under gevent
+
     made: list[ThreadNode] = []
+    dialled: set[Any] = set()
     with ExitStack() as unless_started:
         for number in range(1, count + 1):
             seeds = [each.address for each in made]
@@ -192,6 +298,7 @@ def nodes(count: int = 3, *, log: bool = False, **options: object) -> ThreadClus
             if taken := sorted(own.keys() & options.keys()):
                 raise ConfigError(f"{taken[0]}: is set for each node of the cluster; leave it out")
             made.append(ThreadNode(_config_of(options | own, f"n{number}"), log))
+            made[-1]._faults = ProgramFaults(dialled) if options.get("chaos") else None  # noqa: SLF001
             unless_started.enter_context(made[-1])._begin()  # noqa: SLF001 - of this module
         for each in made:
             each._wait_serving()  # noqa: SLF001 - as above

@@ -4,19 +4,22 @@ import contextlib
 import os
 import resource
 import threading
-from collections.abc import AsyncIterator, Iterator
-from typing import Final
+from collections.abc import AsyncIterator, Callable, Iterator
+from concurrent.futures import Future
+from typing import Final, TypeVar
 
 import trio
 from loguru import logger
 
-from cluster.assembly.boots import Boots, leaves_of, shut_down
+from cluster.assembly.boots import Boots, ProgramFaults, leaves_of, shut_down
 from cluster.assembly.node import Node
 from cluster.config import Config
 from cluster.environment import MachineClock
 from cluster.errors import ClusterError, NodeFailed
 from cluster.process.descriptors import BUDGET_MAX, ConnectionBudget, share_out
 from cluster.process.otlp import check_exporter
+
+T = TypeVar("T")
 
 START_TIMEOUT_S: Final = 120.0
 END_TIMEOUT_S: Final = 60.0
@@ -26,10 +29,11 @@ END_TIMEOUT_S: Final = 60.0
 class NodeThread(threading.Thread):
     """Runs one node. Other threads call its methods. It does not keep the program from ending."""
 
-    def __init__(self, config: Config, *, log: bool) -> None:
+    def __init__(self, config: Config, *, log: bool, faults: ProgramFaults | None = None) -> None:
         super().__init__(name=f"cluster.local {config.node_id}", daemon=True)
         self._config: Final = config
         self._log: Final = log
+        self._faults: Final = faults
         self._addresses = ("", "", "")
         self._listens: Final = threading.Event()
         self._serves: Final = threading.Event()
@@ -47,6 +51,23 @@ class NodeThread(threading.Thread):
     def wait_serving(self) -> None:
         """Return when the node serves, or raise why it does not."""
         self._wait(self._serves, "find its cluster")
+
+    def call(self, function: Callable[[], T]) -> T:
+        """Call a function in the node's event loop, or here if that has ended."""
+        assert self._token is not None, "the node has listened"
+        result = Future[T]()
+
+        def run() -> None:
+            try:
+                result.set_result(function())
+            except Exception as error:  # noqa: BLE001 - raised in the other thread
+                result.set_exception(error)
+
+        try:
+            self._token.run_sync_soon(run)  # `trio.from_thread` would refuse a test on trio
+        except trio.RunFinishedError:
+            run()
+        return result.result(END_TIMEOUT_S)
 
     def end(self) -> None:
         """Shut the node down, and raise its failure unless that was raised before."""
@@ -88,6 +109,7 @@ class NodeThread(threading.Thread):
         if self._config.otlp is not None:
             check_exporter()
         with contextlib.closing(await Boots.open(self._config, _budget())) as boots:
+            boots.faults = self._faults
             node = await boots.run(self._attend)
         if node.unsaved:
             raise NodeFailed(node.unsaved)

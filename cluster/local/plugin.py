@@ -87,8 +87,8 @@ def hypercache_redis_url(hypercache_node: "local.ThreadNode") -> str:
 
 @pytest.fixture
 def hypercache_cluster(hypercache_options: dict[str, Any]) -> Iterator["local.ThreadCluster"]:
-    """An empty HyperCache cluster of three `nodes`, which the test can `stop` and `start`."""
-    with local.nodes(3, **_usual() | hypercache_options) as cluster:
+    """An empty HyperCache cluster of three `nodes`, with `drop`, `delay` and `partition`."""
+    with local.nodes(3, **_usual() | {"chaos": True} | hypercache_options) as cluster:
         yield cluster
 
 

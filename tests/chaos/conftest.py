@@ -1,5 +1,6 @@
 """Fixtures of the tests of the chaos programs."""
 
+import sys
 from itertools import count
 
 import pytest
@@ -12,7 +13,9 @@ def seeds(pytestconfig):
 
 
 @pytest.fixture
-def written(tmp_path):
+def written(tmp_path, monkeypatch):
+    monkeypatch.setattr(sys, "path", [*sys.path])  # loading a scenario adds its folder
+
     def write(text, name="mine"):
         path = tmp_path / f"{name}.py"
         path.write_text(text)

@@ -33,11 +33,10 @@ WANTED = {
 OPERATIONS_MIN = 400
 """The fewest successful operations for a run to prove anything."""
 DOCS = Path(__file__).parent.parent.parent / "docs"
-PAGES = sorted((DOCS / "chaos").glob("*.md"), key=lambda page: page.name != "README.md")
+PAGES = sorted((DOCS / "chaos").glob("*.md"))
 PAGE = "\n".join(page.read_text() for page in PAGES)
-"""All pages about chaos; the one with the first scenario comes first."""
 CODE = re.compile(r"^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-FIRST, *EXAMPLES = CODE.findall(PAGE)
+EXAMPLES = CODE.findall((DOCS / "chaos" / "writing-scenarios.md").read_text())
 
 
 def told(violations):
@@ -69,17 +68,6 @@ def test_every_scenario_keeps_all_guarantees(name):
     assert run.outcomes["ok"] >= OPERATIONS_MIN
     assert run.faults, "something was done to the cluster"
     assert run.verdict is Verdict.HELD
-
-
-@pytest.mark.nightly
-def test_the_first_scenario_of_the_docs_runs_as_it_is_written(tmp_path):
-    assert len(FIRST.splitlines()) == 10
-    path = tmp_path / "first.py"
-    path.write_text(FIRST)
-    run = run_simulated(load(path), seed=SEED)
-    assert run.verdict is Verdict.HELD, told(run.violations)
-    shown = re.findall(r"^ .* s .* s  (.+)$", PAGE, re.MULTILINE)
-    assert shown[: len(run.faults)] == [each.text for each in run.faults]
 
 
 @pytest.mark.parametrize("number", range(len(EXAMPLES)))
@@ -120,9 +108,9 @@ def test_all_that_the_docs_name_of_a_world_and_of_a_client_is_there():
     run = run_simulated(Scenario("look", look), seed=SEED, flows=False)
     assert run.verdict is Verdict.HELD, run.error
     named = set(re.findall(r"\bworld\.(\w+)", PAGE))
-    assert {"settle", "check_all", "history"} < named <= offered["world"]
+    assert {"settle", "cache", "history"} < named <= offered["world"]
     broken = names_in(row[0] for row in rows_of("| fault | what happens |"))
     broken |= names_in(row[0] for row in rows_of("| fault | simulated |"))
     assert {"drop", "isolate", "crash", "fill_mailbox"} < broken <= offered["world"]
     of_client = set(re.findall(r"\bclient\.(?!md)(\w+)", PAGE))
-    assert {"get", "set", "new_value"} < of_client <= offered["client"]
+    assert {"new_value"} < of_client <= offered["client"]

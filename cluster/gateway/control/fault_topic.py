@@ -140,7 +140,7 @@ class FaultsTopic:
             raise InvalidValue(f"{given.topic}: kind is one of {', '.join(KINDS)}")
         fields = FIELDS_BY_KIND[kind]
         needed = ("id", "kind", "sources", "targets", *fields)
-        given.allow("action", "text", *needed)
+        given.allow("action", *needed, "text")
         given.need(*(each for each in needed if each not in OPTIONAL))
         self._new_id(given)
         sources = await self._hosts(given, "sources", timeout_s)

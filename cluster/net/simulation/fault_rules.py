@@ -33,6 +33,9 @@ DISTRIBUTIONS: Final[tuple[Distribution, ...]] = get_args(Distribution)
 KINDS_BY_MESSAGE: Final = ("drop", "delay", "duplicate", "reorder")
 """Kinds that may apply to one type of message instead of whole frames."""
 
+CLIENTS: Final = "clients"
+"""The name of all clients together, where their faults are applied by the node."""
+
 RULES_MAX: Final = 1000
 """Most active rules at a time."""
 

@@ -1,4 +1,4 @@
-"""One dialled connection under faults: frames travel on simulated lines, too.
+"""One real connection under faults: frames travel on simulated lines, too.
 
 The program uses one end of a simulated connection (`connection`), whose lines have the
 faults. Two tasks pass frames on between its other end and the real connection. Late frames wait on
@@ -44,12 +44,16 @@ class FaultyConnection(MemoryConnection):
 
     async def aclose(self, reason: str = "", code: int = CLOSE_NORMAL) -> None:
         """Ends the connection; see `Connection.aclose`. Frames still under way then are lost."""
+        await self.drain()
+        self.shut(reason, code)
+        await self._inner.aclose(reason, code)
+
+    async def drain(self) -> None:
+        """Waits a short time for the frames that are under way."""
         with trio.move_on_after(FLUSH_S, shield=True):
             await self.wait_received(0)
             async with self._passing:  # the last frame may not have left yet
                 pass
-        self.shut(reason, code)
-        await self._inner.aclose(reason, code)
 
     async def pass_on(self) -> None:
         """Sends the frames that have travelled on the lines by the real connection."""
@@ -91,7 +95,7 @@ class FaultyLines:
     ) -> None:
         self._me: Final = me
         self._other: Final = other
-        self._timers: Final = _Timers()
+        self._timers: Final = LineTimers()
         self._delivery: Final = FrameDelivery(self._timers, rng, table, self)
         self.keep_time: Final = self._timers.run
         """Delivers late frames when they are due, until cancelled."""
@@ -153,7 +157,7 @@ class FaultyLines:
         end.received(frame)
 
 
-class _Timers:
+class LineTimers:
     """A timer heap that a task works through; a `frame_delivery.Scheduler`."""
 
     def __init__(self) -> None:

@@ -2,7 +2,8 @@
 
 A node applies faults to the connections that it dials, in both directions. On an accepted
 connection, the node that dialled it does so. A `FaultTable`, which may change at any time,
-describes the faults. The same `Lines` as in the simulated network apply them.
+describes the faults. The same lines as in the simulated network apply them. Nodes in the process of
+a test also apply the faults of its clients, which know nothing of them.
 
 A real socket cannot end silently: when this side closes a connection, the other end notices even
 through a cut. When the other end closes while its direction is cut, this side does not notice, so a
@@ -12,18 +13,21 @@ connection can be half open.
 import random
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from functools import cache, partial
 from typing import Final
 
 import trio
 
 from cluster.net.interface import (
     DEFAULT_LIMITS,
+    AcceptedConnection,
     Connection,
     ConnectionLimits,
+    Handler,
     Transport,
 )
 from cluster.net.nurseries import plain_nursery
-from cluster.net.simulation.fault_rules import FaultTable, Host
+from cluster.net.simulation.fault_rules import CLIENTS, FaultTable, Host
 from cluster.net.simulation.faulty_connection import FaultyConnection, FaultyLines
 
 
@@ -39,6 +43,7 @@ class FaultyTransport:
         rng: random.Random,
         *,
         limits: ConnectionLimits = DEFAULT_LIMITS,
+        dialled: set[FaultyConnection] | None = None,
     ) -> None:
         """Wraps a transport.
 
@@ -50,11 +55,13 @@ class FaultyTransport:
                 while the name is unknown. Rules may always use the address.
             rng: source of the random numbers for faults.
             limits: of `inner`.
+            dialled: the open connections that any node has dialled; all others are those of
+                `CLIENTS`. None: they are unknown, and accepted connections get no faults here.
         """
         self._inner: Final = inner
         self.turned_away: Final = inner.turned_away
-        self.serve: Final = inner.serve
-        """The method of `inner`: accepted connections get no faults here."""
+        self.serve: Final = inner.serve if dialled is None else self._serve
+        self._dialled: Final = set() if dialled is None else dialled
         self._me: Final = me
         self._table: Final = table
         self._name_of: Final = name_of
@@ -63,9 +70,32 @@ class FaultyTransport:
 
     def around(self, inner: Transport, limits: ConnectionLimits) -> "FaultyTransport":
         """Return another transport of this host, with the same faults."""
-        return FaultyTransport(
-            inner, self._me, self._table, self._name_of, self._rng, limits=limits
-        )
+        faults = self._me, self._table, self._name_of, self._rng
+        return FaultyTransport(inner, *faults, limits=limits, dialled=self._dialled)
+
+    async def _serve(
+        self, address: str, handler: Handler, *,
+        task_status: trio.TaskStatus[str] = trio.TASK_STATUS_IGNORED,
+    ) -> None:  # fmt: skip
+        await self._inner.serve(address, partial(self._handle, handler), task_status=task_status)
+
+    async def _handle(self, handler: Handler, inner: AcceptedConnection) -> None:
+        @cache
+        def other() -> Host:
+            # The role in the greeting would not do: nodes dial as clients, too.
+            is_node = any(each.greeting == connection.greeting for each in self._dialled.copy())
+            return "" if is_node else CLIENTS
+
+        lines = FaultyLines(self._me, other, self._table, self._rng)
+        connection = FaultyConnection(lines, inner, self._limits.frame_bytes_max)
+        async with plain_nursery() as nursery:
+            for task in (lines.keep_time, connection.read, connection.pass_on):
+                nursery.start_soon(task)
+            try:
+                await handler(connection)
+            finally:
+                await connection.drain()
+                lines.close()
 
     @asynccontextmanager
     async def dial(self, address: str, *, timeout_s: float) -> AsyncIterator[Connection]:
@@ -88,9 +118,11 @@ class FaultyTransport:
                     connection = FaultyConnection(lines, inner, self._limits.frame_bytes_max)
                     nursery.start_soon(connection.read)
                     nursery.start_soon(connection.pass_on)
+                    self._dialled.add(connection)
                     try:
                         yield connection
                     finally:
+                        self._dialled.remove(connection)
                         await connection.aclose()
             finally:
                 lines.close()

@@ -53,13 +53,13 @@ class Direction(Protocol):
 class Owner(Protocol):
     """Is notified of what happens to frames; `order` is the argument of `FrameDelivery.send`."""
 
-    def booked(self, order: Any, frame: bytes) -> None:
+    def booked(self, order: Any, frame: bytes, /) -> None:
         """The frame is on its way."""
 
-    def deliver(self, order: Any, frame: bytes) -> None:
+    def deliver(self, order: Any, frame: bytes, /) -> None:
         """The frame has arrived."""
 
-    def lose(self, order: Any, frame: bytes, why: str) -> None:
+    def lose(self, order: Any, frame: bytes, why: str, /) -> None:
         """The frame is lost."""
 
 

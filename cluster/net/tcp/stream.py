@@ -36,9 +36,12 @@ class TcpStream:
         sock: the connected socket.
         untaken_s: the connection ends if the other side accepts no bytes for this long; None stands
             for `SEND_TIMEOUT_S`.
+        remote: the other end, if the socket only leads to a relay.
     """
 
-    def __init__(self, sock: socket.socket, untaken_s: float | None = None) -> None:
+    def __init__(
+        self, sock: socket.socket, untaken_s: float | None = None, remote: str = ""
+    ) -> None:
         sock.setblocking(False)
         keep_alive(sock)
         self._socket: Final = sock
@@ -48,7 +51,7 @@ class TcpStream:
         self._sending = False
         self._rest: memoryview | None = None
         self._closed = False
-        self.remote: Final = _remote_of(sock)
+        self.remote: Final = remote or _remote_of(sock)
         """The other end as `host:port`; "unknown" if it had closed already."""
         self.certificate_names: Final[tuple[str, ...]] = ()
         """Empty: without TLS there is no certificate."""

@@ -13,10 +13,12 @@ from pathlib import Path
 import pytest
 import trio
 
+from actors.tracing import TraceReader
 from chaos.history.operations import OperationOutcome
 from chaos.history.result import Verdict
 from chaos.runner.on_processes import run_processes
 from chaos.runner.scenario import Scenario
+from cluster.errors import ClusterError
 from tests.process.kit.raw import PATIENCE_S
 
 pytestmark = pytest.mark.process
@@ -197,3 +199,26 @@ async def test_nothing_is_left_of_a_run_that_is_interrupted(tmp_path):
     for pid in pids:
         with pytest.raises(ProcessLookupError):
             os.kill(pid, 0)
+
+
+@pytest.mark.nightly
+def test_a_fault_is_in_force_for_the_next_call_and_its_hits_outlive_the_nodes(tmp_path):
+    async def scenario(world):
+        async with world.cache(direct=False, timeout=PATIENCE_S) as cache:
+            await cache.set("k", 0, consistency="ALL")
+            world.drop("n*", "n*", 1, message="ReplicaWrite")
+            world.drop("n*", "n*", 1, message="RegisterAccept")
+            with pytest.raises(ClusterError):
+                await cache.set("k", 1, timeout=5)
+        for node in world.nodes:
+            await world.stop_node(node)
+
+    run = play(scenario, trace_dir=tmp_path, trace=True)
+    assert run.verdict is Verdict.HELD, told(run)
+    assert run.faults[0].frames >= 2
+    assert run.faults[1].frames == 0
+    marks = []
+    for path in tmp_path.glob("n*.trace"):
+        with TraceReader(path) as trace:
+            marks += [each.outcome for each in trace if each.kind == "fault"]
+    assert set(marks) == {"dropped: drop 1 of ReplicaWrite n* -> n*"}

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.process
 ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "docs" / "your-project.md").read_text()
 CODE = re.compile(r"^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-SERVICE, TESTS = CODE.findall(PAGE)
+[SERVICE] = CODE.findall(PAGE)
 ON_ASYNCIO = CODE.search((ROOT / "docs" / "client.md").read_text())[1]
 *SCRIPTS, MORE_TESTS = CODE.findall((ROOT / "docs" / "local.md").read_text())
 
@@ -65,11 +65,10 @@ async def test_a_script_needs_no_server(tmp_path):
 
 def test_the_fixtures_give_tests_nodes(tmp_path):
     (tmp_path / "test_more.py").write_text(MORE_TESTS)
-    (tmp_path / "test_visits.py").write_text(TESTS)
     (tmp_path / "pytest.ini").write_text("[pytest]\n")
     done = subprocess.run(
         [sys.executable, "-m", "pytest", "-q", "-p", "cluster.local.plugin"],
         env=environment(PYTEST_DISABLE_PLUGIN_AUTOLOAD="1"),
         cwd=tmp_path, capture_output=True, text=True, timeout=PATIENCE_S, check=False,
     )  # fmt: skip
-    assert "3 passed" in done.stdout, done.stdout
+    assert "2 passed" in done.stdout, done.stdout
