@@ -19,6 +19,7 @@ from typing import Any, Final
 
 import attrs
 
+from actors.tracing import explain_calls
 from chaos.errors import ScenarioError
 from chaos.history.result import Run, Verdict
 from chaos.history.violation import Violation
@@ -246,8 +247,12 @@ def _show_what_happened(run: Run) -> None:
     _show_violations(run)
     if run.error and run.failed_calls:
         _say("  the last failed calls")
+        files = sorted(Path(run.trace_dir).glob("*.trace")) if run.trace_dir else []
+        why = explain_calls(files, [each.chain for each in run.failed_calls])
         for each in run.failed_calls:
             _say(f"    {each.at_s:9.3f} s  {each.text}")
+            if each.chain in why:
+                _say(f"    {why[each.chain]}")
             _show_look(run, each.chain)
 
 

@@ -109,6 +109,7 @@ def test_hits_are_counted_and_marked_with_their_request_or_round(direct, tmp_pat
             await cache.get("other")
             world.pause("n2")
             await world.sleep(0.25)
+            world.resume("n2")
 
     ran = play(scenario, trace_dir=tmp_path, trace=True)
     assert ran.calls == {"ok": 2, "timeout": 1}
