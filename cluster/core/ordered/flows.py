@@ -231,12 +231,10 @@ class Flows:
 
     def run(self) -> None:
         """Let all flows go on, until each waits for something that is still to happen."""
-        for request_id in [
-            key for key, (_, lost_at) in self._asking.items() if lost_at <= self.now
-        ]:
-            self.on_reply(
-                Refused(request_id, FailureCode.TIMEOUT, "this node had no answer in time")
-            )
+        for request_id, (_, lost_at) in [*self._asking.items()]:
+            if lost_at <= self.now:
+                why = "this node had no answer in time"
+                self.on_reply(Refused(request_id, FailureCode.TIMEOUT, why))
         self._has_news = self._has_news or min(self._sleeping.values(), default=inf) <= self.now
         sleeping = self._sleeping
         while self._has_news:

@@ -4,10 +4,10 @@ The commands that arrive together are one *call*, from their arrival to their an
 made of its connection and the number of its last command. Of arguments, only keys are recorded.
 """
 
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Iterator, Sequence
 from contextvars import ContextVar
-from itertools import count
+from itertools import count, groupby
 from operator import itemgetter
 from typing import Final
 
@@ -155,10 +155,9 @@ class CommandLog:
             ASKED_IN.set(call.context)
         call.commands, counts = call.commands or commands, call.counts
         call.received += len(commands)
-        words = Counter(map(_FIRST, commands)) if len(commands) > 1 else {commands[0][0]: 1}
-        for word, times in words.items():
+        for word, same in groupby(commands, _FIRST):
             totals = self._spelled.get(word) or self._spelled.get(word.lower(), self._unknown)
-            counts[totals] = counts.get(totals, 0) + times
+            counts[totals] = counts.get(totals, 0) + len([*same])
 
     def end_lone(self, call: RunningCall, commands: Sequence[Words], steps: list[Step]) -> None:
         """Do `add` and `end` for commands of one name, more cheaply if they were quick."""

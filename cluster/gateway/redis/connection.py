@@ -65,6 +65,7 @@ _WHILE_LISTENING: Final = frozenset(
 """Commands for clients that listen to channels by version 2 of the protocol."""
 _NO_AUTH: Final = frozenset(("auth", "hello", "quit", "reset"))
 """Commands for clients that have not authenticated."""
+_OK: Final = encoded(OK)
 _ERROR: Final = ord("-")
 _ATTACKS: Final = frozenset(("post", "host:"))
 """Words by which Redis recognises that a web page makes a browser talk to it."""
@@ -200,7 +201,8 @@ class RespConnection:
         elif (problem := self._refusal(command, words)) and not self._fails_later(command, words):
             self._batch.refuse(self._transaction.refuse(name, problem))
         elif self._transaction.is_open and name not in UNQUEUED:
-            await self._flush()
+            if len(self._batch):  # of commands that were refused
+                await self._flush()
             self._say(self._transaction.add(command, words))
         else:
             await self._execute(command, words)
@@ -294,7 +296,7 @@ class RespConnection:
         )
 
     def _say(self, answer: Answer) -> None:
-        data = encoded(answer, self._client.protocol)
+        data = _OK if answer is OK else encoded(answer, self._client.protocol)
         self._out.append(data)
         self._out_bytes += len(data)
 
@@ -312,7 +314,7 @@ class RespConnection:
             size_bytes = sum([bytes_in(answer) for answer in answers if answer is not OK])
             if size_bytes < LARGE_BYTES:
                 protocol = self._client.protocol
-                self._out += [encoded(answer, protocol) for answer in answers]
+                self._out += [_OK if each is OK else encoded(each, protocol) for each in answers]
                 self._out_bytes += size_bytes
                 if self._out_bytes >= SENT_AT_BYTES:
                     await self._send_out()
@@ -511,7 +513,8 @@ class RespConnection:
             is_open = command.name in _NO_AUTH
             return None if is_open else Problem("NOAUTH Authentication required.")
         if (
-            len(self._listener)
+            self._start is None
+            and len(self._listener)
             and self._client.protocol == RESP2
             and command.name not in _WHILE_LISTENING
         ):

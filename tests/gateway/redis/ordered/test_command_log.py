@@ -56,6 +56,7 @@ def explained(cluster, folder, chains):
 
 
 @pytest.mark.parametrize("database", [0, 16])
+@pytest.mark.slow
 @virtual()
 async def test_a_command_is_one_chain_with_the_time_that_its_caller_saw(database, tmp_path):
     async with ordered() as (cluster, connect):
@@ -80,6 +81,7 @@ async def test_a_command_is_one_chain_with_the_time_that_its_caller_saw(database
 
 
 @pytest.mark.parametrize("database", [0, 16])
+@pytest.mark.slow
 @virtual()
 async def test_a_failed_command_has_a_chain_which_its_error_names(database):
     async with ordered() as (cluster, connect):
