@@ -39,7 +39,7 @@ def value_in(record: bytes | None) -> int | None:
     return integer_of_body(rec.body_of(record)) if record and rec.value_of(record) else None
 
 
-class Call:
+class PlayedCall:
     """Operations of one kind that are requested together; `on_end` gets each one that ends."""
 
     def __init__(

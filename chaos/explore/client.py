@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from math import inf
 from typing import Final
 
-from chaos.explore.calls import Call
+from chaos.explore.calls import PlayedCall
 from chaos.explore.network import Network, QueuedFrame, Signal
 from chaos.explore.node import NodeHost
 from cluster.client.machine.core import ClientCore
@@ -25,7 +25,7 @@ class ClientHost:
 
     def __init__(self, network: Network, name: str, nodes: Mapping[str, NodeHost]) -> None:
         self.name, self.wake_at, self._network, self._nodes = name, inf, network, nodes
-        self.calls: dict[BatchOperation, Call] = {}
+        self.calls: dict[BatchOperation, PlayedCall] = {}
         self._links: dict[str, NodeHost] = {}
         session = int(name[1:])
         near = nodes.get(f"n{session}") or next(iter(nodes.values()))
@@ -35,7 +35,7 @@ class ClientHost:
         self.settle()
         self.take(QueuedFrame(near, self, near.timed().header(), [], network.now))
 
-    def submit(self, call: Call) -> None:
+    def submit(self, call: PlayedCall) -> None:
         """Begin a call."""
         self.calls[call.batch] = call
         self.core.submit(call.batch)

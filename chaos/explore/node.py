@@ -6,7 +6,7 @@ from typing import Any, Final
 
 import attrs
 
-from chaos.explore.calls import KEYS, Call
+from chaos.explore.calls import KEYS, PlayedCall
 from chaos.explore.network import Host, Network, QueuedFrame, Signal
 from chaos.explore.schedule import Setup
 from cluster.core.dispatch import Dispatcher
@@ -63,7 +63,7 @@ class Extension:
 
 
 class NodeHost:
-    """One boot of a node. Call `timed` before using its cores, and `settle` afterwards."""
+    """One boot of a node. PlayedCall `timed` before using its cores, and `settle` afterwards."""
 
     def __init__(
         self, network: Network, setup: Setup, name: str, boot: int, skew_ms: int, view: RingView
@@ -83,7 +83,7 @@ class NodeHost:
         self.links: dict[str, NodeHost] = {}
         """The peers that this node takes for reachable."""
         self.refusal: FailureCode | None = None
-        self.calls: dict[int, Call] = {}
+        self.calls: dict[int, PlayedCall] = {}
         self.extensions: list[Extension] = []
         self.handlers: dict[type, Callable[[QueuedFrame, Any], None]] = {}
         """Handlers for further kinds of messages of peers."""
@@ -134,7 +134,7 @@ class NodeHost:
 
     # ------------------------------------------------------------------ input
 
-    def submit(self, call: Call) -> None:
+    def submit(self, call: PlayedCall) -> None:
         """Coordinate a call of the own session."""
         request: Any = call.batch.request(call.operations[0].began, None)
         self.calls[request.request_id] = call

@@ -14,7 +14,7 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from types import ModuleType
 from typing import Final
 
-from chaos.explore.calls import KEYS, PARTITION_OF, PARTITIONS, Call
+from chaos.explore.calls import KEYS, PARTITION_OF, PARTITIONS, PlayedCall
 from chaos.explore.client import ClientHost, address_of
 from chaos.explore.history import ATOMICS, READS, WRITES, Broken, KeyOperation, judge
 from chaos.explore.network import Network, Signal
@@ -176,7 +176,7 @@ class World:
         ]
         self.history.extend(some)
         deadline = network.now + self.setup.timeout_ms / 1000
-        host.submit(Call(some, deadline, self.setup.ttl_ms, self._on_end))
+        host.submit(PlayedCall(some, deadline, self.setup.ttl_ms, self._on_end))
         if self._is_gathering:
             self._is_gathering, host.wake_at = False, network.now
         else:
