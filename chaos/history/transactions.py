@@ -68,6 +68,7 @@ class RecordedTransaction:
         node: to which it was sent.
         confirmed_s: for a pop that `--resp-redeliver` may undo: when the next transaction on its
             connection had succeeded, which proves that it stays.
+        receipt: for a pop: the transaction by which its client has tried to record the task.
     """
 
     number: int
@@ -82,6 +83,7 @@ class RecordedTransaction:
     error: str = ""
     node: str = ""
     confirmed_s: float = -math.inf
+    receipt: "RecordedTransaction | None" = None
 
     @property
     def is_ok(self) -> bool:

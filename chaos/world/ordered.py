@@ -244,7 +244,8 @@ class Transacting(WorldBase):
         own = f"db{client.keys.database}:{TASKS}"
         while self.now_s() < deadline_s:
             calls = [one for one in self.recorded if one.steps and one.steps[0].key.startswith(own)]
-            if not (lacking := queues.not_put_back(calls, crashes)):
+            recorded = await at_rest.unacknowledged(client)
+            if not (lacking := queues.not_put_back(calls, crashes, recorded)):
                 return
             await trio.sleep(1.0)
             await at_rest.empty_queues(client, TASKS)

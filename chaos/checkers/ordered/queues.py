@@ -12,6 +12,7 @@ While the cluster is healthy, these hold as well:
 
 A pop that `--resp-redeliver` may undo lets its element come again, out of order, unless it was
 confirmed in time. In a queue with such pops, only the first rule holds, and that of `not_put_back`.
+Once a worker has recorded a task, no later pop returns it.
 """
 
 import math
@@ -50,23 +51,30 @@ def check(
 
 
 def not_put_back(
-    transactions: Sequence[RecordedTransaction], crashes: Sequence[tuple[float, str]]
+    transactions: Sequence[RecordedTransaction],
+    crashes: Sequence[tuple[float, str]],
+    recorded: Sequence[str] = (),
 ) -> list[Violation]:
     """Return a violation for each emptied queue that lacks elements which have to come back.
 
     A pop with an unknown outcome explains no missing element if it may be undone, and its node has
-    answered with an error, or has crashed before it could confirm it.
+    answered with an error, or has crashed before it could confirm it. The same holds for a pop
+    whose client has dropped its task, since it could not record it, unless that is in `recorded`.
     """
 
     def is_undone(pop: RecordedTransaction) -> bool:
         has_crashed = any(n == pop.node and 0 <= at - pop.invoke_s < SERVING_S for at, n in crashes)
-        return pop.confirmed_s > 0 and (has_crashed or pop.error.startswith("ERR "))
+        last = pop.receipt or pop
+        is_refused = last.error.startswith(("ERR ", "CLUSTERDOWN ", "EXECABORT "))
+        return pop.confirmed_s > 0 and last.node == pop.node and (has_crashed or is_refused)
 
     found = []
     for some in _by_key(transactions):
         pops = [one for one in some if one.steps[0].verb is Verb.POP]
         unknown = [pop for pop in pops if pop.outcome is OperationOutcome.UNKNOWN]
-        popped, undone = {*map(_element, pops)}, [*filter(is_undone, unknown)]
+        unknown += [pop for pop in pops if pop.receipt and not pop.receipt.is_ok and is_undone(pop)]
+        popped = {*recorded, *(_element(pop) for pop in pops if pop not in unknown)}
+        undone = [*filter(is_undone, unknown)]
         missing = [one for one in some if one.is_ok and _element(one) not in popped]
         if len(missing) > len(unknown) - len(undone) and any(p.confirmed_s > 0 for p in pops):
             text = f"too many elements were not put back: {', '.join(map(_element, missing))}"
@@ -123,6 +131,9 @@ class _Queue:
         return [self._pushes[_element(pop)], pop] if _element(pop) else [pop]
 
     def _wrong_elements(self) -> Iterator[Violation]:
+        receipts = {
+            _element(p): p.receipt for p in self._pops[::-1] if p.receipt and p.receipt.is_ok
+        }
         for pop in self._pops:
             if not (pop.is_ok and (element := _element(pop))):
                 continue
@@ -133,6 +144,9 @@ class _Queue:
             elif push.outcome is OperationOutcome.FAILED:
                 text = f"{popped}, though {push.name} was answered as not executed"
                 yield contradiction(QUEUES, text, push, pop)
+            elif (receipt := receipts.get(element)) and receipt.complete_s < pop.invoke_s:
+                text = f"{popped}, though {receipt.name} had recorded it"
+                yield contradiction(QUEUES, text, other, receipt, pop)
             elif self._may_be_undone(other):
                 self._takers[element] = pop
             elif other is not pop and not self._may_precede(pop, other):

@@ -11,7 +11,7 @@ import trio
 
 from chaos.checkers.ordered.queues import LEAVE_S, WAKE_S
 from chaos.clients.ordered.client import OrderedClient, Sending
-from chaos.clients.ordered.keys import LIST, TEXT, Piece
+from chaos.clients.ordered.keys import LIST, TASKS, TEXT, UNACKED, Piece
 from chaos.clients.redis.client import PLAIN
 from chaos.history.transactions import RecordedTransaction
 from cluster.errors import Unavailable
@@ -62,8 +62,20 @@ async def read_everything(client: OrderedClient) -> None:
 async def empty_queues(client: OrderedClient, prefix: str = "") -> None:
     """Pop all elements of the queues whose names have a prefix."""
     for queue in list(client.keys.queues):
-        while queue.startswith(prefix) and _demand(await client.pop(queue)).steps[0].elements:
-            pass
+        while (
+            queue.startswith(prefix) and _demand(pop := await client.pop(queue)).steps[0].elements
+        ):
+            if queue.startswith(TASKS):
+                await client.acknowledge(pop)
+                if pop.receipt and "OOM " not in pop.receipt.error:
+                    _demand(pop.receipt)
+
+
+async def unacknowledged(client: OrderedClient) -> list[str]:
+    """Return the recorded tasks that kombu would restore."""
+    answers = list[list[str]]()
+    _demand(await client.send(Sending([Piece([["HKEYS", UNACKED]], (), answers.extend)], PLAIN)))
+    return answers[0]
 
 
 async def push(client: OrderedClient, queue: str, count: int = 1) -> list[str]:

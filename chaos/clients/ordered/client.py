@@ -6,13 +6,14 @@ It concludes from an error what `chaos.clients.redis.client` does, and never sen
 import math
 import random
 from collections.abc import Sequence
+from contextlib import AsyncExitStack
 from itertools import islice
 from typing import Any, Final
 
 import attrs
 import trio
 
-from chaos.clients.ordered.keys import TASKS, OrderedKeys, Piece, watched_for
+from chaos.clients.ordered.keys import TASKS, UNACKED, OrderedKeys, Piece, watched_for
 from chaos.clients.recorder import Recorder
 from chaos.clients.redis.client import PLAIN, SCRIPT, TRANSACTION, error_of
 from chaos.clients.redis.link import Command, ErrorReply, RedisLink
@@ -143,9 +144,30 @@ class OrderedClient:
         record = await self.send(sending, wait_s=wait_s or 0.0)
         record.blocks = wait_s is not None
         may_have_one = record.outcome is OperationOutcome.UNKNOWN or record.steps[0].elements
-        if record.blocks and key.startswith(TASKS) and may_have_one:
-            self._popped, record.confirmed_s = record, math.inf
+        if key.startswith(TASKS) and may_have_one:
+            self._popped, record.confirmed_s = record if record.blocks else None, math.inf
         return record
+
+    async def consume(self, key: str, wait_s: float | None = None, node: str = "") -> None:
+        """Take a task as kombu does. After a pop that blocks, record it by a link to this node."""
+        pop = await self.pop(key, wait_s)
+        if not (pop.blocks and pop.steps[0].elements):
+            await self.acknowledge(pop)
+            return
+        link, self._popped = self.link.second(), None
+        pooled = OrderedClient(self.name, link, self.keys, self._recorder, self.rng, self.timeout_s)
+        async with AsyncExitStack() as stack:
+            stack.push_async_callback(link.close)
+            await pooled.connect(node)
+            await pooled.acknowledge(pop)
+
+    async def acknowledge(self, pop: RecordedTransaction) -> None:
+        """Record a task and acknowledge it, as kombu does. After an error, drop it."""
+        for tag in pop.steps[0].elements or ():
+            record = Piece([["ZADD", "index", 1, tag], ["HSET", UNACKED, tag, "[]"]])
+            pop.receipt = await self.send(Sending([record]))
+            if pop.receipt.is_ok:
+                await self.send(Sending([Piece([["ZREM", "index", tag], ["HDEL", UNACKED, tag]])]))
 
     async def _wait_for_ever(self, sending: Sending) -> RecordedTransaction:
         """Wait for the answer to a pop, and close the connection, also if cancelled."""

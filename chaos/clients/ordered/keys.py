@@ -13,6 +13,7 @@
   value stands for all writes up to it.
 """
 
+import json
 import random
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
@@ -21,11 +22,11 @@ import attrs
 
 from chaos.clients.redis.link import Command
 from chaos.history.transactions import RecordedStep, Verb
-from cluster.gateway.redis.ordered import KOMBU_MARK
 
 TEXT, GUARDED, LIST, MEMBERS = "text", "guarded", "list", "members"
 TASKS: Final = "tasks"
-"""How the names of queues begin whose pops that block look like those of kombu."""
+"""How the names of queues begin whose elements are messages of kombu."""
+UNACKED: Final = "unacked"
 APPENDS_MAX: Final = 16
 """Appends after which a new key takes the place of an old one, so that reads stay short."""
 GROUPS_READ: Final = 4
@@ -233,7 +234,10 @@ class OrderedKeys:
     def push(self, key: str, element: str, padding: int = 0) -> Piece:
         """Push to a queue."""
         self.queues[key] = None
-        command = ["LPUSH" if _is_mirrored(key) else "RPUSH", key, element + PADDING * padding]
+        body = element + PADDING * padding
+        if key.startswith(TASKS):
+            body = json.dumps({"body": body, "properties": {"delivery_tag": element}})
+        command = ["LPUSH" if _is_mirrored(key) else "RPUSH", key, body]
         return Piece([command], [self.step(Verb.PUSH, key, element)])
 
     def pop(self, key: str, wait_s: float | None = None) -> Piece:
@@ -243,10 +247,10 @@ class OrderedKeys:
 
         def learn(answers: Sequence[Any]) -> None:
             element = answers[0][1] if answers[0] and wait_s is not None else answers[0]
+            element = json.loads(element)["body"] if element and key.startswith(TASKS) else element
             step.elements = () if element is None else (element.rstrip(PADDING),)
 
-        empty = f"empty{KOMBU_MARK.decode()}3" if key.startswith(TASKS) else "empty"
-        command = [name, key] if wait_s is None else [f"B{name}", empty, key, f"{wait_s:g}"]
+        command = [name, key] if wait_s is None else [f"B{name}", "empty", key, f"{wait_s:g}"]
         return Piece([command], [step], learn)
 
 
@@ -260,4 +264,4 @@ def _type_of(key: str) -> str:
 
 
 def _is_mirrored(queue: str) -> bool:
-    return queue.endswith(tuple("02468"))
+    return queue.startswith(TASKS) or queue.endswith(tuple("02468"))

@@ -210,7 +210,14 @@ class OrderedWorker:
         await self._client.send(self._in_any_way(push))
 
     async def _pop(self) -> None:
-        await self._client.pop(self._queue(), self._rng.choice(WAITS_S))
+        """A worker may record no task, record it at another node, or end after one."""
+        client, rng, queue = self._client, self._rng, self._queue()
+        if not queue.startswith(TASKS) or queue == f"{TASKS}-2":
+            await client.pop(queue, rng.choice(WAITS_S))
+            return
+        await client.consume(queue, rng.choice(WAITS_S), rng.choice(("", client.link.node)))
+        if rng.getrandbits(1):
+            await client.link.close()
 
     async def _leave(self) -> None:
         with trio.move_on_after(self._rng.uniform(0.0, 0.3)):

@@ -58,6 +58,10 @@ class RedisLink:
         self.count = self.chain = 0
         self.node = ""
 
+    def second(self) -> "RedisLink":
+        """Return a further link of the same host, which the caller has to close."""
+        return RedisLink(self._transport, self._nodes, self._rng)
+
     async def open(self, node: str = "") -> None:
         """Connect to this node or a random one, unless it is connected.
 

@@ -97,6 +97,10 @@ def confirmations_are_ignored():
     return patch.object(redelivery, "confirm", lambda *_: None)
 
 
+def records_confirm_nothing():
+    return patch.object(redelivery, "note_record", lambda *_: None)
+
+
 def backups_lack_the_tail():
     """They show the last checkpoint."""
     begin = Snapshot.__init__

@@ -159,6 +159,16 @@ async def test_a_popped_task_is_confirmed_by_the_next_command(world):
         await one.pop(TASKS)
 
 
+@shows_in_order({bugs.records_confirm_nothing: QUEUES})
+async def test_a_task_is_acknowledged_at_another_node_and_the_node_of_its_pop_crashes(world):
+    async with clients(world) as (one, other):
+        await push(one, TASKS)
+        await other.consume(TASKS, 1, "n3")
+        await world.crash("n2")
+        await world.sleep(PUT_BACK_S + 2)
+        await one.pop(TASKS)
+
+
 @shows_in_order(
     {bugs.backups_lack_the_tail: SERIALIZABLE, bugs.backups_keep_no_pages: DURABILITY},
     value_max_bytes=4096,

@@ -82,6 +82,13 @@ def test_an_element_has_to_come_back_if_the_node_of_its_pop_could_not_confirm_it
     assert not_put_back(refused, [])
 
 
+def test_a_task_that_its_worker_could_not_record_has_to_come_back():
+    _, pop, record = calls = history("0 1 ok q<a", "2 3 ok q>a redelivers", "3 4 unknown")
+    pop.receipt = record
+    assert not_put_back(calls, [(3.5, "n1")])
+    assert not not_put_back(calls, [(3.5, "n1")], recorded=["a"])
+
+
 @pytest.mark.slow
 def test_it_blames_no_history_that_has_an_order_and_nearly_all_others():
     """It misses an empty answer that only several elements together refute, none of them alone."""
