@@ -27,7 +27,9 @@ def hasten_sweeps(life: Life, *, ends_waits: bool) -> None:
         if space is not None and space._sweep_at < inf:  # noqa: SLF001
             space.sweep_soon(0.0)
         if ends_waits:
-            sender._flows.peer_lost_at = -inf  # noqa: SLF001
+            sender._flows.wary_until.clear()  # noqa: SLF001
+            for pop in sender.confirmations._delivered.values():  # noqa: SLF001
+                pop.record_until = -inf
         if ends_waits and space is not None:
             space.keep_until_ms = 0
 

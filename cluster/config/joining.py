@@ -108,7 +108,7 @@ class JoiningOptions:
         one_of("kombu", "all", "none"),
         "WHICH",
         "kombu",
-        "whose BLPOP and BRPOP are undone if this node dies before their clients go on",
+        "whose pops are undone if this node dies before their clients go on",
     )
     """Such an element may be delivered twice, but is never lost. `kombu` means the queues of kombu
     and Celery, which expect that."""

@@ -28,6 +28,7 @@ METRICS: Final = (
     "connections_max",
     "clock_offset_seconds",
     "resp_transactions_total",
+    "ordered_unprotected_pops_total",
 )
 """The metrics that the checks need, without `hypercache_dist_`."""
 

@@ -35,6 +35,7 @@ def check_traffic(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
     yield _connections(nodes)
     if any(each.metric("resp_transactions_total") for each in nodes):
         yield _transactions(nodes)
+    yield from _pops(nodes)
 
 
 def _warning(
@@ -142,6 +143,21 @@ def _connections(nodes: Sequence[NodeAnswers]) -> Finding:
     )
     headline = "Connection slots are running out"
     return _warning("there is room for connections", seen, advice, "at all nodes", headline)
+
+
+def _pops(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
+    """Check for workers that lose a task if their node dies while it answers their pop."""
+    seen = [
+        f"{each.id}: {count:.0f} blocking pops could not have been undone"
+        for each in nodes
+        if (count := each.metric("ordered_unprotected_pops_total"))
+    ]
+    advice = (
+        "if they take tasks that may run twice (Huey, taskiq, RQ with several queues), start all "
+        "nodes with --resp-redeliver all (docs/ordered-databases.md)"
+    )
+    if seen:
+        yield _warning("popped tasks are kept", seen, advice, "", "A task can be lost with a node")
 
 
 def _transactions(nodes: Sequence[NodeAnswers]) -> Finding:

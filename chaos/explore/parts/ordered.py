@@ -175,7 +175,6 @@ class _Databases(Extension):
 
     def peer_changed(self, name: str) -> None:
         if name not in self._node.links:
-            self.core.flows.peer_lost_at = self._node.context.now
             self.timed().on_down(name)
 
     def tick(self) -> None:

@@ -4,6 +4,8 @@ from itertools import takewhile
 from math import inf
 from typing import Final
 
+import attrs
+
 from cluster.core.ordered.flows import Flows
 
 CONFIRM_S: Final = 4.0
@@ -12,6 +14,18 @@ clients for so long after the pop, since the client has recorded the element by 
 WARY_S: Final = 120.0
 """That does not hold for this time after another node was lost. A client may still try to record
 the element at that node, and then drop it and close its connections."""
+RECORD_S: Final = 120.0
+"""Nor does it hold for this time while a client is connected that is expected to record a task."""
+
+
+@attrs.define
+class _DeliveredPop:
+    """A pop that counts as confirmed at `due_at`, unless it needs more time."""
+
+    due_at: float
+    record_until: float
+    is_unrecorded: bool
+    is_closed: bool = False
 
 
 class PopConfirmations:
@@ -19,8 +33,9 @@ class PopConfirmations:
 
     def __init__(self, flows: Flows) -> None:
         self._flows: Final = flows
-        self._delivered: Final[dict[int, float]] = {}
-        """With the time at which each counts as confirmed."""
+        self._delivered: Final[dict[int, _DeliveredPop]] = {}
+        self._tags: Final[dict[int, int]] = {}
+        """Of the pops that their connections may still confirm; see `tasks`."""
         self._confirmed: list[int] = []
         self._due_at = inf
 
@@ -29,10 +44,26 @@ class PopConfirmations:
         """When a batch has to leave for them."""
         return self._due_at if self._delivered or self._confirmed else inf
 
-    def delivered(self, ticket: int) -> None:
+    def delivered(self, ticket: int, tag: int, *, is_unrecorded: bool) -> None:
         """Note that the element of a pop is sent to its client."""
-        self._delivered[ticket] = confirm_at = self._flows.now + CONFIRM_S
-        self._due_at = min(self._due_at, confirm_at)
+        now, self._tags[ticket] = self._flows.now, tag
+        record_until = now + RECORD_S if tag and not is_unrecorded else now
+        self._delivered[ticket] = _DeliveredPop(now + CONFIRM_S, record_until, is_unrecorded)
+        self._due_at = min(self._due_at, now + CONFIRM_S)
+
+    def claim(self, tag: int) -> int:
+        """Let only the success of a record confirm its pop. Returns that ticket; 0: unknown."""
+        tickets = [ticket for ticket, each in self._tags.items() if each == tag]
+        if len(tickets) != 1:
+            return 0
+        del self._tags[tickets[0]]
+        self._delivered.pop(tickets[0], None)
+        return tickets[0]
+
+    def moves_on(self, ticket: int) -> None:
+        """Note that the client of a pop has sent another command on that connection."""
+        if self._tags.pop(ticket, None) is not None:
+            self.confirm(ticket)
 
     def confirm(self, ticket: int) -> None:
         """Note that the client of a pop has its element; the next batch tells the leader."""
@@ -43,8 +74,9 @@ class PopConfirmations:
 
     def abandon(self, ticket: int) -> None:
         """Note that the client of a pop has closed its connection without another command."""
-        if self._is_wary():
-            self._delivered.pop(ticket, None)
+        self._tags.pop(ticket, None)
+        if pop := self._delivered.get(ticket):
+            pop.is_closed = True
 
     def doubt_all(self) -> None:
         """Note that clients may be unable to record what they have popped."""
@@ -52,24 +84,30 @@ class PopConfirmations:
 
     def drain(self) -> None:
         """Note that this node stops."""
+        pops = self._delivered.items()
+        self._confirmed += [key for key, pop in pops if pop.is_closed and not self._is_wary(pop)]
         self.doubt_all()
         self._due_at = self._flows.now
 
     def take(self) -> tuple[list[int], list[int], list[int]]:
         """Return tickets for a batch: confirmed by clients, by time, and those that need more."""
         now, delivered = self._flows.now, self._delivered
-        aged = [*takewhile(lambda each: delivered[each] <= now, delivered)]
-        for ticket in aged:
-            del delivered[ticket]
-        renewed = aged if self._is_wary() else []
-        delivered.update(dict.fromkeys(renewed, now + CONFIRM_S))
-        self._due_at = next(iter(delivered.values()), inf)
+        aged, renewed = list[int](), list[int]()
+        for ticket in [*takewhile(lambda each: delivered[each].due_at <= now, delivered)]:
+            pop = delivered.pop(ticket)
+            if not pop.is_closed and (self._is_wary(pop) or now < pop.record_until):
+                pop.due_at, delivered[ticket] = now + CONFIRM_S, pop
+                renewed.append(ticket)
+            elif not self._is_wary(pop):
+                aged.append(ticket)
+        self._due_at = next((pop.due_at for pop in delivered.values()), inf)
         confirmed, self._confirmed = self._confirmed, []
-        return confirmed, [] if renewed else aged, renewed
+        return confirmed, aged, renewed
 
     def repeat(self, confirmed: list[int]) -> None:
         """Take back what clients have confirmed, since its batch got no answer."""
         self._confirmed += confirmed
 
-    def _is_wary(self) -> bool:
-        return self._flows.now < self._flows.peer_lost_at + WARY_S
+    def _is_wary(self, pop: _DeliveredPop) -> bool:
+        until = max(self._flows.wary_until.values(), default=-inf)
+        return pop.due_at - CONFIRM_S < until and not pop.is_unrecorded

@@ -115,6 +115,7 @@ class OrderedCounts:
     pages_removed: int = 0
     refused_full: int = 0
     redelivered: int = 0
+    unprotected_pops: int = 0
 
 
 def answer_in(reply: Any) -> str:
@@ -130,7 +131,7 @@ class Flows:
         now: the time; the caller sets it.
         clock: returns the time for deadlines, which is later than `now` after a long command.
         wall_ms: the wall clock; the caller sets it.
-        peer_lost_at: when a link to another node last went down; the same.
+        wary_until: by lost node, until when clients may fail to record tasks there; the same.
         owners_of: returns the owners of a key; none while they change, or are unknown.
         may_lead: whether this node takes over when a leader asks it to; the caller sets it.
         has_lua: whether it can run scripts; the same.
@@ -162,7 +163,7 @@ class Flows:
         self.now = 0.0
         self.clock: Callable[[], float] = lambda: self.now
         self.wall_ms = 0
-        self.peer_lost_at = -inf
+        self.wary_until: dict[NodeId, float] = {}
         self.owners_of: Callable[[bytes], Sequence[NodeId]] = lambda _: ()
         self.may_lead = self.has_lua = True
         self.hand_over_at: Final[dict[int, float]] = {}

@@ -104,9 +104,9 @@ def _message_in(data: bytes) -> OrderedMessage:
 
 
 def _written_transaction(each: Transaction) -> bytes:
-    place = divmod(each.place, PLACES_OF_A_LEADER)
+    more = *divmod(each.place, PLACES_OF_A_LEADER), each.redelivers_tasks
     numbers = packed_numbers(
-        (each.kind, each.protocol, each.ticket, each.redelivers, each.keep_ms, *place)
+        (each.kind, each.protocol, each.ticket, each.redelivers, each.keep_ms, *more)
     )
     watched = packed([*chain.from_iterable(each.watched.items())])
     return packed([numbers, watched, packed(each.key_prefixes), *map(packed, each.commands)])
@@ -114,7 +114,7 @@ def _written_transaction(each: Transaction) -> bytes:
 
 def _transaction_in(data: bytes) -> Transaction:
     numbers, watched, key_prefixes, *commands = unpacked(data)
-    kind, protocol, ticket, redelivers, keep_ms, term, count, *_ = unpacked_numbers(numbers)
+    kind, protocol, ticket, redelivers, keep_ms, term, count, *more = unpacked_numbers(numbers)
     pairs = unpacked(watched)
     return Transaction(
         [*map(unpacked, commands)],
@@ -126,20 +126,21 @@ def _transaction_in(data: bytes) -> Transaction:
         bool(redelivers),
         keep_ms,
         term * PLACES_OF_A_LEADER + count,
+        any(more[:1]),
     )
 
 
 def written_outcome(outcome: TransactionOutcome) -> bytes:
     """Write an outcome, for a message or to be stored."""
-    numbers = packed_numbers((outcome.ending, len(outcome.answers)))
+    numbers = packed_numbers((outcome.ending, len(outcome.answers), *[1] * outcome.is_unrecorded))
     return packed([numbers, *outcome.answers, *outcome.messages])
 
 
 def outcome_in(data: bytes) -> TransactionOutcome:
     """Read what `written_outcome` has written."""
     numbers, *items = unpacked(data)
-    ending, count, *_ = unpacked_numbers(numbers)
-    return TransactionOutcome(Ending(ending), items[:count], items[count:])
+    ending, count, *more = unpacked_numbers(numbers)
+    return TransactionOutcome(Ending(ending), items[:count], items[count:], any(more[:1]))
 
 
 class PartJoiner:

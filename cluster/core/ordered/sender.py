@@ -14,6 +14,7 @@ import attrs
 from cluster.core.backoff import RetryDelays
 from cluster.core.ordered.confirmations import PopConfirmations
 from cluster.core.ordered.flows import Flow, Flows
+from cluster.core.ordered.leading import redelivery, tasks
 from cluster.core.ordered.leading.leader import DatabaseLeader
 from cluster.core.ordered.leading.space import DatabaseSpace
 from cluster.core.ordered.storing import DatabaseStore, StoreFailedError
@@ -73,6 +74,7 @@ class PendingTransaction:
         blocked_s: how long a pop had waited by then.
         is_asleep: whether a pop waits to be woken.
         is_woken: whether it was woken since it was last sent.
+        confirms: the ticket of the pop whose task it records; 0: none.
     """
 
     transaction: Transaction
@@ -86,6 +88,7 @@ class PendingTransaction:
     blocked_s: float = 0.0
     is_asleep: bool = False
     is_woken: bool = False
+    confirms: int = 0
 
 
 class DatabaseSender:
@@ -138,6 +141,8 @@ class DatabaseSender:
         """Take a transaction."""
         if pending.transaction.kind in POPS:
             self._pops[pending.transaction.ticket] = pending
+        elif tag := tasks.recorded_by(pending.transaction):
+            pending.confirms = self.confirmations.claim(tag)
         self._enqueue(pending)
 
     def drain(self) -> None:
@@ -175,9 +180,19 @@ class DatabaseSender:
         counts.unavailable += outcome.ending is Ending.UNAVAILABLE
         if outcome.ending in _FAILED:
             self.confirmations.doubt_all()
-        elif outcome.ending is Ending.HELD and pending.is_there():
-            self.confirmations.delivered(transaction.ticket)
+        elif pending.confirms and outcome.ending is Ending.DONE:
+            self.confirmations.confirm(pending.confirms)
+        elif transaction.redelivers_tasks and outcome.answers and pending.is_there():
+            self._note_pop(transaction, outcome)
         pending.end(outcome)
+
+    def _note_pop(self, pop: Transaction, outcome: TransactionOutcome) -> None:
+        push = redelivery.undoing(pop.commands[0], outcome.answers[0])
+        if outcome.ending is Ending.HELD:
+            tag = tasks.tag_of(push)
+            self.confirmations.delivered(pop.ticket, tag, is_unrecorded=outcome.is_unrecorded)
+        elif push and pop.kind in POPS and len(push[-1]) > 1:  # locks signal by a single byte
+            self._flows.counts.unprotected_pops += 1
 
     def _keep_times(self) -> Flow[None]:
         flows, queue = self._flows, self._queue

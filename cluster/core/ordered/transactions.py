@@ -50,10 +50,11 @@ class Transaction:
         protocol: the version of RESP in which the answers are written.
         watched: the tokens of keys that must be unchanged.
         key_prefixes: those of the client's identity; empty: it may use all keys and channels.
-        ticket: identifies a blocking pop among those of its node.
+        ticket: identifies a pop among those of its node.
         redelivers: whether a popped element is put back, unless the node confirms the ticket.
         keep_ms: see `TransactionKind.KEEP_PAGES`.
         place: of a pop in its queues, as a leader has told it; 0: none has.
+        redelivers_tasks: as `redelivers`, but only for a task of kombu. Also for a lone RPOP.
     """
 
     commands: Sequence[Words]
@@ -65,6 +66,7 @@ class Transaction:
     redelivers: bool = False
     keep_ms: int = 0
     place: int = 0
+    redelivers_tasks: bool = False
 
     @property
     def may_write(self) -> bool:
@@ -120,11 +122,13 @@ class TransactionOutcome:
         ending: how it has ended.
         answers: one for each executed command, written in RESP.
         messages: that scripts have published: a channel, its message, the next channel and so on.
+        is_unrecorded: for `Ending.HELD`: whether the last task from that list was never recorded.
     """
 
     ending: Ending
     answers: Sequence[bytes] = ()
     messages: Sequence[bytes] = ()
+    is_unrecorded: bool = False
 
 
 # --------------------------------------------------------------------------- between nodes

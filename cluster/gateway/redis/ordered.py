@@ -60,7 +60,8 @@ SHARED_BYTES_MAX: Final = 4 * 1024
 WATCHED_MAX: Final = 10_000
 """Most keys that a client watches."""
 KOMBU_MARK: Final = b"\x06\x16"
-"""Stands between the name of a queue and its priority in the keys that kombu waits for."""
+"""Stands between the name of a queue and its priority in the keys that kombu waits for, by
+default. A leader of 0.2.0 does not recognize tasks, so it has to be told."""
 
 OTHER_DATABASE: Final = "ERR a transaction of an ordered database has all its keys in that one"
 FLUSH_OTHERS: Final = "flush others"
@@ -200,6 +201,8 @@ class OrderedCommands:
         self._watched: dict[bytes, bytes] = {}
         self._watched_in = 0
         self._popped: ConfirmPop | None = None
+        self._may_record_here = False
+        """After RPOP, kombu records the task on the same connection. So only a pop moves on."""
 
     @property
     def is_selected(self) -> bool:
@@ -210,9 +213,9 @@ class OrderedCommands:
         """Whether the leader executes a command of the client."""
         return self.is_selected and (runs(command) or kind_of(command.word) is SCRIPT)
 
-    def moves_on(self) -> None:
+    def moves_on(self, *, pops: bool = False) -> None:
         """Note that the client has sent more commands, so that it has read earlier answers."""
-        if self._popped is not None:
+        if self._popped is not None and (pops or not self._may_record_here):
             self._access.node.actor("ordered").tell(self._popped)
             self._popped = None
 
@@ -246,6 +249,18 @@ class OrderedCommands:
         except Draining as error:
             await access.port_closed.wait()
             raise trio.ClosedResourceError from error
+
+    async def _run_pop(self, request: RunTransaction) -> TransactionOutcome:
+        """The same for a pop, which may have to be confirmed."""
+        access, pop = self._access, request.transaction
+        pop.ticket = int.from_bytes(access.node.environment.entropy(_TICKET_BYTES)) | 1
+        pop.redelivers_tasks = access.redeliver != "none"
+        self.moves_on(pops=True)
+        outcome = await self._run(request)
+        if outcome.ending is Ending.HELD:
+            self._popped = ConfirmPop(request.database, pop.ticket)
+            self._may_record_here = pop.kind is TransactionKind.PIPELINE
+        return outcome
 
     async def prepared(self, command: RedisCommand, words: Words) -> Words:
         """A command as the leader gets it: a script with its source. Raises `CommandError`."""
@@ -287,7 +302,11 @@ class OrderedCommands:
         """Execute the first commands that wait; returns their answers, which may be none yet."""
         commands = self.waiting
         try:
-            outcome = await self._run(self._transaction(commands, TransactionKind.PIPELINE))
+            request = self._transaction(commands, TransactionKind.PIPELINE)
+            is_rpop = len(commands) == 1 and commands[0][0].lower() == b"rpop"
+            outcome = await (self._run_pop if is_rpop and not commands[0][2:] else self._run)(
+                request
+            )
             answers = await self._answers_of(commands, outcome)
             if outcome.ending is not Ending.DONE:
                 answers *= len(commands)
@@ -313,15 +332,14 @@ class OrderedCommands:
             keys, seconds = wait_of(command, words)
             words = await self._from_last_entries(words) if command.name == "xread" else words
             is_kombu = access.redeliver == "kombu" and any(KOMBU_MARK in key for key in keys)
-            redelivers = command.name in PUSHES and (is_kombu or access.redeliver == "all")
+            redelivers = command.word in PUSHES and (is_kombu or access.redeliver == "all")
             kind = TransactionKind.POP if keys else TransactionKind.WHOLE
             blocks_s = seconds or inf
             until = trio.current_time() + blocks_s
             while True:
-                ticket = int.from_bytes(access.node.environment.entropy(_TICKET_BYTES)) | 1
-                request = self._transaction([words], kind, ticket=ticket, redelivers=redelivers)
+                request = self._transaction([words], kind, redelivers=redelivers)
                 request.blocks_s, request.is_there, was_allowed = blocks_s, is_there, True
-                outcome = await self._run(request)
+                outcome = await self._run_pop(request)
                 if outcome.ending is not Ending.BLOCKED or was_allowed:
                     break
                 await self._client.reauthenticate()  # the answer of a verifier may have expired
@@ -332,8 +350,6 @@ class OrderedCommands:
             return encoded(error.problem)
         except ClusterError as error:
             return encoded(problem_of(error))
-        if outcome.ending is Ending.HELD:
-            self._popped = ConfirmPop(request.database, ticket)
         self._client.is_leaving |= outcome.ending is Ending.BLOCKED
         return b"".join(outcome.answers)
 
@@ -445,4 +461,5 @@ def _shareable(transaction: Transaction) -> RedisCommand | None:
         return None
     command = command_of(transaction.commands[0])
     is_plain = not transaction.key_prefixes and transaction.size_bytes <= SHARED_BYTES_MAX
+    is_plain &= not transaction.redelivers_tasks
     return command if is_plain and command is not None and command.first else None

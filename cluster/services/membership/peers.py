@@ -320,7 +320,9 @@ class Peers(Behaviour[Any]):
             del self._up[node]
             self._node.log("warning", f"{node} cannot be reached", peer=node)
             self._transitions.labels("unreachable").value += 1
-            self._publish(ctx, PeerDown(node, boot, "its link is down, or it does not answer"))
+            why = "its link is down, or it does not answer"
+            has_left = any(each.id == node and each.state == "left" for each in self._statuses())
+            self._publish(ctx, PeerDown(node, boot, why, has_left))
         for node, boot, address in output.up:
             link = self._links[address]
             self._up[node] = (boot, link)

@@ -33,6 +33,8 @@ class PeerDown:
     node_id: str
     boot: int
     reason: str
+    has_left: bool = False
+    """Whether it has announced a clean shutdown."""
 
 
 @attrs.frozen

@@ -14,7 +14,7 @@ import attrs
 
 from actors import Behaviour, Context, Ref, Reply
 from cluster.core.messages.operations import FailureCode, Refused, Settled
-from cluster.core.ordered.confirmations import PopConfirmations
+from cluster.core.ordered.confirmations import WARY_S, PopConfirmations
 from cluster.core.ordered.databases import OrderedDatabases
 from cluster.core.ordered.flows import (
     Flow,
@@ -121,7 +121,8 @@ class OrderedActor(Behaviour[Any]):
         self._session_id = 0
         """0 until the databases are used for the first time."""
         self._armed_for = inf
-        self._peer_lost_at = -inf
+        self._wary_until: Final[dict[str, float]] = {}
+        """By node that has shut down cleanly; "" stands for all that were lost otherwise."""
         self._open = 0
         """Transactions without an outcome."""
         self._is_draining = False
@@ -130,7 +131,7 @@ class OrderedActor(Behaviour[Any]):
             RunTransaction: self._on_run,
             Replies: self._on_replies,
             OrderedHeard: self._on_heard,
-            ConfirmPop: lambda _, pop: self._confirmations(pop.database).confirm(pop.ticket),
+            ConfirmPop: lambda _, pop: self._confirmations(pop.database).moves_on(pop.ticket),
             AbandonPop: lambda _, pop: self._confirmations(pop.database).abandon(pop.ticket),
             ReadHead: self._on_read_head,
             ReadPages: self._on_read_pages,
@@ -141,7 +142,7 @@ class OrderedActor(Behaviour[Any]):
             CloseSlowClient: lambda _ctx, _: None,  # replies were dropped: their requests time out
             RingChanged: self._on_ring,
             PeerUp: self._on_up,
-            PeerDown: lambda _, down: self._on_down(down.node_id),
+            PeerDown: lambda _, down: self._on_down(down.node_id, has_left=down.has_left),
             PeersReset: lambda _ctx, _: [*map(self._on_down, [*self._links, *self._earlier])],
             Drain: self._on_drain,
             _Due: self._on_due,
@@ -160,7 +161,7 @@ class OrderedActor(Behaviour[Any]):
         flows = Flows(self._node.node_id, limits, rng, self._run_script, self._links, self._counts)
         flows.now, flows.wall_ms = environment.now(), environment.wall_ms()
         flows.clock, flows.owners_of = environment.now, self._owners_of
-        flows.peer_lost_at, flows.has_lua = self._peer_lost_at, self._has_lua
+        flows.wary_until, flows.has_lua = self._wary_until, self._has_lua
         flows.record, flows.session = self._record, self._session_id
         flows.emit_commit = self._emit_commit
         return OrderedDatabases(flows)
@@ -293,7 +294,9 @@ class OrderedActor(Behaviour[Any]):
         except UnpackError as error:
             self._node.log("warning", f"{heard.sender} has sent {error}", peer=heard.sender)
 
-    def _on_up(self, _: Context[Any], up: PeerUp) -> None:
+    def _on_up(self, ctx: Context[Any], up: PeerUp) -> None:
+        if until := self._wary_until.get(up.node_id):  # it has left no broken connection behind
+            self._wary_until[up.node_id] = min(until, ctx.now())
         if up.has_ordered:
             self._earlier.pop(up.node_id, None)
             self._links[up.node_id] = up.link
@@ -301,12 +304,14 @@ class OrderedActor(Behaviour[Any]):
             self._on_down(up.node_id)  # it may have led a database before it was downgraded
             self._earlier[up.node_id] = None
 
-    def _on_down(self, node: str) -> None:
+    def _on_down(self, node: str, *, has_left: bool = False) -> None:
         self._links.pop(node, None)
         self._earlier.pop(node, None)
-        self._peer_lost_at = self._node.environment.now()
+        now = self._node.environment.now()
+        for each in [key for key, until in self._wary_until.items() if until < now]:
+            del self._wary_until[each]
+        self._wary_until[node if has_left else ""] = now + WARY_S
         if self._session_id:
-            self._flows.peer_lost_at = self._peer_lost_at
             self._core.on_down(node)
 
     def _on_due(self, _ctx: Context[Any], _: _Due) -> None:

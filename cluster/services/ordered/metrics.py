@@ -28,6 +28,10 @@ _ROWS: Final[Mapping[str, CounterRow]] = {
         "ordered_redelivered",
         "Popped elements that it has put back, since their clients may not have got them.",
     ),
+    "unprotected_pops": (
+        "ordered_unprotected_pops",
+        "Elements that its clients have popped, and that only --resp-redeliver all would put back.",
+    ),
 }
 
 

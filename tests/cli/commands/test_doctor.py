@@ -261,3 +261,11 @@ def test_redis_transactions_that_need_one_step_for_several_keys(scope, outcome, 
     (found,) = (each for each in findings if each.check == "Redis transactions are whole")
     assert found.word == word
     assert found.seen.startswith(seen)
+
+
+def test_pops_that_can_lose_a_task_get_the_option():
+    family = {"series": [{"labels": {}, "value": 7}]}
+    stats = {"metrics": {"hypercache_dist_ordered_unprotected_pops_total": family}}
+    findings = diagnose(survey(stats=[Answer(NODES[1], stats)]))
+    (found,) = (each for each in findings if "--resp-redeliver all" in each.advice)
+    assert (found.word, found.seen[:5]) == ("LOOK", "n2: 7")

@@ -28,6 +28,7 @@ FIRST_RELEASE = "a095549"
 RELEASE_WITH_DISKS = "35fed48b"
 LAST_RELEASE = "2d5185de"
 CALLERS = 6
+TASK = b'{"properties": {"delivery_tag": "t"}}'
 
 
 @attrs.define
@@ -111,6 +112,14 @@ async def test_nodes_are_upgraded_one_after_the_other_under_load(tmp_path):
 
 def redis_at(node, database=0):
     return redis.Redis.from_url(f"redis://{node.resp}/{database}", socket_timeout=PATIENCE_S)
+
+
+def pass_tasks(database, leader, other):
+    with redis_at(leader, database) as producer, redis_at(other, database) as worker:
+        producer.lpush("q", TASK, TASK)
+        assert worker.brpop(["q", "q\x06\x163"]) == (b"q", TASK)
+        assert worker.pipeline().zadd("i", {"t": 1}).hset("unacked", "t", "").execute() == [1, 1]
+        assert worker.rpop("q") == TASK
 
 
 class Users(ExitStack):
@@ -201,6 +210,9 @@ async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_
                     with redis_at(node, 16) as client, pytest.raises(redis.ResponseError) as early:
                         client.rpush("jobs", "too early")
                     early.match("upgrade all nodes first")
+                elif node is first:
+                    pass_tasks(17, leader=second, other=first)
+                    pass_tasks(18, leader=first, other=second)
                 await trio.to_thread.run_sync(users.wait_for_turns)
             expected = await trio.to_thread.run_sync(users.end)
         await assert_all_replicas_answer_with(cluster, expected)

@@ -13,7 +13,7 @@ from typing import Any, Final, TypeVar
 from cluster.core.ordered.commands.blocking import wait_of
 from cluster.core.ordered.commands.database import Database
 from cluster.core.ordered.flows import Flows
-from cluster.core.ordered.leading import redelivery
+from cluster.core.ordered.leading import redelivery, tasks
 from cluster.core.ordered.leading.calls import FULL, LimitMetError, TransactionCalls
 from cluster.core.ordered.leading.foresight import missing_pages
 from cluster.core.ordered.leading.waiters import STREAM, Waiters
@@ -78,8 +78,10 @@ class Executor:
         calls = TransactionCalls(self._flows, self._database, rows, transaction, self._next_time_us)
         if transaction.kind in POPS:
             run = partial(self._pop, node)
+        elif transaction.kind is TransactionKind.WATCH:
+            run = partial(self._watch)
         else:
-            run = partial(self._watch if transaction.kind is TransactionKind.WATCH else self._all)
+            run = partial(self._all, node)
         rows.allow(limits.rows_max, limits.bytes_max)
         try:
             return self._whole(calls.database, partial(run, transaction, calls, is_full=is_full))
@@ -132,10 +134,12 @@ class Executor:
     # ------------------------------------------------------------------ kinds of transactions
 
     def _all(
-        self, transaction: Transaction, calls: TransactionCalls, *, is_full: bool
+        self, node: NodeId, transaction: Transaction, calls: TransactionCalls, *, is_full: bool
     ) -> TransactionOutcome:
         if transaction.kind is TransactionKind.PIPELINE:
-            return self._pipeline(transaction, calls, is_full=is_full)
+            return self._held(
+                node, transaction, self._pipeline(transaction, calls, is_full=is_full)
+            )
         if transaction.watched and not self._is_unchanged(transaction.watched, calls.database):
             return TransactionOutcome(Ending.CHANGED)
         commands = filter(None, map(command_of, transaction.commands))
@@ -145,6 +149,9 @@ class Executor:
         answers = [
             calls.written(calls.call(words, is_full=is_full)) for words in transaction.commands
         ]
+        if (tag := tasks.recorded_by(transaction)) and answers[1].startswith(b":"):
+            self._rows.allow(self._rows.rows_left, inf)  # large tasks must not make a record fail
+            redelivery.note_record(self._rows, calls.database, tag)
         return TransactionOutcome(Ending.DONE, answers, calls.messages)
 
     def _is_unchanged(self, watched: Mapping[bytes, bytes], database: Database) -> bool:
@@ -206,12 +213,20 @@ class Executor:
             place = self.waiters.add(ticket, awaited, self._flows.now, transaction.place)
             return TransactionOutcome(Ending.BLOCKED, [place.to_bytes(PLACE_BYTES)])
         written = calls.written(NO_LIST if answer is None else answer)  # also for BLMOVE
-        outcome = TransactionOutcome(Ending.DONE, [written])
-        if transaction.redelivers and type(answer) is list and command.name in redelivery.PUSHES:
-            push = [redelivery.PUSHES[command.name], *answer]
-            redelivery.hold(self._rows, ticket, push, self._flows.wall_ms)
-            outcome.ending = Ending.HELD
+        outcome = self._held(node, transaction, TransactionOutcome(Ending.DONE, [written]))
         self.waiters.remove(ticket)
+        return outcome
+
+    def _held(
+        self, node: NodeId, pop: Transaction, outcome: TransactionOutcome
+    ) -> TransactionOutcome:
+        """Note how to undo a pop, if its node wants that. Returns its outcome."""
+        if pop.redelivers or pop.redelivers_tasks:
+            push = redelivery.undoing(pop.commands[0], outcome.answers[0])
+            if (tag := tasks.tag_of(push)) or (push and pop.redelivers):
+                redelivery.hold(self._rows, (node, pop.ticket), push, tag, self._flows.wall_ms)
+                outcome.ending = Ending.HELD
+                outcome.is_unrecorded = redelivery.is_unrecorded(self._rows, hash_of(push[1]))
         return outcome
 
     def _has_turn(

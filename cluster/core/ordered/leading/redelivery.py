@@ -1,20 +1,28 @@
-"""Elements that BLPOP and BRPOP have taken for a client, until its node confirms that it has them.
+"""Elements that pops have taken for a client, until its node confirms them or it records them.
 
 If that node dies, nobody knows whether the client got the element. Redis drops it. With
 `--resp-redeliver`, it is put back where it was taken, so that it may be delivered twice.
 """
 
-from typing import Final
+from typing import Any, Final
 
 from cluster.core.ordered.commands.database import Database
-from cluster.core.ordered.packing import packed, unpacked
+from cluster.core.ordered.packing import packed, packed_numbers, unpacked, unpacked_numbers
 from cluster.core.ordered.rows import Rows
+from cluster.core.ordered.transactions import Words
+from cluster.core.redis.answers import decoded
 from cluster.core.redis.table import COMMANDS
-from cluster.core.values import NodeId
+from cluster.core.values import NodeId, hash_of
 
 PUT_BACK_MS: Final = 10_000
 """How long a confirmation may take."""
-PUSHES: Final = {"blpop": b"lpush", "brpop": b"rpush"}
+LATE_RECORD_MS: Final = 600_000
+LATE_RECORD_PLACES: Final = 100
+"""For so long, a record removes a task that was put back, if it is so near the front."""
+PUSHES: Final = {
+    b"blpop": b"lpush", b"brpop": b"rpush", b"rpop": b"rpush",
+    b"bzpopmin": b"zadd", b"bzpopmax": b"zadd",
+}  # fmt: skip
 """The pops that can be undone, and how."""
 PUT_BACK_MAX: Final = 8
 """Elements that are put back in one commit; each may be as large as a value."""
@@ -22,12 +30,59 @@ PUT_BACK_MAX: Final = 8
 _TIMES: Final = b"\0t"
 _ELEMENTS: Final = b"\0e"
 """Each pop has a row below both prefixes, so that looking for late ones reads no elements."""
+_TASKS: Final = b"\0k"
+"""That of a task has a third: its tag, the hash of its list, and the records with that tag since.
+This row outlives a confirmation, so that `put_back` learns of tasks that were never recorded."""
+_RETURNED: Final = b"/"
+"""Begins the name of the rows of a task that was put back. Their command only looks for it."""
+_UNRECORDED: Final = b"\0u"
+_UNRECORDED_MAX: Final = 4096
+"""The rows of lists whose last task was never recorded, and how many there may be."""
 
 
-def hold(rows: Rows, ticket: tuple[NodeId, int], push: list[bytes], wall_ms: int) -> None:
-    """Note the command that undoes a pop."""
+def undoing(pop: Words, answer: bytes) -> list[bytes]:
+    """The command that undoes a pop, with the element as its last word; empty: there is none."""
+    push = PUSHES.get(pop[0].lower())
+    if push is None or not (answer.startswith((b"$", b"*")) and answer[1:2].isdigit()):
+        return []
+    taken: Any = decoded(answer)
+    key, element, *score = taken if isinstance(taken, list) else (pop[1], taken)
+    return [push, key, *(e if isinstance(e, bytes) else b"%r" % e for e in score), element]
+
+
+def hold(rows: Rows, ticket: tuple[NodeId, int], push: list[bytes], tag: int, wall_ms: int) -> None:
+    """Note the command that undoes a pop, and the tag if it has taken a task."""
     renew(rows, ticket, wall_ms)
     rows.put(_ELEMENTS + _name_of(ticket), packed(push))
+    if tag:
+        rows.put(_TASKS + _name_of(ticket), packed_numbers((tag, hash_of(push[1]), 0)))
+
+
+def is_unrecorded(rows: Rows, queue: int) -> bool:
+    """Whether the last task from the list with this hash was never recorded."""
+    return rows.get(_row_of(queue)) == queue.to_bytes(8)
+
+
+def note_record(rows: Rows, database: Database, tag: int) -> None:
+    """Forget the pop of a task that was recorded, or remove the task if it was put back.
+
+    An exchange may copy a task to several lists. A record does not tell which copy it means, so
+    their pops wait until there is one for each.
+    """
+    found = [each for each in _tasks(rows) if each[1] == tag and rows.get(_TIMES + each[0])]
+    found = [each for each in found if not each[0].startswith(_RETURNED)] or found
+    for name, _, queue, records in found:
+        if is_unrecorded(rows, queue):
+            rows.delete(_row_of(queue))
+        if min(each[3] for each in found) + 1 < len(found):
+            rows.put(_TASKS + name, packed_numbers((tag, queue, records + 1)))
+            continue
+        if name.startswith(_RETURNED):
+            _, key, task, *_ = search = unpacked(rows.get(_ELEMENTS + name) or b"")
+            if isinstance(database.call(COMMANDS["lpos"], search), int):
+                database.call(COMMANDS["lrem"], (b"lrem", key, b"-1", task))
+        _forget(rows, name)
+        rows.delete(_TASKS + name)
 
 
 def renew(rows: Rows, ticket: tuple[NodeId, int], wall_ms: int) -> None:
@@ -44,13 +99,39 @@ def put_back(rows: Rows, database: Database, wall_ms: int) -> tuple[int, int]:
     """Undo late pops, the latest first. Returns how many, and when the next is late; 0: none."""
     times = [(int.from_bytes(time), key) for key, time in rows.scan(_TIMES, _TIMES + b"\xff")]
     late = sorted((each for each in times if each[0] <= wall_ms), reverse=True)[:PUT_BACK_MAX]
-    for _, key in late:
-        name = key.removeprefix(_TIMES)
-        if push := rows.get(_ELEMENTS + name):  # else it was renewed too late, or flushed
-            words = unpacked(push)
-            database.call(COMMANDS[words[0].decode()], words)  # fails if the key is no list now
-        _forget(rows, name)
-    return len(late), min((each[0] for each in times if each not in late), default=0)
+    for name, _, queue, records in _tasks(rows):
+        if not rows.get(_TIMES + name):
+            rows.delete(_TASKS + name)
+            if not records:
+                rows.put(_row_of(queue), queue.to_bytes(8))
+    count = sum(_undo(rows, database, key.removeprefix(_TIMES), wall_ms) for _, key in late)
+    return count, min((each[0] for each in times if each not in late), default=0)
+
+
+def _undo(rows: Rows, database: Database, name: bytes, wall_ms: int) -> bool:
+    push, task = rows.get(_ELEMENTS + name), rows.get(_TASKS + name)
+    _forget(rows, name)
+    rows.delete(_TASKS + name)
+    if not push or name.startswith(_RETURNED):  # no push: it was renewed too late, or flushed
+        return False
+    words = unpacked(push)
+    database.call(COMMANDS[words[0].decode()], words)  # fails if the key has another type now
+    if task:
+        name = _RETURNED + hash_of(push).to_bytes(8)
+        search = [b"lpos", *words[1:], b"rank", b"-1", b"maxlen", b"%d" % LATE_RECORD_PLACES]
+        rows.put(_TIMES + name, (wall_ms + LATE_RECORD_MS).to_bytes(8))
+        rows.put(_ELEMENTS + name, packed(search))
+        rows.put(_TASKS + name, task)
+    return True
+
+
+def _tasks(rows: Rows) -> list[tuple[Any, ...]]:
+    found = rows.scan(_TASKS, _TASKS + b"\xff")
+    return [(key.removeprefix(_TASKS), *unpacked_numbers(task)) for key, task in found]
+
+
+def _row_of(queue: int) -> bytes:
+    return _UNRECORDED + (queue % _UNRECORDED_MAX).to_bytes(2)
 
 
 def _name_of(ticket: tuple[NodeId, int]) -> bytes:

@@ -1,0 +1,29 @@
+"""Recognizes the tasks of kombu, and so of Celery, whatever its settings call the keys.
+
+A task is a JSON object with a delivery tag. A worker pops it, and then **records** it under that
+tag, so that kombu can restore it. With `no_ack`, or without `ack_emulation`, it records nothing.
+"""
+
+import json
+
+from cluster.core.ordered.transactions import Transaction, TransactionKind
+from cluster.core.values import hash_of
+
+
+def tag_of(push: list[bytes]) -> int:
+    """The hash of a task's tag, given the command that undoes its pop; 0: it is no task."""
+    if push[:1] != [b"rpush"] or b'"delivery_tag"' not in push[-1]:
+        return 0
+    try:
+        return hash_of(str(json.loads(push[-1])["properties"]["delivery_tag"]).encode())
+    except (ValueError, LookupError, TypeError, RecursionError):
+        return 0
+
+
+def recorded_by(transaction: Transaction) -> int:
+    """The same for the task that a transaction records."""
+    match transaction.commands:
+        case [[zadd, _, _, tag], [hset, _, field, _]] if transaction.kind is TransactionKind.WHOLE:
+            if (zadd.lower(), hset.lower(), tag) == (b"zadd", b"hset", field):
+                return hash_of(tag)
+    return 0

@@ -1,0 +1,119 @@
+"""The tasks of kombu are not lost with a node, and do not return once they are recorded."""
+
+import json
+
+import pytest
+import trio
+
+from actors.testing import virtual
+from cluster.core.ordered.leading.tasks import tag_of
+from tests.gateway.redis.ordered.kit import counted, ordered
+from tests.gateway.redis.ports import say
+
+TASK = json.dumps({"body": "", "properties": {"delivery_tag": "t"}}, separators=(",", ":"))
+RECORD = "MULTI", "ZADD app:index 1 t", "HSET app:taken t []", "EXEC"
+POPS = "BRPOP q q:1 1", "RPOP q"
+
+
+async def taken(link, pop=POPS[0], queue="q"):
+    await say(link, f"LPUSH {queue} {TASK}")
+    assert TASK in await say(link, pop)
+    return link
+
+
+async def returned(link, queue="q"):
+    await say(link, f"LLEN {queue}")
+    await trio.sleep(12)
+    return await say(link, f"LLEN {queue}")
+
+
+@pytest.mark.parametrize(
+    "element",
+    [b'"delivery_tag"', b'{"delivery_tag": 1}', b'\xff"delivery_tag"', b'["delivery_tag",' * 99999],
+    ids=len,
+)
+def test_other_elements_are_no_tasks(element):
+    assert not tag_of([b"rpush", b"q", element])
+
+
+@pytest.mark.parametrize("pop", POPS)
+@virtual()
+async def test_a_task_comes_back_until_its_slow_worker_records_it(pop):
+    async with ordered() as (cluster, connect):
+        await taken(await connect("n1"), pop)
+        await trio.sleep(5)
+        cluster.kill("n1")
+        other = await connect("n2")
+        assert await returned(other) == 1
+        assert await say(other, *RECORD, "LLEN q") == 0
+
+
+@pytest.mark.parametrize("pop", POPS)
+@virtual()
+async def test_a_task_comes_back_if_its_record_is_refused_and_its_worker_goes_on(pop):
+    async with ordered(1, memory_max_bytes=100_000, value_max_bytes=4096) as (_, connect):
+        worker, other = await taken(await connect("n1"), pop), await connect("n1")
+        while type(await say(other, f"RPUSH ballast {'b' * 4000}")) is int:  # noqa: ASYNC110
+            await trio.sleep(0.05)
+        assert "OOM" in (await say(worker if pop == "RPOP q" else other, *RECORD)).text
+        assert await say(worker, pop) is None
+        assert await returned(other) == 1
+
+
+@pytest.mark.parametrize(("records", "left"), [(1, 1), (2, 0)])
+@virtual()
+async def test_copies_of_a_task_in_two_queues_need_two_records(records, left):
+    async with ordered() as (cluster, connect):
+        await taken(await connect("n1"))
+        await taken(await connect("n1"), "BRPOP copy 1", "copy")
+        await say(await connect("n1"), *RECORD * records)
+        cluster.kill("n1")
+        other = await connect("n2")
+        assert (await returned(other), await say(other, "LLEN copy")) == (left, left)
+
+
+@pytest.mark.parametrize("node", ["n1", "n3"])
+@virtual()
+async def test_a_clean_restart_brings_back_no_task_of_a_program_that_records_none(node):
+    async with ordered() as (cluster, connect):
+        if node == "n3":
+            await cluster.stop("n3")
+            await cluster.start("n3", seeds=("n1",), resp="0.0.0.0:6379")
+            await cluster.wait_reachable("n1", "n2", "n3")
+        await (await taken(await connect("n1"))).close()
+        await trio.sleep(0.1)
+        if node == "n1":
+            await cluster.stop("n1")
+        assert await returned(await connect("n2")) == 0
+
+
+@pytest.mark.parametrize("was_recorded", [False, True])
+@virtual()
+async def test_the_last_task_tells_whether_a_worker_has_dropped_its_own(was_recorded):
+    async with ordered() as (cluster, connect):
+        worker, other = await taken(await connect("n1")), await connect("n2")
+        await say(worker, "BRPOP q 2")
+        if was_recorded:
+            await taken(worker)
+            await say(other, *RECORD)
+        await (await taken(worker)).close()
+        await trio.sleep(0.1)
+        cluster.kill("n3")
+        assert await returned(other) == was_recorded
+
+
+@pytest.mark.parametrize(("which", "count"), [("kombu", 2), ("all", 0), ("none", 0)])
+@virtual()
+async def test_pops_that_could_lose_a_task_are_counted(which, count):
+    async with ordered(1, resp_redeliver=which) as (cluster, connect):
+        link = await taken(await connect("n1"))
+        await say(link, "RPUSH q job 1", "ZADD z 1 job", *["BLPOP q 0.1"] * 3, "BZPOPMIN z 1")
+        assert counted(cluster, "unprotected_pops_total") == count
+
+
+@virtual()
+async def test_a_member_comes_back_with_its_score():
+    async with ordered(resp_redeliver="all") as (cluster, connect):
+        await say(await connect("n1"), "ZADD z -0.5 job", "BZPOPMIN z 1")
+        cluster.kill("n1")
+        assert await say(await connect("n2"), "BZPOPMIN z 20") == ["z", "job", "-0.5"]
