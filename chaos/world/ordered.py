@@ -23,7 +23,14 @@ from chaos.checkers.phrases import contradiction
 from chaos.clients.ordered import at_rest, backups
 from chaos.clients.ordered.client import LOST, OrderedClient, Sending
 from chaos.clients.ordered.keys import TASKS, OrderedKeys, Piece
-from chaos.clients.ordered.load import BALLAST, OrderedPlan, OrderedWorker, fill, sleep_on
+from chaos.clients.ordered.load import (
+    BALLAST,
+    OrderedPlan,
+    OrderedWorker,
+    fill,
+    sleep_on,
+    work_slowly,
+)
 from chaos.clients.redis.client import PLAIN
 from chaos.errors import ScenarioError
 from chaos.history.violation import DURABILITY, LIVENESS, PAGES_REMOVED, QUEUES, Violation
@@ -91,6 +98,7 @@ class Transacting(WorldBase):
         ended = [
             start(lambda c: OrderedWorker(plan, c).work(stopping)) for _ in range(plan.clients)
         ]
+        ended += [start(partial(work_slowly, stopping=stopping)) for _ in range(plan.workers)]
         if plan.ballast:
             ended.append(start(lambda client: fill(client, plan.ballast, stopping)))
         for _ in range(plan.sleepers):

@@ -6,7 +6,6 @@ It concludes from an error what `chaos.clients.redis.client` does, and never sen
 import math
 import random
 from collections.abc import Sequence
-from contextlib import AsyncExitStack
 from itertools import islice
 from typing import Any, Final
 
@@ -148,18 +147,18 @@ class OrderedClient:
             self._popped, record.confirmed_s = record if record.blocks else None, math.inf
         return record
 
-    async def consume(self, key: str, wait_s: float | None = None, node: str = "") -> None:
+    async def consume(self, key: str, wait_s: float | None, node: str, slow_s: float = 0.0) -> None:
         """Take a task as kombu does. After a pop that blocks, record it by a link to this node."""
-        pop = await self.pop(key, wait_s)
-        if not (pop.blocks and pop.steps[0].elements):
-            await self.acknowledge(pop)
-            return
-        link, self._popped = self.link.second(), None
+        link = self.link.second()
         pooled = OrderedClient(self.name, link, self.keys, self._recorder, self.rng, self.timeout_s)
-        async with AsyncExitStack() as stack:
-            stack.push_async_callback(link.close)
-            await pooled.connect(node)
-            await pooled.acknowledge(pop)
+        try:
+            if wait_s is not None:
+                await pooled.connect(node)
+            pop, self._popped = await self.pop(key, wait_s), None
+            await trio.sleep(slow_s)
+            await (pooled if pop.blocks else self).acknowledge(pop)
+        finally:
+            await link.close()
 
     async def acknowledge(self, pop: RecordedTransaction) -> None:
         """Record a task and acknowledge it, as kombu does. After an error, drop it."""

@@ -49,6 +49,7 @@ BALLAST: Final = "ballast"
 BALLAST_EVERY_S: Final = 0.1
 BALLAST_ELEMENTS: Final = 4
 SLEEP_AGAIN_S: Final = 0.3
+SLOW_WORKER_S: Final = 1.0
 
 
 @attrs.frozen(kw_only=True)
@@ -64,6 +65,7 @@ class OrderedPlan:
         padding: most bytes that are added to an element.
         timeout_s: for each round of commands.
         sleepers: how many further clients block on an empty queue, until `settle` fills it.
+        workers: how many further clients take tasks as kombu does, but are slow to record them.
         ballast: bytes of the elements with which a further client fills memory; 0: there is none.
         sweep_s: how often leaders are made to look for unused pages; 0: they decide.
         backup_s: the pause between two backups; 0: there are none.
@@ -77,6 +79,7 @@ class OrderedPlan:
     padding: int = 100
     timeout_s: float = 2.0
     sleepers: int = 1
+    workers: int = 0
     ballast: int = 0
     sweep_s: float = 0.0
     backup_s: float = 0.0
@@ -232,6 +235,18 @@ async def sleep_on(client: OrderedClient, queue: str) -> None:
             if (await client.pop(queue, 0)).is_ok:
                 return
         await trio.sleep(SLEEP_AGAIN_S)
+
+
+async def work_slowly(client: OrderedClient, stopping: trio.Event) -> None:
+    """Let faults strike between pop and record. A queue for each task leaves no excuse for loss."""
+    while not stopping.is_set():
+        task = client.new_element()
+        queue, wait_s = f"{TASKS}-{task}", client.rng.choice(WAITS_S)
+        await trio.sleep(SLEEP_AGAIN_S)
+        with suppress(ClusterError):  # it could not connect
+            await client.connect()
+            if (await client.send(Sending([client.keys.push(queue, task)], PLAIN))).is_ok:
+                await client.consume(queue, wait_s, client.link.node, SLOW_WORKER_S)
 
 
 async def fill(client: OrderedClient, element_bytes: int, stopping: trio.Event) -> None:

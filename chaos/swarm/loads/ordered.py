@@ -68,6 +68,7 @@ def ordered_loads(rng: random.Random, options: dict[str, Any], *, is_full: bool)
         "padding": SMALL_VALUE_BYTES if is_small or is_full else rng.choice((0, 200, 3000)),
         "timeout_s": rng.choice((0.5, 0.5, 2.0, 6.0)),
         "sleepers": rng.randint(0, 2),
+        "workers": 2,
         "ballast": 2000 if is_full else rng.choice((0, 0, 0, SMALL_VALUE_BYTES)),
         "sweep_s": rng.choice((0.0, 0.5, 2.0)),
     }
