@@ -75,7 +75,8 @@ def not_put_back(
         unknown += [pop for pop in pops if pop.receipt and not pop.receipt.is_ok and is_undone(pop)]
         popped = {*recorded, *(_element(pop) for pop in pops if pop not in unknown)}
         undone = [*filter(is_undone, unknown)]
-        missing = [one for one in some if one.is_ok and _element(one) not in popped]
+        seen = {_element(one): one for one in some[::-1] if one.is_ok}
+        missing = [one for element, one in seen.items() if element and element not in popped]
         if len(missing) > len(unknown) - len(undone) and any(p.confirmed_s > 0 for p in pops):
             text = f"too many elements were not put back: {', '.join(map(_element, missing))}"
             found.append(contradiction(QUEUES, text, *missing, *undone))

@@ -11,7 +11,7 @@ import trio
 
 from chaos.checkers.ordered.queues import LEAVE_S, WAKE_S
 from chaos.clients.ordered.client import OrderedClient, Sending
-from chaos.clients.ordered.keys import LIST, TASKS, TEXT, UNACKED, Piece
+from chaos.clients.ordered.keys import LIST, TEXT, UNACKED, Piece
 from chaos.clients.redis.client import PLAIN
 from chaos.history.transactions import RecordedTransaction
 from cluster.errors import Unavailable
@@ -62,13 +62,8 @@ async def read_everything(client: OrderedClient) -> None:
 async def empty_queues(client: OrderedClient, prefix: str = "") -> None:
     """Pop all elements of the queues whose names have a prefix."""
     for queue in list(client.keys.queues):
-        while (
-            queue.startswith(prefix) and _demand(pop := await client.pop(queue)).steps[0].elements
-        ):
-            if queue.startswith(TASKS):
-                await client.acknowledge(pop)
-                if pop.receipt and "OOM " not in pop.receipt.error:
-                    _demand(pop.receipt)
+        while queue.startswith(prefix) and _demand(await client.pop(queue)).steps[0].elements:
+            pass
 
 
 async def unacknowledged(client: OrderedClient) -> list[str]:

@@ -17,6 +17,7 @@ from cluster.core.ordered.commands.blocking import wait_of
 from cluster.core.ordered.commands.database import runs
 from cluster.core.ordered.commands.streams import read_in
 from cluster.core.ordered.leading.redelivery import PUSHES
+from cluster.core.ordered.leading.tasks import recorded_by
 from cluster.core.ordered.names import DATABASES
 from cluster.core.ordered.transactions import (
     Ending,
@@ -48,7 +49,13 @@ from cluster.gateway.redis.publisher import Publisher
 from cluster.gateway.redis.records.store import problem_of
 from cluster.gateway.redis.scripts import Scripts
 from cluster.services.asking import ask
-from cluster.services.messages.ordered import AbandonPop, ConfirmPop, ListDatabases, RunTransaction
+from cluster.services.messages.ordered import (
+    AbandonPop,
+    ConfirmPop,
+    ListDatabases,
+    RecordFailed,
+    RunTransaction,
+)
 from cluster.services.node_context import NodeContext
 
 PIPELINE_COMMANDS_MAX: Final = 500
@@ -246,7 +253,11 @@ class OrderedCommands:
                     request.database, protocol, words, is_write=command.is_write
                 )
             return await access.run(request)
-        except Draining as error:
+        except ClusterError as error:
+            if tag := recorded_by(transaction):  # it may not have reached the database
+                access.node.actor("ordered").tell_control(RecordFailed(request.database, tag))
+            if not isinstance(error, Draining):
+                raise
             await access.port_closed.wait()
             raise trio.ClosedResourceError from error
 

@@ -59,6 +59,14 @@ class AbandonPop:
 
 
 @attrs.frozen
+class RecordFailed:
+    """A client could not record the task with this tag, so its pop has to be undone."""
+
+    database: int
+    tag: int
+
+
+@attrs.frozen
 class ReadHead(Request[Head]):
     """Asks for the last commit of a database, whose pages then stay for at least `keep_s`."""
 

@@ -48,6 +48,7 @@ from cluster.services.messages.ordered import (
     OrderedHeard,
     ReadHead,
     ReadPages,
+    RecordFailed,
     RunTransaction,
 )
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
@@ -133,6 +134,7 @@ class OrderedActor(Behaviour[Any]):
             OrderedHeard: self._on_heard,
             ConfirmPop: lambda _, pop: self._confirmations(pop.database).moves_on(pop.ticket),
             AbandonPop: lambda _, pop: self._confirmations(pop.database).abandon(pop.ticket),
+            RecordFailed: lambda _, task: self._confirmations(task.database).claim(task.tag),
             ReadHead: self._on_read_head,
             ReadPages: self._on_read_pages,
             ListDatabases: lambda ctx, _: self._read(ctx.take_reply(), used_databases(self._flows)),
