@@ -63,7 +63,7 @@ class Extension:
 
 
 class NodeHost:
-    """One boot of a node. PlayedCall `timed` before using its cores, and `settle` afterwards."""
+    """One boot of a node. Call `timed` before using its cores, and `settle` afterwards."""
 
     def __init__(
         self, network: Network, setup: Setup, name: str, boot: int, skew_ms: int, view: RingView

@@ -142,14 +142,14 @@ class Rounds:
         """
         now, known = self._context.now, self._resend_timeouts
         turned_away, round_.turned_away = round_.turned_away, ()
-        late = [
-            node
-            for node in filter(round_.awaits, nodes)
-            if node in turned_away or now >= round_.opened_at + known.wait_s(node)
-        ]
-        for node in late:
-            round_.is_repeated = True
-            known.asked_again(node, now)
+        late = []
+        for node in filter(round_.awaits, nodes):
+            is_overdue = now >= round_.opened_at + known.wait_s(node)
+            if is_overdue:  # a quick refusal must not raise the timeout of other rounds
+                known.asked_again(node, now)
+            if is_overdue or node in turned_away:
+                round_.is_repeated = True
+                late.append(node)
         self.ask_again(round_, late)
         return bool(late)
 

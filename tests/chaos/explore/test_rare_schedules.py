@@ -18,6 +18,11 @@ SCHEDULES = {
         " n3 n2; hold n2 n4; hold n2 n5; ring n1 145; overtake; hold n3 n4; get n4 x Q; hold n3 "
         "n2; get n2 x Q; get n5 x Q; wait 55"
     ),
+    "a peer that refuses quickly does not count as slow": (
+        "nodes=5 parts=eviction memory_max=100000: set n2 x; hold n1 n4; ring n2 235; pull n2; "
+        "pull n3; pull n5; hold n5 n1; ring n3 finish; hold n2 n1; hold n3 n2; ring n2 123; "
+        "set n3 x A; set n3 x; wait 12; park n3 n2; evict n3; unpark n3 n2"
+    ),
     "an evicted guess reports no stamp below a complete write": (
         "nodes=4 order=12 parts=eviction memory_max=100000: set n3 x; set n3 x Q; hold n1 n3; set"
         " n1 x A; evict n1; set n3 x L"
