@@ -8,9 +8,9 @@ from tests.kit.walk_through import check_walk_through, with_real_figures
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["reading.md", "lost-write.md"])
+@pytest.mark.parametrize("name", ["README.md", "docs/trace/reading.md", "docs/trace/lost-write.md"])
 def test_a_walk_through_shows_real_output(name, tmp_path):
-    check_walk_through(Path(__file__).parents[2] / "docs" / "trace" / name, tmp_path)
+    check_walk_through(Path(__file__).parents[2] / name, tmp_path)
 
 
 def test_other_figures_are_renewed_and_other_words_are_refused():
