@@ -188,7 +188,7 @@ class ClientConnections:
         for operation in completed:
             self._sockets.complete(operation)
         if self.core.calls.pending:
-            self._report(self._now())
+            self._report(self._now(), is_last=True)
         for address, channel in self._channels.items():
             self._hang_up(address, channel, CLOSE_NORMAL, "")
         self._channels = {}
@@ -298,9 +298,9 @@ class ClientConnections:
 
     # ---------------------------------------------------------------- inside
 
-    def _report(self, now: float) -> None:
+    def _report(self, now: float, *, is_last: bool = False) -> None:
         """Tell a node about calls that have ended."""
-        found = self.core.reports(now)
+        found = self.core.reports(now, is_last=is_last)
         if found and (channel := self._channels.get(found[0])):
             for data in self._framed(channel, found[1], now):
                 if not self._sockets.send(found[0], data):

@@ -239,22 +239,27 @@ class ClientCore:
             self._header = header
         return Flush(header, messages, link.writing)
 
-    def reports(self, now: float) -> tuple[str, Flush] | None:
-        """Take the calls to report, for the node that was heard last; None: no node takes them."""
-        calls = self.calls
+    def reports(self, now: float, *, is_last: bool) -> tuple[str, Flush] | None:
+        """Take the calls to report, for the node that was heard last; None: no node takes them.
+
+        A report is sent once. So until the client closes, it waits for a node that was heard since
+        its call began: the silence that has failed the call would swallow the report, too.
+        """
+        calls, messages = self.calls, []
         links = [e for e in self._links.up.values() if e.request_tag_max >= REPORT_TAG]
-        link = max(links, key=lambda each: (not each.is_awaited, each.heard_at), default=None)
-        if link is None:
-            calls.due_at = inf if self._links.up else now + REPORT_AFTER_S
-            if self._links.up:  # all run an earlier release
-                calls.pending.clear()
-            return None
-        calls.due_at, messages = inf, []
-        while calls.pending:
+        link = max(links, key=lambda each: each.heard_at, default=None)
+        if link is None and self._links.up:  # all run an earlier release
+            calls.pending.clear()
+        calls.due_at = inf
+        while link and calls.pending and (is_last or calls.pending[0].started < link.heard_at):
             call = calls.pending.popleft()
             steps = [(float(now - step[0]), *step[1:]) for step in call.kept_steps()]
             head = call.chain, call.name, call.key, call.key_count, call.level, call.outcome
             messages.append(CallReport(*head, call.took_s, now - call.ended, steps))
+        if calls.pending:
+            calls.due_at = now + REPORT_AFTER_S
+        if link is None or not messages:
+            return None
         return link.address, Flush(self._header, messages, has_more=False)
 
     def _add_notes(self, link: ClientLink, messages: list[Any]) -> None:

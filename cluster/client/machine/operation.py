@@ -44,8 +44,8 @@ client has started on the direct path.
 QUESTIONS: Final = frozenset((
     "actors", "channels", "clients", "config", "databases", "events", "evictions", "hints",
     "hints_drained", "hot_keys", "keys", "large_keys", "latency", "members", "merkle",
-    "overview", "partitions", "plan", "record", "report", "ring", "sequence", "slow_requests",
-    "stats", "status", "trace",
+    "overview", "partitions", "plan", "queues", "record", "report", "ring", "sequence",
+    "slow_requests", "stats", "status", "trace",
 ))  # fmt: skip
 """The control topics that change nothing."""
 

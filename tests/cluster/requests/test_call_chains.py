@@ -14,6 +14,7 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 
 from actors.testing import virtual
 from cluster.client.machine.call_log import OTHERS_MAX, SLOWEST
+from cluster.client.machine.heartbeat import HEARTBEAT_S
 from cluster.client.values import PassOn
 from cluster.errors import BatchError, ClusterError, Contended, Timeout, WrongValue
 from cluster.gateway.http.app import make_app
@@ -133,7 +134,7 @@ async def test_errors_name_their_chains():
         with trio.move_on_after(0.2):
             await cache.delete("a")
         fault.stop()
-        await trio.sleep(2)
+        await trio.sleep(HEARTBEAT_S + 2)
         failed = [each for each in records(cluster, kind="call") if each.outcome != "ok"]
         assert {each.chain_id: (each.type, each.outcome) for each in failed} == {
             lock.value.chain: ("lock", "contended"),
@@ -231,3 +232,18 @@ async def test_nodes_of_earlier_releases_get_no_report(monkeypatch):
         assert records(cluster, chain=cache.last_chain)
         await trio.sleep(2)
         assert not records(cluster, kind="call")
+
+
+@virtual()
+async def test_a_call_that_failed_in_a_partition_is_reported_afterwards():
+    async with memory_cluster(**QUIET) as cluster, cluster.client() as cache:
+        await cache.set("a", 1)
+        await trio.sleep(1)
+        cluster.network.faults.partition("client-1", NODES)
+        with pytest.raises(Timeout) as failure:
+            await cache.incr("a", timeout=0.3)
+        await trio.sleep(1)
+        cluster.network.faults.clear()
+        await trio.sleep(20)
+        (call,) = records(cluster, kind="call", chain=failure.value.chain)
+        assert (call.outcome, call.took) == ("timeout", pytest.approx(0.3, abs=0.01))
