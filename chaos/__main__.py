@@ -69,4 +69,8 @@ def _act(arguments: Sequence[str] | None) -> int:
 
 
 if __name__ == "__main__":
+    if sys.argv[1:2] == ["run"] and not os.environ.get("PYTHONHASHSEED"):
+        # Application code that iterates over a set has to replay, too.
+        os.environ["PYTHONHASHSEED"] = "0"
+        os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606 - this program
     sys.exit(main())

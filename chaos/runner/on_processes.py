@@ -106,12 +106,8 @@ class _ProcessStage(ScenarioStage):
                 trio.run(self._run, flags, folder, horizon_s)
         except LaunchError as error:
             self.fail(Verdict.CRASHED, str(error))
-        except Exception as error:  # noqa: BLE001 - told as the end of this run, whatever it is
+        except BaseException as error:  # noqa: BLE001 - see `judged`
             self.fail(*judged(error, self._scenario.path))
-        except BaseExceptionGroup as group:
-            if group.subgroup(KeyboardInterrupt) is None:
-                raise
-            raise KeyboardInterrupt from None
 
     async def _run(self, flags: list[str], folder: Path, horizon_s: float) -> None:
         """Start the nodes, play the scenario, and end the nodes."""

@@ -304,7 +304,7 @@ class _SimulatedStage(ScenarioStage):
             self.fail(Verdict.NOT_LIVE, f"{type(error).__name__}: {error}")
         except ConfigError as error:
             self.fail(Verdict.USAGE, str(error))
-        except Exception as error:  # noqa: BLE001 - told as the end of this run, whatever it is
+        except BaseException as error:  # noqa: BLE001 - see `judged`
             self.fail(*judged(error, self._scenario.path))
         finally:
             logger.remove(handler)
@@ -397,7 +397,12 @@ def _digest(cluster: SimulatedCluster, world: SimulatedWorld) -> str:
 
 
 def judged(error: BaseException, path: str) -> tuple[Verdict, str]:
-    """Return the verdict for an exception, and its text."""
+    """Return the verdict for an exception, and its text.
+
+    That includes `sys.exit` and the failures of pytest, which are no `Exception`. Ctrl-C is raised.
+    """
+    if BaseExceptionGroup("", [error]).subgroup(KeyboardInterrupt):
+        raise KeyboardInterrupt from None
     while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
         error = error.exceptions[0]
     if isinstance(error, Stuck):

@@ -1,6 +1,8 @@
 """Scenarios that test an application: loading, verdicts, seeds, and the hits of faults."""
 
 import json
+import subprocess
+import sys
 import tempfile
 from contextlib import suppress
 from pathlib import Path
@@ -128,3 +130,17 @@ def test_hits_are_counted_and_marked_with_their_request_or_round(direct, tmp_pat
     assert {first.cause_id, marks("delayed: clog")[0].cause_id} <= sent
     assert 0.19 < marks("delayed: clog")[0].took < 0.2
     assert [(r.actor, r.took) for r in marks("paused")] == [("n2", pytest.approx(0.25))]
+
+
+@pytest.mark.parametrize("line", ["with pytest.raises(KeyError): pass", "sys.exit('no')"])
+def test_a_failure_that_is_no_exception_has_a_verdict(run, line):
+    code, out = run("import pytest, sys", line)
+    assert (code, out.splitlines()[0]) == (5, "mine: FAILED")
+
+
+@pytest.mark.process
+def test_the_order_of_a_set_replays(written, monkeypatch):
+    monkeypatch.delenv("PYTHONHASHSEED", raising=False)
+    command = [sys.executable, "-m", "chaos", "run", written("print(set('abcdefghijklmnop'))")]
+    first, second = [subprocess.run(command, capture_output=True, check=False) for _ in range(2)]
+    assert first.stdout == second.stdout != b""
