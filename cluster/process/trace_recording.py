@@ -124,4 +124,5 @@ async def _write(
 
 def last_lines(report: CrashReport, trace: TraceLog) -> str:
     """Return the last trace records of a crashed actor, one per line, oldest first."""
-    return "\n".join(line_of(record, trace) for record in report.records[-LAST_LINES_MAX:])
+    records = [each for each in report.records if each.type != "Key"]  # logs name no keys
+    return "\n".join(line_of(record, trace) for record in records[-LAST_LINES_MAX:])

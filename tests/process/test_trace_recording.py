@@ -72,11 +72,15 @@ async def test_a_crash_shows_at_most_so_many_lines_of_that_actor():
         await nursery.start(ran.run)
         for number in range(LAST_LINES_MAX):
             ran.ref("a").tell(number)
+        await trio.sleep(1)
+        ran.trace.add("note", "/n1/a", "Key", outcome="session:secret")
         ran.ref("a").tell("crash")
         await trio.sleep(1)
         ran.stop()
     [report] = reports
     lines = last_lines(report, ran.trace).splitlines()
+    assert "secret" in str(report.records)
+    assert "secret" not in str(lines)
     assert len(lines) == LAST_LINES_MAX
     assert all(" n1 " in line and " /n1/a.1 " in line for line in lines)
     assert " fail " in lines[-1]
