@@ -129,6 +129,8 @@ def _show(args: argparse.Namespace) -> int:
                 break
     for message in dict.fromkeys(errors):
         _tell(f"error: {message}")
+    if (args.failed or args.slow or args.chains) and any(it.header.is_sampled for it in readers):
+        _tell("warning: with --trace-sample below 1, calls and parts of calls are missing")
     if not filled and _filters(args) and readers:
         _tell(f"nothing found of {_filters(args)}; these files are of {', '.join(sorted(nodes))}")
         return EXIT_BAD_FILE if errors else EXIT_NOTHING_FOUND

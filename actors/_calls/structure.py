@@ -153,7 +153,10 @@ class CallStructure:
         self._seen.add(work)
         for key, exchange in work.exchanges.items():
             self._exchanges.append(exchange)
-            ways = f"{work.place}>{exchange.peer}", f"{exchange.peer}>{work.place}"
+            ends = work.place, "clients"  # the faults of a real node do not tell clients apart
+            ways = [
+                way for it in ends for way in (f"{it}>{exchange.peer}", f"{exchange.peer}>{it}")
+            ]
             exchange.answers = self._answers[exchange.id, work.place, exchange.peer]
             exchange.faults = [each for each in self._faults[exchange.id] if each.place in ways]
             if depth < DEPTH_MAX and (there := self.works.get(key)) and there is not work:

@@ -40,6 +40,8 @@ class TraceHeader:
     boot_id: int
     anchor_s: float
     """Wall clock minus the clock of the records, in seconds."""
+    is_sampled: bool = False
+    """Whether the file has only a share of all chains."""
 
 
 class Decoder:
@@ -194,7 +196,7 @@ def _header_of(name: str, raw: Any) -> TraceHeader:
         raise TraceFormatError(f"{name}: the header lacks node, boot_id or anchor_s")
     if not -TIME_MAX_S < anchor_s < TIME_MAX_S:
         raise TraceFormatError(f"{name}: the anchor {anchor_s} is no time")
-    return TraceHeader(node, boot_id, anchor_s)
+    return TraceHeader(node, boot_id, anchor_s, raw.get("sample", 1) != 1)
 
 
 def _is_record(raw: Any) -> bool:

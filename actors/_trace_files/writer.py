@@ -111,7 +111,7 @@ class TraceWriter:
         ACTIVE.set(NOBODY)
         file = _open(self.path)
         try:
-            self._write(file, self._packer.pack(_header(self._trace)))
+            self._write(file, self._packer.pack(_header(self._trace) | {"sample": self._sample}))
         except OSError:
             file.close()
             raise

@@ -28,6 +28,7 @@ from cluster.cli.commands.top_page import (
 from cluster.cli.exits import DONE
 from cluster.cli.parsing import Commands
 from cluster.cli.shell import Shell
+from cluster.core.messages.operations import FailureDetail
 from cluster.diagnosis.answers import ALIVE, Answer
 from cluster.errors import ClusterError, Forbidden, InvalidValue, Unauthorized, Unavailable
 from cluster.process.signals import STOPS, receive_signals
@@ -83,8 +84,14 @@ async def look(shell: Shell) -> View:
         return View(overview)
     rows = [row for body in _bodies(queues) for row in body["queues"]]
     rows.sort(key=lambda row: -row["length"])
-    gaps = [gap for each in queues for gap in (each.body["gaps"] if each.body else [each.error])]
+    gaps = [gap for each in queues for gap in _gaps(each)]
     return View(overview, busiest_keys(_bodies(hot)), slowest_requests(_bodies(slow)), rows, gaps)
+
+
+def _gaps(answer: Answer) -> list[str]:
+    if answer.detail == FailureDetail.UNKNOWN_TOPIC:
+        return [f"{answer.member.id} runs an earlier release"]
+    return list(answer.body["gaps"]) if answer.body else [answer.error]
 
 
 def with_members(shell: Shell, view: View) -> Shell:

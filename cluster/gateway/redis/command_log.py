@@ -93,10 +93,12 @@ class RunningCall:
         return self.chain
 
     def note_errors(self, answers: Sequence[bytes]) -> None:
-        """Note the first error among written answers."""
+        """Note the first error among written answers; clients expect those of trying out CLIENT."""
         for each in answers:
             if each[:1] == b"-":
-                self.fail(_OUTCOMES.get(each.partition(b" ")[0], "error"))
+                outcome = _OUTCOMES.get(each.partition(b" ")[0])
+                if outcome or all(command.name != "CLIENT" for command in self.counts):
+                    self.fail(outcome or "error")
 
     def keys(self) -> Iterator[tuple[bytes, bool]]:
         """The full names of the keys in `commands`, each with whether it is written."""

@@ -6,8 +6,9 @@ import random
 from pathlib import Path
 
 import pytest
+import trio
 
-from actors.tracing import explain_calls
+from actors.tracing import TraceWriter, explain_calls
 from tests.actors.kit.trace_files import CHAIN, add, log, run, save
 
 ROUND, NEXT_ROUND = 0x51, 0x52
@@ -259,3 +260,32 @@ def test_a_call_may_be_reported_to_a_node_with_any_clock(story):
     assert (
         story.show("--chain", "7", "--tree")[-1] == "waited 100 ms for n3: the round trip from n1"
     )
+
+
+def test_a_fault_towards_all_clients_is_named_for_one_of_them(story):
+    story.add(0, "n1", "attempt", "Read", "client-1", message_id=CHAIN, outcome="n1")
+    story.end(1)
+    story.add(
+        1,
+        "n1",
+        "fault",
+        "Reply",
+        "n1>clients",
+        chain=0,
+        cause=CHAIN,
+        outcome="delayed: one",
+        took=0.2,
+    )
+    story.add(201, "n1", "answer", "ok", "client-1", cause=CHAIN, outcome="n1")
+    story.add(201, "n1", "call", "get", "client-1", outcome="ok", took=0.201)
+    assert (
+        story.show("--chain", "abc", "--tree")[-1] == "waited 200 ms for n1: delayed (fault: one)"
+    )
+
+
+@pytest.mark.parametrize("sample", [0.1, 1.0])
+async def test_a_list_of_calls_says_if_they_are_sampled(sample, tmp_path, capsys):
+    async with trio.open_nursery() as nursery:
+        await nursery.start(TraceWriter(tmp_path / "n1", log("n1"), sample=sample).run)
+        nursery.cancel_scope.cancel()
+    assert ("--trace-sample" in run(capsys, tmp_path / "n1", "--failed")[2]) is (sample < 1)

@@ -80,9 +80,9 @@ async def scrape(node: NodeContext, asker: Identity) -> str:
         return f"{render_prometheus(node.registry)}# no queues: {type(error).__name__}\n"
     for each in found:
         database, sees = str(each.database), seen_by(asker, each.database, b"")
-        seen = [
-            queue.key for queue in each.queues if Scope.READ in asker.scopes and sees(queue.key)
-        ]
+        # Sorted sets that nobody waits for are mostly rankings or indexes, and come last.
+        queues = sorted(each.queues, key=lambda it: it.type == "sorted-set" and not it.waiting)
+        seen = [queue.key for queue in queues if Scope.READ in asker.scopes and sees(queue.key)]
         names = {key: key.decode(errors="backslashreplace") for key in seen[:NAMED_MAX]}
         leader.labels(database).set(int(each.has_leader))
         for queue in each.queues:

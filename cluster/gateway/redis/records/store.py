@@ -170,6 +170,15 @@ class RecordStore(ClientStore):
         add_steps(*steps)
         return outcomes
 
+    async def ask(self, topic: str, node: str | None = None, **arguments: Any) -> Any:
+        """Ask a node a control topic, as a part of the running call."""
+        since = trio.current_time()
+        try:
+            return await super().ask(topic, node, **arguments)
+        finally:
+            now = trio.current_time()
+            add_steps([(now, "wait", f"the answer of {node or 'a node'}", "", 0, now - since)])
+
     async def execute(
         self, bodies: Mapping[bytes, bytes], conditions: Sequence[bytes] = ()
     ) -> list[StepOutcome | None]:

@@ -92,6 +92,7 @@ async def test_a_failed_command_has_a_chain_which_its_error_names(database):
             ("INCR l", "INCR", "wrongtype"),
             ("secret", "UNKNOWN", "error"),
             ("EVAL return{err='secret'} 0", "EVAL", "error"),
+            ("CLIENT MAINT_NOTIFICATIONS ON", "CLIENT", "ok"),
             ("ECHO -ERR", "ECHO", "ok"),
         ):
             _, end = await timed(cluster, link, line)
@@ -189,3 +190,14 @@ async def test_info_counts_commands_and_hits_and_knows_what_is_never_evicted():
         assert ("cmdstat" in text, "allkeys-lfu" in text) == (False, True)
         assert "maxmemory_policy:noeviction" in await say(link, "SELECT 16", "INFO memory")
         assert "noeviction" in await say(link, "CONFIG GET maxmemory-policy")
+
+
+@virtual()
+async def test_a_command_that_asks_other_nodes_names_them(tmp_path):
+    async with ordered() as (cluster, connect):
+        link = await connect("n1", 0)
+        slow_down(cluster)
+        for line in ("PUBLISH news a", "KEYS *"):
+            await say(link, line)
+            why = explained(cluster, tmp_path, [link.chain])[link.chain]
+            assert re.match(r"waited \d+ ms for the answer of ", why)

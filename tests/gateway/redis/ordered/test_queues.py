@@ -129,3 +129,11 @@ async def test_hot_and_large_keys_are_those_of_clients():
         (hot,) = (await cluster.ask("n1", "hot_keys"))["keys"]
         assert (hot["key"], hot["reads_per_s"]) == ("redis-db16:jobs", 0)
         assert (await cluster.ask("n1", "slow_requests"))["requests"] == []
+
+
+@virtual()
+async def test_rankings_do_not_take_the_series_of_a_short_queue():
+    async with ordered(1) as (cluster, connect):
+        rankings = [f"ZADD top{at} 1 a 2 b" for at in range(NAMED_MAX)]
+        await say(await connect("n1"), "RPUSH jobs a", *rankings)
+        assert 'queue="jobs"} 1' in await scrape(cluster["n1"].node._wiring.node, UNRESTRICTED)
