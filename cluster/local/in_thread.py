@@ -195,7 +195,7 @@ class ThreadCluster:
         both: bool = False, times: float = math.inf,
     ) -> ClusterFault:  # fmt: skip
         """Lose a part of the frames, or of one kind of message, but no more than `times`."""
-        if not (isinstance(times, int | float) and times >= 0):
+        if type(times) not in {int, float} or not times >= 0:
             raise ConfigError(f"times: a number of frames, not {times!r:.80}")
         return self._begin(sources, targets, both, times, kind="drop", rate=rate, message=message)
 
