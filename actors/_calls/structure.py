@@ -168,21 +168,34 @@ class CallStructure:
         shifts: dict[str, float] = {}
         for first in self._exchanges:
             shifts.setdefault(first.sends[0].clock, 0.0)
-            if first.peer in shifts or not first.work:
+            if first.peer in shifts or not _times_at_peer(first):
                 continue
             least_s, most_s = -math.inf, math.inf
             for each in self._exchanges:
                 shift_s = shifts.get(each.sends[0].clock)
-                if each.peer == first.peer and each.work and shift_s is not None:
-                    least_s = max(least_s, each.sends[0].end_s + shift_s - each.work.begin_s)
+                if (
+                    each.peer == first.peer
+                    and shift_s is not None
+                    and (there := _times_at_peer(each))
+                ):
+                    least_s = max(least_s, each.sends[0].end_s + shift_s - there[0])
                     if each.answers and each.answers[-1].record.type != "lost":
-                        most_s = min(most_s, each.answers[-1].end_s + shift_s - _done_s(each.work))
+                        most_s = min(most_s, each.answers[-1].end_s + shift_s - there[1])
             # A clock that is far off says nothing, and requests wait more often than answers.
             shift_s = most_s if least_s > SKEW_S and most_s < math.inf else min(0.0, most_s)
             shifts[first.peer] = max(least_s, shift_s)
         for event in {*self.events, *(each.sends[0] for each in self._exchanges)}:
             event.begin_s += shifts.get(event.clock, 0.0)
             event.end_s += shifts.get(event.clock, 0.0)
+
+
+def _times_at_peer(exchange: PeerExchange) -> tuple[float, float] | None:
+    """Return when a request came and when its answer can have left, on the clock of the peer."""
+    marks = [each for each in exchange.faults if each.clock == exchange.peer]
+    spans = [(each.begin_s, each.end_s) for each in {it.place: it for it in marks[::-1]}.values()]
+    if exchange.work:
+        spans.append((exchange.work.begin_s, _done_s(exchange.work)))
+    return (min(spans)[0], max(end_s for _, end_s in spans)) if spans else None
 
 
 def _done_s(work: PlaceWork) -> float:

@@ -262,8 +262,9 @@ def test_a_call_may_be_reported_to_a_node_with_any_clock(story):
     )
 
 
-def test_a_fault_towards_all_clients_is_named_for_one_of_them(story):
-    story.add(0, "n1", "attempt", "Read", "client-1", message_id=CHAIN, outcome="n1")
+@pytest.mark.parametrize("report_ms", [0, 30])
+def test_a_fault_towards_all_clients_is_named_for_one_of_them(story, report_ms):
+    story.add(report_ms, "n1", "attempt", "Read", "client-1", message_id=CHAIN, outcome="n1")
     story.end(1)
     story.add(
         1,
@@ -276,8 +277,8 @@ def test_a_fault_towards_all_clients_is_named_for_one_of_them(story):
         outcome="delayed: one",
         took=0.2,
     )
-    story.add(201, "n1", "answer", "ok", "client-1", cause=CHAIN, outcome="n1")
-    story.add(201, "n1", "call", "get", "client-1", outcome="ok", took=0.201)
+    story.add(201 + report_ms, "n1", "answer", "ok", "client-1", cause=CHAIN, outcome="n1")
+    story.add(201 + report_ms, "n1", "call", "get", "client-1", outcome="ok", took=0.201)
     assert (
         story.show("--chain", "abc", "--tree")[-1] == "waited 200 ms for n1: delayed (fault: one)"
     )
