@@ -146,14 +146,17 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         if refusers:
             others = sorted(others, key=lambda node: node not in refusers)
         wanted = round_.need - len(round_.answers)
-        if round_.joint is not None:
+        awaits_refuser = bool(others) and others[0] in refusers
+        if round_.joint is not None and awaits_refuser:
+            wanted = 1  # the others follow its answer, since they may be enough without it
+        elif round_.joint is not None:
             recovering = context.routes.of_key(round_.keys[0]).warming
             first = round_.joint.choose(others, own if round_.answers else None, recovering)
             others, wanted = sorted(others, key=lambda node: node not in first), len(first)
         for node in others[:wanted]:
             self._ask(round_, node)
         self._hedging.begun()
-        if len(others) > wanted and not (refusers and others[0] in refusers):
+        if len(others) > wanted and not awaits_refuser:
             round_.early_at = self.hedge_at()
             if self._quickness.any_slow:
                 self._time_slow(round_, others[wanted:])

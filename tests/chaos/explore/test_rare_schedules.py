@@ -27,6 +27,10 @@ SCHEDULES = {
         "nodes=4 order=12 parts=eviction memory_max=100000: set n3 x; set n3 x Q; hold n1 n3; set"
         " n1 x A; evict n1; set n3 x L"
     ),
+    "a read that begins again in a ring change hears the owner that refused": (
+        "nodes=4 ring=1234: hold n4 n2; hold n4 n3; set n4 x; refuse n4 FULL; refuse n2 FULL; hold "
+        "n3 n2; get n2 x L; overtake; set n3 x; ring n3 124"
+    ),
     "a linearizable read asks for watermarks": (
         "nodes=4 ring=1234 parts=eviction memory_max=100000: hold c3 n3; set c3 x Q; hold n2 n4 "
         "1; hold n2 n3; set n2 x; evict n2; drop n2; get n2 x L; ring n1 134"
