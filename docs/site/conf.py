@@ -15,7 +15,7 @@ sys.path.insert(0, str(Path(__file__).parent))
 
 project = "HyperCache"
 release = cluster.__version__
-extensions = ["myst_parser", "sphinx.ext.autodoc", "navigation", "reference"]
+extensions = ["myst_parser", "navigation"]
 
 root_doc = "docs/README"
 source_suffix = {".md": "markdown"}
@@ -23,18 +23,10 @@ include_patterns = ["*.md", "docs/**.md"]
 exclude_patterns = [".*", "actors", "build", "chaos", "cluster", "dist", "tests"]  # not searched
 
 myst_heading_anchors = 4
-myst_enable_extensions = ["deflist", "html_image"]
+myst_enable_extensions = ["html_image"]
 nitpick_ignore = [("myst", "../../security/advisories/new")]  # a page of the repository's host
 highlight_language = "text"
 smartquotes = False  # they would turn the beginning of a flag into a dash
-
-default_role = "literal"  # docstrings mark code as Markdown does
-add_module_names = False
-autodoc_member_order = "bysource"
-autodoc_preserve_defaults = True
-python_maximum_signature_line_length = 90
-python_use_unqualified_type_names = True
-toc_object_entries_show_parents = "hide"
 
 html_theme = "furo"
 html_title = project

@@ -1,12 +1,10 @@
-"""Makes the reference from the code.
+"""Writes the reference into the pages of the manual: `python -m docs.site.reference`.
 
-In a page, a line `<!-- generated: NAME ARGUMENT ... -->` is replaced by the Markdown that the
-function NAME of `GENERATORS` returns. So is a quotation directly below it, which tells readers of
-the Markdown where else to look.
+Below a line `<!-- generated: NAME ARGUMENT ... -->` stands the Markdown that the function NAME of
+`GENERATORS` returns. It is committed, so that the manual is whole on a code host.
 """
 
 import ast
-import importlib
 import inspect
 import pkgutil
 import re
@@ -18,9 +16,6 @@ from typing import Any
 import attrs
 import trio
 import trustme
-from sphinx.application import Sphinx
-from sphinx.ext import napoleon
-from sphinx.pycode import ModuleAnalyzer
 
 from chaos.runner.scenario import SCENARIOS
 from cluster.cli.main import MODULES, declared_commands
@@ -36,8 +31,13 @@ from cluster.launch import launch_cluster
 from cluster.parsing.option_table import Option, options_of
 from cluster.wire.client_messages import CLIENT_MESSAGES
 from cluster.wire.messages import NODE_MESSAGES
+from docs.site.python_api import FIELD, markdown, notes_of, python
 
-MARK = re.compile(r"^<!-- generated: (.+) -->(?:\n>.*)*$", re.MULTILINE)
+DOCS = Path(__file__).parents[1]
+END = "<!-- end of generated text -->"
+MARK = re.compile(
+    rf"^(<!-- generated: (.+) -->)\n(?:(?s:(?!<!-- generated).)*?{END}\n)?", re.MULTILINE
+)
 PATIENCE_S = 300
 REDIS_GROUPS = {"generic": "Keys", "pubsub": "Channels", "sorted-set": "Sorted set"}
 """Titles of groups, where they differ from the name."""
@@ -52,35 +52,26 @@ COUNTED = (
     "cluster.services.replicator.record_queries:RecordQueries._on_statistics",
 )
 """Their docstrings describe the counters of the replicator."""
-FIELD = re.compile(r"^    (\w+): (.*(?:\n {8}.*)*)", re.MULTILINE)
-
-
-def _markdown(text: str) -> str:
-    """Return a help text on one line, with flags as code and no other markup."""
-    parts = " ".join(text.split()).split("`")
-    parts[::2] = [re.sub(r"([*<\[|_])", r"\\\1", each) for each in parts[::2]]
-    parts[::2] = [re.sub(r"(?<![\w-])--[a-z][a-z-]*", r"`\g<0>`", each) for each in parts[::2]]
-    return "`".join(parts)
 
 
 def _sentence(text: str) -> str:
-    return _markdown(text[0].upper() + text[1:]) + "."
+    return markdown(text[0].upper() + text[1:]) + "."
 
 
 def _option(each: Option) -> str:
     term = f"`{f'{each.flag} {each.metavar}'.strip()}`"
-    default = f"`{each.default}`" if each.default else _markdown(each.unset)
-    return f"{term}\n: {_sentence(each.help)}" + ("" if each.switch else f" Default: {default}.")
+    default = f"`{each.default}`" if each.default else markdown(each.unset)
+    return f"* {term}: {_sentence(each.help)}" + ("" if each.switch else f" Default: {default}.")
 
 
 def node_options() -> Iterator[str]:
     """Describe the options of a node, by topic."""
     for topic in reversed(Config.__bases__):
-        notes = ModuleAnalyzer.for_module(topic.__module__).find_attr_docs()
+        notes = notes_of(topic)
         yield f"## {topic.__name__.removesuffix('Options')}"
         for each in options_of(topic):
-            note = " ".join(notes.get((topic.__name__, each.field), ()))
-            yield f"{_option(each)} {_markdown(note)}"
+            note = notes.get(each.field, "")
+            yield f"{_option(each)} {markdown(note)}".rstrip()
 
 
 def client_options() -> Iterator[str]:
@@ -101,7 +92,7 @@ def commands() -> Iterator[str]:
                 word
             )
             if "help" in details:
-                terms.append(f"`{word}`\n: {_sentence(details['help'])}")
+                terms.append(f"* `{word}`: {_sentence(details['help'])}")
         yield from (f"## {command.name}", f"`{usage}`", _sentence(command.text), *terms)
 
 
@@ -113,7 +104,7 @@ def redis_commands() -> Iterator[str]:
             if each.group == group:
                 usage = " ".join([each.name.upper(), *SYNTAX[each.name]])
                 only = " Only in databases 16 to 31." * each.needs_order
-                yield f"`{usage}`\n: {_sentence(each.summary)}{only}"
+                yield f"* `{usage}`: {_sentence(each.summary)}{only}"
 
 
 async def _metric_families(folder: Path) -> dict[str, Any]:
@@ -136,12 +127,12 @@ def metrics() -> Iterator[str]:
     """Describe every metric, and list the old names."""
     with tempfile.TemporaryDirectory() as folder:
         families = trio.run(_metric_families, Path(folder))
-    for name, family in families.items():
+    for name, family in sorted(families.items()):
         if name not in OLD_NAMES.values():
             labels = ", ".join(f"`{each}`" for each in family["label_names"])
             kind = family["kind"] + (f", by {labels}" if labels else "")
             old = f" Also under its old name, `{OLD_NAMES[name]}`." if name in OLD_NAMES else ""
-            yield f"`{name}` ({kind})\n: {_markdown(family['help'])}{old}"
+            yield f"* `{name}` ({kind}): {markdown(family['help'])}{old}"
 
 
 def _fields(thing: Any) -> list[tuple[str, str]]:
@@ -152,7 +143,7 @@ def _fields(thing: Any) -> list[tuple[str, str]]:
 def fields(name: str) -> Iterator[str]:
     """Describe the names that the docstring of `module:Name` lists."""
     for field, text in _fields(pkgutil.resolve_name(name)):
-        yield f"`{field}`\n: {_sentence(text.removesuffix('.'))}"
+        yield f"* `{field}`: {_sentence(text.removesuffix('.'))}"
 
 
 def counters() -> Iterator[str]:
@@ -164,17 +155,17 @@ def messages(senders: str) -> Iterator[str]:
     """Describe the messages that `clients` know, or only `nodes`."""
     for tag, kind in sorted({"clients": CLIENT_MESSAGES, "nodes": NODE_MESSAGES}[senders].items()):
         text = (inspect.getdoc(kind) or "").partition("Attributes:")[0]
-        notes = [f"\n: `{name}`: {_markdown(note)}" for name, note in _fields(kind)]
+        notes = [f"\n  * `{name}`: {markdown(note)}" for name, note in _fields(kind)]
         order = ", ".join(each.name for each in attrs.fields(kind))
-        yield f"{tag} `{kind.__name__}({order})`\n: {_markdown(text)}{''.join(notes)}"
+        yield f"* {tag} `{kind.__name__}({order})`: {markdown(text)}{''.join(notes)}"
 
 
 def error_codes() -> Iterator[str]:
     """Describe the codes with which nodes refuse requests."""
-    notes = ModuleAnalyzer.for_module(FailureCode.__module__).find_attr_docs()
+    notes = notes_of(FailureCode)
     for each in FailureCode:
-        note = " ".join(notes["FailureCode", each.name])
-        yield f"{each.value} `{each.name}`\n: {_markdown(note)}"
+        note = notes[each.name]
+        yield f"* {each.value} `{each.name}`: {markdown(note)}"
 
 
 def routes(part: str) -> Iterator[str]:
@@ -183,47 +174,19 @@ def routes(part: str) -> Iterator[str]:
         if each.is_data == {"data": True, "control": False}[part]:
             topic = f" (topic `{each.topic}`)" if each.topic else ""
             arguments = (*each.parameters, *(each.body or ()))
-            notes = "".join(f"\n: `{one.name}`: {_markdown(one.help)}" for one in arguments)
-            yield f"`{each.method} {each.path}`{topic}\n: {_markdown(each.summary)}{notes}"
+            notes = "".join(f"\n  * `{one.name}`: {markdown(one.help)}" for one in arguments)
+            yield f"* `{each.method} {each.path}`{topic}: {markdown(each.summary)}{notes}"
 
 
 def scenarios() -> Iterator[str]:
     """Describe the scenarios that come with the project."""
     for path in sorted(SCENARIOS.glob("[!_]*.py")):
-        yield f"`{path.stem}`\n: {_markdown(ast.get_docstring(ast.parse(path.read_text())) or '')}"
+        yield f"* `{path.stem}`: {markdown(ast.get_docstring(ast.parse(path.read_text())) or '')}"
 
 
 def example(name: str) -> Iterator[str]:
     """Show a program of docs/examples."""
-    yield f"```python\n{(Path(__file__).parents[1] / 'examples' / name).read_text()}```"
-
-
-def python(module_name: str, *names: str) -> Iterator[str]:
-    """Describe these names of a public module, or all.
-
-    `Class:a,b` has only these members. `-Name` leaves out what is described elsewhere.
-    """
-    module = importlib.import_module(module_name)
-    lines = [f".. module:: {module_name}", ""]
-    wanted = [each for each in names if each[0] != "-"]
-    for each in wanted or [each for each in module.__all__ if f"-{each}" not in names]:
-        name, _, members = each.partition(":")
-        found = getattr(module, name)
-        if not inspect.isclass(found):
-            lines += [f".. auto{'function' if inspect.isroutine(found) else 'data'}:: {name}", ""]
-            continue
-        foreign = {base.__name__ for base in found.__mro__ if not _is_ours(base)}
-        lines += [f".. autoclass:: {name}", f"   :members: {members}"]
-        if issubclass(found, Exception):
-            lines.append("   :show-inheritance:")
-        elif not members:
-            lines.append(f"   :inherited-members: {', '.join(sorted(foreign))}")
-        lines.append("")
-    yield "\n".join(["```{eval-rst}", *lines, "```"])
-
-
-def _is_ours(kind: type) -> bool:
-    return kind.__module__.partition(".")[0] in ("actors", "chaos", "cluster")
+    yield f"```python\n{(DOCS / 'examples' / name).read_text()}```"
 
 
 GENERATORS: dict[str, Callable[..., Iterator[str]]] = {
@@ -246,35 +209,19 @@ GENERATORS: dict[str, Callable[..., Iterator[str]]] = {
 }
 
 
-def _fill(app: Sphinx, _page: str, source: list[str]) -> None:
-    def generated(mark: re.Match[str]) -> str:
-        app.env.note_reread()  # the code may change without the page
-        name, *arguments = mark[1].split()
-        return "\n\n".join(GENERATORS[name](*arguments))
-
-    source[0] = MARK.sub(generated, source[0])
+def _generated(mark: re.Match[str]) -> str:
+    name, *arguments = mark[2].split()
+    text = "\n\n".join(GENERATORS[name](*arguments))
+    text = re.sub(r"^( *\* .*\n)\n(?=\* )", r"\1", text, flags=re.MULTILINE)  # compact lists
+    return f"{mark[1]}\n\n{text}\n\n{END}\n"
 
 
-def _read_sections(_app: Sphinx, kind: str, *rest: Any) -> None:
-    """Convert `Args:` and the like. Napoleon's hook would take a property's colon for a type."""
-    if kind in ("class", "exception", "function", "method"):
-        lines = rest[-1]
-        lines[:] = napoleon.GoogleDocstring(lines, napoleon.Config(napoleon_use_ivar=True)).lines()
+def stale_pages() -> dict[Path, str]:
+    """Return the pages that differ from the code, each with its right text."""
+    texts = {path: path.read_text(encoding="utf-8") for path in sorted(DOCS.rglob("*.md"))}
+    return {path: new for path, old in texts.items() if (new := MARK.sub(_generated, old)) != old}
 
 
-def _show_defaults(_app: Sphinx, _kind: str, _name: str, thing: Any, *rest: Any) -> Any:
-    """Show the defaults of attrs classes, not the source that attrs has generated for them."""
-    _, signature, returns = rest
-    if signature and inspect.isclass(thing) and attrs.has(thing):
-        known = attrs.fields_dict(thing)
-        source = r"attr_dict\['(\w+)'\]\.default"
-        return re.sub(source, lambda each: repr(known[each[1]].default), signature), returns
-    return None
-
-
-def setup(app: Sphinx) -> dict[str, bool]:
-    """Register this extension."""
-    app.connect("source-read", _fill)
-    app.connect("autodoc-process-signature", _show_defaults)
-    app.connect("autodoc-process-docstring", _read_sections)
-    return {"parallel_read_safe": True}
+if __name__ == "__main__":
+    for page, fresh in stale_pages().items():
+        page.write_text(fresh, encoding="utf-8")

@@ -37,7 +37,7 @@ async def test_the_page_lists_every_counter_of_the_replicator():
     async with memory_cluster(1) as cluster:
         stats = await cluster.ask(cluster.names[0], "stats")
     table = {name for name in stats["replicator"] if name.startswith("records_")}
-    assert {CODE.match(each)[1] for each in counters()} == set(stats["replicator"]) - table
+    assert {CODE.search(each)[1] for each in counters()} == set(stats["replicator"]) - table
     assert "records_bytes" in table
 
 

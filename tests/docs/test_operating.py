@@ -43,7 +43,7 @@ def test_a_node_accepts_the_complete_configuration_with_its_certificates_and_ide
 
 def test_every_signal_is_a_metric_that_the_nodes_have():
     metrics = {name.removeprefix("hypercache_dist_") for name in metrics_of_nodes()}
-    counters = {NAME.match(each)[1] for each in reference.counters()}
+    counters = {NAME.search(each)[1] for each in reference.counters()}
     (section,) = SECTION.findall((DOCS / "operating" / "monitoring.md").read_text())
     rows = [line.split("|") for line in section.splitlines() if line.startswith("| `")]
     signals = {name for row in rows for name in NAME.findall(row[1])}

@@ -16,11 +16,11 @@ from cluster.core.redis.table import COMMANDS
 from cluster.gateway.http.endpoints import ENDPOINTS
 from cluster.parsing.option_table import options_of
 from cluster.wire.messages import MESSAGE_TYPES
+from docs.site.reference import stale_pages
 from tests.test_public_api import LISTED
 
 ROOT = Path(__file__).parents[2]
-ONLY_LINKS = ("-b", "dummy", "-D", "extensions=myst_parser,navigation")
-"""Without the reference, since readers of the Markdown cannot follow links into it."""
+ONLY_LINKS = ("-b", "dummy")
 
 
 def build(source, site, *options):
@@ -50,19 +50,17 @@ def test_broken_links_and_forgotten_pages_fail_the_build(tmp_path):
         assert each in warnings
 
 
-@pytest.mark.nightly
 @pytest.mark.process
-def test_the_site_has_the_whole_reference_and_loads_nothing_from_elsewhere(tmp_path):
-    code, warnings = build(ROOT, tmp_path)
-    assert code == 0, warnings
+def test_the_generated_text_is_that_of_the_code():
+    assert list(stale_pages()) == [], "run `python -m docs.site.reference`"
 
+
+def test_the_markdown_has_the_whole_reference():
     def text(page):
-        html = (tmp_path / f"docs/{page}.html").read_text()
-        return re.sub(r"<[^>]*>", "", html.replace("</dt>", "\n"))
+        return (ROOT / f"docs/{page}.md").read_text().replace("`", "").replace("\n* ", "\n")
 
     def words(*pages):
-        html = "".join((tmp_path / f"docs/{page}.html").read_text() for page in pages)
-        return set(re.findall(r"[\w.-]*\w", html))
+        return set(re.findall(r"[\w.-]*\w", "".join(map(text, pages))))
 
     source = "".join(path.read_text() for path in (ROOT / "cluster").rglob("*.py"))
     metrics = set(re.findall(r'"(hypercache_dist_\w*_(?:total|seconds|bytes))"', source))
@@ -79,13 +77,22 @@ def test_the_site_has_the_whole_reference_and_loads_nothing_from_elsewhere(tmp_p
     assert {int(tag): name for tag, name in tags} == {
         tag: kind.__name__ for tag, kind in MESSAGE_TYPES.items()
     }
-    routes = re.findall(r"^([A-Z]+) (/[\w/{}.]+)(?: \(topic (\w+)\))?", text("http"), re.MULTILINE)
+    routes = re.findall(
+        r"^([A-Z]+) (/[\w/{}.]+)(?: \(topic (\w+)\))?",
+        text("http").partition("generated: routes")[2],
+        re.MULTILINE,
+    )
     assert set(routes) == {(each.method, each.path, each.topic) for each in ENDPOINTS}
     api = words("reference/client", "reference/testing", "reference/actors")
-    assert {f"module-{name}" for name in LISTED if name != "cluster"} <= api
-    assert "cluster.client.Cache.get_many" in api
-    assert "attr_dict" not in api
+    assert {name for name in LISTED if name != "cluster"} <= api
+    assert "Cache.get_many" in api
+    assert not api & {"attr_dict", "TIMEOUT_S_DEFAULT", "World.hasten_sweeps"}
 
+
+@pytest.mark.nightly
+def test_the_site_loads_nothing_from_elsewhere(tmp_path):
+    code, warnings = build(ROOT, tmp_path)
+    assert code == 0, warnings
     loads = re.compile(r"""(?:<link [^>]*href=|\bsrc=|url\(|@import )["']?(?:https?:)?//""")
     files = [path for path in tmp_path.rglob("*") if path.suffix in (".html", ".css")]
     assert [path for path in files if loads.search(path.read_text())] == []

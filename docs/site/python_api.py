@@ -1,0 +1,210 @@
+"""Describes public modules as Markdown, from their signatures and docstrings.
+
+Annotations are taken from the source, since releases of Python print them differently.
+"""
+
+import ast
+import enum
+import functools
+import importlib
+import inspect
+import pkgutil
+import re
+import sys
+import textwrap
+from collections.abc import Iterator
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+import attrs
+
+FIELD = re.compile(r"^    (\*{0,2}[\w, ]+): (.*(?:\n {8}.*)*)", re.MULTILINE)
+SECTION = re.compile(r"(Args|Attributes|Raises|Returns|Yields):\n(.*)", re.DOTALL)
+SIGNATURE_WIDTH = 90
+
+
+def markdown(text: str) -> str:
+    """Return a text on one line, with flags as code and no other markup."""
+    parts = " ".join(text.split()).split("`")
+    parts[::2] = [re.sub(r"([*<\[|_])", r"\\\1", each) for each in parts[::2]]
+    parts[::2] = [re.sub(r"(?<![\w-])--[a-z][a-z-]*", r"`\g<0>`", each) for each in parts[::2]]
+    return "`".join(parts)
+
+
+@functools.cache
+def _module_source(name: str) -> ast.Module:
+    return ast.parse(inspect.getsource(sys.modules[name]))
+
+
+def _source(thing: Any) -> Any:
+    """Return the syntax tree of a module, class or function; None for generated code."""
+    if inspect.ismodule(thing):
+        return _module_source(thing.__name__)
+    node = _module_source(thing.__module__)
+    for name in thing.__qualname__.split("."):
+        named = [each for each in getattr(node, "body", ()) if getattr(each, "name", "") == name]
+        node = named[-1] if named else None
+    return node
+
+
+def _assigned(node: ast.stmt) -> str:
+    if isinstance(node, ast.Assign):
+        return ast.unparse(node.targets[0])
+    return ast.unparse(node.target) if isinstance(node, ast.AnnAssign) else ""
+
+
+def notes_of(owner: Any) -> dict[str, str]:
+    """Return the docstrings of the attributes of a class or module."""
+    body = list(_source(owner).body)
+    body += [line for each in body if getattr(each, "name", "") == "__init__" for line in each.body]
+    return {
+        _assigned(node).removeprefix("self."): inspect.cleandoc(note.value.value)
+        for node, note in pairwise(body)
+        if _assigned(node) and isinstance(note, ast.Expr) and isinstance(note.value, ast.Constant)
+    }
+
+
+def _our_classes(kind: type) -> list[type]:
+    return [each for each in kind.__mro__ if _is_ours(each.__module__)]
+
+
+def _is_ours(module: str) -> bool:
+    return module.partition(".")[0] in ("actors", "chaos", "cluster")
+
+
+def _value(value: Any) -> str:
+    if isinstance(value, enum.Enum) and value is not attrs.NOTHING:
+        return f"{type(value).__name__}.{value.name}"
+    if inspect.isclass(value) or inspect.isroutine(value):
+        return value.__name__
+    if isinstance(value, frozenset) and value:
+        return "{" + ", ".join(sorted(map(_value, value))) + "}"
+    text = repr(value).replace(repr(sys.executable), "sys.executable")
+    return "..." if value is attrs.NOTHING or "<" in text else text
+
+
+def _annotations(thing: Any) -> dict[str, str]:
+    found = {}
+    if inspect.isclass(thing):
+        for base in reversed(_our_classes(thing)):
+            for each in _source(base).body:
+                if isinstance(each, ast.AnnAssign):
+                    found[_assigned(each)] = each.annotation
+    function = inspect.unwrap(thing.__init__ if inspect.isclass(thing) else thing)
+    if inspect.isfunction(function) and (node := _source(function)):
+        found |= {a.arg: a.annotation for a in ast.walk(node.args) if isinstance(a, ast.arg)}
+        found["return"] = None if inspect.isclass(thing) else node.returns
+    return {name: ast.unparse(each).strip("'") for name, each in found.items() if each}
+
+
+def _signature(name: str, thing: Any) -> str:
+    types, parts = _annotations(thing), []
+    for each in inspect.signature(thing).parameters.values():
+        if each.kind is each.KEYWORD_ONLY and not any(part[0] == "*" for part in parts):
+            parts.append("*")
+        if each.name not in ("self", "cls"):
+            text = {each.VAR_POSITIONAL: "*", each.VAR_KEYWORD: "**"}.get(each.kind, "") + each.name
+            text += f": {types[each.name]}" if each.name in types else ""
+            parts.append(text if each.default is each.empty else f"{text} = {_value(each.default)}")
+    head = "async " * inspect.iscoroutinefunction(thing) + name
+    result = f" -> {types['return']}" if "return" in types else ""
+    if hasattr(thing, "__wrapped__"):  # by contextlib
+        result = re.sub(r"(Iterator|Generator)\[", "ContextManager[", result, count=1)
+    text = f"{head}({', '.join(parts)}){result}"
+    if len(text) > SIGNATURE_WIDTH:
+        text = "\n".join([f"{head}(", *(f"    {each}," for each in parts), f"){result}"])
+    return f"```python\n{text}\n```"
+
+
+def _paragraphs(docstring: str | None) -> Iterator[str]:
+    for each in filter(None, (docstring or "").split("\n\n")):
+        section = SECTION.fullmatch(each)
+        if section and section[1] in ("Args", "Attributes", "Raises") and FIELD.match(section[2]):
+            yield f"{section[1].replace('Args', 'Arguments')}:"
+            yield from (f"* `{name}`: {markdown(text)}" for name, text in FIELD.findall(each))
+        elif each.startswith(("    ", ">>>")):
+            yield f"```\n{textwrap.dedent(each)}\n```"
+        elif each.startswith("* "):
+            yield from (f"* {markdown(item)}" for item in each[2:].split("\n* "))
+        else:
+            yield re.sub("::$", ":", markdown(each))
+
+
+def _internal_members(kind: type) -> set[str]:
+    page = (Path(__file__).parents[1] / "public-api.md").read_text(encoding="utf-8")
+    table = page.partition("## Members of classes")[2]
+    return {
+        member
+        for name, internal in re.findall(r"^\| `([\w.]+)` \|.*\|(.*)\|$", table, re.MULTILINE)
+        if pkgutil.resolve_name(name) in kind.__mro__
+        for member in re.findall(r"\w+", internal)
+    }
+
+
+def _class(name: str, kind: type, only: list[str]) -> Iterator[str]:
+    bases = _our_classes(kind)
+    if issubclass(kind, BaseException):
+        bases = [kind]
+        yield f"A kind of {' and '.join(f'`{each.__name__}`' for each in kind.__bases__)}."
+    elif hasattr(kind, "_fields") or _is_ours(getattr(kind.__init__, "__module__", "")):
+        yield _signature(name, kind)
+    yield from _paragraphs(inspect.cleandoc(kind.__doc__ or ""))
+    if (init := vars(kind).get("__init__")) and _source(init):
+        yield from _paragraphs(inspect.cleandoc(init.__doc__ or ""))
+    yield from _members(name, kind, bases, only)
+
+
+def _members(name: str, kind: type, bases: list[type], only: list[str]) -> Iterator[str]:
+    hidden = _internal_members(kind)
+
+    def is_shown(member: str) -> bool:
+        return member in only if only else member[0] != "_" and member not in hidden
+
+    notes = dict.fromkeys(getattr(kind, "__members__", ()), "")
+    members: dict[str, Any] = {}
+    for base in reversed(bases):
+        notes |= notes_of(base)
+        members |= vars(base)
+    for member, found in members.items():
+        if isinstance(found, property | functools.cached_property):
+            notes[member] = inspect.getdoc(found) or ""
+    for member in filter(is_shown, notes):
+        yield f"* `{name}.{member}`: {markdown(notes[member])}".removesuffix(": ")
+    for member in sorted(filter(is_shown, members.keys() - notes.keys())):
+        found = getattr(kind, member)
+        if inspect.isfunction(found := getattr(found, "__func__", found)):
+            yield from (f"#### `{name}.{member}`", _signature(member, found))
+            yield from _paragraphs(inspect.getdoc(found))
+
+
+def _constant(name: str, value: Any) -> Iterator[str]:
+    """Describe a constant or a type alias, as the module does that defines it."""
+    for module in (each for key, each in sorted(sys.modules.items()) if _is_ours(key)):
+        if vars(module).get(name) is value:
+            for node in _source(module).body:
+                if _assigned(node) == name:
+                    is_plain = isinstance(value, float | int | str | tuple)
+                    yield f"`{_value(value) if is_plain else ast.unparse(node.value)}`"
+                    yield from _paragraphs(notes_of(module).get(name))
+                    return
+    raise LookupError(f"no module defines {name}")
+
+
+def python(module_name: str, *names: str) -> Iterator[str]:
+    """Describe these names of a public module, or all.
+
+    `Class:a,b` has only these members. `-Name` leaves out what is described elsewhere.
+    """
+    module = importlib.import_module(module_name)
+    wanted = [each for each in names if each[0] != "-"]
+    for each in wanted or [each for each in module.__all__ if f"-{each}" not in names]:
+        name, *members = re.split("[:,]", each)
+        found = getattr(module, name)
+        yield f"### `{name}`"
+        if inspect.isclass(found):
+            yield from _class(name, found, members)
+        elif inspect.isroutine(found):
+            yield from (_signature(name, found), *_paragraphs(inspect.getdoc(found)))
+        else:
+            yield from _constant(name, found)
