@@ -29,6 +29,14 @@ RELEASE_WITH_DISKS = "35fed48b"
 LAST_RELEASE = "2d5185de"
 CALLERS = 6
 TASK = b'{"properties": {"delivery_tag": "t"}}'
+QUEUE_DATABASE = 19
+ONE_TURN = """
+if redis.call('LLEN', KEYS[1]) + redis.call('LLEN', KEYS[2]) == tonumber(ARGV[1]) then
+  redis.call('RPUSH', KEYS[2], ARGV[2])
+  if ARGV[1] % 2 == 0 then redis.call('LMOVE', KEYS[2], KEYS[1], 'LEFT', 'RIGHT') end
+end
+"""
+"""It does nothing if redis-py sends it again."""
 
 
 @attrs.define
@@ -122,6 +130,20 @@ def pass_tasks(database, leader, other):
         assert worker.rpop("q") == TASK
 
 
+class QueueUser(steady_user.SteadyUser):
+    """Adds a task in each turn and moves one in every other, so that a backlog grows."""
+
+    def _go_on(self):
+        while not self._is_over.wait(steady_user.PAUSE_S):
+            turn = self._turn
+            self.client.eval(ONE_TURN, 2, "done", "waiting", turn, f"{turn:1000}")
+            self._turn = turn + 1
+
+    def assert_all_tasks_are_there_once(self, client):
+        tasks = client.lrange("done", 0, -1) + client.lrange("waiting", 0, -1)
+        assert list(map(int, tasks)) == list(range(self._turn))
+
+
 class Users(ExitStack):
     """Steady users with the earlier Python client, with today's, and with redis-py.
 
@@ -134,7 +156,7 @@ class Users(ExitStack):
         self._addresses, self._python = cluster.addresses, earlier_python
         self.redis_node = cluster.nodes[0]
 
-    def start(self):
+    def start(self, has_queue):
         users = self
 
         class MovingConnection(redis.Connection):
@@ -153,6 +175,15 @@ class Users(ExitStack):
             "redis": self.enter_context(redis.Redis.from_pool(pool)),
         }
         self._own = [self.enter_context(steady_user.SteadyUser(*each)) for each in clients.items()]
+        if has_queue:
+            pool = redis.ConnectionPool(
+                MovingConnection,
+                db=QUEUE_DATABASE,
+                retry=Retry(NoBackoff(), 3),
+                socket_timeout=PATIENCE_S,
+            )
+            self.queue = QueueUser("queue", self.enter_context(redis.Redis.from_pool(pool)))
+            self._own.append(self.enter_context(self.queue))
 
     def wait_for_turns(self):
         self._program.stdin.write(b"\n")
@@ -195,7 +226,7 @@ async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_
         await trio.run_process([*earlier, "-m", "cluster", "export", backup, "--target", first.ws])
 
         with Users(cluster, earlier) as users:
-            await trio.to_thread.run_sync(users.start)
+            await trio.to_thread.run_sync(users.start, release == LAST_RELEASE)
             await trio.to_thread.run_sync(users.wait_for_turns)
             for node in cluster.nodes:
                 users.redis_node = second if node is first else first
@@ -223,6 +254,9 @@ async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_
                     nursery.start_soon(getattr(node, step))
         await assert_all_replicas_answer_with(cluster, expected)
         assert not list(tmp_path.glob("*-data/*.old")), "a node has set its records aside"
+        if release == LAST_RELEASE:
+            with redis_at(first, QUEUE_DATABASE) as client:
+                users.queue.assert_all_tasks_are_there_once(client)
 
         with redis_at(first) as client:
             assert client.delete("saved") == 1
