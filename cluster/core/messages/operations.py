@@ -155,7 +155,7 @@ class Write:
     keys: list[bytes]
     bodies: list[bytes]
     ttl_ms: int = 0
-    """Time to live of all keys in milliseconds; 0: no expiry."""
+    """Time to live of all keys in milliseconds; 0: no expiry. See also `record.FIXED_EXPIRY`."""
     trace: bytes = b""
     """The span that the request belongs to, see `telemetry.spans`; empty: it is not traced."""
     tried: bytes = b""

@@ -133,7 +133,7 @@ def steps_of(
     if isinstance(request, Read | Delete):
         act = Act.GET if isinstance(request, Read) else Act.DELETE
         return [AtomicStep(pending, at, act) for at in size]
-    expiry_ms = wall_ms + request.ttl_ms if request.ttl_ms else 0
+    expiry_ms = rec.expiry_after(wall_ms, request.ttl_ms) if request.ttl_ms else 0
     if isinstance(request, Write):
         rows = zip(size, request.bodies, strict=True)
         return [AtomicStep(pending, at, Act.SET, body, b"", expiry_ms) for at, body in rows]

@@ -322,7 +322,8 @@ def _bodies_of(request: Write | Delete, wall_ms: int) -> Sequence[bytes]:
         return [rec.tombstone(b"")] * len(request.keys)
     if not request.ttl_ms:
         return request.bodies
-    return [rec.make(b"", body, wall_ms + request.ttl_ms) for body in request.bodies]
+    expiry_ms = rec.expiry_after(wall_ms, request.ttl_ms)
+    return [rec.make(b"", body, expiry_ms) for body in request.bodies]
 
 
 _NOT_WRITTEN: Final = (b"", b"")

@@ -31,7 +31,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES, is_ballot, stamps_in
 from cluster.core.storage.integers import integer_of_body
 from cluster.core.storage.memory.limit import MemoryLimit
-from cluster.core.values import KEY_BYTES_MAX, Level
+from cluster.core.values import KEY_BYTES_MAX, WALL_MS_MAX, Level
 
 RETRY_AFTER_MS: Final = 50
 """How long a client should wait before it tries again after a temporary refusal, such as a limit
@@ -44,6 +44,7 @@ TTL_MS_MAX: Final = 1000 * 3600 * 24 * 365 * 100
 TRIED_MAX: Final = 4
 """Most stamps under which a client has tried a write before a coordinator continues it."""
 
+_FIXED_EXPIRIES: Final = range(rec.FIXED_EXPIRY + 1, rec.FIXED_EXPIRY + WALL_MS_MAX + 1)
 _KINDS: Final = frozenset(AtomicKind)
 _ENCODINGS: Final = frozenset(bytes((n,)) for n in range(rec.BYTES, rec.CUSTOM + 1))
 
@@ -188,7 +189,7 @@ def _invalid_write(request: Write, value_max: int) -> tuple[FailureCode, str] | 
     bodies = request.bodies
     if len(bodies) != len(request.keys):
         return FailureCode.INVALID, f"{len(bodies)} bodies for {len(request.keys)} keys"
-    if not 0 <= request.ttl_ms <= TTL_MS_MAX:
+    if not 0 <= request.ttl_ms <= TTL_MS_MAX and request.ttl_ms not in _FIXED_EXPIRIES:
         return FailureCode.INVALID, f"a ttl is 0 to {TTL_MS_MAX} ms, not {request.ttl_ms}"
     if len(set(request.keys)) != len(bodies):
         return FailureCode.INVALID, "a key stands twice in one request"
@@ -210,7 +211,7 @@ def _invalid_atomic(request: Atomic, value_max: int) -> tuple[FailureCode, str] 
         return FailureCode.INVALID, "an atomic operation has level 4 LINEARIZABLE"
     if len(set(request.keys)) != len(request.keys):
         return FailureCode.INVALID, "a key stands twice in one request"
-    if not 0 <= request.ttl_ms <= TTL_MS_MAX:
+    if not 0 <= request.ttl_ms <= TTL_MS_MAX and request.ttl_ms not in _FIXED_EXPIRIES:
         return FailureCode.INVALID, f"a ttl is 0 to {TTL_MS_MAX} ms, not {request.ttl_ms}"
     if request.kind not in _KINDS:
         return FailureCode.INVALID, f"{request.kind} is no kind of atomic operation"

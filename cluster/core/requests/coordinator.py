@@ -535,7 +535,8 @@ def _records_of(request: Write | Delete, at: Stamp, wall_ms: int) -> list[bytes]
     if isinstance(request, Delete):
         return [rec.tombstone(at)] * len(request.keys)
     if request.ttl_ms:
-        return [rec.make(at, body, wall_ms + request.ttl_ms) for body in request.bodies]
+        expiry_ms = rec.expiry_after(wall_ms, request.ttl_ms)
+        return [rec.make(at, body, expiry_ms) for body in request.bodies]
     return [at + body for body in request.bodies]
 
 

@@ -54,6 +54,9 @@ EXPIRY_BYTES: Final = 8
 _EXPIRY_END: Final = HEADER_BYTES + EXPIRY_BYTES
 _VERSION_FLAGS: Final = TOMBSTONE | EXPIRES
 
+FIXED_EXPIRY: Final = 1 << 52
+"""This plus a time, as the `ttl_ms` of a write, is that very expiry. Nodes of 0.2.0 refuse it."""
+
 LEASE_OWNER_BITS: Final = 64
 _LEASE_DIGITS: Final = LEASE_OWNER_BITS // 4
 _HEXADECIMAL: Final = b"0123456789abcdef"
@@ -86,6 +89,11 @@ def make(stamp: Stamp, body: bytes, expiry_ms: int = 0) -> bytes:
         return stamp + body
     flags = _BYTE[body[0] | EXPIRES]
     return stamp + flags + expiry_ms.to_bytes(EXPIRY_BYTES, "big") + body[1:]
+
+
+def expiry_after(wall_ms: int, ttl_ms: int) -> int:
+    """The expiry of a value that is written at this time, with a `ttl_ms` other than 0."""
+    return wall_ms + ttl_ms if ttl_ms < FIXED_EXPIRY else max(wall_ms + 1, ttl_ms - FIXED_EXPIRY)
 
 
 def tombstone(stamp: Stamp) -> bytes:

@@ -526,7 +526,7 @@ def _records_of(operation: BatchOperation, indices: Sequence[int], at: Stamp) ->
         bodies, ttl_ms = rows(operation.bodies, indices), operation.ttl_ms
         if not ttl_ms:
             return [at + body for body in bodies]
-        expiry_ms = (hlc_of(at) >> COUNTER_BITS) + ttl_ms
+        expiry_ms = rec.expiry_after(hlc_of(at) >> COUNTER_BITS, ttl_ms)
         return [rec.make(at, body, expiry_ms) for body in bodies]
     assert isinstance(operation, DeleteOperation), "no other one writes"
     return [rec.tombstone(at)] * len(indices)
