@@ -98,6 +98,8 @@ class Replies:
     replies: list[ClientReply | ReplicaReply]
     size_bytes: int = 0
     """About how many bytes the replies hold; known once they are on their way to the session."""
+    disk_s: float = 0.0
+    """How long they have waited for this node's disk."""
 
 
 @attrs.frozen

@@ -319,7 +319,7 @@ class Replicator(Behaviour[Any]):
                 )
             for node, answers in batch.answers.items():
                 self._mail.send(node, Outgoing(header, answers))
-            self._reply(header, batch.replies)
+            self._reply(header, batch.replies, took_s)
 
     # ------------------------------------------------------------------ data path
 
@@ -444,10 +444,12 @@ class Replicator(Behaviour[Any]):
                 done.op, chain=chain, cause=chain, outcome=outcome, took=done.took_s, bytes=keys
             )
 
-    def _reply(self, header: FrameHeader, by_session: dict[int, list[Any]]) -> None:
+    def _reply(
+        self, header: FrameHeader, by_session: dict[int, list[Any]], disk_s: float = 0.0
+    ) -> None:
         for session_id, replies in by_session.items():
             session = self._reply_routes.get(session_id)
-            if session is not None and not session.hand_over(Replies(header, replies)):
+            if session is not None and not session.hand_over(Replies(header, replies, 0, disk_s)):
                 refusals = [without_values(reply) for reply in replies]
                 if not session.hand_over(Replies(header, refusals)):
                     session.tell_control(CloseSlowClient())
