@@ -147,11 +147,11 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             others = sorted(others, key=lambda node: node not in refusers)
         wanted = round_.need - len(round_.answers)
         awaits_refuser = bool(others) and others[0] in refusers
-        if round_.joint is not None and awaits_refuser:
-            wanted = 1  # the others follow its answer, since they may be enough without it
-        elif round_.joint is not None:
+        if round_.joint is not None:
             recovering = context.routes.of_key(round_.keys[0]).warming
             first = round_.joint.choose(others, own if round_.answers else None, recovering)
+            # The others follow a refuser's answer, since they may be enough without it.
+            first = [others[0]] if awaits_refuser else first
             others, wanted = sorted(others, key=lambda node: node not in first), len(first)
         for node in others[:wanted]:
             self._ask(round_, node)
