@@ -5,7 +5,7 @@ at that time or after anything has happened; it then checks again what it waits 
 """
 
 import random
-from collections.abc import Callable, Container, Generator, Sequence
+from collections.abc import Callable, Collection, Generator, Sequence
 from itertools import count
 from math import inf
 from typing import Any, Final, TypeAlias, TypeVar
@@ -95,8 +95,8 @@ class OrderedLimits:
 
     @property
     def give_up_s(self) -> float:
-        """How long a batch is sent: a leader's commit may fail, and another node take over."""
-        return 2 * (self.timeout_s + LATE_S) + 2.0
+        """How long a transaction waits. After 5 s, redis-py would send it a second time."""
+        return max(4.0, 2 * self.timeout_s)
 
 
 @attrs.define
@@ -108,6 +108,7 @@ class OrderedCounts:
     unknown: int = 0
     commits: int = 0
     takeovers: int = 0
+    relayed: int = 0
     repeats: int = 0
     checkpoints: int = 0
     pages_loaded: int = 0
@@ -133,9 +134,11 @@ class Flows:
         wall_ms: the wall clock; the caller sets it.
         wary_until: by lost node, until when clients may fail to record tasks there; the same.
         owners_of: returns the owners of a key; none while they change, or are unknown.
-        may_lead: whether this node takes over when a leader asks it to; the caller sets it.
+        may_lead: whether this node takes over without a client of its own; the caller sets it.
         has_lua: whether it can run scripts; the same.
         hand_over_at: by database, when this node may ask another to lead again.
+        failed_at: when a request has last lacked a majority; the caller sets it.
+        disk_s: how long the last reply has waited for this node's disk alone; the same.
         reachable: the nodes that this one has a link to.
         requests: for the store; the caller takes them.
         messages: for nodes, also for this one, each with receiver and database; the same.
@@ -152,7 +155,7 @@ class Flows:
         limits: OrderedLimits,
         rng: random.Random,
         run_script: ScriptRunner,
-        reachable: Container[NodeId],
+        reachable: Collection[NodeId],
         counts: OrderedCounts,
     ) -> None:
         self.node: Final = node
@@ -167,6 +170,7 @@ class Flows:
         self.owners_of: Callable[[bytes], Sequence[NodeId]] = lambda _: ()
         self.may_lead = self.has_lua = True
         self.hand_over_at: Final[dict[int, float]] = {}
+        self.failed_at, self.disk_s = -inf, 0.0
         self.reachable: Final = reachable
         self.requests: list[ClientRequest | ListKeys] = []
         self.messages: list[tuple[NodeId, int, OrderedMessage]] = []
@@ -277,6 +281,10 @@ class Flows:
 
     def sleep(self, seconds: float) -> Flow[None]:
         """Wait, whatever happens."""
+        return self.wait_for(lambda: False, seconds)
+
+    def wait_for(self, is_done: Callable[[], object], seconds: float) -> Flow[None]:
+        """Wait for a condition, at most so long."""
         until = self.now + seconds
-        while self.now < until:
+        while not is_done() and self.now < until:
             yield until

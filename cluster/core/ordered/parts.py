@@ -2,12 +2,14 @@
 
 A message is a packed list whose first item is numbers: its tag, and then its own. A batch goes on
 with three lists of tickets. All other items are transactions or outcomes, each a packed list that
-begins with numbers, too.
+begins with numbers, too. Messages that 0.2.0 lacks follow an empty `WakePops`, so it ignores them.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import chain
-from typing import Final
+from typing import Any, Final
+
+import attrs
 
 from cluster.core.messages.ordered import OrderedPart
 from cluster.core.ordered.packing import (
@@ -23,9 +25,13 @@ from cluster.core.ordered.transactions import (
     BatchCommitted,
     BatchUnderWay,
     Ending,
+    LeaderProbe,
+    LeaderProbed,
     LeadInstead,
     NotLeading,
     OrderedMessage,
+    RecordsFailed,
+    Relayed,
     TookOver,
     Transaction,
     TransactionBatch,
@@ -40,7 +46,15 @@ PART_BYTES: Final = 48 * 1024
 PARTS_MAX: Final = 1 << 15
 """Enough for the largest transaction at the highest `--value-max`."""
 
-_BATCH, _COMMITTED, _UNDER_WAY, _NOT_LEADING, _WAKE, _TOOK_OVER, _LEAD_INSTEAD = range(1, 8)
+_BATCH, _COMMITTED, _UNDER_WAY, _WAKE, _RELAYED = 1, 2, 3, 5, 8
+_TAGS: Final[Mapping[type, int]] = {
+    BatchUnderWay: _UNDER_WAY, NotLeading: 4, WakePops: _WAKE, TookOver: 6, LeadInstead: 7,
+    LeaderProbe: 9, LeaderProbed: 10, RecordsFailed: 11,
+}  # fmt: skip
+"""The messages whose fields are numbers or, for `_LISTS`, one list of numbers."""
+_LISTS: Final = WakePops, LeaderProbe, RecordsFailed
+_CLASSES: Final[Mapping[int, Any]] = {tag: each for each, tag in _TAGS.items()}
+_IGNORED: Final = packed_numbers((_WAKE,))
 _NUMBERED_BYTES: Final = 16
 """Tag and number of a batch, which the contexts of its spans follow."""
 
@@ -70,17 +84,16 @@ def _items_of(message: OrderedMessage) -> list[bytes]:
     if isinstance(message, BatchCommitted):
         outcomes = map(written_outcome, message.outcomes)
         return [packed_numbers((_COMMITTED, message.number, message.last)), *outcomes]
-    if isinstance(message, BatchUnderWay):
-        return [packed_numbers((_UNDER_WAY, message.number))]
-    if isinstance(message, WakePops):
-        return [packed_numbers((_WAKE, *message.tickets))]
-    if isinstance(message, LeadInstead):
-        return [packed_numbers((_LEAD_INSTEAD, message.value_max, message.has_lua))]
-    return [packed_numbers((_TOOK_OVER if isinstance(message, TookOver) else _NOT_LEADING,))]
+    if isinstance(message, Relayed):
+        ends = message.origin.encode(), message.target.encode()
+        return [_IGNORED, packed_numbers((_RELAYED,)), *ends, *_items_of(message.message)]
+    tag, fields = _TAGS[type(message)], attrs.astuple(message, recurse=False)
+    numbers = packed_numbers((tag, *(fields[0] if isinstance(message, _LISTS) else fields)))
+    return [numbers] if tag < _RELAYED else [_IGNORED, numbers]
 
 
-def _message_in(data: bytes) -> OrderedMessage:
-    first, *items = unpacked(data)
+def _message_in(items: list[bytes], *, is_relayed: bool = False) -> OrderedMessage:
+    first, *items = items[1:] if items[0] == _IGNORED and items[1:] else items
     tag, *numbers = unpacked_numbers(first)
     if tag == _BATCH:
         left, confirmed, renewed = map(unpacked_numbers, items[:3])
@@ -90,17 +103,14 @@ def _message_in(data: bytes) -> OrderedMessage:
         return TransactionBatch(numbers[0], transactions, left, confirmed, renewed, traces)
     if tag == _COMMITTED:
         return BatchCommitted(numbers[0], [*map(outcome_in, items)], numbers[1])
-    if tag == _UNDER_WAY:
-        return BatchUnderWay(numbers[0])
-    if tag == _WAKE:
-        return WakePops(numbers)
-    if tag == _LEAD_INSTEAD:
-        return LeadInstead(numbers[0], bool(numbers[1]))
-    if tag == _NOT_LEADING:
-        return NotLeading()
-    if tag == _TOOK_OVER:
-        return TookOver()
-    raise UnpackError(f"no message has the tag {tag}")
+    if tag == _RELAYED and not is_relayed:
+        inner = _message_in(items[2:], is_relayed=True)
+        return Relayed(items[0].decode(), items[1].decode(), inner)
+    if (kind := _CLASSES.get(tag)) is None:
+        raise UnpackError(f"no message has the tag {tag}")
+    fields = [numbers] if kind in _LISTS else numbers[: len(attrs.fields(kind))]
+    message: OrderedMessage = kind(*fields)
+    return message
 
 
 def _written_transaction(each: Transaction) -> bytes:
@@ -163,8 +173,8 @@ class PartJoiner:
         if hash_of(whole := b"".join(data)) != part.checksum:
             raise UnpackError("a message has another checksum than it says")
         try:
-            return _message_in(whole)
-        except (ValueError, IndexError) as error:
+            return _message_in(unpacked(whole))
+        except (ValueError, IndexError, TypeError) as error:
             raise UnpackError(f"no message about an ordered database: {error}") from None
 
     def _joined(self, sender: NodeId, part: OrderedPart) -> Sequence[bytes] | None:

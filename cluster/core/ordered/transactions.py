@@ -166,9 +166,10 @@ class BatchCommitted:
 
 @attrs.frozen
 class BatchUnderWay:
-    """The leader has this batch, and works on it."""
+    """The leader has this batch, and works on it. `is_long`: it takes long, though nothing fails."""
 
     number: int
+    is_long: bool = False
 
 
 @attrs.frozen
@@ -183,7 +184,7 @@ class TookOver:
 
 @attrs.frozen
 class LeadInstead:
-    """The sender leads without a copy of the register. The receiver has one, and may take over.
+    """The sender leads, but stops or is slow to commit. The receiver may take over.
 
     It does not if it could execute less than the sender, whose abilities these are.
     """
@@ -199,6 +200,36 @@ class WakePops:
     tickets: Sequence[int]
 
 
+@attrs.frozen
+class LeaderProbe:
+    """Tests a way to the leader, and tells it the tickets of the pops that still sleep."""
+
+    tickets: Sequence[int]
+
+
+@attrs.frozen
+class LeaderProbed:
+    """The answer, by the same way. A relay gives it if it cannot reach the leader."""
+
+    is_reached: bool
+
+
+@attrs.frozen
+class RecordsFailed:
+    """Clients of the sender could not record the tasks with these tags."""
+
+    tags: Sequence[int]
+
+
+@attrs.frozen
+class Relayed:
+    """A message that travels through a third node."""
+
+    origin: str
+    target: str
+    message: "OrderedMessage"
+
+
 OrderedMessage: TypeAlias = (
     TransactionBatch
     | BatchCommitted
@@ -207,4 +238,8 @@ OrderedMessage: TypeAlias = (
     | TookOver
     | LeadInstead
     | WakePops
+    | LeaderProbe
+    | LeaderProbed
+    | RecordsFailed
+    | Relayed
 )
