@@ -6,7 +6,7 @@ from typing import Final
 
 from cluster.core.ring.waiting import waiting_advice, waiting_text
 from cluster.diagnosis.answers import ALIVE, Answer, ring_text
-from cluster.diagnosis.data_checks import check_data, lacks_ring, ring_advice
+from cluster.diagnosis.data_checks import check_data, lacks_ring, ring_advice, start_advice
 from cluster.diagnosis.findings import Finding, Survey, judged, named, nodes_that
 from cluster.diagnosis.node_answers import NodeAnswers
 from cluster.diagnosis.traffic_checks import check_traffic
@@ -85,9 +85,10 @@ def _members(statuses: Sequence[Answer], gone: Sequence[str]) -> Finding:
         hidden = "cannot be reached from here"
         headline = nodes_that(ids, hidden, hidden)
         return judged(check, wrong, advice, headline=headline, is_warning=True)
+    has_disks = any(each.body and each.body.get("disk") for each in statuses)
     advice = (
-        f"start {named(ids, ', ')} again with the same --node-id, on any machine; if a node still "
-        "runs, check that others can reach its --advertise, or restart it"
+        f"{start_advice(ids, has_disks=has_disks)}; if a node still runs, check that others can "
+        "reach its --advertise, or restart it"
     )
     away = f"; away, and owns nothing: {named(gone, ', ')}" if gone else ""
     well = named((each.member.id for each in statuses), ", ") + away

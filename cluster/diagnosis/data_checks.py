@@ -11,7 +11,7 @@ from cluster.client.control.answers import copies_per_key
 from cluster.core.values import quorum
 from cluster.diagnosis.answers import Answer, database_text, memory_of, span_text
 from cluster.diagnosis.findings import Finding, Survey, judged, named, nodes_that
-from cluster.diagnosis.node_answers import DAY_S, NodeAnswers, age_text
+from cluster.diagnosis.node_answers import DAY_S, HOUR_S, NodeAnswers, age_text
 from cluster.parsing.values import size_text
 
 LOSS_TOLD_S: Final = DAY_S
@@ -27,6 +27,9 @@ EXPIRY_WRONG_S: Final = 2 * DAY_S
 """Time before it expires at which it counts as wrong: afterwards, others refuse the node."""
 BEHIND_S: Final = 30.0
 """Age of changes that are not on the disk from which on that is wrong."""
+MARKER_BYTES: Final = 190
+MARKERS_MIN: Final = 1_000
+"""Memory for the marker of a removed page or an expired key, and how many are worth a warning."""
 UNKNOWN_PART: Final = 1e-6
 """Stands for an unknown share of the keys that the node does not report."""
 
@@ -38,7 +41,9 @@ def check_data(survey: Survey) -> Iterator[Finding]:
     yield _losses(nodes)
     if survey.databases is not None:
         yield _ordered(survey.databases)
+    yield from _scripts(nodes)
     yield _memory(nodes)
+    yield from _markers(nodes)
     if any(each.has_disk for each in nodes):
         yield _disks(nodes)
         yield _set_aside(nodes)
@@ -63,6 +68,15 @@ def _ordered(answer: Answer) -> Finding:
     return judged(
         "ordered databases", wrong, advice, well, headline=headline, is_warning=not damaged
     )
+
+
+def _scripts(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
+    """Check for nodes that have refused scripts, as those of Celery's workers."""
+    counts = {each.id: each.metric("scripts_without_lua_total") for each in nodes}
+    if seen := named(f"{node} has refused {count:.0f}" for node, count in counts.items() if count):
+        advice = "install it on all nodes (pip install lupa), and restart them one at a time"
+        headline = "Scripts are refused for lack of the extra `lua`"
+        yield judged("scripts can run", seen, advice, headline=headline)
 
 
 def lacks_ring(status: Answer) -> bool:
@@ -91,6 +105,14 @@ def ring_advice(survey: Survey) -> str:
     )
 
 
+def start_advice(ids: Sequence[str], *, has_disks: bool) -> str:
+    """Return advice about nodes that are away. Their disks may have the only copies of writes."""
+    where = (
+        " on the same --data-dir, or writes may be lost, and" if has_disks else ", on any machine,"
+    )
+    return f"start {named(ids, ', ')} again{where} with the same --node-id"
+
+
 def _share(part: float) -> str:
     """Return a share of all keys in words."""
     if part >= 1:
@@ -111,7 +133,7 @@ def _quorums(nodes: Sequence[NodeAnswers], founding: str) -> Finding:
     names = named(node.away, ", ")
     advice = "wait until the nodes that have restarted have their replicas: hypercache status"
     if names:
-        advice = f"start {names} again, on any machine, with the same --node-id"
+        advice = start_advice(node.away, has_disks=any(each.has_disk for each in nodes))
         if any(map(_has_copies, nodes)):
             advice += "; meanwhile --consistency ONE reads from the remaining replicas"
         if all(each.has_disk for each in nodes if _is_owner(each)):
@@ -129,7 +151,7 @@ def _advice_with_disks(node: NodeAnswers, nodes: Sequence[NodeAnswers], starting
     """Add to the advice about absent owners that a majority with disks serves without them."""
     copies = copies_per_key(node.ring)
     if copies - len(node.away) < quorum(copies):
-        return f"{starting}; a majority of the owners of each key is enough, with their --data-dir"
+        return f"{starting}; a majority of the owners of each key is enough"
     if any(map(_has_copies, nodes)):  # this was no full stop
         return starting
     return (
@@ -231,6 +253,32 @@ def _memory(nodes: Sequence[NodeAnswers]) -> Finding:
         headline=headline,
         is_warning=refused < 1 and share < EVICTED_SHARE_MAX,
     )
+
+
+def _markers(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
+    """Say how soon markers fill the memory, since none is purged while an owner is away.
+
+    The oldest hint tells for how long that is so. Earlier markers count, too, so it errs early.
+    """
+    seen, away_s = [], max(each.metric("hints_oldest_age_seconds") for each in nodes)
+    for each in [node for node in nodes if node.away and "ordered_records" in node.status]:
+        status = each.status
+        others = status["keys"] + status["ordered_records"] + each.metric("tombstones")
+        if (count := int(status["records"] - others)) >= MARKERS_MIN:
+            rate = count * MARKER_BYTES / (away_s or each.uptime_s)
+            left = age_text(max(0, status["memory_max"] - memory_of(status)) / rate)
+            seen.append(
+                f"{each.id} holds {size_text(count * MARKER_BYTES)}, gains about "
+                f"{size_text(int(rate * HOUR_S))} an hour, and "
+                + (f"reaches --memory-max in {left}" if status["memory_max"] else "has no limit")
+            )
+    advice = (
+        "start the owners that are away, or remove them (hypercache plan remove); until then, "
+        "only nodes with --memory-max and --eviction lfu drop markers to make room"
+    )
+    headline = "Markers of expired keys and pages pile up while an owner is away"
+    if seen:
+        yield judged("markers are purged", named(seen), advice, headline=headline, is_warning=True)
 
 
 def _is_nearly_full(node: NodeAnswers) -> bool:

@@ -27,6 +27,8 @@ METRICS: Final = (
     "connections",
     "connections_max",
     "clock_offset_seconds",
+    "tombstones",
+    "scripts_without_lua_total",
     "resp_transactions_total",
     "ordered_unprotected_pops_total",
 )

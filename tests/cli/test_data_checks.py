@@ -147,6 +147,22 @@ def test_owners_without_a_disk_are_named_if_others_have_one():
     assert seen.startswith("there is no --data-dir on n2, so")
 
 
+def test_markers_that_pile_up_while_an_owner_is_away():
+    def seen(states="alive alive dead", tombstones=0, memory_max=0):
+        metrics = {"hints_oldest_age_seconds": 600, "tombstones": tombstones}.items()
+        held = {"records": 55_300, "keys": 10, "ordered_records": 100, "memory_bytes": 40 * MIB}
+        return [x[1] for x in found(seen_by("n1", states, metrics, memory_max=memory_max, **held))]
+
+    assert seen() == ["n1 holds 10.0 MiB, gains about 60.0 MiB an hour, and has no limit"]
+    assert seen(memory_max=220 * MIB)[0].endswith("reaches --memory-max in 3 h")
+    assert seen("alive alive alive") == seen(tombstones=55_000) == []
+
+
+def test_scripts_that_were_refused():
+    [(word, seen, advice)] = found(seen_by("n2", metrics=[("scripts_without_lua_total", 68)]))
+    assert (word, seen, "pip install lupa" in advice) == ("WRONG", "n2 has refused 68", True)
+
+
 def test_records_that_were_set_aside():
     [(word, seen, advice)] = found(on_disks("n2", disk=DISK | {"set_aside_bytes": 3 * MIB}))
     assert (word, seen.endswith("in .old files on n2 (3.0 MiB)")) == ("LOOK", True)
@@ -161,7 +177,7 @@ def test_after_a_full_stop_a_majority_with_disks_needs_no_other_owner():
         return found(with_fields(asked, **{each.id: {"warming": 512} for each in NODES}))[0][2]
 
     assert advice("alive alive dead").startswith("wait: a majority of the owners serves by itself")
-    assert advice("alive dead dead").startswith("start n2, n3 again")
+    assert advice("alive dead dead").startswith("start n2, n3 again on the same --data-dir")
     assert "a majority of the owners of each key is enough" in advice("alive dead dead")
 
 
