@@ -35,6 +35,9 @@ at the first one is on its disk at the second one, and a purged delete cannot be
 If the owner has restarted in between, it has pulled the delete again (`complete_at`).
 """
 
+BUSY_TURNS: Final = 120
+"""Ordered databases count as written for so many turns after a reply has waited for one."""
+
 CEILING_MS: Final = 5_000
 """How far the ceiling is saved ahead of the clock. Copies that may have lost writes get their votes
 no earlier than this after a crash; locks wait for a disk that is this far behind."""
@@ -122,9 +125,12 @@ class JournalLedger:
         if sets_aside or asked.is_incomplete:
             unsaved.note_partitions(range(table.partitions))
         again_from, begins_again = asked.again_from, False
+        is_busy = bool(held.reserved) and self.turn < self.awaited_turn + BUSY_TURNS
         if unsaved.partitions == table.partitions:
             again_from, begins_again = table.partitions, True
-        elif again_from is None and is_due(asked.journal_bytes, *sizes, is_full=asked.is_full):
+        elif again_from is None and is_due(
+            asked.journal_bytes, *sizes, is_full=asked.is_full, is_busy=is_busy
+        ):
             again_from, begins_again = 0, True
         if again_from is not None:
             again = next_partitions(table, again_from, saved_at_once(*sizes))

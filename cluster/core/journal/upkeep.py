@@ -25,6 +25,11 @@ are there. Headers of frames and records, and the changes of a turn, come on top
 SMALL_BYTES: Final = 4 << 20
 """A journal that is no larger than this is left alone."""
 
+SPARE: Final = 4
+SPARE_BYTES_MAX: Final = 256 << 20
+"""While ordered databases are written, it may take so many times the table more, up to these bytes.
+They replace pages all the time, and within `LIMIT` each byte of that makes it save three again."""
+
 AGAIN_RECORDS: Final = 20_000
 AGAIN_BYTES: Final = 8 << 20
 """How much is saved again in each turn, at least: so many records, or fewer if they are larger than
@@ -62,12 +67,18 @@ class Sizes(Protocol):
 
 
 def is_due(
-    journal_bytes: int, records: int, table_bytes: int, changed: int, *, is_full: bool = False
+    journal_bytes: int,
+    records: int,
+    table_bytes: int,
+    changed: int,
+    *,
+    is_full: bool = False,
+    is_busy: bool = False,
 ) -> bool:
     """Whether the journal should be saved again now; see `saved_at_once`.
 
     On a disk that `is_full` it should once most keys have changed, as when they were deleted: that
-    takes little more room than the changes do, and frees all the rest.
+    takes little more room than the changes do, and frees all the rest. For `is_busy`, see `SPARE`.
     """
     if is_full and 2 * changed > records and journal_bytes > table_bytes:
         return True
@@ -75,7 +86,8 @@ def is_due(
         return False
     meanwhile = changed / saved_at_once(records, table_bytes, changed)
     to_write = table_bytes * (1 + meanwhile + changed / max(1, records))
-    return journal_bytes + to_write > LIMIT * table_bytes
+    spare_bytes = min(SPARE * table_bytes, SPARE_BYTES_MAX) if is_busy and not is_full else 0
+    return journal_bytes + to_write > LIMIT * table_bytes + spare_bytes
 
 
 def next_partitions(table: Sizes, first: int, records: int) -> range:
