@@ -39,7 +39,7 @@ class Head:
         leader: the node that has taken over last; empty: none has.
         root: of the tree.
         tail: the changes that the tree lacks; see `rows`.
-        keep_until_ms: no page is removed before this time of the wall clock, for a backup.
+        keep_until_ms: until this time of the wall clock, a backup may need earlier pages.
         numbers: of the last batch of each node, the least recent first.
         forgotten: the highest number that was dropped from these.
     """

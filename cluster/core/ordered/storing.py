@@ -1,11 +1,10 @@
 """The register and the pages of one database, as keys of the store.
 
-A page that is larger than a value lies in several keys. Its id is 8 random bytes of the checkpoint
-that wrote it, its number there, and the number of its parts. A key is that id and the number of the
-part. Numbers have 4 bytes.
+A page that is larger than a value lies in several keys. Its id is its name of 12 bytes, and the
+number of its parts. A key is that id and the number of the part. These numbers have 4 bytes.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from cluster.core.key_limits import ROUND_KEYS_MAX
@@ -26,13 +25,14 @@ REQUEST_BYTES_MIN: Final = 16 * 1024
 """A request has as many bytes as the largest value, within these bounds, to fit a frame."""
 READ_KEYS_MAX: Final = 64
 LISTING_S: Final = 600.0
-NAME_BYTES: Final = 8
+NAME_BYTES: Final = 12
 REPEAT_S: Final = 1.0
 REPEAT_PAUSE_S: Final = 0.05
 """How long and how often a refused commit is repeated. A link that is dialled again, or a moment of
 overload, should not cost a leader its cached pages, and its clients their watches."""
 
 _NOT_NOW: Final = frozenset((FailureCode.UNAVAILABLE, FailureCode.OVERLOADED))
+_REPLACED: Final = "another node has taken over"
 _NUMBER_BYTES: Final = 4
 _BYTES: Final = bytes((rec.BYTES,))
 _AT_ONCE_MS: Final = 1
@@ -51,6 +51,25 @@ class LostPageError(StoreFailedError):
     """Raised if a page does not exist: a later leader has removed it, or it is lost."""
 
 
+class PageNames:
+    """Names the pages of one leader, counting up from a random number."""
+
+    def __init__(self, flows: Flows) -> None:
+        self._value_max: Final = flows.limits.value_max
+        self._first = self._last = flows.rng.getrandbits(8 * NAME_BYTES - 1)
+
+    def new_id(self, size_bytes: int) -> PageId:
+        """The id of a new page."""
+        self._last += 1
+        parts = -(-size_bytes // self._value_max)
+        return self._last.to_bytes(NAME_BYTES) + parts.to_bytes(_NUMBER_BYTES)
+
+    def is_after(self, page_id: PageId, root: PageId) -> bool:
+        """Whether this leader has named a page after a root, whose tree thus lacks it."""
+        name, top = int.from_bytes(page_id[:NAME_BYTES]), int.from_bytes(root[:NAME_BYTES])
+        return self._first < name <= self._last and not name <= top <= self._last
+
+
 class DatabaseStore:
     """Flows that read and write one database. All raise `StoreFailedError`."""
 
@@ -64,9 +83,11 @@ class DatabaseStore:
 
     def read_head(self) -> Flow[Head]:
         """Read the last commit."""
+        return self.head_in((yield from self._read()).records[0])
+
+    def _read(self) -> Flow[Any]:
         request_id, deadline = self._flows.new_request()
-        reply = _checked((yield Read(request_id, Level.LINEARIZABLE, deadline, [self._register])))
-        return self.head_in(reply.records[0])
+        return _checked((yield Read(request_id, Level.LINEARIZABLE, deadline, [self._register])))
 
     def head_in(self, record: bytes | None) -> Head:
         """The commit that a record of the register holds."""
@@ -86,18 +107,30 @@ class DatabaseStore:
 
     def commit(self, stamp: Stamp, head: Head) -> Flow[Stamp]:
         """Replace the head if the register still has a stamp; returns its new one."""
-        body, until, reply = _BYTES + head.written(), self._flows.now + REPEAT_S, None
-        while reply is None:
+        body = _BYTES + head.written()
+        reply = yield from self._again(
+            lambda: self._change(AtomicKind.REPLACE, body, b"\0" + stamp)
+        )
+        if not reply.stamps[0]:
+            raise StoreFailedError(_REPLACED)
+        new: Stamp = reply.stamps[0]
+        return new
+
+    def confirm(self, stamp: Stamp) -> Flow[None]:
+        """Check that the register still has a stamp, without a write."""
+        (record,) = (yield from self._again(self._read)).records
+        if record is None or rec.value_stamp_of(record) != stamp:
+            raise StoreFailedError(_REPLACED)
+
+    def _again(self, ask: Callable[[], Flow[Any]]) -> Flow[Any]:
+        until = self._flows.now + REPEAT_S
+        while True:
             try:
-                reply = yield from self._change(AtomicKind.REPLACE, body, b"\0" + stamp)
+                return (yield from ask())
             except StoreFailedError as error:
                 if error.code not in _NOT_NOW or self._flows.now >= until:
                     raise
-                yield from self._flows.sleep(REPEAT_PAUSE_S)
-        if not reply.stamps[0]:
-            raise StoreFailedError("another node has taken over")
-        new: Stamp = reply.stamps[0]
-        return new
+            yield from self._flows.sleep(REPEAT_PAUSE_S)
 
     def _change(self, kind: AtomicKind, body: bytes, condition: bytes = b"") -> Flow[Any]:
         request_id, deadline = self._flows.new_request()
@@ -107,11 +140,6 @@ class DatabaseStore:
         )
 
     # ------------------------------------------------------------------ pages
-
-    def page_id(self, checkpoint: bytes, number: int, size_bytes: int) -> PageId:
-        """The id of a new page."""
-        parts = -(-size_bytes // self._value_max)
-        return checkpoint + number.to_bytes(_NUMBER_BYTES) + parts.to_bytes(_NUMBER_BYTES)
 
     def keys_of(self, page_id: PageId) -> list[bytes]:
         """The keys in which a page lies."""

@@ -228,6 +228,7 @@ def sweep_without_commit(self, swept=leader._Term._swept):
     ("owner", "name", "bug"),
     [
         (DatabaseStore, "commit", commit_without_condition),
+        (DatabaseStore, "confirm", lambda *_: iter(())),
         (leader._Term, "_repeat", repeat_by_executing),
         (leader._Term, "_swept", sweep_without_commit),
         (space.DatabaseSpace, "sweep_soon", lambda *_: None),

@@ -2,15 +2,15 @@
 
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
-from itertools import count
 from math import inf
 from typing import Final, TypeVar
 
 from cluster.core.ordered.flows import Flow, Flows
 from cluster.core.ordered.head import Head
+from cluster.core.ordered.leading.backups import KeptPages
 from cluster.core.ordered.leading.space import REMOVE_AFTER_S, DatabaseSpace
 from cluster.core.ordered.rows import Rows
-from cluster.core.ordered.storing import NAME_BYTES, DatabaseStore, LostPageError, StoreFailedError
+from cluster.core.ordered.storing import DatabaseStore, LostPageError, PageNames, StoreFailedError
 from cluster.core.ordered.tree import MissingPagesError, PageCache, PageId, TreeRewrite
 
 T = TypeVar("T")
@@ -89,6 +89,7 @@ class Checkpoints(LoadedTree):
 
     Attributes:
         damage: why no checkpoint can be made until the database is flushed; empty: one can.
+        kept: the pages that backups need.
     """
 
     def __init__(
@@ -96,6 +97,8 @@ class Checkpoints(LoadedTree):
     ) -> None:
         super().__init__(flows, store, head)
         self._space: Final = space
+        self._names: Final = PageNames(flows)
+        self.kept: Final = KeptPages(flows, head, self._names, store.page_of)
         self.damage = ""
         self._replaced: list[PageId] = []
         """By checkpoints whose root is not committed yet."""
@@ -113,10 +116,10 @@ class Checkpoints(LoadedTree):
             self._space.sweep_soon(REMOVE_AFTER_S)
         self._flows.nudge()
 
-    def take_replaced(self) -> list[PageId]:
-        """Return the pages that are unused once the present root is committed."""
+    def take_replaced(self) -> list[bytes]:
+        """Return the keys of the pages that are unused once the present root is committed."""
         replaced, self._replaced = self._replaced, []
-        return replaced
+        return [key for each in replaced for key in self._store.keys_of(each)]
 
     def unused_among(self, keys: Sequence[bytes]) -> Flow[list[bytes]]:
         """Return those keys of pages that are unused once the present root is committed."""
@@ -156,17 +159,14 @@ class Checkpoints(LoadedTree):
     def _checkpoint(self) -> Flow[None]:
         rows, store = self.rows, self._store
         root, all_changes, clears = rows.root, rows.changes(), rows.clears
-        name, numbers = self._flows.rng.randbytes(NAME_BYTES), count()
         changed_at, self._changed_at, self._is_running = self._changed_at, inf, True
-
-        def new_id(size_bytes: int) -> PageId:
-            return store.page_id(name, next(numbers), size_bytes)
-
         try:
             changes = yield from self._loaded_among(root, all_changes)
             if len(changes) < len(all_changes):
                 self._changed_at = -inf
-            new = TreeRewrite(self._cache, root, changes, self._flows.limits.page_bytes, new_id)
+            new = TreeRewrite(
+                self._cache, root, changes, self._flows.limits.page_bytes, self._names.new_id
+            )
             self._writing = [*new.written]
             self._space.is_full = not (yield from store.has_room())
             yield from store.save(new.written)

@@ -33,7 +33,6 @@ class DatabaseSpace:
 
     Attributes:
         is_full: whether the owners had no room when they were last asked.
-        keep_until_ms: no page is removed before this time.
         listed: the keys of all pages, while they wait for the leader; else None.
     """
 
@@ -44,21 +43,18 @@ class DatabaseSpace:
         self._sweep_at = inf
         self._is_leading = False
         self.is_full = False
-        self.keep_until_ms = 0
         self.listed: Sequence[bytes] | None = None
         for flow in (self._remove(), self._list(), self._look_for_room()):
             flows.start(flow)
 
-    def begin(self, keep_until_ms: int) -> None:
+    def begin(self) -> None:
         """This node has taken over."""
-        self._is_leading, self.keep_until_ms = True, keep_until_ms
+        self._is_leading = True
         self.sweep_soon()
 
     def end(self) -> None:
-        """It leads no longer. So it cannot know how long a backup still needs old pages."""
+        """It leads no longer."""
         self._is_leading = False
-        if self.keep_until_ms > self._flows.wall_ms:
-            self._unused.clear()
 
     def sweep_soon(self, within_s: float = SWEEP_SOON_S) -> None:
         """Note that there may be unused pages that nobody knows of."""
@@ -78,15 +74,13 @@ class DatabaseSpace:
             self._flows.nudge()
 
     def _remove(self) -> Flow[None]:
-        flows, unused, was_kept = self._flows, self._unused, False
+        flows, unused = self._flows, self._unused
         while True:
             if not unused or unused[0][0] > flows.now:
                 yield unused[0][0] if unused else inf
                 continue
-            if was_kept and self.keep_until_ms <= flows.wall_ms:
-                yield from self._read_keep()
-            keys, was_kept = list[bytes](), self.keep_until_ms > flows.wall_ms
-            while unused and unused[0][0] <= flows.now and not was_kept:
+            keys = list[bytes]()
+            while unused and unused[0][0] <= flows.now:
                 keys.append(unused.popleft()[1])
             try:
                 yield from self._store.remove(keys)
@@ -94,17 +88,6 @@ class DatabaseSpace:
                 flows.lines.append(("warning", f"unused pages cannot be removed now: {error}"))
                 self.sweep_soon()
             yield from flows.sleep(REMOVE_AFTER_S)
-
-    def _read_keep(self) -> Flow[None]:
-        """An idle leader does not notice a successor, at which a backup may keep pages longer."""
-        try:
-            head = yield from self._store.read_head()
-        except StoreFailedError as error:
-            self._flows.lines.append(("warning", f"unused pages cannot be removed now: {error}"))
-            self._unused.clear()
-            self.sweep_soon()
-        else:
-            self.keep_until_ms = max(self.keep_until_ms, head.keep_until_ms)
 
     def _list(self) -> Flow[None]:
         flows = self._flows

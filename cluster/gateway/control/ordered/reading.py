@@ -27,8 +27,8 @@ T = TypeVar("T")
 
 KEEP_S: Final = 20.0
 KEEP_AGAIN_S: Final = 5.0
-"""How long the pages of an export stay after a request, and how often that is prolonged. The pages
-that a busy database replaces meanwhile take memory, so this is short."""
+"""How long the pages of an export stay after a request, and how often that is prolonged. This is
+short, since those of an export that is given up take memory meanwhile."""
 EXPORTS_MAX: Final = 16
 """Commits that are remembered; beyond that, the export that has asked longest ago fails."""
 CACHE_BYTES: Final = 32 << 20
@@ -53,6 +53,8 @@ class _Export:
     database: int
     snapshot: Snapshot
     kept_at: float
+    last: tuple[Any, Any] = None, None
+    """Its last request and answer, for a repeat after its pages are gone."""
 
 
 def database_in(given: Arguments) -> int:
@@ -137,8 +139,11 @@ class OrderedTopics:
         if export is None or export.database != database:
             raise InvalidValue(f"{self._node.node_id} knows this export no more: begin again")
         self._exports[name] = export
+        request, root = (cursor, given.asker.within(given.raw("prefix"))), export.snapshot.head.root
+        if export.last[0] == request:
+            return export.last[1]
         if now >= export.kept_at + KEEP_AGAIN_S:
-            await ask(self._node, "ordered", ReadHead(database, KEEP_S), timeout_s)
+            await ask(self._node, "ordered", ReadHead(database, KEEP_S, name, root), timeout_s)
             export.kept_at = now
         is_seen = seen_by(given.asker, database, given.raw("prefix"))
         loading = export.snapshot.pieces(cursor, is_seen, self._weight_max)
@@ -151,12 +156,16 @@ class OrderedTopics:
             ) from None
         self._cache.trim(0 if page.cursor is None else CACHE_BYTES)
         pieces = [each.written() for each in page.pieces]
-        return {"export": name, "pieces": pieces, "cursor": page.cursor and page.cursor.hex()}
+        answer = {"export": name, "pieces": pieces, "cursor": page.cursor and page.cursor.hex()}
+        if page.cursor is None:
+            export.last = request, answer
+            await ask(self._node, "ordered", ReadHead(database, 0.0, name, root), timeout_s)
+        return answer
 
     async def _begin_export(self, database: int, timeout_s: float) -> str:
         environment = self._node.environment
         name, now = environment.entropy(_ID_BYTES).hex(), environment.now()
-        head = await ask(self._node, "ordered", ReadHead(database, KEEP_S), timeout_s)
+        head = await ask(self._node, "ordered", ReadHead(database, KEEP_S, name), timeout_s)
         snapshot = Snapshot(self._cache, head, environment.wall_ms())
         self._exports[name] = _Export(database, snapshot, now)
         if len(self._exports) > EXPORTS_MAX:
