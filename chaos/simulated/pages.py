@@ -30,8 +30,9 @@ def hasten_sweeps(life: Life, *, ends_waits: bool) -> None:
             sender._flows.wary_until.clear()  # noqa: SLF001
             for pop in sender.confirmations._delivered.values():  # noqa: SLF001
                 pop.record_until = -inf
-        if ends_waits and space is not None:
-            space.keep_until_ms = 0
+        if ends_waits and sender.leader and (term := sender.leader._term):  # noqa: SLF001
+            for backup in term._tree.kept._backups.values():  # noqa: SLF001
+                backup.until_ms = 0
 
 
 async def held_pages(lives: list[Life], database: int) -> HeldPages:

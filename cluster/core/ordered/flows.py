@@ -23,7 +23,7 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.ordered.transactions import OrderedMessage, TransactionBatch
 from cluster.core.redis.answers import Answer
-from cluster.core.values import NodeId
+from cluster.core.values import Level, NodeId
 
 T = TypeVar("T")
 
@@ -31,8 +31,6 @@ LATE_S: Final = 1.0
 """How long after its deadline a reply may still come."""
 WAIT_MIN_S: Final = 0.001
 """Shorter waits are not traced."""
-
-_REQUEST_NAMES: Final[dict[type, str]] = {Atomic: "Commit", Read: "LoadPages"}
 
 
 @attrs.frozen
@@ -267,7 +265,8 @@ class Flows:
             self._asking[wanted.request_id] = flow, wanted.deadline + LATE_S
             self.requests.append(wanted)
             for batch in self.serving.get(flow, ()):
-                name = _REQUEST_NAMES.get(type(wanted), "SavePages")
+                is_head = getattr(wanted, "level", None) is Level.LINEARIZABLE
+                name = "Commit" if is_head else "LoadPages" if type(wanted) is Read else "SavePages"
                 link = chain_of(self.session, wanted.request_id)
                 self.record("attempt", name, batch.number, link, self.node, 0.0)
                 if batch.traces and isinstance(wanted, Atomic | Read | Write):

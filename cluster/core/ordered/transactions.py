@@ -34,7 +34,9 @@ class TransactionKind(enum.IntEnum):
     POP_LAST = 6
     """The same when its time is over: it does not wait again."""
     KEEP_PAGES = 7
-    """There is no command: no page is removed for `keep_ms`."""
+    """There is no command: the pages of a backup stay for `keep_ms`; 0 ends it. `watched` has its
+    name and its root. If that is empty, it begins, and the answer is its head. Leaders of 0.2.0
+    keep all pages, and give no answer."""
 
 
 POPS: Final = frozenset((TransactionKind.POP, TransactionKind.POP_AGAIN, TransactionKind.POP_LAST))

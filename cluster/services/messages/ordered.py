@@ -68,10 +68,15 @@ class RecordFailed:
 
 @attrs.frozen
 class ReadHead(Request[Head]):
-    """Asks for the last commit of a database, whose pages then stay for at least `keep_s`."""
+    """Asks for the last commit of a database, whose pages then stay for at least `keep_s`.
+
+    A `backup` names itself, and from its second request on its `root`. It ends without `keep_s`.
+    """
 
     database: int
     keep_s: float = 0.0
+    backup: str = ""
+    root: bytes = b""
 
 
 @attrs.frozen

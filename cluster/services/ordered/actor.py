@@ -25,7 +25,7 @@ from cluster.core.ordered.flows import (
     OrderedLimits,
     ScriptRunner,
 )
-from cluster.core.ordered.head import VALUE_BYTES_MIN
+from cluster.core.ordered.head import VALUE_BYTES_MIN, head_of
 from cluster.core.ordered.packing import UnpackError
 from cluster.core.ordered.sender import PendingTransaction
 from cluster.core.ordered.storing import DatabaseStore, StoreFailedError, used_databases
@@ -259,11 +259,19 @@ class OrderedActor(Behaviour[Any]):
 
     def _on_read_head(self, ctx: Context[Any], read: ReadHead) -> None:
         reply, flow = ctx.take_reply(), DatabaseStore(self._flows, read.database).read_head()
-        if not read.keep_s:
+        if not (read.keep_s or read.backup):
             self._read(reply, flow)
             return
+
+        def answer(outcome: TransactionOutcome) -> None:
+            if outcome.answers:
+                reply.send(head_of(outcome.answers[0]))
+            else:
+                self._read(reply, flow)
+
         keep = Transaction((), TransactionKind.KEEP_PAGES, keep_ms=int(1000 * read.keep_s))
-        self._submit(RunTransaction(read.database, keep), reply, lambda _: self._read(reply, flow))
+        keep.watched = {read.backup.encode(): read.root} if read.backup else {}
+        self._submit(RunTransaction(read.database, keep), reply, answer)
 
     def _on_read_pages(self, ctx: Context[Any], read: ReadPages) -> None:
         self._read(ctx.take_reply(), DatabaseStore(self._flows, read.database).load(read.ids))

@@ -9,7 +9,7 @@ from chaos.world import ordered
 from cluster.core.eviction import victims
 from cluster.core.ordered.commands import combinations
 from cluster.core.ordered.head import Head
-from cluster.core.ordered.leading import leader, redelivery, space
+from cluster.core.ordered.leading import backups, leader, redelivery, space
 from cluster.core.ordered.leading.checkpoints import Checkpoints
 from cluster.core.ordered.leading.execution import Executor
 from cluster.core.ordered.leading.waiters import Waiters
@@ -112,4 +112,4 @@ def backups_lack_the_tail():
 
 
 def backups_keep_no_pages():
-    return patch.object(leader, "KEEP_MS_MAX", 0)
+    return patch.object(backups, "KEEP_MS_MAX", 0)

@@ -1,8 +1,9 @@
 """The leader of a database, from its takeover to the first commit that fails.
 
 It executes all batches that wait, replaces the register if nobody else has written it since, and
-only then answers. It does so for reads, too. So all that a client learns comes from an unbroken
-chain of commits, and it does no harm if several nodes believe that they lead.
+only then answers. If they have changed nothing, it reads the register instead, and checks that
+nobody else has written it. So all that a client learns comes from an unbroken chain of commits, and
+it does no harm if several nodes believe that they lead.
 
 The number of each node's last batch is committed with it, and so are the answers of its writes. So
 any later leader answers that batch again without executing it again.
@@ -49,7 +50,6 @@ UPKEEP_MAX_S: Final = 60.0
 """The longest wait for an expiry, since the wall clock may be set meanwhile."""
 HAND_OVER_S: Final = 10.0
 """The least time between two requests to lead instead, since that owner may fail to."""
-KEEP_MS_MAX: Final = 600_000
 
 _ANSWERS: Final = b"\0a"
 """The prefix of the rows that hold the outcomes of each node's last batch."""
@@ -199,7 +199,7 @@ class _Term:
         self._suspicion = ""
         """A page was missing. It is lost if the next commit shows that this node still leads."""
         self._clears = 0
-        space.begin(head.keep_until_ms)
+        space.begin()
         tail_bytes = min(flows.limits.checkpoint_bytes, self._tail_bytes_max() // 2)
         self._checkpoints: Final = flows.start(self._tree.run(tail_bytes))
 
@@ -221,7 +221,7 @@ class _Term:
             return -inf
         if self._tree.damage and not self.damage:
             return -inf
-        return min(self._upkeep_at, self.executor.waiters.due_at)
+        return min(self._upkeep_at, self.executor.waiters.due_at, self._tree.kept.due_at)
 
     # ------------------------------------------------------------------ batches
 
@@ -298,9 +298,7 @@ class _Term:
 
     def _run(self, node: NodeId, transaction: Transaction) -> Flow[TransactionOutcome]:
         if transaction.kind is TransactionKind.KEEP_PAGES:
-            until_ms = self._flows.wall_ms + min(transaction.keep_ms, KEEP_MS_MAX)
-            self._space.keep_until_ms = max(self._space.keep_until_ms, until_ms)
-            return TransactionOutcome(Ending.DONE)
+            return TransactionOutcome(Ending.DONE, self._tree.kept.keep(transaction))
         if self._tree.damage and transaction.may_write and not _flushes(transaction):
             return _refused(self._tree.damage)
         run = partial(self.executor.run, node, transaction, is_full=self._space.is_full)
@@ -326,14 +324,17 @@ class _Term:
         yield from self._tree.shorten_tail(self._tail_bytes_max())
         unused = yield from self._swept()
         suspicion, self._suspicion = self._suspicion or self._tree.damage, ""
-        if has_answers or has_changed or unused or suspicion or head.root != self._rows.root:
-            replaced = self._tree.take_replaced()
+        kept, began_ms = self._tree.kept, flows.wall_ms
+        is_new = head.root != self._rows.root or head.keep_until_ms < kept.until_ms
+        if has_changed or is_new or kept.due_at <= flows.now:
+            unused += self._tree.take_replaced()
             head.root, head.tail = self._rows.root, self._rows.tail()
-            head.keep_until_ms = self._space.keep_until_ms
+            head.keep_until_ms = kept.until_ms
             self._stamp = yield from self._store.commit(self._stamp, head)
             flows.counts.commits += 1
-            self._space.add_pages(replaced)
-            self._space.add_keys(unused)
+        elif has_answers or unused or suspicion:
+            yield from self._store.confirm(self._stamp)
+        self._space.add_keys(kept.committed(unused, began_ms))
         if suspicion and not self.damage:
             self.damage = suspicion
             flows.lines.append(("error", f"ordered database {self._database}: {suspicion}"))
