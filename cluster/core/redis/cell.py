@@ -41,7 +41,7 @@ TOO_LARGE: Final = Problem(
     "ERR the value would have more bytes than nodes store (--value-max)", is_limit=True
 )
 MEMBERS_MAX: Final = 10_000
-"""Most members of a collection: each command reads all of them, which takes some 10 ms."""
+"""Most members of a collection: each command reads all of them, which takes some ms."""
 TOO_MANY: Final = Problem(
     f"ERR a list, hash or set has at most {MEMBERS_MAX} members here", is_limit=True
 )

@@ -10,14 +10,16 @@ Each is one record, packed by msgpack, so that clients of the SDK read ordinary 
 | sorted set | a dict from bytes to float |
 
 Only these forms are read here; other lists and dicts of the SDK are no collections of Redis. An
-empty collection does not exist: its key is deleted. See the specification of msgpack for the
-formats. `interface` explains the methods of the collections.
+empty collection does not exist: its key is deleted. `interface` explains their methods.
 """
 
 import random
-import struct
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Final, TypeAlias, TypeVar
+from itertools import islice
+from types import NoneType
+from typing import Any, Final, TypeAlias, TypeVar
+
+import msgpack
 
 from cluster.core.storage.record import MSGPACK
 from cluster.core.values import CoreError
@@ -99,6 +101,18 @@ class SortedSet(_Names[float]):
         found = [(score, name) for name, score in self.items() if least <= score <= most]
         return sorted(found, reverse=is_reversed)
 
+    def count(self, least: float, most: float) -> int:
+        """How many members `by_score` would give."""
+        return sum([least <= score <= most for score in self.values()])
+
+    def rank(self, name: bytes, score: float) -> int:
+        """The place of a member."""
+        return sum(map((score, name).__gt__, zip(self.values(), self, strict=True)))
+
+    def part(self, places: range) -> list[Ranked]:
+        """The members at these places."""
+        return sorted(zip(self.values(), self, strict=True))[places.start : places.stop]
+
     def by_name(self, start: bytes, stop: bytes | None, *, is_reversed: bool) -> list[Ranked]:
         """The members within a range of names."""
         names = [name for name in self if start <= name and (stop is None or name < stop)]
@@ -110,20 +124,17 @@ Collection: TypeAlias = list[bytes] | Hash | Set | SortedSet
 TYPE_NAMES: Final[Mapping[type, str]] = {List: "list", Hash: "hash", Set: "set", SortedSet: "zset"}
 """The answers to TYPE."""
 
-_NIL: Final = 0xC0
-_FLOAT: Final = 0xCB
-_BIN: Final = {0xC4: 1, 0xC5: 2, 0xC6: 4}
+_BY_VALUES: Final[Mapping[type, type[Hash | Set | SortedSet]]] = {
+    bytes: Hash, NoneType: Set, float: SortedSet,
+}  # fmt: skip
 _LONG: Final = {0xDC: 2, 0xDD: 4, 0xDE: 2, 0xDF: 4}
-"""Sizes of the lengths that follow these bytes: of texts; of lists, then dicts."""
+"""Sizes of the lengths that follow these bytes: of lists, then dicts."""
 _MAPS: Final = (0xDE, 0xDF)
 _SMALL: Final = range(0x80, 0xA0)
 """First bytes of dicts and lists of up to `_SMALL_MAX` items."""
 _SMALL_LISTS: Final = 0x90
 _SMALL_MAX: Final = 15
-_SHORT_MAX: Final = 0xFFFF
-_HEADS: Final = tuple(bytes((0xC4, length)) for length in range(256))
 _HEAD: Final = bytes((MSGPACK,))
-_double: Final = struct.Struct(">d")
 
 
 class NoCollectionError(CoreError):
@@ -136,10 +147,22 @@ def collection_of(body: bytes) -> Collection:
     Raises:
         NoCollectionError: the value is none.
     """
+    count, is_map, at = _head_in(body)
+    # Nested lists are refused: msgpack would allocate whatever lengths they announce.
+    reader = msgpack.Unpacker(max_buffer_size=len(body), max_array_len=0, max_map_len=0)
+    reader.feed(memoryview(body)[at:])
+    wanted = 2 * count if is_map else count
     try:
-        return _read(body)
-    except (IndexError, struct.error):
-        raise NoCollectionError("it ends too early") from None
+        items: list[Any] = [*islice(reader, wanted)]
+    except ValueError:
+        raise NoCollectionError("it holds other values than Redis does") from None
+    if not count or len(items) < wanted or at + reader.tell() != len(body):
+        raise NoCollectionError("it is empty, or has another length than it says")
+    names, values = (items[::2], items[1::2]) if is_map else (items, [None])
+    kind, *others = set(map(type, values))
+    if others or kind not in _BY_VALUES or set(map(type, names)) != {bytes}:
+        raise NoCollectionError("it holds other values than Redis does")
+    return _BY_VALUES[kind](zip(names, values, strict=True)) if is_map else List(names)
 
 
 def items_in(body: bytes) -> int:
@@ -148,33 +171,13 @@ def items_in(body: bytes) -> int:
     Raises:
         NoCollectionError: the value is neither.
     """
-    if body[0] != MSGPACK or len(body) <= 1:
-        raise NoCollectionError("it is a text")
     return _head_in(body)[0]
-
-
-def _read(body: bytes) -> Collection:
-    if body[0] != MSGPACK:
-        raise NoCollectionError("it is a text")
-    count, is_map, at = _head_in(body)
-    if not count:
-        raise NoCollectionError("it is empty")
-    texts, others, end = _items(body, at, 2 * count if is_map else count)
-    if end != len(body) or (others and not is_map):
-        raise NoCollectionError("it holds other values than Redis does")
-    if not is_map:
-        return List(texts)
-    if not others:
-        return Hash(zip(texts[::2], texts[1::2], strict=True))
-    if len(others) != len(texts) or len(set(map(type, others))) > 1:
-        raise NoCollectionError("it holds several types of values")
-    if others[0] is None:
-        return Set(dict.fromkeys(texts))
-    return SortedSet(zip(texts, others, strict=True))  # type: ignore[arg-type]  # all are floats
 
 
 def _head_in(body: bytes) -> tuple[int, bool, int]:
     """How many items a list or dict has, whether it is a dict, and where the items begin."""
+    if body[0] != MSGPACK or len(body) <= 1:
+        raise NoCollectionError("it is a text")
     kind = body[1]
     if kind in _SMALL:
         return kind & _SMALL_MAX, kind < _SMALL_LISTS, 2
@@ -184,56 +187,6 @@ def _head_in(body: bytes) -> tuple[int, bool, int]:
     return int.from_bytes(body[2 : 2 + size], "big"), kind in _MAPS, 2 + size
 
 
-def _items(body: bytes, at: int, count: int) -> tuple[list[bytes], list[float | None], int]:
-    """Read items; returns the texts, the others, and where the items end."""
-    texts: list[bytes] = []
-    others: list[float | None] = []
-    for _ in range(count):
-        kind = body[at]
-        length_bytes = _BIN.get(kind)
-        if length_bytes:
-            start = at + 1 + length_bytes
-            at = start + int.from_bytes(body[at + 1 : start], "big")
-            texts.append(body[start:at])
-        elif kind == _FLOAT:
-            others.append(_double.unpack_from(body, at + 1)[0])
-            at += 1 + _double.size
-        elif kind == _NIL:
-            others.append(None)
-            at += 1
-        else:
-            raise NoCollectionError("it holds other values than Redis does")
-    return texts, others, at
-
-
 def body_of_collection(collection: Collection) -> bytes:
     """Write a collection, which is not empty."""
-    count, is_map = len(collection), isinstance(collection, dict)
-    if count <= _SMALL_MAX:
-        head = bytes(((0x80 if is_map else 0x90) + count,))
-    elif count <= _SHORT_MAX:
-        head = bytes((0xDE if is_map else 0xDC,)) + count.to_bytes(2, "big")
-    else:
-        head = bytes((0xDF if is_map else 0xDD,)) + count.to_bytes(4, "big")
-    parts = [_HEAD, head]
-    if isinstance(collection, list):
-        for text in collection:
-            parts += (_head_of(len(text)), text)
-        return b"".join(parts)
-    for name, value in collection.items():
-        parts += (_head_of(len(name)), name)
-        if isinstance(value, bytes):
-            parts += (_head_of(len(value)), value)
-        elif value is None:
-            parts.append(b"\xc0")
-        else:
-            parts.append(b"\xcb" + _double.pack(value))
-    return b"".join(parts)
-
-
-def _head_of(length: int) -> bytes:
-    if length < len(_HEADS):
-        return _HEADS[length]
-    if length <= _SHORT_MAX:
-        return b"\xc5" + length.to_bytes(2, "big")
-    return b"\xc6" + length.to_bytes(4, "big")
+    return _HEAD + msgpack.packb(collection)

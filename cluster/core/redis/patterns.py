@@ -51,6 +51,11 @@ def glob(pattern: bytes) -> Callable[[bytes], bool]:
     return lambda key: found(key) is not None
 
 
+def fixed_prefix(pattern: bytes) -> bytes:
+    """A text with which every key that matches a pattern begins."""
+    return re.split(rb"[*?[\\]", pattern, maxsplit=1)[0]
+
+
 def _one_of(pattern: bytes, at: int) -> tuple[bytes, int]:
     """Translate a set in brackets; returns the position after it."""
     is_not = pattern[at : at + 1] == b"^"
