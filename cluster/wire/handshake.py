@@ -26,6 +26,8 @@ PROTOCOL_VERSION: Final = 1
 
 REQUEST_TAG_MAX: Final = 18
 """The highest tag of client requests that this release knows."""
+PEER_TAG_MAX: Final = 93
+"""The same for messages between nodes."""
 
 NONCE_BYTES: Final = 32
 
@@ -59,6 +61,7 @@ class Hello:
         journal_end_ms: until when that journal was written, in milliseconds since the epoch.
         has_ordered: whether a node knows ordered databases. Nodes that do not must not be sent
             `OrderedPart`.
+        tag_max: the highest tag of messages that a node knows; 0 up to release 0.2.0.
     """
 
     version_min: int
@@ -77,6 +80,7 @@ class Hello:
     journal_boots: list[int] = attrs.field(factory=list)
     journal_end_ms: int = 0
     has_ordered: bool = False
+    tag_max: int = 0
 
 
 @attrs.frozen
@@ -239,6 +243,7 @@ class LocalNode:
             journal_boots=list(self.journal_boots),
             journal_end_ms=self.journal_end_ms,
             has_ordered=True,
+            tag_max=PEER_TAG_MAX,
         )
 
 

@@ -507,6 +507,7 @@ class FrontDoor(Behaviour[Any]):
             changes_ring=hello.changes_ring,
             keeps_hints=hello.keeps_hints,
             has_ordered=hello.has_ordered,
+            tag_max=hello.tag_max,
         )
         self._peer_sessions[number] = up
         self._node.actor("peers").tell_control(up)

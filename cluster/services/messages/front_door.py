@@ -29,6 +29,8 @@ class PeerConnection:
     """Whether it keeps hints for coordinators that own no copy."""
     has_ordered: bool = True
     """Whether it knows ordered databases."""
+    tag_max: int = 0
+    """See `Hello`."""
 
 
 @attrs.frozen
