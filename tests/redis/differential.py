@@ -65,6 +65,11 @@ CLOCKS = {"ttl": 1, "expiretime": 1, "pttl": 1000, "pexpiretime": 1000}
 ON_KEYS = [name for name, each in COMMANDS.items() if each.function is not None]
 NEED_ORDER = [name for name, each in COMMANDS.items() if each.needs_order]
 NOT_IN_SCRIPTS = (*BY_CHANCE, *UNORDERED, *SCANS, *CLOCKS, "hgetall", "xread")
+NOT_IN_SCRIPTS += ("xinfo", "xpending", "xreadgroup")
+ON_STREAMS = [name for name, each in COMMANDS.items() if each.group == "stream"]
+IN_GROUPS = [*ON_STREAMS * 3, *["xreadgroup"] * 6, "copy", "del", "rename"]
+"""The commands of each third round with `--ordered`. Others would leave no group alive for long."""
+TIMES = ("idle", "inactive", "seen-time", "active-time")
 FILLING = ("set", "rpush", "hset", "sadd", "zadd")
 WITHOUT_KEY = (
     *("PING", "ECHO a", "DBSIZE", "KEYS *", "KEYS [sl]?", "PUBLISH news a", "PUBLISH news b"),
@@ -95,15 +100,23 @@ class Dice(random.Random):
         self.is_ordered = is_ordered
         self.databases = ("16", "17") if is_ordered else ("0", "1")
         self._commands = ON_KEYS + NEED_ORDER * is_ordered
+        self._has_groups, self._last_ms = is_ordered and seed % 3 == 0, 0
+        if self._has_groups:
+            self._commands = IN_GROUPS
         has_scores = self.random() < 0.75
         self._scores = NUMBERS if has_scores else ("0",)
         self._names = ("-", "+", "x") if has_scores else NAME_BOUNDS
 
     def command(self, names: Sequence[str] = (), key: str = "") -> list[str]:
         """One of these commands, on this key or on any."""
-        name = self.choice(FILLING if self.random() < 0.2 else names or self._commands)
+        if self._has_groups and self.random() < 0.3:
+            return self._feeding()
+        fills = self.random() < (0.01 if self._has_groups else 0.2)
+        name = self.choice(FILLING if fills else names or self._commands)
         tokens = iter(re.findall(r"[][()|]|[^][()|\s]+", " ".join(SYNTAX[name])))
         kinds = self._expanded(tokens)
+        if "RESTORE" in kinds:  # Redis has none
+            return self.command(names, key)
         words = [self._word(name, each, key) for each in kinds]
         if "numkeys" in kinds and self.random() < 0.95:
             words[kinds.index("numkeys")] = str(kinds.count("key"))
@@ -112,6 +125,14 @@ class Dice(random.Random):
         elif self.random() < 0.01:
             words.append("x")
         return [name, *words]
+
+    def _feeding(self) -> list[str]:
+        """A command that adds an entry or a group."""
+        key = self.choice(("x1", "x2"))
+        if self.random() < 0.3:
+            return ["xgroup", "create", key, self.choice("gh"), self.choice("0$"), "mkstream"]
+        self._last_ms += 1
+        return ["xadd", key, str(self._last_ms), "f", self.choice(TEXTS)]
 
     def _expanded(self, tokens: Iterator[str]) -> list[str]:
         """Choose among the alternatives up to the closing bracket."""
@@ -133,17 +154,20 @@ class Dice(random.Random):
         """An argument of a command, given its name in the syntax."""
         if not kind.islower():
             return {"*": "9-*", "~": "="}.get(kind, kind)  # Redis has its own clock and blocks
+        if self._has_groups and kind in ("key", "newkey", "source", "destination"):
+            return self.choice(("x1", "x2") * 9 + ("x3",))
         if kind in ("key", "newkey", "source", "destination"):
             letter = KEYS.get(COMMANDS[name].group) if self.random() < 0.9 else None
             return key or (letter + self.choice("12") if letter else self.choice(ALL_KEYS))
-        if kind == "timeout" or (name == "xread" and kind in ("ms", "milliseconds")):
-            return self.choice(("-1", "x", *["1" if name == "xread" else "0.01"] * 8))
+        if kind == "timeout" or ("xread" in name and kind in ("ms", "milliseconds")):
+            return self.choice(("-1", "x", *["1" if "xread" in name else "0.01"] * 8))
         if kind in ("seconds", "ms", "milliseconds", "time", "time-ms"):
             seconds = self.randrange(1, 10**6) * 100 + FUTURE_S * kind.startswith("time")
             later = str(seconds if kind in ("seconds", "time") else seconds * 1000)
             return later if self.random() < 0.9 else self.choice(("0", "-1", "x"))
         bounds = self._names if "lex" in name else SCORE_BOUNDS
         amounts = self._scores if name == "zincrby" else NUMBERS if "float" in name else INTEGERS
+        ids = (*IDS, *map(str, [*range(self._last_ms + 1)][-8:] * 3))
         choices = {
             **dict.fromkeys(("value", "element", "pivot"), TEXTS),
             **dict.fromkeys(("field", "member"), TEXTS[:5]),
@@ -153,8 +177,11 @@ class Dice(random.Random):
             "pattern": ("*", "a*", "?", "[^a]"),
             "cursor": ("0",),
             "weight": NUMBERS,
-            "id": IDS,
-            "threshold": IDS,
+            "id": (*ids, "$", *">" * 60) if name == "xreadgroup" else ids,
+            "threshold": ids,
+            "group": "gggh",
+            "consumer": TEXTS[:2] + TEXTS[4:5],
+            "idle-ms": ("0", "0", "0", "-1", "900000", "x"),
         }
         if name.startswith("x") and kind in ("start", "end"):
             return self.choice(("-", "+", "-", "+", "(1", "(2-0", *IDS))
@@ -272,6 +299,8 @@ def comparable(words: Words, reply: Reply) -> Reply:
         return kind, Time(int(content) / CLOCKS[name])
     if not isinstance(content, list):
         return reply
+    if name in ("xinfo", "xpending"):
+        return _timeless(reply)
     if name in SCANS:
         cursor, members = content
         return kind, [cursor, comparable(["smembers" if name == "sscan" else "hgetall"], members)]
@@ -279,6 +308,19 @@ def comparable(words: Words, reply: Reply) -> Reply:
     if has_pairs and content and content[0][0] != "*":
         return kind, sorted(zip(content[::2], content[1::2], strict=True))
     return (kind, sorted(content)) if has_pairs or name in (*UNORDERED, *BY_CHANCE) else reply
+
+
+def _timeless(reply: Reply, label: Any = "") -> Reply:
+    """A report on a stream with rough times, and without the size of Redis' own tree."""
+    kind, content = reply
+    if kind == ":" and label in TIMES and content != "-1":
+        return kind, Time(int(content) / 1000)
+    if not isinstance(content, list):
+        return (kind, None) if str(label).startswith("radix-tree") else reply
+    labels = ["", *(text for _, text in content)]
+    if "".join(each for each, _ in content) in ("$$::", "$::"):  # a pending entry
+        labels[-3] = "idle"
+    return kind, [*map(_timeless, content, labels)]
 
 
 def answers(connection: Connection, commands: Sequence[Words]) -> list[tuple[Words, Reply]]:
@@ -305,6 +347,7 @@ def play(dice: Dice, clients: Sequence[Connection], subscriber: Connection) -> l
     reads = ("get", "lrange 0 -1", "hgetall", "smembers", "zrange 0 -1 WITHSCORES", "pexpiretime")
     every = [[name, key, *rest] for key in ALL_KEYS for name, *rest in map(str.split, reads)]
     every += [["xrange", key, "-", "+"] for key in ALL_KEYS if dice.is_ordered]
+    every += [["xinfo", "stream", key, "full"] for key in ALL_KEYS if dice.is_ordered]
     for database in dice.databases:
         found += answers(clients[0], [["select", database], *every])
     clients[0].ask(["publish", "news", "end"])
@@ -333,27 +376,38 @@ def compare(real: str, nodes: Sequence[str], seeds: range, is_ordered: bool) -> 
     return differences
 
 
+def free_port() -> int:
+    """A port of the loopback that is not in use."""
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        return free.getsockname()[1]
+
+
+@contextmanager
+def redis_process(program: str, port: int, *options: str) -> Iterator[subprocess.Popen[bytes]]:
+    """Run a Redis; yields when it listens."""
+    command = [program, "--bind", "127.0.0.1", "--port", str(port), *options]
+    command += ["--save", "", "--databases", "32"]
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
+        try:
+            until = time.monotonic() + TIMEOUT_S
+            while process.poll() is None and time.monotonic() < until:
+                with socket.socket() as probe:
+                    if not probe.connect_ex(("127.0.0.1", port)):
+                        break
+                time.sleep(0.05)
+            else:
+                raise SystemExit(f"{program} did not start")
+            yield process
+        finally:
+            process.kill()
+
+
 @contextmanager
 def real_redis(program: str) -> Iterator[str]:
     """Run a Redis that saves nothing; yields its address."""
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
-    with tempfile.TemporaryDirectory() as folder:
-        command = [program, "--bind", "127.0.0.1", "--port", str(port), "--dir", folder]
-        command += ["--save", "", "--databases", "32"]
-        with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
-            try:
-                until = time.monotonic() + TIMEOUT_S
-                while process.poll() is None and time.monotonic() < until:
-                    with socket.socket() as probe:
-                        if not probe.connect_ex(("127.0.0.1", port)):
-                            break
-                    time.sleep(0.05)
-                else:
-                    raise SystemExit(f"{program} did not start")
-                yield f"127.0.0.1:{port}"
-            finally:
-                process.kill()
+    port = free_port()
+    with tempfile.TemporaryDirectory() as folder, redis_process(program, port, "--dir", folder):
+        yield f"127.0.0.1:{port}"
 
 
 async def main(real: str, seeds: range, is_ordered: bool) -> int:

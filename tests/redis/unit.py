@@ -21,7 +21,7 @@ FILES = (
     *("type/string", "type/incr", "type/hash", "type/set", "type/zset", "type/list"),
     *("expire", "scan", "multi", "keyspace"),
 )
-ONLY_ORDERED = ("scripting", "type/stream")
+ONLY_ORDERED = ("scripting", "type/stream", "type/stream-cgroups")
 OPTIONS = (
     *("--resp", "127.0.0.1:0", "--value-max", "8MiB", "--frame-max", "16MiB"),
     *("--request-timeout", "60s", "--probe-interval", "5s", "--probe-timeout", "5s"),

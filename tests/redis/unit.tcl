@@ -75,8 +75,9 @@ if {$is_ordered} {
     # the libraries, since each run has its own.
     lappend ::skiptests {/Return _G} {/^Try trick} {/Binary code loading} {/JSON smoke} \
         {/(?i)shebang} {/SELECT inside Lua}
-    # INFO has no statistics of scripts, errors, commands and changes.
-    lappend ::skiptests {/FLUSH ASYNC} {/redis.error_reply API} {/commandstats} {/increase dirty}
+    # INFO has no statistics of scripts, errors, commands, changes and awaited keys.
+    lappend ::skiptests {/FLUSH ASYNC} {/redis.error_reply API} {/commandstats} {/increase dirty} \
+        {/^XGROUP DESTROY should unblock} {/has clients blocked on list}
     # Streams are trimmed exactly, also with ~.
     lappend ::skiptests {/^XADD with (LIMIT|MAXLEN option and the '~')} \
         {/^XTRIM with (LIMIT|~|MAXLEN option basic)}

@@ -32,7 +32,7 @@ _RUN: Final = (
     "r[#r + 1] = redis.call(unpack(ARGV, i + 1, i + n)) i = i + n + 1 end return r"
 )
 """A script that runs commands, each given by its number of words and these. It declares no key."""
-_NOTHING_TO_RENAME: Final = ErrorReply("ERR no such key")
+_ABSENT: Final = ("ERR no such key", "NOGROUP ")
 
 
 @attrs.frozen
@@ -168,6 +168,17 @@ class OrderedClient:
             if pop.receipt.is_ok:
                 await self.send(Sending([Piece([["ZREM", "index", tag], ["HDEL", UNACKED, tag]])]))
 
+    async def finish_entry(self, key: str, wait_s: float | None) -> None:
+        """Read an entry in a group. It has to be pending until it is acknowledged."""
+        for element in (await self.pop(key, wait_s)).steps[0].elements or ():
+            entry, answers = self.keys.entry_ids[element], list[Any]()
+            claim, ack = f"XCLAIM {key} g {self.name} 0 {entry} JUSTID", f"XACK {key} g {entry}"
+            commands = [*map(str.split, (claim, ack, ack, f"XDEL {key} {entry}"))]
+            if not self.keys.may_lose:
+                await self.send(Sending([Piece(commands, (), answers.extend)]))
+            if answers not in ([], [[entry], 1, 0, 1]):
+                raise self._error_of(answers, commands)
+
     async def _wait_for_ever(self, sending: Sending) -> RecordedTransaction:
         """Wait for the answer to a pop, and close the connection, also if cancelled."""
         (record,) = self._begin([sending])
@@ -212,7 +223,9 @@ class OrderedClient:
         commands = sending.commands
         record.complete_s, record.chain = self._now_s(), self.link.chain
         own = [last] if sending.way == PLAIN else last
-        if isinstance(last, ErrorReply) and last != _NOTHING_TO_RENAME:
+        if isinstance(last, ErrorReply) and not (
+            sending.way == PLAIN and last.text.startswith(_ABSENT)
+        ):
             self._fail(record, self._error_of(last, commands))
         elif queued and queued != ["OK", *["QUEUED"] * (len(queued) - 1)]:
             self._fail(record, self._error_of(answers, commands))

@@ -20,12 +20,14 @@ from typing import Any, Final
 
 import attrs
 
-from chaos.clients.redis.link import Command
+from chaos.clients.redis.link import Command, ErrorReply
 from chaos.history.transactions import RecordedStep, Verb
 
 TEXT, GUARDED, LIST, MEMBERS = "text", "guarded", "list", "members"
 TASKS: Final = "tasks"
 """How the names of queues begin whose elements are messages of kombu."""
+ENTRIES: Final = "entries"
+"""The same for streams that a consumer group reads. The first push creates the group."""
 UNACKED: Final = "unacked"
 APPENDS_MAX: Final = 16
 """Appends after which a new key takes the place of an old one, so that reads stay short."""
@@ -45,6 +47,10 @@ _READS: Final[Mapping[str, Command]] = {
 _MOVE_ALL: Final = (
     "for _, e in ipairs(redis.call('lrange', KEYS[1], 0, -1)) do "
     "redis.call('rpush', KEYS[1] .. ':old', e) end return redis.call('del', KEYS[1])"
+)
+_ADD_ENTRY: Final = (
+    "redis.call('xadd', KEYS[1], '*', 'element', ARGV[1]) "
+    "redis.pcall('xgroup', 'create', KEYS[1], 'g', 0) return 1"
 )
 
 
@@ -86,15 +92,17 @@ class OrderedKeys:
         growing: all texts, lists and keys with members so far, and how many appends each has had.
         groups: those whose first write was acknowledged.
         queues: the names of all queues so far.
+        entry_ids: of the elements that were read from `ENTRIES`.
     """
 
     def __init__(self, database: int, *, may_lose: bool = False) -> None:
         """If commits may be lost, an absent group does not prove that it was deleted."""
-        self._may_lose: Final = may_lose
+        self.may_lose: Final = may_lose
         self.database: Final = database
         self.growing: Final[dict[str, int]] = {}
         self.groups: Final[list[KeyGroup]] = []
         self.queues: Final[dict[str, None]] = {}
+        self.entry_ids: Final[dict[str, str]] = {}
         self._places: Final[dict[tuple[str, int], str]] = {}
         self._groups_made = 0
         self._newest: Final[dict[str, str]] = {}
@@ -225,7 +233,7 @@ class OrderedKeys:
         """Read all keys of a group."""
 
         def elements_of(key: str, value: str | None) -> tuple[str, ...]:
-            return () if value is None and self._may_lose else group.elements_of(key, value)
+            return () if value is None and self.may_lose else group.elements_of(key, value)
 
         return self._read_values(group.keys, elements_of)
 
@@ -238,11 +246,14 @@ class OrderedKeys:
         if key.startswith(TASKS):
             body = json.dumps({"body": body, "properties": {"delivery_tag": element}})
         command = ["LPUSH" if _is_mirrored(key) else "RPUSH", key, body]
+        command = ["EVAL", _ADD_ENTRY, "1", key, body] if key.startswith(ENTRIES) else command
         return Piece([command], [self.step(Verb.PUSH, key, element)])
 
     def pop(self, key: str, wait_s: float | None = None) -> Piece:
         """Pop from a queue. It waits so long, with 0 for ever, and also for a key that is empty."""
         self.queues[key] = None
+        if key.startswith(ENTRIES):
+            return self._next_entry(key, wait_s)
         name, step = "RPOP" if _is_mirrored(key) else "LPOP", self.step(Verb.POP, key)
 
         def learn(answers: Sequence[Any]) -> None:
@@ -251,6 +262,18 @@ class OrderedKeys:
             step.elements = () if element is None else (element.rstrip(PADDING),)
 
         command = [name, key] if wait_s is None else [f"B{name}", "empty", key, f"{wait_s:g}"]
+        return Piece([command], [step], learn)
+
+    def _next_entry(self, key: str, wait_s: float | None) -> Piece:
+        step, block = self.step(Verb.POP, key), f"BLOCK {1000 * wait_s:.0f}" if wait_s else ""
+
+        def learn(answers: Sequence[Any]) -> None:
+            is_empty = answers[0] is None or isinstance(answers[0], ErrorReply)
+            found = {} if is_empty else {x[1][1].rstrip(PADDING): x[0] for x in answers[0][0][1]}
+            step.elements = tuple(found)
+            self.entry_ids.update(found)
+
+        command = f"XREADGROUP GROUP g reader COUNT 1 {block} STREAMS {key} >".split()
         return Piece([command], [step], learn)
 
 

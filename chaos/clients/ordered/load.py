@@ -10,6 +10,7 @@ import trio
 
 from chaos.clients.ordered.client import OrderedClient, Sending
 from chaos.clients.ordered.keys import (
+    ENTRIES,
     GONE,
     GROUPS_READ,
     GUARDED,
@@ -205,16 +206,20 @@ class OrderedWorker:
             self._keys.groups.extend([group] if len(group.written) == 1 else [])
 
     def _queue(self, *kinds: str) -> str:
-        kind = self._rng.choice(kinds or ("queue", "queue", TASKS))
+        kind = self._rng.choice(kinds or ("queue", ENTRIES, TASKS))
         return f"{kind}-{self._rng.randrange(self._plan.keys) + 1}"
 
     async def _push(self) -> None:
         push = self._keys.push(self._queue(), self._client.new_element(), self._padding())
-        await self._client.send(self._in_any_way(push))
+        is_script = push.commands[0][0] == "EVAL"
+        await self._client.send(Sending([push], PLAIN) if is_script else self._in_any_way(push))
 
     async def _pop(self) -> None:
         """A worker may record no task, record it at another node, or end after one."""
         client, rng, queue = self._client, self._rng, self._queue()
+        if queue.startswith(ENTRIES):
+            await client.finish_entry(queue, rng.choice(WAITS_S))
+            return
         if not queue.startswith(TASKS) or queue == f"{TASKS}-2":
             await client.pop(queue, rng.choice(WAITS_S))
             return

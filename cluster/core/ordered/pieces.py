@@ -5,14 +5,14 @@ A piece is a packed list (`packing`): the numbers `expiry_ms`, `length` and `at`
 every later release has to read it.
 """
 
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from itertools import chain, pairwise
+from itertools import chain, pairwise, takewhile
 from typing import Final, TypeAlias
 
 import attrs
 
+from cluster.core.ordered.commands.stream_notes import KINDS, id_in, note_in
 from cluster.core.ordered.packing import (
     UnpackError,
     packed,
@@ -42,7 +42,6 @@ KEY_WEIGHT: Final = 512
 MEMBER_WEIGHT: Final = 128
 """What a piece and a member weigh beside their bytes, for the work that they take."""
 _WEIGHTS: Final = 16 * 1024, 256 * 1024
-_ENTRY_ID: Final = re.compile(rb"([0-9]{1,20})-([0-9]{1,20})")
 
 
 def weight_max(value_max: int) -> int:
@@ -69,7 +68,7 @@ class KeyPiece:
         type_name: one of `TYPES`.
         members: the text of a string; elements of a list; members of a set; fields of a hash with
             their values; scores of a zset with their members; ids of a stream with their fields
-            and values.
+            and values, and after these its notes if it has groups (`commands.stream_notes`).
         length: how many members the whole key has.
         at: how many of them come before this piece.
         expiry_ms: when the key expires; 0: never.
@@ -126,10 +125,26 @@ class KeyPiece:
         add = TYPES[self.type_name][1]
         if self.type_name != STREAM:
             return [[add, key, *chain.from_iterable(self.members)]]
-        commands = [[add, key, *each] for each in self.members]
-        if self.is_last and _id_in(self.last_id) > _id_in(commands[-1][2] if commands else b"0-0"):
+        entries, notes = self.entries_and_notes()
+        commands = [[add, key, *each] for each in entries]
+        if (
+            self.is_last
+            and not notes
+            and id_in(self.last_id) > id_in(entries[-1][0] if entries else b"0")
+        ):
             commands += [[add, key, self.last_id, b"", b""], [b"xdel", key, self.last_id]]
-        return commands
+        return commands + [[b"xgroup", b"restore", key, *each] for each in notes]
+
+    def counting(self, key: bytes) -> list[bytes]:
+        """The command that counts the members of a key, just before or after `adding`."""
+        if self.type_name == STREAM and self.entries_and_notes()[1]:
+            return [b"xgroup", b"restore", key]
+        return [TYPES[self.type_name][2], key]
+
+    def entries_and_notes(self) -> tuple[Sequence[Member], Sequence[Member]]:
+        """The two kinds of members of a stream."""
+        entries = [*takewhile(lambda each: not (each and each[0] in KINDS), self.members)]
+        return entries, self.members[len(entries) :]
 
     def written(self) -> bytes:
         """The piece as bytes."""
@@ -170,18 +185,17 @@ def checked(piece: KeyPiece) -> KeyPiece:
 
 
 def _check_entries(piece: KeyPiece) -> None:
-    if not all(len(each) > 1 and len(each) % 2 for each in piece.members):
+    entries, notes = piece.entries_and_notes()
+    if not all(len(each) > 1 and len(each) % 2 for each in entries):
         raise UnpackError("an entry of a stream is an id, and fields with their values")
-    ids = [(0, 0), *(_id_in(each[0]) for each in piece.members)]
-    if any(a >= b for a, b in pairwise(ids)) or _id_in(piece.last_id) < max(ids[-1], (0, 1)):
+    try:
+        ids, last_id = [0, *(id_in(each[0]) for each in entries)], id_in(piece.last_id)
+        for each in notes:
+            note_in(each or [b""])
+    except CommandError as error:
+        raise UnpackError(f"a stream has a wrong id or note: {error.problem}") from None
+    if any(a >= b for a, b in pairwise(ids)) or last_id < max(ids[-1], 0 if notes else 1):
         raise UnpackError("the ids of a stream rise from 0-1 on, up to its last id")
-
-
-def _id_in(text: bytes) -> tuple[int, int]:
-    found = _ENTRY_ID.fullmatch(text)
-    if found is None or max(map(int, found.groups())) >= 1 << 64:
-        raise UnpackError(f"{text!r:.80} is no id of a stream's entry")
-    return int(found[1]), int(found[2])
 
 
 def _is_score(text: bytes) -> bool:

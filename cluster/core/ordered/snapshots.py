@@ -5,17 +5,18 @@ of which the first is needed, and return their result.
 """
 
 import struct
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from typing import Final, TypeAlias, TypeVar
 
 import attrs
 
 from cluster.core.ordered.commands import layout
 from cluster.core.ordered.commands.all_keys import SAMPLES
-from cluster.core.ordered.commands.entries import SEQUENCES
+from cluster.core.ordered.commands.entries import RowStream, words_in
 from cluster.core.ordered.commands.keys import KeyRows, key_in
+from cluster.core.ordered.commands.stream_notes import ID_BYTES, id_text, words_of
 from cluster.core.ordered.head import Head
 from cluster.core.ordered.pieces import STREAM, STRING, KeyPiece, Member, weight_of
 from cluster.core.ordered.rows import Rows
@@ -37,6 +38,8 @@ SIZES_BYTES: Final = 4 << 20
 
 _TYPE_NAMES: Final = {b"l": "list", b"h": "hash", b"u": "set", b"z": "zset", b"x": STREAM}
 _PLACE: Final = struct.Struct(f">{layout.DIGEST_BYTES}sQ")
+_NOTES: Final = b"\xff" * (ID_BYTES + 1)
+"""The places of a stream's notes begin with this, so they are after all entries."""
 
 
 @attrs.frozen
@@ -134,8 +137,7 @@ class Snapshot:
             if not index % KEYS_AHEAD:
                 yield from self._load_ahead([row for _, row in rows[index : index + KEYS_AHEAD]])
             start, at = (cursor[_PLACE.size :], at) if digest == first else (b"", 0)
-            members, rest = yield from _loading(partial(self._members, row, start, weight_max))
-            piece = attrs.evolve(_piece_of(row), members=members, at=at)
+            piece, rest = yield from _loading(partial(self._piece, row, start, at, weight_max))
             left -= piece.weight
             if pieces and left < 0:
                 return SnapshotPage(pieces, digest)
@@ -175,7 +177,19 @@ class Snapshot:
         for key, value in self._rows.scan(prefix + start, layout.after(prefix)):
             yield key[len(prefix) :], value
 
-    def _members(self, row: bytes, start: bytes, weight_max: int) -> tuple[list[Member], bytes]:
+    def _piece(self, row: bytes, start: bytes, at: int, weight_max: int) -> tuple[KeyPiece, bytes]:
+        """A piece of a backup, and where the next one begins; empty if there is none."""
+        piece = _piece_of(row)
+        notes: Iterable[tuple[bytes, Member]] = ()
+        stream = RowStream(self._rows, 0, _content_of(row)) if piece.type_name == STREAM else None
+        if stream is not None and (count := stream.count_notes()):
+            piece, notes = attrs.evolve(piece, length=piece.length + count), _notes(stream, start)
+        members, rest = self._members(row, start, weight_max, notes)
+        return attrs.evolve(piece, members=members, at=at), rest
+
+    def _members(
+        self, row: bytes, start: bytes, weight_max: int, notes: Iterable[tuple[bytes, Member]] = ()
+    ) -> tuple[list[Member], bytes]:
         """Some members of a key, and where the next one is; empty if there is none."""
         kind = _TYPE_NAMES.get(row[:1])
         if kind is None:
@@ -183,8 +197,8 @@ class Snapshot:
             text = self._rows.get(long_key) if row[:1] == layout.TEXT else _content_of(row)
             return [[text or b""]], b""
         members, left = list[Member](), weight_max
-        for place, value in self._member_rows(row, start):
-            member = _member_of(kind, place, value)
+        own = ((at, _member_of(kind, at, value)) for at, value in self._member_rows(row, start))
+        for place, member in chain(own, notes):
             left -= weight_of(member)
             if members and left < 0:
                 return members, place
@@ -202,6 +216,13 @@ def _loading(read: Callable[[], T]) -> Loading[T]:
             ids = missing.ids[:most]
         yield ids
         most *= 2
+
+
+def _notes(stream: RowStream, start: bytes) -> Iterator[tuple[bytes, Member]]:
+    if start <= _NOTES:
+        yield _NOTES, words_of(attrs.evolve(stream.notes.past(), last_id=stream.last_id))
+    for place, words in stream.notes.written(start[len(_NOTES) :]):
+        yield _NOTES + place, words
 
 
 def _content_of(row: bytes) -> bytes:
@@ -222,11 +243,7 @@ def _member_of(kind: str, place: bytes, value: bytes) -> Member:
     if kind == "list":
         return [value]
     if kind == STREAM:
-        words, at = [b"%d-%d" % divmod(int.from_bytes(place), SEQUENCES)], 0
-        while at < len(value):
-            word, at = layout.sized_at(value, at)
-            words.append(word)
-        return words
+        return [id_text(int.from_bytes(place)), *words_in(value)]
     name, end = layout.sized_at(value)
     if kind == "zset":
         return [number_text(layout.DOUBLE.unpack(value[end:])[0]), name]

@@ -186,9 +186,11 @@ def _stored(words: Sequence[bytes]) -> Sequence[bytes]:
 
 
 def _streams(words: Sequence[bytes]) -> Sequence[bytes]:
-    """The first half of the words after STREAMS; each option before it has one argument."""
-    starts = (at + 1 for at in range(1, len(words), 2) if words[at].upper() == b"STREAMS")
-    rest = words[next(starts, len(words)) :]
+    """The first half of the words after the option STREAMS."""
+    at = 1
+    while at < len(words) and (option := words[at].upper()) != b"STREAMS":
+        at += {b"NOACK": 1, b"GROUP": 3}.get(option, 2)
+    rest = words[at + 1 :]
     return rest[: len(rest) // 2]
 
 
@@ -339,6 +341,13 @@ _ALL: Final = (
     _ordered("xdel", -3, "stream", 1, "removes entries", _ENDS),
     _ordered("xtrim", -4, "stream", 1, "removes the oldest entries", "write"),
     _ordered("xread", -4, "stream", _streams, "newer entries; may wait", "readonly blocking"),
+    attrs.evolve(_ordered("xgroup", -2, "stream", 2, "manages consumer groups", "write"), first=2),
+    _ordered("xreadgroup", -7, "stream", _streams, "entries for a consumer; may wait", _WAITS),
+    _ordered("xack", -4, "stream", 1, "acknowledges delivered entries", _ENDS),
+    _ordered("xpending", -3, "stream", 1, "those that are not acknowledged", "readonly"),
+    _ordered("xclaim", -6, "stream", 1, "gives these to another consumer", _ENDS),
+    _ordered("xautoclaim", -6, "stream", 1, "the same for all that have waited long", _ENDS),
+    attrs.evolve(_ordered("xinfo", -2, "stream", 2, "describes a stream", "readonly"), first=2),
     _other("scan", -2, "generic", "some keys, page by page", "readonly"),
     _other("keys", 2, "generic", "all keys that match a pattern", "readonly"),
     _other("randomkey", 1, "generic", "one of the keys", "readonly"),

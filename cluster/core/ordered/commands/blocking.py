@@ -32,8 +32,8 @@ def wait_of(command: RedisCommand, words: Sequence[bytes]) -> tuple[list[bytes],
     Raises:
         CommandError: the arguments are wrong.
     """
-    if command.name == "xread":
-        wanted = streams.read_in(words[1:])
+    if command.group == "stream":
+        wanted = streams.read_in(words[1:], command.name)
         if wanted.block_ms is None:
             return [], 0.0
         return [*wanted.keys], wanted.block_ms / 1000
@@ -45,6 +45,12 @@ def wait_of(command: RedisCommand, words: Sequence[bytes]) -> tuple[list[bytes],
             is_first_of(SIDES, word)
     is_move = command.name in ("blmove", "brpoplpush")
     return [*words[1 : 2 if is_move else -1]], _seconds(words[-1])
+
+
+def group_of(command: RedisCommand, words: Sequence[bytes]) -> bytes | None:
+    """The consumer group for which a blocking command reads, if any."""
+    is_in_group = command.name == "xreadgroup"
+    return streams.read_in(words[1:], command.name).reader[0] if is_in_group else None
 
 
 def _seconds(text: bytes) -> float:

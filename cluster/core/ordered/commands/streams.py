@@ -1,4 +1,4 @@
-"""Commands on streams, without consumer groups. Trimming is exact, also with `~`."""
+"""Commands on the entries of streams. Trimming is exact, also with `~`."""
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
@@ -8,8 +8,9 @@ from typing import Final
 
 import attrs
 
-from cluster.core.ordered.commands.entries import ID_MAX, SEQUENCES, RowStream
+from cluster.core.ordered.commands.entries import RowStream
 from cluster.core.ordered.commands.keys import KeyRows, KeysFunction
+from cluster.core.ordered.commands.stream_notes import ID_MAX, SEQUENCES, id_in, id_text
 from cluster.core.redis.answers import NO_LIST, Answer, MapOfPairs
 from cluster.core.redis.cell import SYNTAX, CommandError, integer, integer_from
 from cluster.core.storage.integers import INTEGER_MIN
@@ -17,25 +18,10 @@ from cluster.core.storage.integers import INTEGER_MIN
 TRIMMED_MAX: Final = 10_000
 """Most entries that a command with `~` and without LIMIT removes, as in Redis."""
 
-_ID: Final = re.compile(rb"([0-9]{1,20})(?:-([0-9]{1,20}))?")
-_INVALID_ID: Final = "ERR Invalid stream ID specified as stream command argument"
 
-
-def _id_in(text: bytes, sequence: int = 0) -> int:
-    """Read an id; `sequence` stands in for a second part that is left out."""
-    found = _ID.fullmatch(text)
-    ms, sequence = (int(found[1]), int(found[2] or sequence)) if found else (SEQUENCES, 0)
-    if max(ms, sequence) >= SEQUENCES:
-        raise CommandError(_INVALID_ID)
-    return ms * SEQUENCES + sequence
-
-
-def _id_text(entry_id: int) -> bytes:
-    return b"%d-%d" % divmod(entry_id, SEQUENCES)
-
-
-def _told(entries: Iterable[tuple[int, list[bytes]]], count: int | None) -> list[Answer]:
-    return [[_id_text(entry_id), words] for entry_id, words in islice(entries, count)]
+def told(entries: Iterable[tuple[int, list[bytes]]], count: int | None = None) -> list[Answer]:
+    """The first entries, or all, as an answer has them."""
+    return [[id_text(entry_id), words] for entry_id, words in islice(entries, count)]
 
 
 # ---------------------------------------------------------------------- changing
@@ -82,7 +68,7 @@ class _Options:
             raise CommandError(f"{SYNTAX}, {text}")
         has_sign = len(values) > 1 and values[0] in (b"~", b"=")
         self.by, self.is_rough, value = by, has_sign and values[0] == b"~", values[has_sign]
-        self.threshold = _id_in(value) if by == b"MINID" else _not_negative(value, "MAXLEN")
+        self.threshold = id_in(value) if by == b"MINID" else _not_negative(value, "MAXLEN")
         return 1 + has_sign
 
     def check(self, *, is_add: bool) -> None:
@@ -117,7 +103,7 @@ def _xadd(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     given, *words = options.read(arguments[1:], is_add=True) or [b"*"]
     is_open = given.endswith(b"*")
     """Whether the sequence is to be chosen."""
-    least = keys.wall_ms * SEQUENCES if given == b"*" else _id_in(re.sub(rb"-\*\Z", b"-0", given))
+    least = keys.wall_ms * SEQUENCES if given == b"*" else id_in(re.sub(rb"-\*\Z", b"-0", given))
     options.check(is_add=True)
     if not words or len(words) % 2:
         raise CommandError("ERR wrong number of arguments for 'xadd' command")
@@ -138,7 +124,7 @@ def _xadd(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     stream.append(entry_id, words)
     options.trim(stream)
     cell.keep(stream)
-    return _id_text(entry_id)
+    return id_text(entry_id)
 
 
 def _xtrim(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
@@ -156,7 +142,7 @@ def _xtrim(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
 def _xdel(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     cell = keys.cell(arguments[0])
     stream = cell.collection(RowStream)
-    ids = [] if cell.is_absent else list(map(_id_in, arguments[1:]))
+    ids = [] if cell.is_absent else list(map(id_in, arguments[1:]))
     if removed := sum(stream.remove(each, each, 1) for each in ids):
         cell.keep(stream)
     return removed
@@ -169,11 +155,11 @@ def _xlen(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     return len(keys.cell(arguments[0]).collection(RowStream))
 
 
-def _bound(text: bytes, *, is_start: bool) -> int:
+def bound_in(text: bytes, *, is_start: bool) -> int:
     """The first or last id of a range; `(` leaves out the one that follows it."""
     if text in (b"-", b"+"):
         return 0 if text == b"-" else ID_MAX
-    entry_id = _id_in(text.removeprefix(b"("), 0 if is_start else SEQUENCES - 1)
+    entry_id = id_in(text.removeprefix(b"("), 0 if is_start else SEQUENCES - 1)
     if text.startswith(b"("):
         entry_id += 1 if is_start else -1
     if not 0 <= entry_id <= ID_MAX:
@@ -183,7 +169,7 @@ def _bound(text: bytes, *, is_start: bool) -> int:
 
 def _xrange(keys: KeyRows, arguments: Sequence[bytes], *, is_reversed: bool) -> Answer:
     start, end = arguments[1:3][:: -1 if is_reversed else 1]
-    first, last, count = _bound(start, is_start=True), _bound(end, is_start=False), None
+    first, last, count = bound_in(start, is_start=True), bound_in(end, is_start=False), None
     for at in range(3, len(arguments), 2):
         if arguments[at].upper() != b"COUNT" or at + 1 == len(arguments):
             raise CommandError(SYNTAX)
@@ -191,32 +177,42 @@ def _xrange(keys: KeyRows, arguments: Sequence[bytes], *, is_reversed: bool) -> 
     stream = keys.cell(arguments[0]).collection(RowStream)
     if count == 0 and stream.exists:
         return NO_LIST
-    return _told(stream.between(first, last, is_reversed=is_reversed), count)
+    return told(stream.between(first, last, is_reversed=is_reversed), count)
 
 
 @attrs.frozen
 class StreamRead:
-    """The arguments of XREAD.
+    """The arguments of XREAD or XREADGROUP.
 
     Attributes:
         keys: of the streams.
         ids: for each, after which entry it reads; `$` stands for the last one.
         count: most entries of each; None: all.
         block_ms: how long it waits, 0 for ever; None: not at all.
+        reader: the group and the consumer; empty for XREAD.
+        needs_ack: whether new entries become pending.
     """
 
     keys: Sequence[bytes]
     ids: Sequence[bytes]
     count: int | None
     block_ms: int | None
+    reader: Sequence[bytes]
+    needs_ack: bool
 
 
-def read_in(arguments: Sequence[bytes]) -> StreamRead:
-    """Read the arguments of XREAD; raises `CommandError` if they are wrong."""
+def read_in(arguments: Sequence[bytes], name: str = "xread") -> StreamRead:
+    """Read the arguments of one of these commands; raises `CommandError` if they are wrong."""
     count = block_ms = None
-    for at in range(0, len(arguments) - 1, 2):
-        option, value = arguments[at].upper(), arguments[at + 1]
-        if option == b"COUNT":
+    reader, needs_ack, words = list[bytes](), True, iter(arguments)
+    for option in map(bytes.upper, words):
+        if option == b"NOACK" and name != "xread":
+            needs_ack = False
+        elif (value := next(words, None)) is None:
+            break
+        elif option == b"GROUP" and name != "xread":
+            reader = [value, *islice(words, 1)]
+        elif option == b"COUNT":
             count = max(0, integer(value)) or None
         elif option == b"BLOCK":
             error = "ERR timeout is not an integer or out of range"
@@ -224,23 +220,31 @@ def read_in(arguments: Sequence[bytes]) -> StreamRead:
             if block_ms < 0:
                 raise CommandError("ERR timeout is negative")
         elif option == b"STREAMS":
-            rest = arguments[at + 1 :]
-            half, odd = divmod(len(rest), 2)
-            if odd:
-                text = "for each stream key an ID or '$' must be specified."
-                raise CommandError(f"ERR Unbalanced 'xread' list of streams: {text}")
-            return StreamRead(rest[:half], rest[half:], count, block_ms)
+            keys, ids = _halves([value, *words], name)
+            if name != "xread" and not reader:
+                raise CommandError("ERR Missing GROUP option for XREADGROUP")
+            return StreamRead(keys, ids, count, block_ms, reader, needs_ack)
         else:
             break
     raise CommandError(SYNTAX)
+
+
+def _halves(words: Sequence[bytes], name: str) -> tuple[Sequence[bytes], Sequence[bytes]]:
+    half, odd = divmod(len(words), 2)
+    if odd:
+        text = (
+            f"for each stream key an ID or '{'$' if name == 'xread' else '>'}' must be specified."
+        )
+        raise CommandError(f"ERR Unbalanced '{name}' list of streams: {text}")
+    return words[:half], words[half:]
 
 
 def _xread(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     wanted, found = read_in(arguments), MapOfPairs()
     for key, text in zip(wanted.keys, wanted.ids, strict=True):
         stream = keys.cell(key).collection(RowStream)
-        seen = stream.last_id if text == b"$" else _id_in(text)
-        if entries := _told(stream.between(seen + 1, ID_MAX), wanted.count):
+        seen = stream.last_id if text == b"$" else id_in(text)
+        if entries := told(stream.between(seen + 1, ID_MAX), wanted.count):
             found.append([key, entries])
     return found or NO_LIST
 

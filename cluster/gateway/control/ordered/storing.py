@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from cluster.core.identity.identity import Scope
 from cluster.core.ordered.packing import unpacked
-from cluster.core.ordered.pieces import TYPES, KeyPiece, name_of, piece_in
+from cluster.core.ordered.pieces import KeyPiece, name_of, piece_in
 from cluster.core.ordered.transactions import (
     Ending,
     Transaction,
@@ -94,7 +94,7 @@ class OrderedImport:
         """Execute the commands of a piece if its stage has just the pieces before it."""
         watch = Transaction([[b"watch", stage]], TransactionKind.WATCH)
         (token,) = (await self._run(database, watch, timeout_s)).answers
-        (length,) = await self._answers(database, [[TYPES[piece.type_name][2], stage]], timeout_s)
+        (length,) = await self._answers(database, [piece.counting(stage)], timeout_s)
         if length == piece.at:
             return await self._answers(database, commands, timeout_s, {stage: token})
         if length != piece.end or piece.is_last:

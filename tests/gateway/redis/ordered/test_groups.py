@@ -1,0 +1,54 @@
+"""Consumers that block: when they wake, and in which order."""
+
+import pytest
+import trio
+
+from actors.testing import virtual
+from tests.gateway.redis.ordered.kit import counted, ordered
+from tests.gateway.redis.ports import say
+
+
+async def consumers(connect, nodes, group="g"):
+    await say(await connect("n1"), f"XGROUP CREATE s {group} $ MKSTREAM")
+    links = [await connect(node) for node in nodes]
+    for name, link in enumerate(links):
+        await link.send(f"XREADGROUP GROUP {group} {name} COUNT 1 BLOCK 0 STREAMS s >".split())
+        await trio.sleep(0.01)
+    return links
+
+
+async def got(link):
+    return (await link.receive())[0][1][0][0]
+
+
+@virtual()
+async def test_each_group_serves_its_consumers_in_turn_and_wakes_no_crowd():
+    async with ordered() as (cluster, connect):
+        crowd = await consumers(connect, ["n3", "n1", "n2"] * 5)
+        (other,), link = await consumers(connect, ["n2"], "h"), await connect("n1")
+        before = counted(cluster, "commits_total")
+        await say(link, "MULTI", *(f"XADD s {ms} f v" for ms in (1, 2, 3)), "EXEC")
+        with trio.fail_after(0.1):
+            assert [await got(each) for each in (*crowd[:3], other)] == ["1-0", "2-0", "3-0", "1-0"]
+        await trio.sleep(0.1)
+        assert counted(cluster, "commits_total") - before <= 6
+
+
+@pytest.mark.parametrize("end", ["XGROUP DESTROY s g", "DEL s", "FLUSHDB", "PEXPIRE s 0"])
+@virtual()
+async def test_all_consumers_learn_that_their_group_is_gone(end):
+    async with ordered(1) as (_, connect):
+        links = await consumers(connect, ["n1"] * 3)
+        await say(await connect("n1"), end)
+        with trio.fail_after(0.1):
+            assert [(await each.receive()).text[:7] for each in links] == ["NOGROUP"] * 3
+
+
+@virtual()
+async def test_a_consumer_that_has_left_passes_its_turn_on():
+    async with ordered() as (_, connect):
+        gone, second = await consumers(connect, ["n2", "n3"])
+        await gone.close()
+        await say(await connect("n1"), "XADD s 1 f v")
+        with trio.fail_after(0.1):
+            assert await got(second) == "1-0"
