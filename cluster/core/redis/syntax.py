@@ -147,6 +147,16 @@ xrevrange key end start [COUNT count]
 xdel key id [id ...]
 xtrim key (MAXLEN | MINID) [= | ~] threshold [LIMIT count]
 xread [COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]
+xgroup (CREATE key group id [MKSTREAM] [ENTRIESREAD count] | DESTROY key group \
+| SETID key group id [ENTRIESREAD count] | CREATECONSUMER key group consumer \
+| DELCONSUMER key group consumer | RESTORE key [note ...])
+xreadgroup GROUP group consumer [COUNT count] [BLOCK ms] [NOACK] STREAMS key [key ...] id [id ...]
+xack key group id [id ...]
+xpending key group [[IDLE idle-ms] start end count [consumer]]
+xclaim key group consumer idle-ms id [id ...] [IDLE idle-ms] [TIME time-ms] [RETRYCOUNT count] \
+[FORCE] [JUSTID] [LASTID id]
+xautoclaim key group consumer idle-ms start [COUNT count] [JUSTID]
+xinfo (STREAM key [FULL [COUNT count]] | GROUPS key | CONSUMERS key group)
 scan cursor [MATCH pattern] [COUNT count] [TYPE type]
 keys pattern
 randomkey
@@ -198,7 +208,7 @@ SYNTAX: Final[Mapping[str, tuple[str, ...]]] = {
 
 _GROUPS: Final = frozenset(
     ("client", "command", "config", "memory", "pubsub", "script", "sentinel", "slowlog")
-)
+) | {"xgroup", "xinfo"}
 """Commands whose first argument chooses what they do."""
 
 
@@ -216,6 +226,23 @@ def wrong_subcommand(name: str, word: bytes, known: Collection[str]) -> Problem:
     if text.lower() in known:
         return Problem(f"ERR wrong number of arguments for '{name}|{text.lower()}' command")
     return Problem(f"ERR unknown subcommand '{text}'. Try {name.upper()} HELP.")
+
+
+def subcommand_in(name: str, arguments: Sequence[bytes]) -> str:
+    """The subcommand in small letters; raises `CommandError` if the number of words is wrong."""
+    choices = {each.split()[0].lower(): each for each in SYNTAX[name][0][1:-1].split(" | ")}
+    chosen = arguments[0].lower().decode("latin-1")
+    needed, _, options = choices.get(chosen, "").partition("[")
+    spare = len(arguments) - len(needed.split())
+    if spare < 0 or (spare and not options):
+        raise cell.CommandError(wrong_subcommand(name, arguments[0], (*choices, "help")))
+    return chosen
+
+
+def wrong_options(name: str, word: bytes) -> cell.CommandError:
+    """The error of a known subcommand whose options are wrong."""
+    text = f"unknown subcommand or wrong number of arguments for '{word.decode()}'"
+    return cell.CommandError(f"ERR {text}. Try {name.upper()} HELP.")
 
 
 def measured_key(arguments: Sequence[bytes]) -> bytes:

@@ -45,6 +45,15 @@ EVERY_KIND = [
     ["xadd", "emptied", "5-5", "a", "b"],
     ["xdel", "emptied", "5-5"],
 ]
+GROUPS = [
+    ["xgroup", "create", "log", b"\xff", 0],
+    ["xreadgroup", "group", b"\xff", "ada", "count", 190, "streams", "log", ">"],
+    ["xclaim", "log", b"\xff", "", 0, "3-1", "retrycount", 7],
+    ["xdel", "log", "2-1"],
+    ["xgroup", "create", "new", "g", "$", "mkstream"],
+    ["xgroup", "createconsumer", "new", "g", "idle"],
+]
+GROUP_LOOKS = [["xinfo", "stream", key, "full", "count", 0] for key in ("log", "new")]
 LOOKS = [
     ["dbsize"],
     ["mget", "short", b"\xff\n", ""],
@@ -88,18 +97,18 @@ async def with_queue(nodes=1, **options):
 async def test_keys_of_every_kind_come_back(tmp_path, name):
     file = tmp_path / name
     async with memory_cluster(3, **SMALL) as cluster:
-        await call(cluster, *EVERY_KIND)
+        await call(cluster, *EVERY_KIND, *GROUPS)
         await call(cluster, ["set", "other", 1], database=31)
         async with cluster.client() as cache:
             await cache.set("redis-db16:short", "ordinary")
         ran = await run(cluster, "export", file)
-        assert (ran.code, ran.out, ran.err) == (0, b"11 keys\n", "")
-        before = await call(cluster, *LOOKS)
+        assert (ran.code, ran.out, ran.err) == (0, b"12 keys\n", "")
+        before = await call(cluster, *GROUP_LOOKS, *LOOKS)
     async with memory_cluster(1, seed=2) as other:
         await call(other, ["sadd", "queue", "x"], ["set", "job", 1, "ex", 100])
         ran = await run(other, "import", file)
-        assert (ran.code, ran.out, ran.err) == (0, b"11 written\n", "")
-        assert await call(other, *LOOKS) == before
+        assert (ran.code, ran.out, ran.err) == (0, b"12 written\n", "")
+        assert await call(other, *GROUP_LOOKS, *LOOKS) == before
         assert await call(other, ["get", "other"], database=31) == [b"1"]
         async with other.client() as cache:
             assert await cache.get("redis-db16:short") == "ordinary"

@@ -69,10 +69,14 @@ class RowCollection:
         if max(map(len, texts)) > self._value_max:
             raise CommandError(TOO_LARGE)
 
-    def _put(self, member: bytes, value: bytes) -> None:
+    def create(self) -> None:
+        """Give it an id, unless it has one."""
         if not self._id:
             self._id = layout.add(self._rows, layout.LAST_ID, 1)
             self._prefix = layout.MEMBER + layout.number_bytes(self._id)
+
+    def _put(self, member: bytes, value: bytes) -> None:
+        self.create()
         self._rows.put(self._prefix + member, value)
 
     def _scan(

@@ -4,7 +4,16 @@ from collections.abc import Mapping, Sequence
 from itertools import islice
 from typing import Final
 
-from cluster.core.ordered.commands import all_keys, blocking, combinations, layout, moves, streams
+from cluster.core.ordered.commands import (
+    all_keys,
+    blocking,
+    combinations,
+    groups,
+    layout,
+    moves,
+    stream_reports,
+    streams,
+)
 from cluster.core.ordered.commands.elements import RowList
 from cluster.core.ordered.commands.entries import RowStream
 from cluster.core.ordered.commands.keys import KeyRows, KeysFunction
@@ -35,6 +44,8 @@ _FUNCTIONS: Final[Mapping[str, KeysFunction]] = {
     **combinations.FUNCTIONS,
     **moves.FUNCTIONS,
     **streams.FUNCTIONS,
+    **groups.FUNCTIONS,
+    **stream_reports.FUNCTIONS,
 }
 """The commands that are more than the function of the table on each key."""
 _POPPED: Final[Mapping[tuple[str, str], type]] = {
@@ -65,6 +76,7 @@ class Database:
 
     Attributes:
         changed: the keys that were written, deleted or found expired.
+        stirred: further keys whose readers have to be woken.
     """
 
     def __init__(
@@ -78,6 +90,7 @@ class Database:
         self._rows: Final = rows
         self._keys: Final = KeyRows(rows, wall_ms, value_max, seed, tuple(key_prefixes))
         self.changed: Final = self._keys.changed
+        self.stirred: Final = self._keys.stirred
 
     def call(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
         """Execute a command whose arity is right; none waits.

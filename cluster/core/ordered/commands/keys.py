@@ -46,6 +46,7 @@ class KeyRows:
         prefixes: if there are any, commands on all keys see only those that begin with one.
         changed: the keys that were written or deleted.
         expired: those that were deleted because their time had come.
+        stirred: streams whose groups have changed. That concerns their readers, but not WATCH.
     """
 
     rows: Rows
@@ -55,6 +56,7 @@ class KeyRows:
     prefixes: tuple[bytes, ...]
     changed: dict[bytes, None] = attrs.Factory(dict)
     expired: list[bytes] = attrs.Factory(list)
+    stirred: list[bytes] = attrs.Factory(list)
 
     @cached_property
     def rng(self) -> random.Random:

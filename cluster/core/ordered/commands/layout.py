@@ -29,6 +29,15 @@ collection is its id, its length, and two numbers that are 0 unless they are nam
 A list begins at position 2^63, and has gaps where elements were removed. A sortable score is the
 double with its sign bit inverted, or all bits if it is negative; -0 is 0. A short name is the
 member, or its first `SHORT_BYTES` and its digest if it has at least that many.
+
+The notes of a stream (`stream_notes`) lie as members below its id plus `NOTES`, where release 0.2.0
+does not look. Groups and consumers stand for the digests of their names:
+
+| member | value |
+|---|---|
+| `c`; `g`, group; `n`, group, consumer; `p`, group, entry's id | a note, as a packed list |
+| `q`, group, consumer, entry's id | empty: the entry is pending at that consumer |
+| `r`, group, consumer | the number of these |
 """
 
 import struct
@@ -47,6 +56,7 @@ MEMBER: Final = b"m"
 GARBAGE: Final = b"g"
 BY_NAME: Final = b"n"
 BY_SCORE: Final = b"s"
+NOTES: Final = 1 << 63
 
 SHORT_BYTES: Final = 256
 DIGEST_BYTES: Final = 16

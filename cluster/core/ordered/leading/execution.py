@@ -10,7 +10,7 @@ from itertools import count
 from math import inf
 from typing import Any, Final, TypeVar
 
-from cluster.core.ordered.commands.blocking import wait_of
+from cluster.core.ordered.commands.blocking import group_of, wait_of
 from cluster.core.ordered.commands.database import Database
 from cluster.core.ordered.flows import Flows
 from cluster.core.ordered.leading import redelivery, tasks
@@ -115,12 +115,14 @@ class Executor:
             raise
         self.has_changed |= rows.keep()
         if rows.clears != clears:
+            self.waiters.changed(key for key, _ in self.waiters.counts())
             for key_hash in [each for each, (_, exists) in self._watched.items() if exists]:
                 del self._watched[key_hash]
         changed = database.changed
         for key in changed if self._watched else ():
             self._watched.pop(hash_of(key), None)
         self.waiters.changed(changed)
+        self.waiters.changed(database.stirred)
         return result
 
     def _next_time_us(self) -> int:
@@ -207,10 +209,11 @@ class Executor:
             return TransactionOutcome(Ending.DONE, [calls.written(calls.call([], is_full=is_full))])
         awaited = [(key, command.group) for key in wait_of(command, words)[0]]
         may_wait = transaction.kind is not TransactionKind.POP_LAST
-        if self._has_turn(ticket, transaction, awaited, calls.database):
+        group = group_of(command, words)
+        if group is not None or self._has_turn(ticket, transaction, awaited, calls.database):
             answer = calls.call(words, is_full=is_full)
         if may_wait and (answer is None or answer is NO_LIST):
-            place = self.waiters.add(ticket, awaited, self._flows.now, transaction.place)
+            place = self.waiters.add(ticket, awaited, self._flows.now, transaction.place, group)
             return TransactionOutcome(Ending.BLOCKED, [place.to_bytes(PLACE_BYTES)])
         written = calls.written(NO_LIST if answer is None else answer)  # also for BLMOVE
         outcome = self._held(node, transaction, TransactionOutcome(Ending.DONE, [written]))

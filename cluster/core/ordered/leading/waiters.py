@@ -37,6 +37,7 @@ class _Waiter:
     awaited: Sequence[Awaited]
     asked_at: float
     place: int
+    consumer_group: bytes | None
 
 
 class Waiters:
@@ -83,14 +84,21 @@ class Waiters:
             self._queues[awaited] = dict.fromkeys(tickets)
         return self._queues.get(awaited, {})
 
-    def add(self, ticket: Ticket, awaited: Sequence[Awaited], now: float, place: int) -> int:
+    def add(
+        self,
+        ticket: Ticket,
+        awaited: Sequence[Awaited],
+        now: float,
+        place: int,
+        consumer_group: bytes | None = None,
+    ) -> int:
         """Let a pop wait, at its earlier place unless that is 0; returns its place."""
         known = self._all.pop(ticket, None)
         if place and known is None:
             self._unsorted.update(awaited)
         place = known.place if known else place or next(self._places)
         self._woken.pop(ticket, None)
-        self._all[ticket] = _Waiter(awaited, now, place)
+        self._all[ticket] = _Waiter(awaited, now, place, consumer_group)
         for each in awaited:
             self._queues.setdefault(each, {})[ticket] = None
             if each[1] != STREAM:
@@ -99,14 +107,14 @@ class Waiters:
 
     def remove(self, ticket: Ticket) -> None:
         """Forget a pop, if it waits."""
-        self._woken.pop(ticket, None)
+        had_turn = self._woken.pop(ticket, None) is not None
         waiter = self._all.pop(ticket, None)
         for each in dict.fromkeys(waiter.awaited) if waiter else ():
             del self._queues[each][ticket]
             if not self._queues[each]:
                 del self._queues[each]
                 self._unsorted.discard(each)
-            elif each[1] != STREAM:
+            elif each[1] != STREAM or had_turn:
                 self._stirred[each] = None
 
     def drop(self, node: NodeId) -> None:
@@ -126,19 +134,23 @@ class Waiters:
         """Return the tickets that have to be woken, for each node.
 
         These are the first of a queue, as long as they are of one node: it keeps their order.
-        Readers of a stream take nothing from each other, so all of them are woken.
+        Readers of a stream take nothing from each other, so all of them are woken. Of a consumer
+        group only the first is, and the next one when that has left.
         """
         self._drop_late(now)
         tickets, self._dropped[:] = [*self._dropped], ()
         for awaited in self._stirred:
             queue = self._in_order(awaited)
             if awaited[1] == STREAM:
-                tickets += queue
-            elif queue:
-                for ticket in _of_first_node(islice(queue, length(*awaited))):
-                    if ticket not in self._woken:
-                        self._woken[ticket] = now + TURN_S
-                        tickets.append(ticket)
+                firsts = {self._all[each].consumer_group: each for each in reversed(queue)}
+                turns = [each for group, each in firsts.items() if group is not None]
+                tickets += (each for each in queue if self._all[each].consumer_group is None)
+            else:
+                turns = _of_first_node(islice(queue, length(*awaited))) if queue else []
+            for ticket in turns:
+                if ticket not in self._woken:
+                    self._woken[ticket] = now + TURN_S
+                    tickets.append(ticket)
         self._stirred.clear()
         by_node = dict[NodeId, list[int]]()
         for node, number in tickets:
