@@ -11,12 +11,12 @@ An unsure key is read again in the background, and is sure again once the copy e
 Keys of other owners are not noted: a copy that this node gets later is pulled from enough owners
 to have every acknowledged write.
 
-If too many keys are unsure, all are forgotten. Connections that were open then never use the own
-copy again.
+If too many keys are unsure, all are forgotten. For the connections that were open then, every key
+is unsure until it has been checked.
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from itertools import islice
+from itertools import filterfalse, islice
 from math import inf
 from typing import Any, Final
 
@@ -59,6 +59,8 @@ class LocalReads:
         self._chosen_before: dict[bytes, bytes] = {}
         """The stamps of records of registers that are known to be chosen, in two generations."""
         self._forgotten_at = -inf
+        self._checked: Final = set[bytes]()
+        """Up to `CHOSEN_MAX` keys that were checked since then."""
         self._is_used = False
         self._has_work = trio.Event()
         reads = registry.counter(
@@ -81,8 +83,10 @@ class LocalReads:
             keys: those of one call.
             since: when the client has connected.
         """
-        if since <= self._forgotten_at:
+        if since <= self._forgotten_at and not self._checked.issuperset(keys):
             outcome = self._too_old
+            for key in filterfalse(self._checked.__contains__, keys):
+                self._check_soon(key)
         elif self._unsure and not self._unsure.keys().isdisjoint(keys):
             outcome = self._behind
         elif (records := self.reader.read(keys)) is None:
@@ -105,9 +109,12 @@ class LocalReads:
                 stamp = self._chosen.get(key) or self._chosen_before.get(key)
                 if stamp != record[:STAMP_BYTES]:
                     are_all = False
-                    if len(self._unsure) < UNSURE_MAX // 2:
-                        self._doubt(key)
+                    self._check_soon(key)
         return are_all
+
+    def _check_soon(self, key: bytes) -> None:
+        if key not in self._unsure and len(self._unsure) < UNSURE_MAX // 2:
+            self._doubt(key)
 
     def _note_chosen(self, key: bytes, record: bytes | None) -> None:
         if record is not None and is_ballot(record):
@@ -145,6 +152,7 @@ class LocalReads:
         self._unsure[key] = False
         if len(self._unsure) > UNSURE_MAX:
             self._unsure.clear()
+            self._checked.clear()
             self._forgotten_at = trio.current_time()
         if self._is_used:
             self._has_work.set()
@@ -174,5 +182,8 @@ class LocalReads:
             if self._holds(key, outcome):
                 self._note_chosen(key, self.reader.peek(key))
                 del unsure[key]
+                if len(self._checked) >= CHOSEN_MAX:
+                    self._checked.clear()
+                self._checked.add(key)
             elif not self.reader.may_own(key):
                 del unsure[key]

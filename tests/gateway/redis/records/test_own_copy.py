@@ -143,7 +143,7 @@ async def test_a_proposal_that_only_this_node_has_accepted_is_not_shown():
 
 
 @virtual()
-async def test_connections_from_before_too_many_missed_writes_ask_a_quorum(monkeypatch):
+async def test_connections_from_before_too_many_missed_writes_wait_for_a_check(monkeypatch):
     monkeypatch.setattr(own_copy, "UNSURE_MAX", 5)
     async with ports() as (cluster, connect):
         link = await connect("n1")
@@ -153,6 +153,13 @@ async def test_connections_from_before_too_many_missed_writes_ask_a_quorum(monke
             await say(link, "MSET k new " + " ".join(f"{number} v" for number in range(5)))
             assert await say(link, "GET k") == "new"
         assert own_reads(cluster, "forgotten") == 1
+        await trio.sleep(30)
+        assert await is_own(cluster, link)
+        with monkeypatch.context() as patch:
+            miss_writes(cluster, patch)
+            await say(link, "MSET k last " + " ".join(f"{number} v" for number in range(5)))
+            assert await say(link, "GET k") == "last"
+        await trio.sleep(30)
         newcomer = await connect("n1")
         await say(newcomer, "READONLY")
         assert await is_own(cluster, newcomer)
