@@ -18,6 +18,8 @@ REDIS_REQUEST_KEYS_MAX: Final = 1000
 """In a request of the Redis port to its own node, and in the commands that it executes together."""
 LISTED_KEYS_MAX: Final = 1000
 """In one page of a node's keys. With the longest keys, a page is 1 MiB."""
+LONG_PAGE_KEYS_MAX: Final = 5000
+"""The same if keys are short. Nodes of release 0.2.0 refuse it."""
 
 assert BUNDLE_KEYS_MAX <= ROUND_KEYS_MAX <= CLIENT_REQUEST_KEYS_MAX <= REQUEST_KEYS_MAX
 assert DIRECT_SHARED_KEYS_MAX <= DIRECT_BATCH_KEYS_MAX <= REQUEST_KEYS_MAX

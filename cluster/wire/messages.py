@@ -20,6 +20,7 @@ from cluster.core.membership.peer_directory import MemberEntry
 from cluster.core.messages import digests, swim
 from cluster.core.messages import operations as op
 from cluster.core.messages import paxos as register
+from cluster.core.messages.channels import Published, PublishedReply
 from cluster.core.messages.ordered import OrderedPart
 from cluster.core.ring import messages as ring
 from cluster.core.transfer.source import TransferRead, TransferReply, WarmBits, WarmBitsHeard
@@ -66,6 +67,8 @@ NODE_MESSAGES: Final[Mapping[int, type[Any]]] = MappingProxyType(
         83: WarmBits,
         84: WarmBitsHeard,
         91: OrderedPart,
+        92: Published,
+        93: PublishedReply,
     }
 )
 """Types of the messages that only nodes exchange, by their tags on the wire."""

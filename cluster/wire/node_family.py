@@ -5,6 +5,7 @@ from typing import Final
 from cluster.core.messages import digests
 from cluster.core.messages import operations as op
 from cluster.core.messages import paxos as register
+from cluster.core.messages.channels import Published
 from cluster.core.transfer.source import TransferReply
 from cluster.wire.family import MessageFamily
 from cluster.wire.formats.values import Columns
@@ -20,6 +21,7 @@ NODE_FAMILY: Final = MessageFamily(
         register.RegisterAccept: Columns(("keys", "records", "ancestries")),
         digests.RecordsRequest: Columns(("leaves", "key_hashes")),
         digests.RecordsReply: Columns(("keys", "records")),
+        Published: Columns(("numbers", "times_ms", "channels", "contents")),
     },
     rare={
         op.ReplicaWrite: "origin",

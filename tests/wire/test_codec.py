@@ -94,6 +94,8 @@ def test_tags_and_fields_are_part_of_the_protocol():
         75: "Compared",
         81: "TransferRead", 82: "TransferReply", 83: "WarmBits", 84: "WarmBitsHeard",
         91: "OrderedPart",
+        92: "Published",
+        93: "PublishedReply",
     }  # fmt: skip
 
 

@@ -19,16 +19,23 @@ from bisect import bisect_right
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
-from itertools import pairwise
+from itertools import chain, pairwise
 from typing import Any, Final, TypeAlias
 
 import attrs
 
 from cluster.client.control.answers import bytes_of, copies_per_key, partitions_of
-from cluster.core.key_limits import LISTED_KEYS_MAX
+from cluster.core.key_limits import LISTED_KEYS_MAX, LONG_PAGE_KEYS_MAX
 from cluster.core.reserved_keys import without_reserved
 from cluster.core.values import partition_of, partition_shift, quorum
-from cluster.errors import ClusterError, Forbidden, InvalidValue, Unauthorized, Unavailable
+from cluster.errors import (
+    ClusterError,
+    Forbidden,
+    InternalError,
+    InvalidValue,
+    Unauthorized,
+    Unavailable,
+)
 
 Control: TypeAlias = Callable[..., Awaitable[Any]]
 """Asks a node a control topic, as `Cache.control` does."""
@@ -69,7 +76,7 @@ class ListedPage:
     @property
     def keys(self) -> list[bytes]:
         """All listed keys; the next page may have some of them again."""
-        return list(dict.fromkeys(key for keys in self.lists for key in keys))
+        return list(dict.fromkeys(chain(*self.lists)))
 
     @property
     def partition(self) -> int:
@@ -80,9 +87,9 @@ class ListedPage:
         """Return the place of a key in a listing of one prefix."""
         return 0, partition_of(key, partition_shift(self.partitions)), key
 
-    def counts(self) -> Counter[bytes]:
-        """Count the owners that list each key up to `after`, in a listing of one prefix."""
-        counts, end = Counter[bytes](), place_of(self.after)
+    def counts(self, end: Place = END) -> Counter[bytes]:
+        """Count the owners that list each key up to `after` and `end`, for a single prefix."""
+        counts, end = Counter[bytes](), min(end, place_of(self.after))
         for keys in self.lists:
             counts.update(keys[: bisect_right(keys, end, key=self.place)])
         return counts
@@ -107,6 +114,7 @@ class KeyListing:
         wanted = {"prefix_b64": prefix, "match_b64": match}
         self._wanted: Final = {name: b64encode(v).decode() for name, v in wanted.items() if v}
         self._ring: Any = None
+        self._limit_max = LONG_PAGE_KEYS_MAX
 
     async def page(
         self, cursor: str, limit: int = LISTED_KEYS_MAX, *, allows_gap: bool = False
@@ -115,7 +123,7 @@ class KeyListing:
 
         Args:
             cursor: `after` of the page before; empty for the first page.
-            limit: most keys that each owner lists.
+            limit: most keys that each owner lists. Long pages shrink with the number of owners.
             allows_gap: whether a page is wanted even if keys may be missing.
 
         Raises:
@@ -130,6 +138,7 @@ class KeyListing:
             if not 0 <= place_of(cursor)[1] < partitions_of(ring):
                 raise InvalidValue(f"no cursor of a list of keys: {cursor!r:.80}")
             self._ring, answers = ring, dict[str, Any]()
+            limit = min(limit, max(LISTED_KEYS_MAX, self._limit_max * copies // len(owners)))
             spared, ask = copies - quorum(copies), partial(self._ask, answers, cursor, limit)
             whole, errors = await self._poll(owners, spared, ask)
             has_gap = len(whole) < len(owners) - spared and not _is_covered(ring, answers)
@@ -155,8 +164,14 @@ class KeyListing:
 
     async def _ask(self, answers: dict[str, Any], cursor: str, limit: int, owner: str) -> None:
         """Note the answer of an owner; for the poll it is none while the owner is recovering."""
-        asked = {"cursor": cursor, "limit": limit, **self._wanted}
-        answers[owner] = await self._control("keys", node=owner, **asked)
+        ask = partial(self._control, "keys", node=owner, cursor=cursor, **self._wanted)
+        try:
+            answers[owner] = await ask(limit=limit)
+        except (InvalidValue, InternalError):  # its release, or a frame, may allow no long page
+            if limit <= LISTED_KEYS_MAX:
+                raise
+            self._limit_max = LISTED_KEYS_MAX
+            answers[owner] = await ask(limit=LISTED_KEYS_MAX)
         if answers[owner].get("recovering"):
             raise Unavailable("it is recovering its copies")
 
@@ -187,7 +202,10 @@ def _is_covered(ring: Any, answers: Mapping[str, Any]) -> bool:
 
 def _counting_keys(ring: Any, answer: Mapping[str, Any]) -> list[bytes]:
     """Return the keys of an answer, without those of copies that do not vote."""
-    keys = [key if type(key) is bytes else bytes_of(key) for key in answer["keys"]]
+    keys = [
+        key.encode() if type(key) is str else key if type(key) is bytes else bytes_of(key)
+        for key in answer["keys"]
+    ]
     if answer.get("epoch") != ring["epoch"] or not (answer["recovering"] or ring.get("change")):
         return keys
     votes, shift = int(answer["voting"], 16), partition_shift(partitions_of(ring))

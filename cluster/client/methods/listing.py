@@ -23,6 +23,7 @@ from cluster.client.machine.links import FIRST_DIAL
 from cluster.client.machine.operation import ReadOperation
 from cluster.client.methods.retry_pauses import PASSING, Waiting
 from cluster.client.values import Key, encode_prefix, has_value
+from cluster.core.key_limits import LONG_PAGE_KEYS_MAX
 from cluster.errors import (
     BatchError,
     ClusterError,
@@ -150,7 +151,7 @@ class KeyIterator(AsyncIterator[Any]):
         while self._cursor is not None:
             keys: list[bytes] = []
             try:
-                page = await self._listing.page(self._cursor, allows_gap=True)
+                page = await self._listing.page(self._cursor, LONG_PAGE_KEYS_MAX, allows_gap=True)
                 self._cursor, failure, keys = page.after, failure or page.gap, self._own(page.keys)
                 await delete_many(keys)
             except PASSING as error:

@@ -1,14 +1,20 @@
 """Scans the records of one replica, a page at a time, while they change."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable
 from heapq import nlargest
-from itertools import islice
 from typing import Final
 
 import attrs
 
 from cluster.core.reserved_keys import PREFIX, without_reserved
-from cluster.core.storage.record import EXPIRES, FLAGS_AT, TOMBSTONE, is_visible
+from cluster.core.storage.record import (
+    ENCODING_MASK,
+    EXPIRES,
+    EXPIRY_BYTES,
+    FLAGS_AT,
+    HEADER_BYTES,
+    is_visible,
+)
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import CoreError
 
@@ -17,7 +23,7 @@ SCAN_LIMIT_MAX: Final = 10_000
 
 SCAN_LOOKED_MAX: Final = 5_000
 """Records looked at after which a page ends at the next partition, however few were found: about
-1 ms of work."""
+1 ms of work. One that is found counts thrice."""
 
 LARGEST_LOOKED_MAX: Final = 3_000
 """Records that `largest` looks at before it ends with a partition: about 1 ms of work."""
@@ -32,12 +38,12 @@ class ScanPage:
     """One page of a scan.
 
     Attributes:
-        records: (key, record) pairs.
+        keys: in their order.
         cursor: where the next page begins; empty after the last page. Pages before the last one may
             be short or empty, too.
     """
 
-    records: list[tuple[bytes, bytes]]
+    keys: list[bytes]
     cursor: str
 
 
@@ -49,7 +55,7 @@ def scan(
     part: bytes = b"",
     wall_ms: int | None = None,
 ) -> ScanPage:
-    """Returns one page of the records, ordered by partition and then by key.
+    """Returns one page of the keys, ordered by partition and then by key.
 
     A key that is held throughout a scan is returned exactly once, whatever is written meanwhile. A
     key that is added meanwhile may or may not be returned.
@@ -69,37 +75,34 @@ def scan(
     """
     assert 1 <= limit <= SCAN_LIMIT_MAX
     partition, after = _position(table, cursor)
-    found: list[tuple[bytes, bytes]] = []
+    found: list[bytes] = []
     looked = 0
     for number in range(partition, table.partitions):
         if looked >= SCAN_LOOKED_MAX:
             return ScanPage(found, f"{number:x}.")
         records = table.partition(number)
-        looked += len(records)
-        keys = sorted(
-            (key for key in records if part in key and key > after and key.startswith(prefix))
-            if after or prefix or part
-            else records
-        )
-        after = b""
-        keys = without_reserved(keys, prefix)
-        if wall_ms is None:
-            found += [(key, records[key]) for key in keys[: limit - len(found)]]
-        else:
-            found += islice(_visible(records, keys, wall_ms), limit - len(found))
+        keys = [key for key in records if key.startswith(prefix)] if prefix else [*records]
+        if after or part:
+            keys, after = [key for key in keys if key > after and part in key], b""
+        if wall_ms is not None:
+            held = records.values() if len(keys) == len(records) else map(records.__getitem__, keys)
+            keys = _visible(keys, held, wall_ms)
+        looked += len(records) + 2 * len(keys)
+        found += sorted(without_reserved(keys, prefix))[: limit - len(found)]
         if len(found) == limit:
-            return ScanPage(found, f"{number:x}.{found[-1][0].hex()}")
+            return ScanPage(found, f"{number:x}.{found[-1].hex()}")
     return ScanPage(found, "")
 
 
-def _visible(
-    records: Mapping[bytes, bytes], keys: Sequence[bytes], wall_ms: int
-) -> Iterator[tuple[bytes, bytes]]:
-    for key in keys:
-        record = records[key]
-        flags = record[FLAGS_AT]  # a call for each record would take twice as long
-        if flags < EXPIRES or (flags < TOMBSTONE and is_visible(record, wall_ms)):
-            yield key, record
+def _visible(keys: list[bytes], records: Iterable[bytes], wall_ms: int) -> list[bytes]:
+    """Apply `is_visible` without a call for each record, which would take twice as long."""
+    wall, expiry = wall_ms.to_bytes(EXPIRY_BYTES), slice(HEADER_BYTES, HEADER_BYTES + EXPIRY_BYTES)
+    return [
+        key
+        for key, record in zip(keys, records, strict=True)
+        if (flags := record[FLAGS_AT]) & ENCODING_MASK
+        and (flags < EXPIRES or record[expiry] > wall)
+    ]
 
 
 def largest(

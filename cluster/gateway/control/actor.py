@@ -6,6 +6,7 @@ import trio
 
 from actors import Behaviour, Context, Reply
 from cluster.gateway.control.api import AbandonTopic, AnswerTopic, ControlApi
+from cluster.gateway.control.channels import ChannelsHeard
 
 
 class ControlActor(Behaviour[Any]):
@@ -15,11 +16,15 @@ class ControlActor(Behaviour[Any]):
         self._api: Final = api
         self._open: Final[dict[AnswerTopic, trio.CancelScope]] = {}
 
-    def receive(self, ctx: Context[Any], message: AnswerTopic | AbandonTopic) -> None:
-        """Begin to answer a topic, or cancel that."""
+    def receive(
+        self, ctx: Context[Any], message: AnswerTopic | AbandonTopic | ChannelsHeard
+    ) -> None:
+        """Begin to answer a topic, or cancel that. Without a Redis port, count messages, too."""
         if isinstance(message, AnswerTopic):
             self._open[message] = trio.CancelScope()
             ctx.start_task(self._answer, message, ctx.take_reply())
+        elif isinstance(message, ChannelsHeard):
+            self._api.channels.take(message)
         elif message.request in self._open:
             self._open[message.request].cancel("its asker has left")
 

@@ -4,7 +4,7 @@ A listener gets every message in order, or loses its connection. Messages are ke
 that is not connected misses them, as with Redis.
 
 * Each boot of a node numbers its messages, and sends them to every node that it can reach, one
-  request at a time. PUBLISH succeeds once a majority of the ring has the message.
+  batch at a time. PUBLISH succeeds once a majority of the ring has the message.
 * A node that sees a gap in these numbers cuts off its listeners.
 * The last message leaves no gap. So a node with listeners asks a majority for the highest numbers
   that they have seen. It cuts off its listeners if it stays behind, or if no majority answers.
@@ -12,7 +12,8 @@ that is not connected misses them, as with Redis.
 * PUBLISH waits only `PUBLISH_S` for a slow node, where a later message of another node may then
   overtake its own. That node sees this by the times of both, and cuts off its listeners.
 
-Nodes of release 0.1.0 send and take single messages without numbers; earlier ones have no channels.
+Batches travel by the links. Nodes of release 0.2.0 send and take them by the topic `publish`, and
+those of 0.1.0 single messages without numbers; earlier ones have no channels.
 """
 
 import base64
@@ -23,11 +24,15 @@ from typing import Any, Final
 import attrs
 import trio
 
+from actors import Ref
+from cluster.core.messages.channels import Published, PublishedReply
 from cluster.core.redis.answers import Push, encoded
 from cluster.core.redis.cell import CommandError
 from cluster.core.redis.patterns import glob
 from cluster.errors import InvalidValue
 from cluster.gateway.arguments import Arguments
+from cluster.services.messages.link import Outgoing
+from cluster.wire.client_messages import FrameHeader
 
 WAITING_BYTES_MAX: Final = 32 << 20
 """Most bytes of messages that may wait for one client; one that reads too slowly is cut off."""
@@ -40,6 +45,16 @@ as many, so that it reports none that others have forgotten."""
 TOO_SLOW: Final = "it read the messages of its channels too slowly"
 MISSED: Final = "this node has missed messages of channels"
 OVERTAKEN: Final = "a message of channels has reached this node after a later one"
+
+
+@attrs.define
+class ChannelsHeard:
+    """A peer has sent published messages, or confirmed some; `link` leads back, if one does."""
+
+    sender: str
+    boot: int
+    message: Published | PublishedReply
+    link: Ref[Any] | None
 
 
 class ChannelListener:
@@ -66,9 +81,13 @@ class ChannelListener:
     def __len__(self) -> int:
         return len(self.channels) + len(self.patterns)
 
-    def tell(self, *parts: bytes) -> None:
-        """Queue a message for the client, or cut it off if too many bytes wait."""
-        data = encoded(Push(parts), self._protocol())
+    def tell(self, *parts: bytes, written: dict[int, bytes] | None = None) -> None:
+        """Queue a message for the client, or cut it off if too many bytes wait.
+
+        Listeners share its encodings in `written`, by version of the protocol.
+        """
+        protocol, written = self._protocol(), {} if written is None else written
+        data = written[protocol] = written.get(protocol) or encoded(Push(parts), protocol)
         self._waiting_bytes += len(data)
         if self._waiting_bytes > WAITING_BYTES_MAX:
             self.cut_off(TOO_SLOW)
@@ -112,6 +131,8 @@ class Channels:
         self._with_patterns: Final[dict[ChannelListener, None]] = {}
         self._numbers: Final[dict[str, int]] = {}
         """By node and boot: the highest number of a message that was passed on or missed."""
+        self._replies: Final[dict[str, PublishedReply]] = {}
+        """The last reply to each of these boots, for a batch that is sent again."""
 
     @property
     def has_listeners(self) -> bool:
@@ -149,9 +170,9 @@ class Channels:
 
     def deliver(self, channel: bytes, message: bytes) -> int:
         """Pass a message on to the clients of this node; returns how many times it is heard."""
-        count = 0
+        count, written = 0, dict[int, bytes]()
         for listener in self._by_name.get(channel, ()):
-            listener.tell(b"message", channel, message)
+            listener.tell(b"message", channel, message, written=written)
             count += 1
         for listener in self._with_patterns:
             for pattern, matches in listener.patterns.items():
@@ -180,6 +201,18 @@ class Channels:
             self._newest = at_ms, origin
         return self.deliver(channel, message)
 
+    def take(self, heard: ChannelsHeard) -> None:
+        """Pass on the batch of a peer, and confirm it."""
+        batch, origin = heard.message, f"{heard.sender}/{heard.boot}"
+        if not (isinstance(batch, Published) and batch.numbers):  # a reply to an earlier boot
+            return
+        reply = self._replies.get(origin)
+        if reply is None or reply.first < batch.numbers[0]:
+            counts = [self.deliver_in_order(origin, *row) for row in batch.rows()]
+            reply = self._replies[origin] = PublishedReply(heard.boot, batch.numbers[0], counts)
+        if heard.link is not None:
+            heard.link.hand_over(Outgoing(FrameHeader(0, 0, 0), [reply]))
+
     def lacks(self, numbers: Mapping[str, int]) -> bool:
         """Whether messages up to these numbers have yet to come."""
         return any(number > self.number_of(origin) for origin, number in numbers.items())
@@ -202,7 +235,8 @@ class Channels:
         self._numbers.pop(origin, None)
         self._numbers[origin] = number
         if len(self._numbers) > ORIGINS_MAX:
-            del self._numbers[next(iter(self._numbers))]
+            del self._numbers[oldest := next(iter(self._numbers))]
+            self._replies.pop(oldest, None)
 
     def survey(self, pattern: bytes | None, names: Sequence[bytes]) -> "Subscriptions":
         """The subscriptions at this node; see `Publisher.survey`."""
@@ -220,7 +254,7 @@ class Channels:
         return self._told(given) if given.topic == "publish" else self._asked(given)
 
     def _told(self, given: Arguments) -> Any:
-        """Pass on the messages of another node (`_Message.text`), or one without a number."""
+        """Pass on the messages of another node, or one without a number."""
         try:
             if not given.has("origin"):
                 words = [given.given[name] for name in ("channel", "message")]

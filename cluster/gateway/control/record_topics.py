@@ -12,7 +12,7 @@ import attrs
 import trio
 
 from actors import Request
-from cluster.core.key_limits import LISTED_KEYS_MAX
+from cluster.core.key_limits import LISTED_KEYS_MAX, LONG_PAGE_KEYS_MAX
 from cluster.core.storage import record as records
 from cluster.core.values import Stamp, partition_of, partition_shift
 from cluster.errors import InvalidValue
@@ -37,6 +37,7 @@ from cluster.services.node_context import NodeContext
 R = TypeVar("R")
 
 KEYS_LIMIT_DEFAULT: Final = 100
+LONG_PAGE_BYTES_MAX: Final = 1 << 20
 KEYS_AT_ONCE: Final = 20
 """Keys that are matched with a glob before other tasks run: a long glob takes some ms for a long
 key."""
@@ -118,7 +119,7 @@ class RecordTopics:
 
     async def _keys(self, given: Arguments, timeout_s: float) -> Any:
         """A page of this node's own keys: `cursor`, `limit`, `prefix`, `match` (a glob)."""
-        limit = given.whole("limit", KEYS_LIMIT_DEFAULT, 1, LISTED_KEYS_MAX)
+        limit = given.whole("limit", KEYS_LIMIT_DEFAULT, 1, LONG_PAGE_KEYS_MAX)
         prefix, match = given.raw("prefix"), given.raw("match")
         like, part = matcher_of(match), literal_of(match)
         # An identity that may see only some keys gets the keys of one permitted prefix after the
@@ -132,13 +133,17 @@ class RecordTopics:
             # Few keys may match a glob, so its slices are as large as possible.
             request = ScanKeys(cursor, SLICE_KEYS if match else room, prefixes[turn], part)
             pages.append(await self._ask(request, timeout_s))
-            found, cursor = await self._matching(pages[-1], like, room, until)
+            found, cursor = pages[-1].keys, pages[-1].cursor
+            if match:
+                found, cursor = await self._matching(pages[-1], like, room, until)
             keys += found
             if not cursor and turn + 1 < len(prefixes):
                 turn += 1
                 cursor = FIRST_CURSOR
             if not cursor or len(keys) >= limit or trio.current_time() >= until:
                 break
+        if len(keys) > LISTED_KEYS_MAX and sum(map(len, keys)) > LONG_PAGE_BYTES_MAX:
+            raise InvalidValue(f"keys: with keys this long, limit is 1 to {LISTED_KEYS_MAX}")
         cursor = f"{turn}{TURN}{cursor}" if turn and cursor else cursor
         return {"keys": [*map(text_or_b64, keys)], "cursor": cursor or None, **state_of(pages)}
 

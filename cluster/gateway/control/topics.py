@@ -8,7 +8,7 @@ from typing import Any, Final, TypeAlias
 
 import attrs
 
-from cluster.core.key_limits import LISTED_KEYS_MAX
+from cluster.core.key_limits import LONG_PAGE_KEYS_MAX
 from cluster.core.ordered.names import DATABASES
 from cluster.gateway.arguments import Arguments
 
@@ -86,7 +86,7 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
     "record": _key("the key, percent-encoded"),
     "keys": (
         _CURSOR,
-        _whole("limit", "most keys", 1, LISTED_KEYS_MAX),
+        _whole("limit", "most keys", 1, LONG_PAGE_KEYS_MAX),
         *_PREFIX,
         Parameter("match", "only keys that match this glob: * ? [a-z]"),
         Parameter("match_b64", "the glob in base64", schema=BASE64),

@@ -16,6 +16,7 @@ import re
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import aclosing
+from functools import partial
 from itertools import filterfalse
 from typing import Any, Final, TypeAlias, TypeVar
 
@@ -25,13 +26,12 @@ import trio
 from cluster.client.control.key_listing import KeyListing
 from cluster.client.control.owner_poll import OwnerPoll
 from cluster.core.identity.identity import Identity
-from cluster.core.key_limits import LISTED_KEYS_MAX
+from cluster.core.key_limits import LISTED_KEYS_MAX, LONG_PAGE_KEYS_MAX
 from cluster.core.redis.cell import cell_of
 from cluster.core.redis.expiry import type_
-from cluster.core.redis.patterns import glob
+from cluster.core.redis.patterns import fixed_prefix, glob
 from cluster.core.reserved_keys import PREFIX, SCRIPT_PREFIX
 from cluster.core.storage import record as rec
-from cluster.core.values import partition_of, partition_shift
 from cluster.errors import ClusterError
 from cluster.gateway.control.record_topics import FIRST_CURSOR, KEYS_ASKS_MAX, state_of
 from cluster.gateway.own_client import ClientStore
@@ -43,6 +43,9 @@ T = TypeVar("T")
 
 DATABASES: Final = 16
 PAGE_KEYS_MIN: Final = 100
+PAGE_KEYS_MAX: Final = 40_000
+FIXED_BYTES_MAX: Final = 256
+"""Owners look for so much of the fixed beginning of a pattern, but never for reserved keys."""
 MATCHED_AT_ONCE: Final = 200
 """Keys that are compared with a pattern before other tasks run."""
 DELETED_AT_ONCE: Final = 250
@@ -108,7 +111,6 @@ class StoredKeys:
         self._scan_own: Final = scan_own
         self._store = store
         self._partitions: Final = partitions
-        self._shift: Final = partition_shift(partitions)
         self._poll: Final = OwnerPoll(first=node_id)
 
     async def _page(
@@ -121,26 +123,18 @@ class StoredKeys:
         """Return a page of the keys with a prefix that `chosen` selects; they keep the prefix."""
         if not 0 <= start < self._partitions:
             return ScanResult([], 0)
-        wanted = limit = min(LISTED_KEYS_MAX, max(count, PAGE_KEYS_MIN))
-        cursor: str | None = f"{start:x}."
-        keys, doubtful, listed, after = list[bytes](), set[bytes](), 0, start
         listing = KeyListing(self._ask, self._poll, prefix)
-        while cursor is not None and (after == start or listed < wanted):
-            page = await listing.page(cursor, limit)
-            counts = page.counts()
-            for some in slices(list(counts)):
-                await trio.lowlevel.checkpoint()
-                seen = chosen(some)
-                keys += seen
-                doubtful.update(key for key in seen if counts[key] < page.witnesses)
-            cursor, after, limit = page.after, page.partition, LISTED_KEYS_MAX
-            listed += len(counts)
-        sure, unsure = list[bytes](), list[bytes]()
-        for some in slices(keys):
-            for key in some:
-                if partition_of(key, self._shift) < after:  # else the next page has it
-                    (unsure if key in doubtful else sure).append(key)
+        pages = [await listing.page(f"{start:x}.", max(count, PAGE_KEYS_MIN))]
+        while (cursor := pages[-1].after) and (
+            pages[-1].partition == start or len(pages) < count // LONG_PAGE_KEYS_MAX
+        ):
+            pages.append(await listing.page(cursor, max(count, LISTED_KEYS_MAX)))
+        sure, unsure, after = list[bytes](), list[bytes](), pages[-1].partition
+        for page in pages:
             await trio.lowlevel.checkpoint()
+            counts, needed = page.counts((0, after, b"")), page.witnesses
+            sure += chosen([key for key, owners in counts.items() if owners >= needed])
+            unsure += chosen([key for key, owners in counts.items() if owners < needed])
         if not prefix.startswith(PREFIX):  # a sweep also wants pages that only one owner has
             unsure = await self._existing(unsure)
         return ScanResult(sure + unsure, after % self._partitions)
@@ -165,15 +159,9 @@ class StoredKeys:
                 existing.append(key)
         return existing
 
-    async def stored(self, prefix: bytes = b"") -> AsyncGenerator[list[bytes], None]:
+    def stored(self, prefix: bytes = b"") -> AsyncGenerator[list[bytes], None]:
         """All keys of the cluster with a prefix, whatever their database, page by page."""
-        start = 0
-        while True:
-            page = await self._page(prefix, list, start, LISTED_KEYS_MAX)
-            yield page.keys
-            start = page.after
-            if not start:
-                return
+        return _all_pages(partial(self._page, prefix, list))
 
 
 class Keyspace(StoredKeys):
@@ -192,7 +180,9 @@ class Keyspace(StoredKeys):
         super().__init__(store, node_id, scan_own, partitions)
         self._rng: Final = rng
 
-    async def page(self, database: int, identity: Identity, start: int, count: int) -> ScanResult:
+    async def page(
+        self, database: int, identity: Identity, start: int, count: int, pattern: bytes = b"*"
+    ) -> ScanResult:
         """Return the keys of some partitions, from the one numbered `start` on.
 
         Args:
@@ -200,24 +190,21 @@ class Keyspace(StoredKeys):
             identity: sees only the keys that it may use.
             start: 0 for the first page, then `after` of the page before.
             count: about how many keys are wanted.
+            pattern: keys that do not match it may be left out.
 
         Raises:
             ClusterError: too few nodes answer.
         """
         prefix = prefix_of(database)
-        page = await self._page(prefix, lambda keys: _seen(keys, prefix, identity), start, count)
-        return ScanResult([key[len(prefix) :] for key in page.keys], page.after) if prefix else page
+        fixed = prefix + fixed_prefix(pattern[:FIXED_BYTES_MAX]).partition(PREFIX[:1])[0]
+        page = await self._page(fixed, lambda keys: _seen(keys, prefix, identity), start, count)
+        return ScanResult([key.removeprefix(prefix) for key in page.keys], page.after)
 
-    async def pages(
-        self, database: int, identity: Identity, start: int = 0
+    def pages(
+        self, database: int, identity: Identity, start: int = 0, pattern: bytes = b"*"
     ) -> AsyncGenerator[list[bytes], None]:
         """All keys from a partition on, page by page."""
-        while True:
-            page = await self.page(database, identity, start, LISTED_KEYS_MAX)
-            yield page.keys
-            start = page.after
-            if not start:
-                return
+        return _all_pages(partial(self.page, database, identity, pattern=pattern), start)
 
     async def any_key(self, database: int, identity: Identity) -> bytes | None:
         """One of the keys; None if there is none."""
@@ -265,7 +252,7 @@ class Keyspace(StoredKeys):
         """All keys with a prefix that this node stores, page by page."""
         cursor = FIRST_CURSOR
         while cursor:
-            page = await self._scan_own(ScanKeys(cursor, LISTED_KEYS_MAX, prefix))
+            page = await self._scan_own(ScanKeys(cursor, LONG_PAGE_KEYS_MAX, prefix))
             cursor = page.cursor
             yield page.keys
 
@@ -284,6 +271,21 @@ class Keyspace(StoredKeys):
         for outcome in await self._store.finish(begun):
             if isinstance(outcome, ClusterError):
                 raise outcome
+
+
+async def _all_pages(
+    page_at: Callable[[int, int], Awaitable[ScanResult]], start: int = 0
+) -> AsyncGenerator[list[bytes], None]:
+    """Yield all keys in short lists. Pages begin small, since many callers want only a few."""
+    count = LISTED_KEYS_MAX
+    while True:
+        page = await page_at(start, count)
+        for at in range(0, len(page.keys) or 1, LISTED_KEYS_MAX):
+            await trio.lowlevel.checkpoint()
+            yield page.keys[at : at + LISTED_KEYS_MAX]
+        if not page.after:
+            return
+        start, count = page.after, min(2 * count, PAGE_KEYS_MAX)
 
 
 def slices(keys: Sequence[T]) -> Iterator[Sequence[T]]:

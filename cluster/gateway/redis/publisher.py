@@ -3,62 +3,112 @@
 The rules are those of `control.channels`, which receives the messages.
 """
 
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from math import inf
-from typing import Any, Final
+from operator import add
+from typing import Any, Final, TypeAlias
 
 import attrs
 import trio
 
+from actors import Ref
+from cluster.core.messages.channels import Published
 from cluster.core.messages.operations import FailureDetail
+from cluster.core.telemetry.calls import Step
 from cluster.core.values import quorum
 from cluster.errors import ClusterError, Effect, InvalidValue, Timeout, Unavailable
 from cluster.gateway.control.channels import (
     PUBLISH_S,
     Channels,
+    ChannelsHeard,
     Subscriptions,
     from_base64,
     to_base64,
 )
+from cluster.gateway.redis.command_log import RUNNING, add_steps
 from cluster.gateway.redis.records.store import RecordStore
-from cluster.services.asking import ask
-from cluster.services.messages.peers import STATE_ALIVE, GetMembers, Members, MemberStatus
+from cluster.services.messages.link import Outgoing
+from cluster.services.messages.peers import (
+    MembersChanged,
+    PeerUp,
+)
+from cluster.services.messages.republish import Republish
 from cluster.services.node_context import NodeContext
+from cluster.wire.client_messages import FrameHeader
 
 CHECK_S: Final = 1.0
 """How often a node with listeners asks others which messages there were."""
 LATE_S: Final = 2.0
 """How long it then waits for those that it lacks, or for a majority."""
-SENT_AT_ONCE_BYTES: Final = 48 * 1024
-"""Most bytes of messages in one request, unless a single one has more: it fits any frame limit."""
+TICK_S: Final = 0.05
+RESEND_S: Final = 0.2
+"""How often deadlines are looked at, and after how long a batch without a reply is sent again."""
+BATCH_BYTES: Final = 40 * 1024
+"""Most bytes of a batch, unless a single message has more: in base64 it fits any frame limit."""
+MESSAGE_BYTES: Final = 256
+"""Each message counts as so many more, which limits their number."""
 
+NOT_BEGUN: Final = "a message needs a majority of the nodes: nothing was done"
+UNCONFIRMED: Final = "too few nodes took the message: it may or may not have taken effect"
 NO_MAJORITY: Final = "this node reaches too few others to get all messages of channels"
+
+Pairs: TypeAlias = Sequence[Sequence[bytes]]
+"""Messages, as channel and content."""
 
 
 @attrs.define(eq=False)
-class _Message:
-    """A message while its publisher waits; channel and content are in base64."""
+class Publication:
+    """The messages of one caller, which fit a batch.
 
-    number: int
-    at_ms: int
-    channel: str
-    content: str
-    heard: int
-    reached: set[str] = attrs.field(factory=set)
+    Attributes:
+        on_done: called once, when the outcomes are known.
+        began_at: on the clock of the node.
+        owners: the members of the ring at that time.
+        missing: how many more of these have to confirm them.
+        waiting: the nodes that have not answered.
+        rows: see `Published.rows`.
+        size_bytes: see `BATCH_BYTES`.
+        outcomes: how many times each was heard, as far as that is known, or its `ClusterError`.
+        steps: its waits, for traces.
+    """
 
-    @property
-    def text(self) -> str:
-        """As it is sent."""
-        return f"{self.number},{self.at_ms},{self.channel},{self.content}"
+    on_done: "Callable[[Publication], object]"
+    began_at: float
+    owners: set[str]
+    missing: int
+    waiting: set[str]
+    rows: list[tuple[int, int, bytes, bytes]]
+    size_bytes: int
+    outcomes: list[Any] = attrs.field(factory=list)
+    steps: list[Step] = attrs.field(factory=list)
 
 
 @attrs.define(eq=False)
 class _Peer:
-    """Another node: the turn to send to it, and its boot if that knows no numbers."""
+    """The publications that wait for another node, and those of the batch that is on its way."""
 
-    turn: trio.Lock = attrs.field(factory=trio.Lock)
-    old_boot: int | None = None
+    queued: dict[Publication, None] = attrs.field(factory=dict)
+    sent: list[Publication] = attrs.field(factory=list)
+    resend_at: float = inf
+
+
+def batches_of(pairs: Pairs) -> list[Pairs]:
+    """Divide messages into runs that each fit a batch."""
+    batches, size_bytes = list[Any](), inf
+    for pair in pairs:
+        size_bytes += _size_of(pair)
+        if size_bytes > BATCH_BYTES:
+            batches.append([])
+            size_bytes = _size_of(pair)
+        batches[-1].append(pair)
+    return batches
+
+
+def _size_of(pair: Sequence[bytes]) -> int:
+    return MESSAGE_BYTES + len(pair[0]) + len(pair[1])
 
 
 class Publisher:
@@ -67,81 +117,180 @@ class Publisher:
     Args:
         node: this node.
         channels: the subscriptions of its clients.
-        store: sends the messages to the other nodes.
+        store: asks the other nodes.
     """
+
+    _nursery: trio.Nursery
 
     def __init__(self, node: NodeContext, channels: Channels, store: RecordStore) -> None:
         self._node: Final = node
         self.channels: Final = channels
         self._store: Final = store
         self._origin: Final = f"{node.node_id}/{node.boot}"
-        self._under_way: Final[dict[int, _Message]] = {}
-        self._peers: dict[str, _Peer] = {}
+        self._under_way: Final[dict[Publication, None]] = {}
+        self._has_work = trio.Event()
+        self._peers: Final = defaultdict[str, _Peer](_Peer)
+        self._up: dict[str, PeerUp] = {}
+        self._owners = set[str]()
+        self._resent: Final = node.registry.counter(
+            "hypercache_dist_resp_resent_batches_total",
+            "Batches of published messages that a node has not confirmed in time.",
+        ).labels()
         self._checked_at = -inf
         """When this node last had all messages that a majority knew of."""
         self._unchecked_from = -inf
         """Its listeners may lack messages from this time on, and no earlier ones."""
 
+    async def run(self, port: Ref[Any]) -> None:
+        """Watch deadlines and listeners until cancelled; `port` passes its mail on to `take`."""
+        async with trio.open_nursery() as self._nursery:
+            self._node.actor("peers").tell_control(Republish(port))
+            self._nursery.start_soon(self._watch)
+            while True:
+                await self._has_work.wait()
+                await trio.sleep(TICK_S)
+                self._tick(trio.current_time())
+                if not self._under_way:
+                    self._peers.clear()
+                    self._has_work = trio.Event()
+
+    def take(self, mail: ChannelsHeard | MembersChanged) -> None:
+        """Handle a batch or reply of a peer, or a change of the members."""
+        if isinstance(mail, MembersChanged):
+            self._up = {each.node_id: each for each in mail.up}
+            self._owners = {each.id for each in mail.members if each.is_owner}
+        elif isinstance(mail.message, Published):
+            self.channels.take(mail)
+        elif mail.message.boot == self._node.boot:
+            self._on_answer(mail.sender, mail.message.first, mail.message.heard)
+
     async def publish(self, channel: bytes, message: bytes) -> int:
-        """Publish a message; returns how many times it was heard, as far as that is known.
+        """Publish a message; returns or raises its outcome."""
+        (outcome,) = await self.publish_all([(channel, message)])
+        if isinstance(outcome, ClusterError):
+            raise outcome
+        return outcome
 
-        Raises:
-            Unavailable: too few nodes can be reached; nothing was done.
-            Timeout: too few nodes have answered.
+    async def publish_all(self, pairs: Pairs) -> list[int | ClusterError]:
+        """Publish messages in their order, up to the first batch that fails; see `begin`."""
+        outcomes = list[int | ClusterError]()
+        for some in batches_of(pairs):
+            done = trio.Event()
+            own = self.begin(some, lambda _: done.set())  # noqa: B023 - awaited in this turn
+            await done.wait()
+            add_steps(own.steps)
+            outcomes += own.outcomes
+            if own.missing > 0:
+                return outcomes + [Unavailable(NOT_BEGUN)] * (len(pairs) - len(outcomes))
+        return outcomes
+
+    def begin(self, pairs: Pairs, on_done: Callable[[Publication], object]) -> Publication:
+        """Begin to publish messages that fit one batch; `on_done` may be called at once.
+
+        They fail as `Unavailable` if too few nodes can be reached, and as `Timeout` if too few have
+        answered.
         """
-        try:
-            members = await ask(self._node, "peers", GetMembers(), PUBLISH_S)
-        except Timeout as error:
-            raise Unavailable(f"{error}: nothing was done") from error
-        if sum(each.is_owner for each in self._others(members)) < self._needed(members):
-            raise Unavailable("a message needs a majority of the nodes: nothing was done")
-        self._peers = {each.id: self._peers.get(each.id) or _Peer() for each in members}
-        peers, number = self._peers, self.channels.number_of(self._origin) + 1
-        at_ms = self._node.environment.wall_ms()
-        heard = self.channels.deliver_in_order(self._origin, number, at_ms, channel, message)
-        own = self._under_way[number] = _Message(
-            number, at_ms, to_base64(channel), to_base64(message), heard
-        )
-        try:
-            is_known = await self._reaches_majority(
-                members, lambda member: self._send(own, member, peers[member.id]), PUBLISH_S
-            )
-        finally:
-            del self._under_way[number]
-        if not is_known:
-            raise Timeout("too few nodes took the message: it may or may not have taken effect")
-        return own.heard
+        first, at_ms = self.channels.number_of(self._origin) + 1, self._node.environment.wall_ms()
+        rows = [(number, at_ms, name, data) for number, (name, data) in enumerate(pairs, first)]
+        now, size_bytes = trio.current_time(), sum(map(_size_of, pairs))
+        own = Publication(on_done, now, self._owners, self._needed, {*self._up}, rows, size_bytes)
+        if len(own.waiting & self._owners) < own.missing:
+            own.outcomes = [Unavailable(NOT_BEGUN)] * len(rows)
+            on_done(own)
+            return own
+        own.outcomes = [self.channels.deliver_in_order(self._origin, *row) for row in rows]
+        self._under_way[own] = None
+        self._has_work.set()
+        for node in self._up:
+            self._peers[node].queued[own] = None
+            self._send_next(node)
+        if not self._up:
+            self._end(own)
+        return own
 
-    async def _send(self, own: _Message, member: MemberStatus, peer: _Peer) -> None:
-        """Send a message to a node, together with all others that the node lacks."""
-        async with peer.turn:
-            while member.id not in own.reached and peer.old_boot != member.boot:
-                try:
-                    await self._send_some(member.id)
-                except InvalidValue as error:
-                    if error.detail == FailureDetail.UNKNOWN_TOPIC:  # its release has no listeners
-                        return
-                    if error.detail != FailureDetail.UNKNOWN_ARGUMENT:
-                        raise
-                    peer.old_boot = member.boot
-        if member.id not in own.reached:
-            words: dict[str, Any] = {"channel": own.channel, "message": own.content}
-            answer = await self._store.ask("publish", member.id, **words)
-            own.heard += answer["heard"]
+    def _send_next(self, node: str) -> None:
+        peer, size_bytes = self._peers[node], 0
+        if peer.sent or not peer.queued:
+            return
+        for own in peer.queued:
+            size_bytes += own.size_bytes
+            if peer.sent and size_bytes > BATCH_BYTES:
+                break
+            peer.sent.append(own)
+        for own in peer.sent:
+            del peer.queued[own]
+        self._send(node, peer)
 
-    async def _send_some(self, node: str) -> None:
-        some, size_bytes = list[_Message](), 0
-        for each in self._under_way.values():
-            if node not in each.reached:
-                size_bytes += len(each.text)
-                if some and size_bytes > SENT_AT_ONCE_BYTES:
-                    break
-                some.append(each)
-        text = ";".join(each.text for each in some)
-        answer = await self._store.ask("publish", node, origin=self._origin, messages=text)
-        for each, heard in zip(some, answer["heard"], strict=True):
-            each.heard += heard
-            each.reached.add(node)
+    def _send(self, node: str, peer: _Peer) -> None:
+        peer.resend_at = trio.current_time() + RESEND_S
+        if (up := self._up.get(node)) is None:
+            return
+        rows = [row for own in peer.sent for row in own.rows]
+        batch = Published(*map(list, zip(*rows, strict=True)))
+        if up.tag_max and not self._store.local.is_closed:  # a port that stops takes no mail
+            up.link.hand_over(Outgoing(FrameHeader(0, 0, 0), [batch]))
+        else:
+            peer.resend_at = inf
+            self._nursery.start_soon(self._send_by_topic, node, batch)
+
+    async def _send_by_topic(self, node: str, batch: Published) -> None:
+        RUNNING.set(None)  # it works for all callers
+        try:
+            self._on_answer(node, batch.numbers[0], await self._ask_to_publish(node, batch))
+        except ClusterError as error:  # that node finds out itself what it has missed
+            if error.effect is Effect.NONE:  # else the request may still be on its way
+                self._on_answer(node, batch.numbers[0], ())
+
+    async def _ask_to_publish(self, node: str, batch: Published) -> Any:
+        ask = partial(self._store.ask, "publish", node)
+        rows = [(f"{n},{ms}", to_base64(to), to_base64(data)) for n, ms, to, data in batch.rows()]
+        try:
+            return (await ask(origin=self._origin, messages=";".join(map(",".join, rows))))["heard"]
+        except InvalidValue as error:
+            if error.detail == FailureDetail.UNKNOWN_TOPIC:  # its release has no listeners
+                return [0] * len(rows)
+            if error.detail != FailureDetail.UNKNOWN_ARGUMENT:
+                raise
+        return [(await ask(channel=to, message=data))["heard"] for _, to, data in rows]
+
+    def _on_answer(self, node: str, first: int, heard: Sequence[int]) -> None:
+        """A node has taken the batch that begins with this number; without counts, it has not."""
+        peer, counts = self._peers.get(node), iter(heard)
+        if peer is None or not peer.sent or peer.sent[0].rows[0][0] != first:
+            return
+        sent, peer.sent = peer.sent, []
+        self._send_next(node)
+        for own in sent:
+            more = [next(counts, 0) for _ in own.rows]
+            if own in self._under_way:
+                own.outcomes = [*map(add, own.outcomes, more)]
+                own.missing -= bool(heard) and node in own.owners
+                if len(own.waiting) == 1:
+                    self._end(own)
+                own.waiting.remove(node)
+
+    def _tick(self, now: float) -> None:
+        """End the waits for slow nodes, and send batches again that may have been lost."""
+        for own in [*self._under_way]:
+            if now >= own.began_at + PUBLISH_S + self._store.timeout_s * (own.missing > 0):
+                self._end(own)
+        for node, peer in self._peers.items():
+            if self._under_way.keys().isdisjoint(peer.sent):
+                peer.sent = []
+                self._send_next(node)
+            elif peer.resend_at <= now:
+                self._resent.add()
+                self._send(node, peer)
+
+    def _end(self, own: Publication) -> None:
+        del self._under_way[own]
+        now = trio.current_time()
+        for node in sorted(own.waiting):
+            self._peers[node].queued.pop(own, None)
+            own.steps.append((now, "wait", f"the answer of {node}", "", 0, now - own.began_at))
+        if own.missing > 0:
+            own.outcomes = [Timeout(UNCONFIRMED)] * len(own.rows)
+        own.on_done(own)
 
     async def survey(
         self, pattern: bytes | None = None, names: Sequence[bytes] = ()
@@ -160,15 +309,14 @@ class Publisher:
         if pattern is not None:
             words["pattern_b64"] = to_base64(pattern)
 
-        async def add(member: MemberStatus) -> None:
+        async def collect(node: str) -> None:
             with suppress(InvalidValue):  # a node of release 0.1.0 does not tell
-                answer = await self._store.ask("channels", member.id, **words)
+                answer = await self._store.ask("channels", node, **words)
                 counts = answer["listeners"].items()
                 found.listeners.update({from_base64(name): count for name, count in counts})
                 found.patterns.update(map(from_base64, answer["patterns"]))
 
-        members = await ask(self._node, "peers", GetMembers(), PUBLISH_S)
-        if not await self._reaches_majority(members, add, PUBLISH_S):
+        if not await self._reaches_majority(collect, PUBLISH_S):
             raise Unavailable("too few nodes tell their subscriptions")
         return found
 
@@ -184,7 +332,7 @@ class Publisher:
         if not self.channels.has_listeners:
             self._unchecked_from = trio.current_time()
 
-    async def watch(self) -> None:
+    async def _watch(self) -> None:
         """Cut off the listeners of this node whenever it may have missed a message."""
         while True:
             await trio.sleep(CHECK_S)
@@ -209,54 +357,43 @@ class Publisher:
         """The highest numbers known to a majority that has run since this time; None: none did."""
         numbers: dict[str, int] = {}
 
-        async def ask_for_numbers(member: MemberStatus) -> None:
+        async def ask_for_numbers(node: str) -> None:
             with suppress(InvalidValue):  # a node of release 0.1.0 has none
-                answer = await self._store.ask("channels", member.id)
+                answer = await self._store.ask("channels", node)
                 for origin, number in answer["numbers"].items():
                     numbers[origin] = max(number, numbers.get(origin, 0))
                 if trio.current_time() - answer["age_s"] > since:
-                    raise Unavailable(f"{member.id} has restarted")
+                    raise Unavailable(f"{node} has restarted")
 
-        try:
-            members = await ask(self._node, "peers", GetMembers(), PUBLISH_S)
-        except ClusterError:
-            return None
-        return numbers if await self._reaches_majority(members, ask_for_numbers, 0.0) else None
+        return numbers if await self._reaches_majority(ask_for_numbers, 0.0) else None
 
     # ------------------------------------------------------------------ majorities
 
-    def _others(self, members: Members) -> Sequence[MemberStatus]:
-        own = self._node.node_id
-        return [each for each in members if each.state == STATE_ALIVE and each.id != own]
-
-    def _needed(self, members: Members) -> int:
+    @property
+    def _needed(self) -> int:
         """How many other members of the ring make a majority with this node."""
-        owners = [each.id for each in members if each.is_owner]
-        return quorum(len(owners)) - (self._node.node_id in owners) if owners else 0
+        return quorum(len(self._owners) or 1) - (self._node.node_id in self._owners)
 
     async def _reaches_majority(
-        self, members: Members, call: Callable[[MemberStatus], Awaitable[None]], patience_s: float
+        self, call: Callable[[str], Awaitable[None]], patience_s: float
     ) -> bool:
         """Call a function for each other node; returns whether it succeeded for a majority.
 
         Calls beyond that majority are cancelled after `patience_s`, and the others one timeout
-        later, although they may have waited for their turn until then.
+        later.
         """
-        missing, until = self._needed(members), trio.current_time() + patience_s
+        owners, missing, until = self._owners, self._needed, trio.current_time() + patience_s
 
-        async def call_for(member: MemberStatus) -> None:
+        async def call_for(node: str) -> None:
             nonlocal missing
-            try:
-                await call(member)
-                missing -= member.is_owner
-            except ClusterError as error:  # that node finds out itself what it has missed
-                if error.effect is not Effect.NONE:  # the request may still be on its way
-                    await trio.sleep_until(until)
+            with suppress(ClusterError):  # it does not count
+                await call(node)
+                missing -= node in owners
             if missing <= 0:
                 nursery.cancel_scope.deadline = until
 
         async with trio.open_nursery() as nursery:
             nursery.cancel_scope.deadline = until + (self._store.timeout_s if missing > 0 else 0.0)
-            for each in self._others(members):
+            for each in self._up:
                 nursery.start_soon(call_for, each)
         return missing <= 0

@@ -15,6 +15,7 @@ import trio
 from actors import Ref
 from cluster.core.identity.identity import ALL_SCOPES
 from cluster.core.identity.usage import InFlight
+from cluster.core.messages.channels import Published, PublishedReply
 from cluster.core.messages.digests import (
     Compared,
     DigestReply,
@@ -66,6 +67,7 @@ from cluster.errors import Forbidden, ProtocolError, Unauthorized
 from cluster.gateway.access.access_control import AccessControl, Principal
 from cluster.gateway.access.low_priority import LowPriorityQueue
 from cluster.gateway.access.permissions import REQUESTS
+from cluster.gateway.control.channels import ChannelsHeard
 from cluster.gateway.websocket.call_reports import CallReports
 from cluster.gateway.websocket.client_writer import SendRing
 from cluster.gateway.websocket.request_samples import RequestSamples
@@ -502,6 +504,10 @@ class PeerReader:
             actor("peers").tell(MembersHeard(self._sender, header, message.members))
         elif isinstance(message, OrderedPart):
             actor("ordered").hand_over(OrderedHeard(self._sender, message))
+        elif isinstance(message, (Published, PublishedReply)):
+            port = actor("control" if "resp" in self._context.node.absent else "resp")
+            link = self._context.links.get(self._sender)
+            port.hand_over(ChannelsHeard(self._sender, self._boot, message, link))
         elif isinstance(message, (DigestReply, RecordsReply, Compared)):
             for comparer in self._context.node.present("anti_entropy"):
                 comparer.tell(DigestHeard(self._sender, self._boot, message, self._clock))

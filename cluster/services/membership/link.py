@@ -21,6 +21,7 @@ import attrs
 
 from actors import Behaviour, Context, Outcome, Ref
 from cluster.core.backoff import RetryDelays
+from cluster.core.messages.channels import Published, PublishedReply
 from cluster.core.messages.operations import (
     ReplicaRead,
     ReplicaReadReply,
@@ -112,7 +113,8 @@ class _GoOn:
 _GO_ON: Final = _GoOn()
 _WITH_RECORDS: Final = frozenset((ReplicaWrite, RegisterAccept, ReplicaReadReply, RegisterPromise))
 _REQUESTS_AND_ANSWERS: Final = _WITH_RECORDS | {
-    ReplicaWriteReply, ReplicaRead, RegisterPrepare, RegisterAccepted, OrderedPart,
+    ReplicaWriteReply, ReplicaRead, RegisterPrepare, RegisterAccepted, OrderedPart, Published,
+    PublishedReply,
 }  # fmt: skip
 
 
@@ -137,6 +139,8 @@ def weigh(message: Any) -> int:
             total += sum(map(len, filter(None, each.records)))
         elif type(each) is OrderedPart:
             total += len(each.data)
+        elif type(each) is Published:
+            total += sum(map(len, each.contents))
     return total
 
 

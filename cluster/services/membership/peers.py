@@ -29,6 +29,7 @@ from cluster.services.messages.link import (
 from cluster.services.messages.peers import (
     GetMembers,
     GetUnreachable,
+    MembersChanged,
     MembersHeard,
     MemberStatus,
     PeerDown,
@@ -121,7 +122,7 @@ class Peers(Behaviour[Any]):
         self._view: RingView | None = None
         self._links: dict[str, Ref[Any]] = {}
         self._connected: dict[str, None] = {}
-        self._up: dict[str, tuple[int, Ref[Any]]] = {}
+        self._up: dict[str, PeerUp] = {}
         self._header = FrameHeader(0, 0, 0)
         self._links_made = 0
         self._behind: dict[str, Sequence[str]] = {}
@@ -152,9 +153,9 @@ class Peers(Behaviour[Any]):
         elif isinstance(message, SendTo):
             self._send(ctx, message.node_id, message.message)
         elif isinstance(message, Republish):
-            for node, (boot, link) in self._up.items():
-                up = PeerUp(node, boot, link, *self._supports[node])
+            for up in self._up.values():
                 message.to.tell_control(up, cause=ctx.message_id)
+            self._tell_members(ctx)
         elif isinstance(message, (GetMembers, GetUnreachable)):
             ctx.reply(self._statuses() if isinstance(message, GetMembers) else self._all_silent())
         elif self._members is not None:
@@ -306,6 +307,7 @@ class Peers(Behaviour[Any]):
                 for each in self._view.everyone()
             ]
             await self._hear(ctx, self._members, "", named)
+            self._tell_members(ctx)
 
     async def _do(self, ctx: Context[Any], output: MembershipOutput) -> None:
         for address in output.hang_up:
@@ -323,17 +325,23 @@ class Peers(Behaviour[Any]):
             has_left = any(each.id == node and each.state == "left" for each in self._statuses())
             self._publish(ctx, PeerDown(node, boot, why, has_left))
         for node, boot, address in output.up:
-            link = self._links[address]
-            self._up[node] = (boot, link)
+            self._up[node] = PeerUp(node, boot, self._links[address], *self._supports[node])
             self._node.log("info", f"{node} can be reached", peer=node)
             self._transitions.labels("alive").value += 1
-            self._publish(ctx, PeerUp(node, boot, link, *self._supports[node]))
+            self._publish(ctx, self._up[node])
+        if output.up or output.down or self._view is None:
+            self._tell_members(ctx)
         if output.news and self._members is not None:
             update = MembersUpdate(self._members.take_news(has_ring=self._view is not None))
             for link in self._links.values():
                 ctx.tell(link, self._outgoing(update))
         if self._members is not None:
             self._tell_links(ctx, self._members)
+
+    def _tell_members(self, ctx: Context[Any]) -> None:
+        for port in self._node.present("resp"):
+            changed = MembersChanged(self._statuses(), tuple(self._up.values()))
+            port.tell_control(changed, cause=ctx.message_id)
 
     def _tell_links(self, ctx: Context[Any], members: PeerDirectory) -> None:
         """Send changes of members and links to the failure detector."""
@@ -374,7 +382,7 @@ class Peers(Behaviour[Any]):
     def _send(self, ctx: Context[Any], node: str, message: Any) -> None:
         up = self._up.get(node)
         if up is not None:
-            ctx.tell(up[1], self._outgoing(message))
+            ctx.tell(up.link, self._outgoing(message))
 
     def _outgoing(self, message: Any) -> Outgoing:
         return Outgoing(self._header, [message], urgent=True)

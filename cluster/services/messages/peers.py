@@ -82,6 +82,14 @@ Members: TypeAlias = tuple[MemberStatus, ...]
 
 
 @attrs.frozen
+class MembersChanged:
+    """Tells the Redis port all members, and the links to those that are reachable."""
+
+    members: Members
+    up: tuple[PeerUp, ...]
+
+
+@attrs.frozen
 class GetMembers(Request[Members]):
     """Asks `peers` for every member that this node knows, itself included, sorted by id."""
 

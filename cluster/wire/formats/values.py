@@ -101,6 +101,8 @@ def flaw_of(value: Any, depth: int = 0) -> str:
             return f"{next(type(key).__name__ for key in value if type(key) is not str)} as key"
         value = list(value.values())
     if type(value) is list:
+        if depth < JSON_DEPTH_MAX and set(map(type, value)) <= _STR:  # as in pages of keys
+            return ""
         return next(filter(None, (flaw_of(each, depth + 1) for each in value)), "")
     if type(value) is float and not isfinite(value):
         return f"{value} is no finite number"

@@ -10,7 +10,6 @@ from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import stamp
-from cluster.core.storage.scanning import scan
 from cluster.core.storage.table import RecordTable
 from tests.core.anti_entropy.digests import ask, fold
 from tests.core.anti_entropy.two_owners import Owner, Pair, leaf_of
@@ -108,7 +107,8 @@ def apart(monkeypatch):
 
 
 def versions(owner):
-    return dict(scan(owner.table, limit=10_000).records)
+    table = owner.table
+    return dict(item for at in range(table.partitions) for item in table.partition(at).items())
 
 
 def test_no_step_looks_at_more_pairs_than_its_bound(apart):

@@ -61,6 +61,16 @@ def test_a_truncated_body_is_not_a_collection(collection, data):
         collection_of(body[: data.draw(st.integers(1, len(body) - 1))])
 
 
+@pytest.mark.parametrize(
+    "rest",
+    [b"\xc4\x00\xc4", b"\xc1", b"\xa1\xff", b"\xd4\xff\x00", b"\xdc\x01\x00" * 2000],
+    ids=len,
+)
+def test_damaged_msgpack_is_no_collection(rest):
+    with pytest.raises(NoCollectionError):
+        collection_of(b"\x03\x91" + rest)
+
+
 def all_of(key, *lines):
     return [key(line) for line in lines]
 

@@ -20,8 +20,8 @@ def test_a_scan_returns_every_key_once_whatever_is_written_meanwhile():
     cursor = ""
     for page_number in range(1000):
         page = scan(table, cursor, limit=7)
-        assert len(page.records) <= 7
-        seen += [key for key, _ in page.records]
+        assert len(page.keys) <= 7
+        seen += page.keys
         table.apply(b"new %d" % page_number, record(1))
         table.apply(keys[page_number % 300], record(page_number + 2))
         cursor = page.cursor
@@ -35,9 +35,9 @@ def test_a_scan_filters_by_prefix_and_shows_tombstones():
     table = RecordTable(PARTITIONS)
     table.apply_many([b"a:1", b"b:1", b"a:2"], [record(1), record(1), r.tombstone(stamp(1, 1))])
     page = scan(table, prefix=b"a:")
-    assert sorted(page.records) == [(b"a:1", record(1)), (b"a:2", r.tombstone(stamp(1, 1)))]
+    assert sorted(page.keys) == [b"a:1", b"a:2"]
     assert page.cursor == ""
-    assert scan(table, prefix=b"\xff").records == []
+    assert scan(table, prefix=b"\xff").keys == []
 
 
 def test_a_page_has_room_for_as_many_visible_keys_as_were_asked_for():
@@ -47,9 +47,9 @@ def test_a_page_has_room_for_as_many_visible_keys_as_were_asked_for():
     table.apply_many(keys[:200], [r.tombstone(stamp(2, 1))] * 200)
     table.apply(b"brief", r.make(stamp(1, 1), b"\x01v", 1000))
     page = scan(table, limit=101, wall_ms=999)
-    assert sorted(key for key, _ in page.records) == sorted([*keys[200:], b"brief"])
+    assert sorted(page.keys) == sorted([*keys[200:], b"brief"])
     page = scan(table, limit=101, wall_ms=1000)
-    assert sorted(key for key, _ in page.records) == sorted(keys[200:])
+    assert sorted(page.keys) == sorted(keys[200:])
     assert page.cursor == ""
 
 
@@ -60,7 +60,7 @@ def test_a_page_ends_early_when_few_keys_match():
     cursors = [scan(table, "", prefix=b"none").cursor]
     while cursors[-1]:
         page = scan(table, cursors[-1], prefix=b"none")
-        assert page.records == []
+        assert page.keys == []
         cursors.append(page.cursor)
     assert len(cursors) == 2
 
@@ -97,7 +97,7 @@ def test_a_scan_filters_by_a_part_of_the_keys():
     found, cursor, pages = [], "", 0
     while cursor or not pages:
         page = scan(table, cursor, limit=100, part=b"777")
-        found += [key for key, _ in page.records]
+        found += page.keys
         cursor, pages = page.cursor, pages + 1
     assert sorted(found) == [key for key in keys if b"777" in key]
     assert pages <= 4, "keys without it do not fill pages"

@@ -243,8 +243,8 @@ class TableMatchesModel(RuleBasedStateMachine):
         cursor = ""
         while True:
             page = scan(self.table, cursor, limit, prefix)
-            assert not found.keys() & dict(page.records).keys()
-            found.update(page.records)
+            assert not found.keys() & page.keys
+            found.update({key: self.table.get(key) for key in page.keys})
             cursor = page.cursor
             if not cursor:
                 break

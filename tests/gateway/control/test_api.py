@@ -345,7 +345,7 @@ async def test_config_actors_and_trace():
         ("record", {}, InvalidKey, "needs key="),
         ("record", {"key_b64": "?"}, InvalidValue, "no base64"),
         ("keys", {"limit": 0}, InvalidValue, "1 to 1000"),
-        ("keys", {"limit": 1001}, InvalidValue, "1 to 1000"),
+        ("keys", {"limit": 5001}, InvalidValue, "1 to 5000"),
         ("keys", {"limit": "many"}, InvalidValue, "1 to 1000"),
         ("keys", {"limit": True}, InvalidValue, "1 to 1000"),
         ("keys", {"cursor": "zz.zz"}, InvalidValue, "cursor"),

@@ -2,13 +2,14 @@
 
 from contextlib import asynccontextmanager, suppress
 
+import attrs
 import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.errors import Timeout, Unavailable
 from cluster.gateway.control import channels
 from cluster.gateway.redis import publisher
+from cluster.wire.handshake import LocalNode
 from tests.gateway.kit.identities import rules
 from tests.gateway.redis.ports import ports
 from tests.gateway.redis.talk import redis_cluster, services_of, talker
@@ -125,17 +126,19 @@ async def listening_at_n3():
         yield cluster, services_of(cluster), await talker(cluster, "n3")
 
 
-def lose_messages_to_n3(services, error=Timeout):
-    """Let requests to n3 fail; returns a function that ends this."""
-    ask = services.store.ask
+def lose_messages_to_n3(cluster):
+    """Returns a function that ends this."""
+    return cluster.network.faults.drop("n1", "n3", 1.0, message="Published").stop
 
-    async def lossy(topic, node, **arguments):
-        if node == "n3":
-            raise error("lost")
-        return await ask(topic, node, **arguments)
 
-    services.store.ask = lossy
-    return lambda: setattr(services.store, "ask", ask)
+def as_release_0_2(monkeypatch, *names):
+    """Let nodes say that they take no messages of channels by their links."""
+    hello = LocalNode.hello
+
+    def older(node):
+        return attrs.evolve(hello(node), tag_max=0) if node.node_id in names else hello(node)
+
+    monkeypatch.setattr(LocalNode, "hello", older)
 
 
 @pytest.mark.slow
@@ -161,10 +164,10 @@ async def test_many_publishers_at_once_lose_nothing():
 @pytest.mark.parametrize("then", ["another message", "silence", "its publisher dies"])
 @virtual()
 async def test_a_listener_that_has_missed_a_message_is_cut_off(then):
-    async with listening_at_n3() as (cluster, services, listener):
+    async with listening_at_n3() as (cluster, _, listener):
         say, own = await talker(cluster), listener.connection._listener
         await listener("SUBSCRIBE news")
-        mend = lose_messages_to_n3(services)
+        mend = lose_messages_to_n3(cluster)
         assert await say("PUBLISH news lost") == 0
         mend()
         if then == "another message":
@@ -178,10 +181,11 @@ async def test_a_listener_that_has_missed_a_message_is_cut_off(then):
 
 @virtual()
 async def test_a_node_that_has_restarted_is_no_witness_that_nothing_was_missed():
-    async with listening_at_n3() as (cluster, services, listener):
+    async with listening_at_n3() as (cluster, _, listener):
         await listener("SUBSCRIBE news")
-        lose_messages_to_n3(services, Unavailable)
-        assert await (await talker(cluster))("PUBLISH news lost") == 0
+        lose_messages_to_n3(cluster)
+        await (await talker(cluster)).stream.send_all(b"PUBLISH news lost\r\n")
+        await trio.sleep(0.05)
         cluster.kill("n1")
         cluster.kill("n2")
         await cluster.start("n2", seeds=("n3",), bootstrap_expect=3)
@@ -192,9 +196,9 @@ async def test_a_node_that_has_restarted_is_no_witness_that_nothing_was_missed()
 @pytest.mark.slow
 @virtual()
 async def test_a_listener_stays_if_it_misses_nothing():
-    async with listening_at_n3() as (cluster, services, listener):
+    async with listening_at_n3() as (cluster, _, listener):
         say = await talker(cluster)
-        mend = lose_messages_to_n3(services)
+        mend = lose_messages_to_n3(cluster)
         await say("PUBLISH news earlier")
         mend()
         await listener("SUBSCRIBE news")
@@ -220,7 +224,8 @@ async def test_without_a_majority_listeners_are_cut_off_and_publishers_are_told(
 
 
 @virtual()
-async def test_a_node_of_the_last_release_gets_single_messages():
+async def test_a_node_of_release_0_1_gets_single_messages(monkeypatch):
+    as_release_0_2(monkeypatch, "n3")
     async with listening_at_n3() as (cluster, _, listener):
         topics = cluster["n3"].node.control._topics
         publish = topics["publish"]
@@ -238,7 +243,8 @@ async def test_a_node_of_the_last_release_gets_single_messages():
 
 
 @virtual()
-async def test_nodes_of_releases_without_channels_count_for_the_majority():
+async def test_nodes_of_releases_without_channels_count_for_the_majority(monkeypatch):
+    as_release_0_2(monkeypatch, "n1", "n2")
     async with listening_at_n3() as (cluster, _, listener):
         for name in ("n1", "n2"):
             for topic in ("publish", "channels"):
@@ -289,3 +295,55 @@ async def test_messages_that_leave_together_fit_the_smallest_frame():
         cluster.network.faults.delay(cluster.names, cluster.names, 0.002, 0.004)
         links = [await connect("n1") for _ in range(8)]
         assert await publish_together(links, "m" * 10_000) == [0] * 8
+
+
+@pytest.mark.parametrize("old", [(), ("n3",)])
+@virtual()
+async def test_a_pipeline_shares_round_trips_and_keeps_its_order(monkeypatch, old):
+    as_release_0_2(monkeypatch, *old)
+    async with listening_at_n3() as (cluster, _, listener):
+        say = await talker(cluster)
+        await listener("SUBSCRIBE news")
+        if old:
+            lose_messages_to_n3(cluster)  # it would not understand them
+        cluster.network.faults.delay("n1", ["n2", "n3"], 0.01, 0.01)
+        texts, began = [b"%d" % number for number in range(400)], trio.current_time()
+        commands = [[b"PUBLISH", b"news", text] for text in texts]
+        answers = await say.many(*commands[:5], [b"GET", b"k"], *commands[5:], [b"PING"])
+        assert answers == [*[1] * 5, None, *[1] * 395, "PONG"]
+        assert trio.current_time() - began < 0.3
+        assert [message for _, _, message in await heard(listener)] == texts
+
+
+@pytest.mark.parametrize("lost", ["Published", "PublishedReply"])
+@virtual()
+async def test_a_batch_is_sent_again_and_heard_once(lost):
+    async with listening_at_n3() as (cluster, _, listener):
+        first, second = await talker(cluster), await talker(cluster)
+        await listener("SUBSCRIBE news")
+        fault = cluster.network.faults.drop(cluster.names, cluster.names, 1.0, message=lost)
+        await first.stream.send_all(b"PUBLISH news a\r\n")
+        await trio.sleep(0.1)
+        fault.stop()
+        assert [await second("PUBLISH news b"), await first.receive()] == [1, 1]
+        assert [message for _, _, message in await heard(listener)] == [b"a", b"b"]
+
+
+@virtual()
+async def test_a_late_reply_confirms_no_later_message():
+    async with redis_cluster(2) as cluster:
+        say, faults = await talker(cluster), cluster.network.faults
+        faults.delay("n2", "n1", 0.3, 0.3, message="PublishedReply")  # so the batch leaves twice
+        assert await say("PUBLISH news a") == 0
+        faults.drop("n1", "n2", 1.0, message="Published")
+        assert "may or may not" in str(await say("PUBLISH news b"))
+
+
+@virtual()
+async def test_nodes_without_a_redis_port_count_for_the_majority():
+    async with redis_cluster(2) as cluster:
+        await cluster.stop("n2")
+        await cluster.start("n2", seeds=("n1",), bootstrap_expect=2, resp=None)
+        await trio.sleep(3)
+        assert await (await talker(cluster))("PUBLISH news a") == 0
+        assert [*(await cluster.ask("n2", "channels"))["numbers"].values()] == [1]

@@ -21,7 +21,7 @@ from cluster.gateway.control.api import ControlApi
 from cluster.services.messages.front_door import ConnectedClient, GetClients, GetHotKeys
 from cluster.services.messages.hint_queue import GetHints, HintStatus, WaitDrained
 from cluster.services.messages.ordered import GetQueues, ListDatabases
-from cluster.services.messages.peers import GetUnreachable, MemberStatus
+from cluster.services.messages.peers import GetUnreachable, MembersChanged, MemberStatus
 from cluster.services.messages.replicator import (
     Eviction,
     EvictionPage,
@@ -37,6 +37,7 @@ from cluster.services.messages.replicator import (
     RecoveryStatus,
     ScanKeys,
 )
+from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import GetRing, RingStatus
 from cluster.services.node_context import NodeContext
 from tests.core.anti_entropy.digests import fold
@@ -95,6 +96,9 @@ class Peers(Behaviour):
         self.world = world
 
     def receive(self, ctx, message):
+        if isinstance(message, Republish):
+            message.to.tell_control(MembersChanged(self.world.members, ()))
+            return
         ctx.reply(self.world.silent if isinstance(message, GetUnreachable) else self.world.members)
 
 
@@ -121,7 +125,7 @@ class Replicator(Behaviour):
                 except ValueError as error:
                     ctx.fail(error)
                 else:
-                    ctx.reply(RecordPage([key for key, _ in page.records], page.cursor))
+                    ctx.reply(RecordPage(page.keys, page.cursor))
             case GetDigests():
                 fold(table)
                 digests = table.digests

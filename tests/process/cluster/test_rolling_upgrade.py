@@ -144,6 +144,14 @@ class QueueUser(steady_user.SteadyUser):
         assert list(map(int, tasks)) == list(range(self._turn))
 
 
+def pass_messages(source, target):
+    with redis_at(source) as sender, redis_at(target) as receiver, receiver.pubsub() as listener:
+        listener.subscribe(target.id)
+        assert listener.get_message(timeout=PATIENCE_S)["type"] == "subscribe"
+        sender.pipeline(transaction=False).publish(target.id, "a").publish(target.id, "b").execute()
+        assert [listener.get_message(timeout=PATIENCE_S)["data"] for _ in "ab"] == [b"a", b"b"]
+
+
 class Users(ExitStack):
     """Steady users with the earlier Python client, with today's, and with redis-py.
 
@@ -244,6 +252,8 @@ async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_
                 elif node is first:
                     pass_tasks(17, leader=second, other=first)
                     pass_tasks(18, leader=first, other=second)
+                    pass_messages(first, second)
+                    pass_messages(second, first)
                 await trio.to_thread.run_sync(users.wait_for_turns)
             expected = await trio.to_thread.run_sync(users.end)
         await assert_all_replicas_answer_with(cluster, expected)
