@@ -274,7 +274,7 @@ class ControlApi(ControlAccess):
         super().__init__(node, config, events, access_control, faults)
         self._system = system
         self.http_address: Final = http_address
-        self._channels: Final = Channels(node.environment.now, config.clock_offset_max_ms)
+        self.channels: Final = Channels(node.environment.now, config.clock_offset_max_ms)
         self._started_at = node.environment.now()
         self._drain: Final = DrainTopic(node, self._own_status, end)
         self._ring: Final = RingTopics(node, self._own_status)
@@ -356,7 +356,7 @@ class ControlApi(ControlAccess):
     async def _on_channels(self, given: Arguments, timeout_s: float) -> Any:
         """Ask the Redis port, which has the listeners. Without one, messages are only counted."""
         if "resp" in self._node.absent:
-            return self._channels.answer(given)
+            return self.channels.answer(given)
         return await ask(self._node, "resp", AnswerTopic(given, timeout_s), timeout_s)
 
     async def _own_status(self, timeout_s: float) -> Any:

@@ -22,6 +22,7 @@ from cluster.core.telemetry.metrics import Registry
 from cluster.gateway.access.access_control import Principal
 from cluster.gateway.access.client_slots import ClientSlots
 from cluster.gateway.control.api import AnswerTopic
+from cluster.gateway.control.channels import ChannelsHeard
 from cluster.gateway.own_client import OwnDriver
 from cluster.gateway.redis.client import RespClient
 from cluster.gateway.redis.command_log import RUNNING
@@ -51,6 +52,7 @@ from cluster.services.messages.front_door import (
     GetClients,
     Replies,
 )
+from cluster.services.messages.peers import MembersChanged
 from cluster.services.messages.replicator import GetSlowRequests
 
 OPENING_S: Final = 5.0
@@ -86,7 +88,7 @@ class _Stranger:
 class RedisActor(Behaviour[Any]):
     """Serves clients of Redis.
 
-    It accepts local replies, `Drain`, `GetClients`, `GetSlowRequests` and `AnswerTopic`.
+    It accepts local replies, `Drain`, `GetClients`, `GetSlowRequests`, and mail about channels.
 
     Args:
         services: what connections share.
@@ -155,7 +157,7 @@ class RedisActor(Behaviour[Any]):
         ctx.start_task(self._local.run, ctx.ref, name="requests")
         ctx.start_task(self._local.own.run, self._services.store.read, name="own_copy")
         ctx.start_task(self._lone.run, name="lone_commands")
-        ctx.start_task(self._services.publisher.watch, name="channels")
+        ctx.start_task(self._services.publisher.run, ctx.ref, name="channels")
         ctx.start_task(self._transactions.watches.run, name="watches")
         ctx.start_task(self._serve, name="server")
 
@@ -163,6 +165,8 @@ class RedisActor(Behaviour[Any]):
         """Pass replies on to the connections that wait for them."""
         if isinstance(message, Replies):
             self._local.take(message.replies)
+        elif isinstance(message, (ChannelsHeard, MembersChanged)):
+            self._services.publisher.take(message)
         elif isinstance(message, Drain):
             self._local.is_closed = True
             ctx.reply(None)

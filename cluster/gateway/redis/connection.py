@@ -106,6 +106,8 @@ class RespConnection:
         self.call: Final = RunningCall(client)
         self.reader: Final = Reader(self.own_since)
         self._batch = self._new_batch()
+        self._messages: list[Sequence[bytes]] = []
+        """Those of a run of PUBLISH; they come before the commands of the batch."""
         self._ordered: Final = OrderedCommands(services.ordered, client, is_open)
         self._transaction: Final = TransactionCommands(
             services, transactions, client, self._ordered, self._refusal, self._handle
@@ -184,7 +186,7 @@ class RespConnection:
             else:
                 await self._answer_checked(words)
                 is_free = False
-        if len(self._batch) > BATCH_WEIGHT_MAX:  # refused commands weigh nothing
+        if self._messages or len(self._batch) > BATCH_WEIGHT_MAX:  # refused commands weigh nothing
             await self._flush()
         if self._out:
             await self._send_out()
@@ -230,6 +232,11 @@ class RespConnection:
             return
         if command.function is not None:
             await self._add(command, words)
+            return
+        if command.name == "publish":
+            if len(self._batch):
+                await self._flush()
+            self._messages.append(words[1:])
             return
         await self._flush()
         own = self._own.get(command.name)
@@ -302,6 +309,10 @@ class RespConnection:
 
     async def _flush(self) -> None:
         """Execute the commands on keys that wait, and note their answers."""
+        if self._messages:
+            messages, self._messages = self._messages, []
+            for each in await self._services.publisher.publish_all(messages):
+                self._say(problem_of(each) if isinstance(each, ClusterError) else each)
         while self._ordered.waiting:
             await self._tell_written(await self._ordered.run_waiting())
         if len(self._batch):

@@ -8,6 +8,7 @@ import attrs
 import trio
 
 from cluster.core.identity.identity import Scope
+from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.ordered.names import DATABASES
 from cluster.core.redis.answers import OK, RESP2, RESP3, Answer, Problem, Written
 from cluster.core.redis.cell import SYNTAX, CommandError, KeyCell, cell_of, integer
@@ -246,7 +247,8 @@ def _shown(word: bytes) -> str:
 
 async def _scan(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     cursor, options = cursor_in(arguments[0]), scan_options(arguments[1:])
-    page = await services.keyspace.page(client.database, client.identity, cursor, options.count)
+    wanted = cursor, min(options.count, LISTED_KEYS_MAX), options.pattern
+    page = await services.keyspace.page(client.database, client.identity, *wanted)
     keys = await matching(page.keys, options.pattern)
     if options.type_name is not None:
         keys = await services.keyspace.of_type(client.database, keys, options.type_name)
@@ -255,7 +257,7 @@ async def _scan(services: Services, client: RespClient, arguments: Sequence[byte
 
 async def _keys(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     found = Written()
-    async for keys in services.keyspace.pages(client.database, client.identity):
+    async for keys in services.keyspace.pages(client.database, client.identity, 0, arguments[0]):
         found.add(await matching(keys, arguments[0]))
     return found
 

@@ -67,11 +67,11 @@ class RecordQueries:
         except CoreError as error:
             ctx.fail(error)  # a mistake of the sender, not of this actor
             return
-        keys, view = [key for key, _ in page.records], context.routes.view
+        view = context.routes.view
         epoch = 0 if view is None else view.epoch
         recovering = self._voting.recovering_bits
         voting = self._voting.copies.current & ~recovering
-        ctx.reply(RecordPage(keys, page.cursor, epoch, bool(recovering), voting))
+        ctx.reply(RecordPage(page.keys, page.cursor, epoch, bool(recovering), voting))
 
     def _on_find_large(self, ctx: Context[Any], message: FindLargeKeys) -> None:
         limits = message.limit, self._context.wall_ms, message.over

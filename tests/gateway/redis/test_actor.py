@@ -54,7 +54,7 @@ async def port(connections_max=10, certificates=None, identities=None):
                 local.is_closed = True  # the keys are in the town
                 store = RecordStore(client.driver, 30.0, Level.QUORUM, Level.QUORUM, local, None)
                 rng = generator(1)
-                publisher = Publisher(node.control._node, node.control._channels, store)
+                publisher = Publisher(node.control._node, node.control.channels, store)
                 scripts = Scripts(store, rng)
                 services = Services(
                     store=store,

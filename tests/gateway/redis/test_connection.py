@@ -474,6 +474,8 @@ async def test_all_keys_are_listed_by_as_few_nodes_as_are_needed(monkeypatch):
 
     monkeypatch.setattr(RecordStore, "ask", noted)
     monkeypatch.setattr(keyspace, "LISTED_KEYS_MAX", 10)
+    for name in ("PAGE_KEYS_MIN", "PAGE_KEYS_MAX"):
+        monkeypatch.setattr(keyspace, name, 10)
     async with redis_cluster(3) as cluster, cluster.client("n1") as own:
         say = await talker(cluster)
         await own.set_many({f"k:{number}": "v" for number in range(200)})

@@ -377,9 +377,11 @@ class EarlierKeyspace(Keyspace):
         vars(self).update(vars(keyspace))
         self._types: Final = types
 
-    async def page(self, database: int, identity: Identity, start: int, count: int) -> ScanResult:
+    async def page(
+        self, database: int, identity: Identity, start: int, count: int, pattern: bytes = b"*"
+    ) -> ScanResult:
         """Return some keys; those with an earlier type are on the last page."""
-        page = await super().page(database, identity, start, count)
+        page = await super().page(database, identity, start, count, pattern)
         keys = [key for key in page.keys if key not in self._types]
         if not page.after:
             keys += [key for key, kind in self._types.items() if kind != _ABSENT]
