@@ -15,7 +15,8 @@ from cluster.environment import Environment
 from cluster.errors import ClusterError
 from cluster.gateway.own_client import ClientStore, OwnDriver
 from cluster.gateway.redis.keyspace import StoredKeys
-from cluster.gateway.redis.lua.runner import ON_ALL_KEYS, run_script
+from cluster.gateway.redis.lua.bridge import ScriptLimits
+from cluster.gateway.redis.lua.runner import run_script
 from cluster.services.asking import ask
 from cluster.services.messages.peers import GetMembers
 from cluster.services.node_context import NodeContext
@@ -30,13 +31,26 @@ def ordered_spec(
 ) -> ChildSpec:
     """Return its specification, given what a client within this node needs."""
     config = wiring.config
-    limits = OrderedLimits(value_max=config.value_max_bytes, timeout_s=config.request_timeout_s)
+    limits = OrderedLimits(
+        value_max=config.value_max_bytes,
+        timeout_s=config.request_timeout_s,
+        steps_max=config.ordered_steps_max,
+        bytes_max=max(config.ordered_bytes_max, 4 * config.value_max_bytes),
+    )
+    lua = ScriptLimits(
+        limits.steps_max, "--ordered-steps-max", limits.bytes_max, "--ordered-bytes-max"
+    )
 
     def run_lua(
-        source: bytes, keys: Sequence[bytes], others: Sequence[bytes], call: ScriptCall, seed: int
+        source: bytes,
+        keys: Sequence[bytes],
+        others: Sequence[bytes],
+        call: ScriptCall,
+        seed: int,
+        spend: Callable[[int], float],
     ) -> Answer:
         return run_script(
-            source, keys, others, call, limits.value_max, seed=seed, limits=ON_ALL_KEYS
+            source, keys, others, call, limits.value_max, seed=seed, limits=lua, spend=spend
         )
 
     async def list_keys(node: NodeContext, prefix: bytes) -> list[bytes]:

@@ -3,7 +3,7 @@
 import attrs
 
 from cluster.core.values import VALUE_BYTES_MAX, Level
-from cluster.parsing.option_table import milliseconds, option, seconds, size, switch
+from cluster.parsing.option_table import count, milliseconds, option, seconds, size, switch
 from cluster.parsing.values import choice
 
 
@@ -43,6 +43,26 @@ class RequestOptions:
     )
     """It is counted as the client has encoded it. Larger ones are refused with `ValueTooLarge`;
     those that nodes hold already stay."""
+
+    ordered_steps_max: int = count(
+        "ordered-steps-max",
+        "1000",
+        "10000000000",
+        "10000000",
+        "most work of an ordered transaction",
+    )
+    """Also of a command or script. A step is a row or KiB that it reads or writes, or 50
+    instructions of Lua. The value of the node that leads the database counts."""
+
+    ordered_bytes_max: int = size(
+        "ordered-bytes-max", "1MiB", "1GiB", "256MiB", "most bytes of an ordered transaction"
+    )
+    """For its writes, its answers, the reads of one command, and the memory of Lua, each."""
+
+    script_steps_max: int = count(
+        "script-steps-max", "1000", "200000", "20000", "most work of a script in databases 0 to 15"
+    )
+    """Such a script holds up its node, for at most 0.1 s with the default."""
 
     frame_max_bytes: int = size("frame-max", "64KiB", "256MiB", "4MiB", "largest websocket message")
     """Nothing larger is ever read or allocated. At least twice `--value-max`."""

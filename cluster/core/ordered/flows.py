@@ -31,6 +31,8 @@ LATE_S: Final = 1.0
 """How long after its deadline a reply may still come."""
 WAIT_MIN_S: Final = 0.001
 """Shorter waits are not traced."""
+PAUSE_S: Final = 0.0005
+"""The time that the rest of the node gets between two slices of long work."""
 
 
 @attrs.frozen
@@ -53,10 +55,10 @@ class KeysListed:
 Flow: TypeAlias = Generator[ClientRequest | ListKeys | float, Any, T]
 ScriptCall: TypeAlias = Callable[[list[bytes]], Answer]
 ScriptRunner: TypeAlias = Callable[
-    [bytes, Sequence[bytes], Sequence[bytes], ScriptCall, int], Answer
+    [bytes, Sequence[bytes], Sequence[bytes], ScriptCall, int, Callable[[int], float]], Answer
 ]
-"""Runs a script, given its source, keys, arguments, the function for its commands, and a seed.
-Raises `CommandError`, and whatever that function raises."""
+"""Runs a script, given its source, keys, arguments, the function for its commands, a seed, and
+`Rows.spend`. Raises `CommandError`, and whatever these functions raise."""
 
 
 @attrs.frozen(kw_only=True)
@@ -70,7 +72,9 @@ class OrderedLimits:
         checkpoint_bytes: a tail of this size is written into pages, beside further commits.
         tail_bytes_max: a commit with a larger tail waits for that.
         cache_bytes: memory for the pages that the leader of a database keeps loaded.
-        rows_max: most rows that a transaction reads and writes.
+        steps_max: most work of a transaction; see `rows`.
+        slice_steps: the work of a long one between two pauses.
+        bytes_max: most bytes that it writes, that it answers, and that one command reads.
         sweep_s: how often a leader looks for pages that nothing refers to.
         hand_over_commits: after each so many, a leader without a copy of the register asks an owner
             to lead instead. A database that is hardly used is not worth a takeover.
@@ -82,14 +86,11 @@ class OrderedLimits:
     checkpoint_bytes: int = 16 * 1024
     tail_bytes_max: int = 256 * 1024
     cache_bytes: int = 32 << 20
-    rows_max: int = 250_000
+    steps_max: int = 10_000_000
+    slice_steps: int = 2_000
+    bytes_max: int = 256 << 20
     sweep_s: float = 3600.0
     hand_over_commits: int = 100
-
-    @property
-    def bytes_max(self) -> int:
-        """Most bytes that a transaction reads and writes, and most bytes of its answers."""
-        return max(32 << 20, 4 * self.value_max)
 
     @property
     def give_up_s(self) -> float:
@@ -108,6 +109,7 @@ class OrderedCounts:
     takeovers: int = 0
     relayed: int = 0
     repeats: int = 0
+    slices: int = 0
     checkpoints: int = 0
     pages_loaded: int = 0
     pages_written: int = 0
@@ -131,6 +133,7 @@ class Flows:
         clock: returns the time for deadlines, which is later than `now` after a long command.
         wall_ms: the wall clock; the caller sets it.
         wary_until: by lost node, until when clients may fail to record tasks there; the same.
+        in_turns: runs a function as a generator; None: long transactions run at once.
         owners_of: returns the owners of a key; none while they change, or are unknown.
         may_lead: whether this node takes over without a client of its own; the caller sets it.
         has_lua: whether it can run scripts; the same.
@@ -165,6 +168,7 @@ class Flows:
         self.clock: Callable[[], float] = lambda: self.now
         self.wall_ms = 0
         self.wary_until: dict[NodeId, float] = {}
+        self.in_turns: Callable[[Callable[..., None]], Generator[Any, None, None]] | None = None
         self.owners_of: Callable[[bytes], Sequence[NodeId]] = lambda _: ()
         self.may_lead = self.has_lua = True
         self.hand_over_at: Final[dict[int, float]] = {}
@@ -218,6 +222,11 @@ class Flows:
         for request_id in [key for key, (each, _) in self._asking.items() if each is flow]:
             del self._asking[request_id]
         flow.close()
+
+    def close(self) -> None:
+        """End all flows."""
+        for flow in [*self._sleeping, *(each for each, _ in self._asking.values())]:
+            self.cancel(flow)
 
     def nudge(self) -> None:
         """Note that something has happened for which a flow may wait."""
@@ -277,6 +286,10 @@ class Flows:
         """When `run` has something to do, if nothing happens."""
         lost_at = [lost_at for _, lost_at in self._asking.values()]
         return min([inf, *self._sleeping.values(), *lost_at])
+
+    def pause(self) -> Flow[None]:
+        """Let the node do other work."""
+        return self.sleep(self.busy_s + PAUSE_S)
 
     def sleep(self, seconds: float) -> Flow[None]:
         """Wait, whatever happens."""

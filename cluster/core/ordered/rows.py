@@ -5,28 +5,40 @@ and value (4 bytes each), the key and the value. A deleted key has the highest l
 """
 
 import struct
-from bisect import bisect_left, insort
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from math import inf
-from typing import Final
+from typing import Any, Final, TypeAlias, TypeVar
 
 import attrs
+from sortedcontainers import SortedDict, SortedSet
 
 from cluster.core.ordered.packing import UnpackError
 from cluster.core.ordered.tree import EMPTY, MissingPagesError, PageCache, PageId, Row
 from cluster.core.values import CoreError
 
-INSERTED_MAX: Final = 64
-"""Up to this many new keys are put in order one by one; more are sorted."""
+T = TypeVar("T")
+Pause: TypeAlias = Callable[[MissingPagesError | None], None]
+"""Returns when the node has done other work, or has loaded the missing page."""
+
+STEP_BYTES: Final = 1024
+"""A row is one **step** of work, and one more for so many of its bytes."""
+CHANGE_BYTES: Final = 100
+"""What a change counts beside its bytes, since small ones take memory, too."""
 MISSED_MAX: Final = 1_000
 """Most pages that `get_many` asks for at a time."""
+KEPT_AT_ONCE: Final = 500
+GAP_ROWS: Final = 8
+GAPS_MAX: Final = 16
+"""So many runs of so many deleted rows are remembered, or each pop in a loop would pass them."""
 
 _LENGTHS: Final = struct.Struct(">II")
 _DELETED: Final = 0xFFFFFFFF
 
 
 class TooManyRowsError(CoreError):
-    """Raised if a transaction reads and writes more rows, or more bytes, than it may."""
+    """Raised if a transaction needs more steps, or more bytes, than it may."""
 
 
 @attrs.define
@@ -34,7 +46,7 @@ class _Cleared:
     """What `Rows.clear` has dropped."""
 
     root: PageId
-    changes: dict[bytes, bytes | None]
+    changes: SortedDict
 
 
 class Rows:
@@ -52,7 +64,8 @@ class Rows:
         root: of the tree.
         tail_bytes: the length of `tail`.
         clears: how often `clear` was called and kept.
-        rows_left: how many more rows may be read and written.
+        steps_left: of those that `allow` has allowed.
+        names: an index that commands keep here; it is dropped if it may lack a name.
         on_keep: called by `keep` with the keys that have changed, and a map with their values.
     """
 
@@ -61,34 +74,86 @@ class Rows:
     ) -> None:
         self._cache: Final = cache or PageCache()
         self.root = root
-        self._changes = _changes_in(tail)
+        self._changes = SortedDict(_changes_in(tail))
         self._written = {key: _written(key, value) for key, value in self._changes.items()}
         self.tail_bytes = len(tail)
         self.clears = 0
-        self._order: list[bytes] | None = None
-        """The keys of the changes in order, but for those in `_new`; None: not sorted yet."""
-        self._new: Final[list[bytes]] = []
-        self._undo: Final[list[tuple[bytes, bool, bytes | None] | _Cleared]] = []
+        self.names: SortedSet | None = None
+        self._gaps: Final[dict[tuple[bytes, bool], tuple[bytes, bytes]]] = {}
+        """Ranges without rows, by the beginning and direction of the scans that found them."""
+        self._uncounted: SortedSet | None = None
+        """The changed keys that `count` has not compared with the tree yet; None: all."""
+        self._added, self._removed = SortedSet(), SortedSet()
+        self._undo: Final = deque[tuple[bytes, bool, bytes | None] | _Cleared]()
         """For each change: the key, whether it had one before, and that one."""
-        self.rows_left = self._bytes_left = inf
+        self._pause: Pause | None = None
+        self._slice_steps = self._slice_left = inf
+        self.allow(inf, inf)
         self.on_keep: Callable[[Iterable[bytes], Mapping[bytes, bytes | None]], None] | None = None
 
-    def allow(self, rows_max: float, bytes_max: float) -> None:
-        """Limit what is read and written from now on."""
-        self.rows_left, self._bytes_left = rows_max, bytes_max
+    # ------------------------------------------------------------------ limits and pauses
 
-    def _count(self, key: bytes, value: bytes | None) -> None:
-        self.rows_left -= 1
-        self._bytes_left -= len(key) + len(value or b"")
-        if self.rows_left < 0 or self._bytes_left < 0:
-            raise TooManyRowsError("too many rows")
+    def allow(self, steps_max: float, bytes_max: float) -> None:
+        """Limit the steps from now on, the written bytes, and the bytes that a command reads."""
+        self.steps_left = steps_max
+        self._bytes_max = self._read_left = self._written_left = bytes_max
+
+    def begin_command(self) -> None:
+        """Note that the rows which were read so far take no memory any more."""
+        self._read_left = self._bytes_max
+
+    @contextmanager
+    def held(self, pause: Pause, slice_steps: int) -> Iterator[None]:
+        """Pause after each so many steps, and for missing pages. Others leave the rows alone."""
+        self._pause, self._slice_steps, self._slice_left = pause, slice_steps, slice_steps
+        try:
+            yield
+        finally:
+            self._pause = None
+
+    @property
+    def is_held(self) -> bool:
+        """Whether a transaction runs in slices."""
+        return self._pause is not None
+
+    def spend(self, steps: int) -> float:
+        """Count work; returns the steps that are left."""
+        self.steps_left -= steps
+        if self.steps_left < 0 or self._read_left < 0 or self._written_left < 0:
+            raise TooManyRowsError("too many steps or bytes")
+        if self._pause:
+            self._pace(steps)
+        return self.steps_left
+
+    def _pace(self, steps: int) -> None:
+        self._slice_left -= steps
+        if self._slice_left < 0 and self._pause:
+            self._slice_left = self._slice_steps
+            self._pause(None)
+
+    def _note_read(self, key: bytes, value: bytes | None) -> None:
+        size_bytes = len(key) + len(value or b"")
+        self._read_left -= size_bytes
+        self.spend(1 + size_bytes // STEP_BYTES)
+
+    def _in_tree(self, read: Callable[..., T], *arguments: Any) -> T:
+        while True:
+            try:
+                return read(self.root, *arguments)
+            except MissingPagesError as missing:
+                self._wait_for(missing)
+
+    def _wait_for(self, missing: MissingPagesError) -> None:
+        if self._pause is None:
+            raise missing
+        self._pause(missing)
 
     # ------------------------------------------------------------------ reading
 
     def get(self, key: bytes) -> bytes | None:
         """The value of a key; None if it is absent."""
-        value = self._changes[key] if key in self._changes else self._cache.get(self.root, key)
-        self._count(key, value)
+        value = self._changes[key] if key in self._changes else self._in_tree(self._cache.get, key)
+        self._note_read(key, value)
         return value
 
     def get_many(self, keys: Iterable[bytes]) -> list[bytes | None]:
@@ -108,36 +173,68 @@ class Rows:
 
     def scan(self, start: bytes, stop: bytes, *, reverse: bool = False) -> Iterator[Row]:
         """The rows from one key up to another, which is left out. Do not write meanwhile."""
-        order, changes = self._sorted(), self._changes
-        places = range(bisect_left(order, start), bisect_left(order, stop))
-        changed = map(order.__getitem__, reversed(places) if reverse else places)
-        stored = self._cache.scan(self.root, start, stop, reverse=reverse)
-        key, row = next(changed, None), next(stored, None)
-        while True:
-            if key is not None and (row is None or (key >= row[0] if reverse else key <= row[0])):
-                if (value := changes[key]) is not None:
-                    self._count(key, value)
-                    yield key, value
-                if row is not None and row[0] == key:
-                    row = next(stored, None)
-                key = next(changed, None)
-            elif row is not None:
-                self._count(*row)
-                yield row
+        edge, gaps, passed = stop if reverse else start, self._gaps, 0.0
+        low, high = gaps.get((edge, reverse), (edge, edge))
+        for key, value in self._merged(*((start, low) if reverse else (high, stop)), reverse):
+            self._note_read(key, value)
+            if value is not None:
+                passed = -inf
+                yield key, value
+            elif (passed := passed + 1) > GAP_ROWS:
+                gaps[edge, reverse] = (key, edge) if reverse else (edge, key)
+                if len(gaps) > GAPS_MAX:
+                    del gaps[next(iter(gaps))]
+
+    def _merged(
+        self, start: bytes, stop: bytes, reverse: bool
+    ) -> Iterator[tuple[bytes, bytes | None]]:
+        stored = self._stored(start, stop, reverse)
+        row = next(stored, None)
+        for key in self._changes.irange(start, stop, (True, False), reverse):
+            while row is not None and (row[0] >= key if reverse else row[0] <= key):
+                if row[0] != key:
+                    yield row
                 row = next(stored, None)
+            yield key, self._changes[key]
+        if row is not None:
+            yield row
+            yield from stored
+
+    def _stored(self, start: bytes, stop: bytes, reverse: bool) -> Iterator[Row]:
+        row = None
+        while True:
+            try:
+                for row in self._cache.scan(self.root, start, stop, reverse=reverse):
+                    yield row
+            except MissingPagesError as missing:
+                self._wait_for(missing)
+                if row is not None:
+                    start, stop = (start, row[0]) if reverse else (row[0] + b"\0", stop)
             else:
                 return
 
-    def _sorted(self) -> list[bytes]:
-        if self._order is None:
-            self._order = sorted(self._changes)
-        elif len(self._new) > INSERTED_MAX:
-            self._order = sorted(self._order + self._new)
-        else:
-            for key in self._new:
-                insort(self._order, key)
-        self._new.clear()
-        return self._order
+    def count(self, start: bytes, stop: bytes) -> int:
+        """How many rows `scan` would give, without reading them."""
+        if start >= stop:
+            return 0
+        added, removed = self._differences(start, stop)
+        return self._in_tree(self._cache.skip, start, stop, inf)[0] + added - removed
+
+    def near(self, start: bytes, stop: bytes, place: int) -> bytes:
+        """A key of a range with at most `place` rows before it, and not many fewer."""
+        most = place - self._differences(start, stop)[0]
+        return (most > 0 and self._in_tree(self._cache.skip, start, stop, most)[1]) or start
+
+    def _differences(self, start: bytes, stop: bytes) -> list[int]:
+        """How many rows of a range the changes add to the tree, and how many they remove."""
+        if self._uncounted is None:
+            self._uncounted, self._added, self._removed = map(SortedSet, (self._changes, (), ()))
+        for key in [*self._uncounted.irange(start, stop)]:
+            is_stored = self._in_tree(self._cache.get, key) is not None
+            differing = self._removed if is_stored else self._added
+            (differing.add if is_stored == (self.get(key) is None) else differing.discard)(key)
+            self._uncounted.remove(key)
+        return [x.bisect_left(stop) - x.bisect_left(start) for x in (self._added, self._removed)]
 
     # ------------------------------------------------------------------ writing
 
@@ -150,17 +247,28 @@ class Rows:
         self._change(key, None)
 
     def _change(self, key: bytes, value: bytes | None) -> None:
-        self._count(key, value)
-        was_changed = key in self._changes
-        self._undo.append((key, was_changed, self._changes.get(key)))
+        size_bytes = len(key) + len(value or b"")
+        self._written_left -= size_bytes + CHANGE_BYTES
+        self.spend(1 + size_bytes // STEP_BYTES)
+        self._undo.append((key, key in self._changes, self._changes.get(key)))
         self._changes[key] = value
-        if not was_changed and self._order is not None:
-            self._new.append(key)
+        self._note_change(key)
+
+    def _note_change(self, key: bytes) -> None:
+        if self._uncounted is not None:
+            self._uncounted.add(key)
+        if self._gaps:
+            for each in [each for each, (low, high) in self._gaps.items() if low <= key < high]:
+                del self._gaps[each]
 
     def clear(self) -> None:
         """Delete all rows; this needs no page."""
         self._undo.append(_Cleared(self.root, self._changes))
-        self.root, self._changes, self._order = EMPTY, {}, None
+        self._replace(EMPTY, SortedDict())
+
+    def _replace(self, root: PageId, changes: SortedDict) -> None:
+        self.root, self._changes, self._uncounted, self.names = root, changes, None, None
+        self._gaps.clear()
 
     def mark(self) -> int:
         """Return a point to which `undo` can go back; 0 is that of the last `keep`."""
@@ -171,30 +279,34 @@ class Rows:
         while len(self._undo) > mark:
             step = self._undo.pop()
             if isinstance(step, _Cleared):
-                self.root, self._changes, self._order = step.root, step.changes, None
-            elif step[1]:
+                self._replace(step.root, step.changes)
+                continue
+            if step[1]:
                 self._changes[step[0]] = step[2]
             else:
                 del self._changes[step[0]]
-                self._order = None
+            self._note_change(step[0])
+            self._pace(1)
 
     def keep(self) -> bool:
         """Make all changes a part of the tail; returns whether there were any."""
-        keys = dict[bytes, None]()
-        for step in self._undo:
-            if isinstance(step, _Cleared):
-                keys, self._written, self.tail_bytes = {}, {}, 0
-                self.clears += 1
-            else:
-                keys[step[0]] = None
-        for key in keys:
-            row = _written(key, self._changes[key])
-            self.tail_bytes += len(row) - len(self._written.get(key, b""))
-            self._written[key] = row
-        has_changed = bool(self._undo)
-        self._undo.clear()
-        if has_changed and self.on_keep is not None:
-            self.on_keep(keys, self._changes)
+        has_changed, undo = bool(self._undo), self._undo
+        self._gaps.clear()
+        while undo:
+            keys = dict[bytes, None]()
+            for step in [undo.popleft() for _ in range(min(len(undo), KEPT_AT_ONCE))]:
+                if isinstance(step, _Cleared):
+                    keys, self._written, self.tail_bytes = {}, {}, 0
+                    self.clears += 1
+                elif step[0] in self._changes:  # else a later step has cleared it
+                    keys[step[0]] = None
+            for key in keys:
+                row = _written(key, self._changes[key])
+                self.tail_bytes += len(row) - len(self._written.get(key, b""))
+                self._written[key] = row
+                self._pace(1 + len(row) // STEP_BYTES)
+            if self.on_keep is not None:
+                self.on_keep(keys, self._changes)
         return has_changed
 
     # ------------------------------------------------------------------ the tail
@@ -203,16 +315,25 @@ class Rows:
         """The kept changes that the tree lacks, as they lie in the register."""
         return b"".join(self._written.values())
 
-    def changes(self) -> dict[bytes, bytes | None]:
-        """The same for `TreeRewrite`."""
+    def changes(self, steps_max: float = inf) -> dict[bytes, bytes | None]:
+        """The first of them, as far as `TreeRewrite` should take them at a time."""
         assert not self._undo, "no transaction is open"
-        return self._changes.copy()
+        first = dict[bytes, bytes | None]()
+        for key in self._changes:
+            first[key] = self._changes[key]
+            if (steps_max := steps_max - 1 - len(self._written[key]) // STEP_BYTES) < 0:
+                break
+        return first
+
+    @property
+    def tail_rows(self) -> int:
+        """How many changes the tree lacks."""
+        return len(self._written)
 
     def saved(self, root: PageId, changes: Mapping[bytes, bytes | None]) -> None:
         """Go on with a tree that was made from the present one and some of `changes`."""
         assert not self._undo, "no transaction is open"
-        self.root, self._order = root, None
-        self._new.clear()
+        self.root, self._uncounted = root, None
         for key, value in changes.items():
             if self._changes[key] == value:
                 del self._changes[key]

@@ -26,6 +26,8 @@ EMPTY: Final[PageId] = b""
 """The root of a tree without rows."""
 ROW_MEMORY_BYTES: Final = 80
 """Memory that a row of a page takes beside its bytes."""
+COUNTS_MAX: Final = 200_000
+"""Most pages of which the number of rows is remembered."""
 
 
 class MissingPagesError(CoreError):
@@ -69,6 +71,8 @@ class PageCache:
         self._pages: Final = OrderedDict[PageId, TreePage]()
         """The least recently used first."""
         self.memory_bytes = 0
+        self._counts: Final[dict[PageId, int]] = {}
+        """The rows below pages that `skip` has passed, also if those are no longer loaded."""
 
     def load(self, page_id: PageId, data: bytes) -> None:
         """Add a page as it is stored; raises `UnpackError` if it is none."""
@@ -85,11 +89,14 @@ class PageCache:
 
     def drop(self, page_id: PageId) -> None:
         """Forget a page, if it is loaded."""
+        self._counts.pop(page_id, None)
         if page := self._pages.pop(page_id, None):
             self.memory_bytes -= page.memory_bytes
 
     def trim(self, bytes_max: int) -> None:
         """Forget the least recently used pages, until the rest takes at most this memory."""
+        if len(self._counts) > COUNTS_MAX:
+            self._counts.clear()
         while self.memory_bytes > bytes_max:
             self.memory_bytes -= self._pages.popitem(last=False)[1].memory_bytes
 
@@ -136,6 +143,32 @@ class PageCache:
                 yield from self._scan(self.page(values[at], values), start, stop, reverse)
             else:
                 yield keys[at], values[at]
+
+    def skip(self, root: PageId, start: bytes, stop: bytes, most: float) -> tuple[int, bytes]:
+        """Pass up to so many rows of a range; returns how many, and its next key or empty bytes."""
+        if root == EMPTY:
+            return 0, b""
+        page = self.page(root)
+        end = bisect_left(page.keys, stop)
+        if not page.height:
+            keys = page.keys[bisect_left(page.keys, start) : end]
+            return (int(most), keys[int(most)]) if most < len(keys) else (len(keys), b"")
+        first, passed, children = page.child_at(start), 0, page.values
+        for at in range(first, end):
+            count, key = self._count(children[at], children) if first < at < end - 1 else 0, b""
+            if not count or passed + count > most:
+                count, key = self.skip(children[at], start, stop, most - passed)
+            passed += count
+            if key:
+                return passed, key
+        return passed, b""
+
+    def _count(self, page_id: PageId, siblings: Sequence[PageId]) -> int:
+        if page_id not in self._counts:
+            page = self.page(page_id, siblings)
+            below = (self._count(each, page.values) for each in page.values)
+            self._counts[page_id] = sum(below) if page.height else len(page.keys)
+        return self._counts[page_id]
 
     def reachable(self, root: PageId) -> set[PageId]:
         """All pages of a tree. Leaves need not be loaded, unless the root is one."""

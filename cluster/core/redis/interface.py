@@ -83,6 +83,15 @@ class Scores(Named[float], Protocol):
     def by_score(self, least: float, most: float, *, is_reversed: bool) -> Iterable[Ranked]:
         """The members with scores from `least` to `most`, in order."""
 
+    def count(self, least: float, most: float) -> int:
+        """How many members `by_score` would give."""
+
+    def rank(self, name: bytes, score: float) -> int:
+        """The place of a member."""
+
+    def part(self, places: range) -> list[Ranked]:
+        """The members at these places."""
+
     def by_name(self, start: bytes, stop: bytes | None, *, is_reversed: bool) -> Iterable[Ranked]:
         """The members with names from `start` on and before `stop`, if there is one, in order."""
 

@@ -1,9 +1,8 @@
 """Commands on sorted sets."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Sequence, Sized
 from itertools import islice
 from math import inf, isnan, nextafter
-from operator import indexOf
 from typing import Final
 
 import attrs
@@ -170,7 +169,8 @@ def _rank(cell: Value, arguments: Sequence[bytes], command: str) -> Answer:
     score = members.get(member)
     if score is None:
         return NO_LIST if options else None
-    rank = indexOf(members.by_score(-inf, inf, is_reversed=command != "zrank"), (score, member))
+    rank = members.rank(member, score)
+    rank = rank if command == "zrank" else len(members) - 1 - rank
     return [rank, score] if options else rank
 
 
@@ -250,32 +250,34 @@ def _within(cell: Value, first: bytes, last: bytes, wanted: _Range) -> Iterable[
 
 
 def _by_rank(cell: Value, first: bytes, last: bytes, *, is_reversed: bool = False) -> list[Ranked]:
-    """The members from one place to another, which are counted from the nearer end."""
+    """The members from one place to another."""
     start, stop = integer(first), integer(last)
     members = _sorted(cell)
     places, length = places_of(len(members), start, stop), len(members)
     if not places:
         return []
-    if places.start <= length - places.stop:
-        rows = members.by_score(-inf, inf, is_reversed=is_reversed)
-        return list(islice(rows, places.start, places.stop))
-    rows = members.by_score(-inf, inf, is_reversed=not is_reversed)
-    return list(islice(rows, length - places.stop, length - places.start))[::-1]
+    if is_reversed:
+        return members.part(range(length - places.stop, length - places.start))[::-1]
+    return members.part(places)
 
 
 def _by_score(
     cell: Value, low: bytes, high: bytes, *, is_reversed: bool = False
 ) -> Iterable[Ranked]:
-    """The members whose scores are between two bounds, which `(` leaves out."""
+    least, most = _bounds(low, high)
+    return _sorted(cell).by_score(least, most, is_reversed=is_reversed)
+
+
+def _bounds(low: bytes, high: bytes) -> tuple[float, float]:
+    """The lowest and highest score between two bounds, which `(` leaves out."""
     error = "ERR min or max is not a float"
     least, most = (score_in(each.removeprefix(b"("), error) for each in (low, high))
     is_above, is_below = low.startswith(b"("), high.startswith(b"(")
-    members = _sorted(cell)
     if least == most and (is_above or is_below):  # also for infinity, which has no next number
-        return ()
+        return inf, -inf
     least = nextafter(least, inf) if is_above else least
     most = nextafter(most, -inf) if is_below else most
-    return members.by_score(least, most, is_reversed=is_reversed)
+    return least, most
 
 
 def _by_name(
@@ -334,11 +336,19 @@ def zrangebylex(cell: Value, arguments: Sequence[bytes]) -> Answer:
 
 def zcount(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZCOUNT key min max."""
-    return len(list(_by_score(cell, *arguments)))
+    least, most = _bounds(*arguments)
+    return _sorted(cell).count(least, most)
 
 
 def zlexcount(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZLEXCOUNT key min max."""
+    found = _by_name(cell, *arguments)
+    if isinstance(found, Sized):
+        return len(found)
+    ends = [*islice(found, 1), *islice(_by_name(cell, *arguments, is_reversed=True), 1)]
+    if ends and ends[0][0] == ends[1][0]:  # with one score, all between them are in the range
+        first, last = (cell.members(SortedSet).rank(name, score) for score, name in ends)
+        return last - first + 1
     return len(list(_by_name(cell, *arguments)))
 
 

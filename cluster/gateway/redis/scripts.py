@@ -19,12 +19,14 @@ import attrs
 from cluster.core.redis.answers import Answer, Problem
 from cluster.core.redis.calls import Call, command_in_script, execute, keyless_in_script
 from cluster.core.redis.cell import CommandError, KeyCell
+from cluster.core.redis.shebang import flags_of
 from cluster.core.redis.table import NEEDS_ORDER, SEVERAL_KEYS, Join, RedisCommand
 from cluster.core.storage.record import BYTES, value_of
 from cluster.errors import ClusterError, Effect
 from cluster.gateway.redis.batches import joined
 from cluster.gateway.redis.keyspace import script_key
-from cluster.gateway.redis.lua.runner import MEMORY_VALUES, run_script, sha_of
+from cluster.gateway.redis.lua.bridge import ScriptLimits
+from cluster.gateway.redis.lua.runner import MEMORY_VALUES, ON_ONE_KEY, run_script, sha_of
 from cluster.gateway.redis.records.store import RecordStore
 from cluster.net.throttled_log import ThrottledLog
 
@@ -66,7 +68,10 @@ class Script:
 class Scripts:
     """The scripts that one node knows; `rng` gives them their random numbers."""
 
-    def __init__(self, store: RecordStore, rng: random.Random) -> None:
+    def __init__(
+        self, store: RecordStore, rng: random.Random, steps_max: int = ON_ONE_KEY.steps
+    ) -> None:
+        self._limits: Final = ScriptLimits(steps_max)
         self._store: Final = store
         self._rng: Final = rng
         self._known: Final[OrderedDict[str, bytes]] = OrderedDict()
@@ -130,7 +135,8 @@ class Scripts:
             self._time_us += 1
         else:
             self._time_us = cell.wall_ms * 1000 + self._rng.randrange(_FIRST_US_MAX)
-        return ScriptRun(script, cell, self._time_us, self._rng.getrandbits(_SEED_BITS))
+        seed = self._rng.getrandbits(_SEED_BITS)
+        return ScriptRun(script, cell, self._time_us, seed, self._limits)
 
 
 class ScriptRun:
@@ -141,6 +147,7 @@ class ScriptRun:
         cell: the value, which it changes.
         time_us: the answer to TIME.
         seed: of its random numbers and members.
+        limits: of the run.
         heard: the answers to PUBLISH, as far as they are known; the others are 0.
 
     Attributes:
@@ -150,7 +157,13 @@ class ScriptRun:
     """
 
     def __init__(
-        self, script: Script, cell: KeyCell, time_us: int, seed: int, heard: Sequence[int] = ()
+        self,
+        script: Script,
+        cell: KeyCell,
+        time_us: int,
+        seed: int,
+        limits: ScriptLimits = ON_ONE_KEY,
+        heard: Sequence[int] = (),
     ) -> None:
         self._script: Final = script
         self._cell: Final = cell
@@ -158,12 +171,17 @@ class ScriptRun:
         self._heard: Final = iter(heard)
         self._left_bytes = MEMORY_VALUES * cell.value_max
         """Of messages."""
-        self._again: Final = partial(ScriptRun, script, cell.copy(), time_us, seed)
+        self._again: Final = partial(ScriptRun, script, cell.copy(), time_us, seed, limits)
         self.written: Final[list[Call]] = []
         self.messages: Final[list[tuple[bytes, bytes]]] = []
         cell.reseed(seed)
         given = script.source, script.keys, script.arguments
-        self.answer: Final = run_script(*given, self._call, cell.value_max, seed=seed)
+        try:
+            flags = flags_of(script.source, may_write=script.writes)
+            self._writes = script.writes and "no-writes" not in (flags or ())
+            self.answer = run_script(*given, self._call, cell.value_max, seed=seed, limits=limits)
+        except CommandError as error:
+            self.answer = error.problem
 
     async def publish(self) -> Answer:
         """Publish the messages, once the changes are stored; returns the final answer.
@@ -184,7 +202,7 @@ class ScriptRun:
 
     def _call(self, words: list[bytes]) -> Answer:
         """Execute a command of the script."""
-        command = command_in_script(words, writes=self._script.writes)
+        command = command_in_script(words, writes=self._writes)
         if isinstance(command, Problem):
             return command
         if command.needs_order:
@@ -207,7 +225,7 @@ class ScriptRun:
         size_bytes, value_max = len(channel) + len(message), self._cell.value_max
         if max(len(channel), len(message)) > value_max or size_bytes > self._left_bytes:
             most = f"{MEMORY_VALUES * value_max} bytes of messages here, and {value_max} in one"
-            return Problem(f"ERR a script has at most {most}", is_limit=True)
+            return Problem(f"ERR a script has at most {most} (--value-max)", is_limit=True)
         self._left_bytes -= size_bytes
         self.messages.append((channel, message))
         return next(self._heard, 0)

@@ -76,6 +76,9 @@ def test_rows_are_a_sorted_dict(seed):
         found = stored.loading(lambda: [*rows.scan(start, stop, reverse=reverse)])  # noqa: B023
         assert found == sorted((i for i in model.items() if start <= i[0] < stop), reverse=reverse)
         assert stored.loading(lambda: rows.get(start)) == model.get(start)  # noqa: B023
+        assert stored.loading(partial(rows.count, start, stop)) == len(found)
+        near = stored.loading(partial(rows.near, start, stop, len(found) // 2))
+        assert sum(each < near for each, _ in found) <= len(found) // 2
         if rng.random() < 0.2:
             rows.undo(0)
             model, is_cleared = before, False
@@ -128,11 +131,11 @@ def test_the_cache_keeps_the_pages_that_were_used_last():
         stored.rows.get(b"100")
 
 
-@pytest.mark.parametrize("limits", [(2, 1000), (1000, 10)])
+@pytest.mark.parametrize("limits", [(2, 1000), (1000, 250)])
 def test_a_transaction_has_a_limit_of_rows_and_of_bytes(limits):
     rows = Rows()
     rows.allow(*limits)
-    rows.put(b"a", b"1234")
+    rows.put(b"a", bytes(140))
     rows.get(b"a")
     with pytest.raises(TooManyRowsError):
         next(rows.scan(b"a", b"b"))

@@ -176,3 +176,29 @@ async def test_a_script_alone_says_what_became_of_its_writes():
         ):
             say.services.store.execute = AsyncMock(return_value=[outcome])
             assert (await say("EVAL", adds, b"1", b"k")).startswith(start)
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+@virtual()
+async def test_scripts_that_wait_for_one_key_share_a_write(is_lost):
+    async with redis_cluster(3) as cluster:
+        clients, answers, writes = [await talker(cluster) for _ in range(10)], [], []
+        store = clients[0].services.store
+
+        async def execute(*arguments, real=store.execute):
+            writes.append(await real(*arguments))
+            return [Timeout("perhaps")] if is_lost else writes[-1]
+
+        async def count(say):
+            answers.append(await say("EVAL", b"return redis.call('INCR', KEYS[1])", b"1", b"k"))
+
+        store.execute = execute
+        async with trio.open_nursery() as nursery:
+            for say in clients:
+                nursery.start_soon(count, say)
+        assert len(writes) < 5
+        assert await clients[0]("GET k") == b"10"
+        if is_lost:
+            assert all(each.startswith("-ERR perhaps") for each in answers)
+        else:
+            assert sorted(answers) == [*range(1, 11)]

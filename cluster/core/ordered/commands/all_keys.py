@@ -9,7 +9,7 @@ from cluster.core.ordered.commands.keys import KeyRows, KeysFunction, RowCell, k
 from cluster.core.ordered.commands.members import SPARE_CANDIDATES
 from cluster.core.redis.answers import OK, Answer
 from cluster.core.redis.cell import integer
-from cluster.core.redis.patterns import glob
+from cluster.core.redis.patterns import fixed_prefix, glob
 from cluster.core.redis.scans import cursor_in, scan_options
 from cluster.core.redis.syntax import check_flush, help_of, measured_key
 
@@ -31,8 +31,7 @@ def _living(keys: KeyRows, found: Iterable[bytes]) -> list[RowCell]:
 
 
 def _all(keys: KeyRows, pattern: bytes = b"*") -> list[RowCell]:
-    found = (row for _, row in layout.below(keys.rows, layout.KEY))
-    return _living(keys, _seen(keys, found, pattern))
+    return _living(keys, _seen(keys, keys.candidates(fixed_prefix(pattern)), pattern))
 
 
 def _keys(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:

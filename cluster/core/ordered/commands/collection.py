@@ -9,7 +9,7 @@ from cluster.core.ordered.rows import Rows
 from cluster.core.redis.cell import TOO_LARGE, CommandError
 
 DELETED_AT_ONCE: Final = 16
-"""A deleted collection with more members leaves their rows as garbage."""
+"""A deleted collection leaves its rows as garbage if it has more, or the transaction is long."""
 _EMPTY: Final = bytes(layout.CONTENT.size)
 
 
@@ -47,7 +47,7 @@ class RowCollection:
 
     def drop(self) -> None:
         """Delete the rows of the members, now or later."""
-        if self._length > DELETED_AT_ONCE:
+        if self._length > (0 if self._rows.is_held else DELETED_AT_ONCE):
             self._rows.put(layout.GARBAGE + layout.number_bytes(self._id), b"")
         elif self._length:
             layout.delete_all(self._rows, layout.below(self._rows, self._prefix))

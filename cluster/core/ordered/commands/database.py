@@ -100,6 +100,7 @@ class Database:
         keys = self._keys
         mark, count = self._rows.mark(), len(self.changed)
         keys.expired.clear()
+        self._rows.begin_command()
         try:
             return self._execute(command, words)
         except CommandError as error:

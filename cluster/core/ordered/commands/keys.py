@@ -1,12 +1,13 @@
 """The keys of a database, and one of them as the `Value` of `core.redis.interface`."""
 
 import random
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cached_property
-from itertools import islice
+from itertools import islice, takewhile
 from typing import Any, Final, TypeAlias, TypeVar
 
 import attrs
+from sortedcontainers import SortedSet as SortedNames
 
 from cluster.core.ordered.commands import layout
 from cluster.core.ordered.commands.collection import RowCollection
@@ -19,6 +20,10 @@ from cluster.core.redis.answers import Answer, Problem
 from cluster.core.redis.cell import TOO_LONG, WRONG_TYPE, CommandError
 from cluster.core.redis.packed import Hash, List, Set, SortedSet
 from cluster.core.values import KEY_BYTES_MAX
+
+NAMES_MIN: Final = 100
+NAMES_MAX: Final = 1_000_000
+"""Databases with so many keys get an index of their names, once KEYS asks for a prefix."""
 
 _C = TypeVar("_C", bound=RowCollection)
 _IN_ROWS: Final[Mapping[type, type[RowCollection]]] = {
@@ -71,7 +76,25 @@ class KeyRows:
     def cell_in(self, row: bytes) -> "RowCell":
         """The key that has this row. This may write, so a scan has to end first."""
         key = key_in(row)
+        self.rows.spend(1)
         return self._unless_expired(RowCell(self, key, layout.digest_of(key), row))
+
+    def candidates(self, prefix: bytes) -> Iterable[bytes]:
+        """The rows of all keys that begin with a prefix, and maybe of others.
+
+        The index is only in memory. Deleted keys stay in it, since a delete may be undone.
+        """
+        rows = self.rows
+        every = (row for _, row in layout.below(rows, KEY))
+        if not prefix or not NAMES_MIN <= layout.counter(rows, layout.KEY_COUNT) < NAMES_MAX:
+            return every
+        if rows.names is None:
+            names = SortedNames(self.changed)
+            for row in every:
+                names.add(key_in(row))
+            rows.names = names
+        found = takewhile(lambda name: name.startswith(prefix), rows.names.irange(prefix))
+        return filter(None, rows.get_many(KEY + layout.digest_of(name) for name in found))
 
     def expire(self, count: int) -> int:
         """Delete up to this many keys that have expired; returns how many."""
@@ -229,7 +252,11 @@ class RowCell:
         else:
             rows.put(KEY + digest, HEAD.pack(letter, expiry_ms, len(key)) + key + content)
         if self.is_absent != (letter == _ABSENT):
-            layout.add(rows, layout.KEY_COUNT, 1 if self.is_absent else -1)
+            count = layout.add(rows, layout.KEY_COUNT, 1 if self.is_absent else -1)
+            if rows.names is not None:
+                rows.names.add(key)
+                if len(rows.names) > min(2 * count + NAMES_MIN, NAMES_MAX):
+                    rows.names = None
         if self.expiry_ms and self.expiry_ms != expiry_ms:
             rows.delete(EXPIRY + number_bytes(self.expiry_ms) + digest)
         if expiry_ms and self.expiry_ms != expiry_ms:

@@ -5,6 +5,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator
 from itertools import groupby, islice
 from math import inf
+from operator import indexOf
 from typing import Final, Generic, TypeVar
 
 from cluster.core.ordered.commands import layout
@@ -14,6 +15,8 @@ from cluster.core.redis.packed import Ranked
 
 ONE_PAGE_MAX: Final = 128
 """A scan returns a collection of up to this many members at once, as in Redis."""
+NEAR_END: Final = 50
+"""Places up to this far from an end of a sorted set are found by walking."""
 FAIR_MAX: Final = 32
 SPARE_CANDIDATES: Final = 15
 """Up to `FAIR_MAX` members, all have the same chance to be picked. Beyond that, picks are among
@@ -153,6 +156,33 @@ class RowSortedSet(_RowNames[float]):
         """The members within a range of scores."""
         start, last = BY_SCORE + layout.sortable(least), BY_SCORE + layout.sortable(most)
         return self._ranked(start, after(last), is_reversed=is_reversed)
+
+    def count(self, least: float, most: float) -> int:
+        """How many members are within a range of scores."""
+        start, last = (self._prefix + BY_SCORE + layout.sortable(each) for each in (least, most))
+        return self._rows.count(start, after(last))
+
+    def rank(self, name: bytes, score: float) -> int:
+        """The place of a member."""
+        before, found = self._from(_entry(name, score))
+        return before + indexOf(found, (score, name))
+
+    def part(self, places: range) -> list[Ranked]:
+        """The members at these places."""
+        index, behind = self._prefix + BY_SCORE, self._length - places.stop
+        if behind < min(NEAR_END, places.start):
+            found = self.by_score(-inf, inf, is_reversed=True)
+            return [*islice(found, behind, behind + len(places))][::-1]
+        if places.start > NEAR_END:
+            index = self._rows.near(index, after(index), places.start)
+        before, found = self._from(index[len(self._prefix) :])
+        return [*islice(found, places.start - before, places.stop - before)]
+
+    def _from(self, entry: bytes) -> tuple[int, Iterator[Ranked]]:
+        """How many members lie before an entry of the index and its like, and all the others."""
+        start = entry[: _SCORE_END + SHORT_BYTES]
+        before = self._rows.count(self._prefix + BY_SCORE, self._prefix + start)
+        return before, self._ranked(start, after(BY_SCORE), is_reversed=False)
 
     def by_name(self, start: bytes, stop: bytes | None, *, is_reversed: bool) -> Iterator[Ranked]:
         """The members within a range of names; all are read unless they have the same score."""

@@ -2,17 +2,17 @@
 
 from collections.abc import Callable
 from functools import partial
-from math import inf
 from typing import Final
 
 from cluster.core.identity.identity import ALL_SCOPES, Identity, shown
 from cluster.core.ordered.commands.database import Database, runs
 from cluster.core.ordered.flows import Flows
-from cluster.core.ordered.rows import Rows, TooManyRowsError
+from cluster.core.ordered.rows import STEP_BYTES, Rows, TooManyRowsError
 from cluster.core.ordered.transactions import Transaction, Words, command_of
-from cluster.core.redis.answers import Answer, Problem, encoded
+from cluster.core.redis.answers import Answer, Problem, pieces
 from cluster.core.redis.calls import command_in_script, keyless_in_script
 from cluster.core.redis.cell import CommandError, keys_of_script
+from cluster.core.redis.shebang import flags_of
 from cluster.core.redis.table import RedisCommand
 
 FULL: Final = Problem(
@@ -21,8 +21,8 @@ FULL: Final = Problem(
 )
 SCRIPTS: Final = frozenset(("eval", "eval_ro"))
 
-SCRIPTS_S: Final = 2.0
-"""No script of a transaction begins later than this after the first one."""
+PIECE_STEPS: Final = 200
+"""The work of writing a full piece of an answer."""
 
 _SEED_BITS: Final = 48
 
@@ -73,15 +73,17 @@ class TransactionCalls:
         self.database: Final = Database(rows, flows.wall_ms, flows.limits.value_max, seed, seen)
         self.messages: Final[list[bytes]] = []
         self.answer_bytes = 0
-        self._scripts_until = inf
 
     def written(self, answer: Answer) -> bytes:
         """An answer as the client gets it."""
-        data = encoded(answer, self._transaction.protocol)
-        self._count(len(data))
-        return data
+        written = list[bytes]()
+        for piece in pieces(answer, self._transaction.protocol):
+            self._count(len(piece), PIECE_STEPS if written else 0)
+            written.append(piece)
+        return b"".join(written)
 
-    def _count(self, size_bytes: int) -> None:
+    def _count(self, size_bytes: int, steps: int = 0) -> None:
+        self._rows.spend(steps + size_bytes // STEP_BYTES)
         self.answer_bytes += size_bytes
         if self.answer_bytes > self._flows.limits.bytes_max:
             raise TooManyRowsError("the answers are too large")
@@ -103,19 +105,22 @@ class TransactionCalls:
             return self._publish(*words[1:]) or len(self.messages) // 2 - 1
         if command.name not in SCRIPTS:
             return self._call_on_keys(command, words, is_full=is_full)
-        if self._flows.clock() > self._scripts_until:
-            raise LimitMetError(
-                f"ERR the scripts of a transaction take at most {SCRIPTS_S:g} s here"
-            )
-        self._scripts_until = min(self._scripts_until, self._flows.clock() + SCRIPTS_S)
-        mark = self._rows.mark() if is_full else -1
-        call = partial(self._call_of_script, writes=command.is_write, full_at=mark)
         try:
-            keys, arguments = keys_of_script(words[2:])
-            seed = self._flows.rng.getrandbits(_SEED_BITS)
-            return self._flows.run_script(words[1], keys, arguments, call, seed)
+            return self._evaluate(command, words, is_full=is_full)
         except CommandError as error:
             return error.problem
+
+    def _evaluate(self, command: RedisCommand, words: Words, *, is_full: bool) -> Answer:
+        keys, arguments = keys_of_script(words[2:])
+        writes, mark = command.is_write, self._rows.mark() if is_full else -1
+        if (flags := flags_of(words[1], may_write=writes)) is not None:
+            writes, mark = "no-writes" not in flags, -1
+            if is_full and writes and "allow-oom" not in flags:
+                self._flows.counts.refused_full += 1
+                return FULL
+        call = partial(self._call_of_script, writes=writes, full_at=mark)
+        seed = self._flows.rng.getrandbits(_SEED_BITS)
+        return self._flows.run_script(words[1], keys, arguments, call, seed, self._rows.spend)
 
     def _call_on_keys(self, command: RedisCommand, words: Words, *, is_full: bool) -> Answer:
         if self._transaction.key_prefixes and not (
@@ -148,7 +153,7 @@ class TransactionCalls:
         if prefixes and not channel.startswith(prefixes):
             return self._forbidden()
         if max(len(channel), len(message)) > value_max:
-            return Problem(f"ERR a message has at most {value_max} bytes here")
+            return Problem(f"ERR a message has at most {value_max} bytes here (--value-max)")
         self._count(len(channel) + len(message))
         self.messages.extend((channel, message))
         return 0

@@ -32,7 +32,7 @@ from cluster.core.ordered.tree import MissingPagesError
 from cluster.core.redis.answers import NO_LIST, Problem, encoded
 from cluster.core.redis.table import COMMANDS
 from cluster.core.storage.clock import reading_of
-from cluster.core.values import NodeId, Stamp, hash_of
+from cluster.core.values import CoreError, NodeId, Stamp, hash_of
 
 T = TypeVar("T")
 
@@ -45,14 +45,20 @@ SHARE_S: Final = 0.1
 bytes, its rest waits for the next commit."""
 UPKEEP_ROWS: Final = 1_000
 UPKEEP_BYTES: Final = 16 << 20
+SLICES_AT_ONCE: Final = 3
+"""A transaction with more work than so many slices runs in slices."""
 FORESEEN_ROWS: Final = 20_000
 """Most rows that are tried to learn which further pages a transaction needs."""
 
 _FIRST_US_MAX: Final = 500
 
 
+class NeedsSlicesError(CoreError):
+    """Raised if a transaction is too long to run at once."""
+
+
 class Executor:
-    """See the module. After `MissingPagesError`, nothing was done.
+    """See the module. After `MissingPagesError` or `NeedsSlicesError`, nothing was done.
 
     Attributes:
         waiters: the blocking pops.
@@ -82,27 +88,33 @@ class Executor:
             run = partial(self._watch)
         else:
             run = partial(self._all, node)
-        rows.allow(limits.rows_max, limits.bytes_max)
+        steps_max = limits.steps_max
+        if self._flows.in_turns and not rows.is_held:
+            steps_max = min(steps_max, SLICES_AT_ONCE * limits.slice_steps)
+        rows.allow(steps_max, limits.bytes_max)
         try:
             return self._whole(calls.database, partial(run, transaction, calls, is_full=is_full))
         except MissingPagesError as missing:
-            rows_left = rows.rows_left
+            steps_left = rows.steps_left
             rows.allow(FORESEEN_ROWS, limits.bytes_max)
             found = missing_pages(rows, self._own_view(), transaction.commands)
             missing.others = [each for each in (*missing.others, *found) if each != missing.ids[0]]
-            rows.rows_left = rows_left
+            rows.steps_left = steps_left
             raise
         except TooManyRowsError as limit:
+            if rows.steps_left < 0 and steps_max < limits.steps_max:
+                raise NeedsSlicesError from None
             self.waiters.remove((node, transaction.ticket))
-            too_many = (
-                f"ERR nothing was done: a command or transaction handles at most "
-                f"{limits.rows_max} keys and members here, and {limits.bytes_max} bytes"
+            too_many = "ERR nothing was done: a command, script or transaction has at most " + (
+                f"{limits.steps_max} steps here (--ordered-steps-max)"
+                if rows.steps_left < 0
+                else f"{limits.bytes_max} bytes here (--ordered-bytes-max)"
             )
             error = encoded(Problem(limit if isinstance(limit, LimitMetError) else too_many))
             is_pipeline = transaction.kind is TransactionKind.PIPELINE  # only its first one fails
             return TransactionOutcome(Ending.DONE if is_pipeline else Ending.REFUSED, [error])
         finally:
-            self.rows_used += limits.rows_max - rows.rows_left
+            self.rows_used += steps_max - rows.steps_left
             rows.allow(inf, inf)
 
     def _whole(self, database: Database, change: Callable[[], T]) -> T:
@@ -110,7 +122,7 @@ class Executor:
         rows, clears = self._rows, self._rows.clears
         try:
             result = change()
-        except (MissingPagesError, TooManyRowsError):
+        except CoreError:
             rows.undo(0)
             raise
         self.has_changed |= rows.keep()
@@ -152,7 +164,7 @@ class Executor:
             calls.written(calls.call(words, is_full=is_full)) for words in transaction.commands
         ]
         if (tag := tasks.recorded_by(transaction)) and answers[1].startswith(b":"):
-            self._rows.allow(self._rows.rows_left, inf)  # large tasks must not make a record fail
+            self._rows.allow(self._rows.steps_left, inf)  # large tasks must not make a record fail
             redelivery.note_record(self._rows, calls.database, tag)
         return TransactionOutcome(Ending.DONE, answers, calls.messages)
 
@@ -168,7 +180,7 @@ class Executor:
         self, transaction: Transaction, calls: TransactionCalls, *, is_full: bool
     ) -> TransactionOutcome:
         rows, answers = self._rows, list[bytes]()
-        share_left = rows.rows_left - SHARE_ROWS
+        share_left = rows.steps_left - SHARE_ROWS
         for words in transaction.commands:
             mark, published = rows.mark(), len(calls.messages)
             try:
@@ -179,8 +191,8 @@ class Executor:
                 rows.undo(mark)
                 del calls.messages[published:]
                 break
-            is_over = rows.rows_left < share_left or calls.answer_bytes > SHARE_BYTES
-            if is_over or self._flows.busy_s > SHARE_S:
+            is_over = rows.steps_left < share_left or calls.answer_bytes > SHARE_BYTES
+            if is_over or rows.is_held or self._flows.busy_s > SHARE_S:
                 break
         return TransactionOutcome(Ending.DONE, answers, calls.messages)
 

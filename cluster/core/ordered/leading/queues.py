@@ -95,7 +95,7 @@ class QueueWatch:
                 self._has_forgotten |= kept is self._rows
 
     def _search(self) -> None:
-        if self._cursor:  # another asker may have ended it
+        if self._cursor and not self._tree.rows.is_held:  # another asker may have ended it
             scan = self._tree.rows.scan(self._cursor, layout.after(layout.KEY))
             rows = dict(islice(scan, SEARCH_KEYS))
             self._note(rows, rows)

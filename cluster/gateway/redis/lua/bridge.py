@@ -5,16 +5,28 @@ In Python, nil is None, a text is `bytes`, and a number is an `int` if it has no
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from time import process_time
+from time import thread_time
 from typing import Any, Final, TypeAlias
 
-TOO_SLOW: Final = "the script takes too long"
+import attrs
+
+STEP_S: Final = 5e-6
+"""The processor time for each step that a script may take: one instruction may copy a long text."""
+PAUSING_S: Final = 5.0
+"""The least such time of a script that can pause."""
+SLOW_S: Final = 0.1
+SLOW_STEPS: Final = 1_000
+"""If a script takes fewer steps in that time, the time counts as steps, so that it still pauses."""
+CALL_STEPS: Final = 3
 DEPTH_MAX: Final = 100
 """Most tables within each other."""
 RESULTS_MAX: Final = 7_000
 """Most results of a function: the stack of Lua holds 8,000 values."""
 VALUES_AT_ONCE: Final = 256
-"""Values that are handled between two looks at the clock."""
+VALUES_STEPS: Final = 64
+"""Values that are handled between two looks at the limits, and their work."""
+VALUE_BYTES: Final = 32
+"""The memory of a value beside its text."""
 INTEGER_MIN: Final = -(2**63)
 
 _NUMBER: Final = re.compile(
@@ -38,25 +50,56 @@ class ArgumentError(LibraryError):
         self.at: Final = at
 
 
+@attrs.frozen
+class ScriptLimits:
+    """The steps and the memory that one run may use, each with the option that sets it."""
+
+    steps: int = 20_000
+    steps_option: str = "--script-steps-max"
+    memory_bytes: int = 16 << 20
+    memory_option: str = "--value-max"
+
+    @property
+    def too_slow(self) -> str:
+        """The error for too many steps."""
+        return f"the script takes too long: it has {self.steps} steps here ({self.steps_option})"
+
+    @property
+    def too_large(self) -> str:
+        """The error for too much memory."""
+        return f"the script needs more than {self.memory_bytes} bytes ({self.memory_option})"
+
+
 class Bridge:
     """The Lua state of one run, as functions in Python use it.
 
     Args:
         lua: the state.
         type_of: returns the type of a table, function or the like; None for other values.
-        bytes_max: most memory of the state, and most bytes of the texts that one function handles.
+        limits: the memory is that of the state, and that of the values which one function handles.
+        spend: counts steps for the transaction, and may pause; returns how many that has left.
 
     Attributes:
         null: the value `cjson.null`.
     """
 
-    def __init__(self, lua: Any, type_of: Callable[[Any], str | None], bytes_max: int) -> None:
+    def __init__(
+        self,
+        lua: Any,
+        type_of: Callable[[Any], str | None],
+        limits: ScriptLimits,
+        spend: Callable[[int], float] | None = None,
+    ) -> None:
         self._lua = lua
         self._type_of: Final = type_of
-        self._bytes_max: Final = bytes_max
-        self._left_bytes = bytes_max
+        self.limits: Final = limits
+        self._spend: Final = spend
+        self._left_bytes, self._left_steps = limits.memory_bytes, limits.steps
         self._values = 0
-        self._until_s = 0.0
+        self._looked_s, self._left_then = thread_time(), spend(0) if spend else 0.0
+        self._until_s: Final = self._looked_s + max(
+            limits.steps * STEP_S, PAUSING_S if spend else SLOW_S
+        )
         self.null: Any = None
 
     def close(self) -> None:
@@ -65,37 +108,34 @@ class Bridge:
 
     def limit_memory(self, is_limited: bool) -> None:
         """Switch the limit of the state's memory on or off."""
-        self._lua.set_max_memory(self._bytes_max if is_limited else 0)
-
-    def allow(self, time_s: float) -> None:
-        """Set the deadline to this much processor time from now."""
-        self._until_s = process_time() + time_s
+        self._lua.set_max_memory(self.limits.memory_bytes if is_limited else 0)
 
     def begin(self) -> None:
         """Begin a call of a function; raises as `count`."""
-        self._left_bytes = self._bytes_max
-        self.check_time()
+        self._left_bytes = self.limits.memory_bytes
+        self.spend(CALL_STEPS)
 
     def count(self, value: Any = None) -> None:
-        """Count a value that is read or made.
-
-        Raises:
-            LibraryError: the time is over, or the texts have too many bytes.
-        """
+        """Count a value that is read or made; raises `ScriptLimitError`."""
         self._values += 1
         if not self._values % VALUES_AT_ONCE:
-            self.check_time()
-        if type(value) is bytes:
-            self._left_bytes -= len(value)
+            self.spend(VALUES_STEPS)
+        if value is not None:
+            self._left_bytes -= VALUE_BYTES + (len(value) if type(value) is bytes else 0)
             if self._left_bytes < 0:
-                raise ScriptLimitError(
-                    f"the texts of one call have more than {self._bytes_max} bytes"
-                )
+                raise ScriptLimitError(self.limits.too_large)
 
-    def check_time(self) -> None:
-        """Raise `LibraryError` if the time is over."""
-        if process_time() > self._until_s:
-            raise ScriptLimitError(TOO_SLOW)
+    def spend(self, steps: int = 1) -> None:
+        """Count work; raises `ScriptLimitError`."""
+        self._left_steps -= steps
+        if self._left_steps < 0 or (now_s := thread_time()) > self._until_s:
+            raise ScriptLimitError(self.limits.too_slow)
+        if self._spend is not None:
+            left = self._spend(steps)
+            if now_s > self._looked_s + SLOW_S:
+                if self._left_then - left < SLOW_STEPS:
+                    left = self._spend(int(SLOW_S / STEP_S))
+                self._looked_s, self._left_then = now_s, left
 
     def type_of(self, value: Any) -> str:
         """The type of a value, as Lua names it."""

@@ -116,7 +116,7 @@ def _parsed(bridge: Bridge, pattern: bytes) -> list[_Item]:
             raise ScriptLimitError("the pattern is too much work: it has too many quantifiers")
     items, first = list[_Item](), _EVERY
     for kind, text in reversed(parts):
-        bridge.check_time()  # an item takes much longer than a value
+        bridge.spend()  # an item takes much longer than a value
         members = _members(text) if len(kind) <= 1 or kind == "frontier" else frozenset(text[:1])
         other = None if members == _EVERY else _finder(_EVERY - members, b"%b")
         items.append(_Item(kind, text, members, other, _finder(first, rb"%b|\Z")))
@@ -172,7 +172,7 @@ class Trial:
     def _spend(self, places: int) -> None:
         self._bridge.count()
         if places > VALUES_AT_ONCE:
-            self._bridge.check_time()
+            self._bridge.spend()
         self._left_places -= places
         if self._left_places < 0:
             raise ScriptLimitError(TOO_MUCH)
@@ -185,7 +185,7 @@ class Trial:
         most = 1
         for item in self._items[self._is_anchored :]:
             if item.kind in ("*", "+", "-") and item.other is not None:
-                self._bridge.check_time()
+                self._bridge.spend()
                 marks = self._text.translate(bytes(byte in item.members for byte in range(256)))
                 most *= next(2**power for power in count(1) if b"\1" * 2**power not in marks)
             elif item.kind in ("*", "+", "-", "balance", "again"):

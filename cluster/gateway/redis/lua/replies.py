@@ -68,6 +68,7 @@ def from_lua(bridge: Bridge, value: Any, protocol: int, depth: int = 0) -> Answe
     Raises:
         LibraryError: it is too large, or has too many tables within each other.
     """
+    bridge.count()
     kind = bridge.type_of(value)
     if kind == "string":
         return bytes(value)

@@ -1,8 +1,8 @@
 """Runs one Lua script.
 
 Each run has a Lua state of its own, so scripts cannot disturb each other. A script sees the
-functions of Lua that only compute, the libraries of Redis, and `redis.call`. Instructions,
-processor time, memory and calls are limited.
+functions of Lua that only compute, the libraries of Redis, and `redis.call`. Its memory is limited,
+and so is its work: instructions, calls and converted values all count as steps.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -15,6 +15,8 @@ from typing import Any, Final, TypeAlias
 import attrs
 
 from cluster.core.redis.answers import RESP2, RESP3, Answer, Problem, number_text
+from cluster.core.redis.cell import CommandError
+from cluster.core.redis.shebang import flags_of
 from cluster.gateway.redis.lua import bit, cjson, cmsgpack, patterns, structs
 from cluster.gateway.redis.lua.bridge import (
     RESULTS_MAX,
@@ -23,34 +25,20 @@ from cluster.gateway.redis.lua.bridge import (
     Library,
     LibraryError,
     ScriptLimitError,
+    ScriptLimits,
     truncated,
 )
 from cluster.gateway.redis.lua.replies import fields_of, from_lua, to_lua
 
-
-@attrs.frozen
-class ScriptLimits:
-    """What one run may use.
-
-    Attributes:
-        steps: instructions; 60,000 take about 1 ms.
-        time_s: processor time, checked every `STEPS_AT_ONCE` instructions; and the same again to
-            convert the result. `steps` is not enough, since one instruction may copy a long text.
-        calls: commands.
-    """
-
-    steps: int
-    time_s: float
-    calls: int
-
-
-ON_ONE_KEY: Final = ScriptLimits(300_000, 0.05, 1_000)
-ON_ALL_KEYS: Final = ScriptLimits(3_000_000, 1.0, 20_000)
-"""In ordered databases, one script clears a cache or requeues all tasks of a dead worker."""
-STEPS_AT_ONCE: Final = 1_000
-MEMORY_BYTES_MIN: Final = 16 << 20
+ON_ONE_KEY: Final = ScriptLimits()
+TICK_INSTRUCTIONS: Final = 1_000
+TICK_STEPS: Final = 20
+"""Instructions of Lua between two looks at the limits, and their work."""
+START_STEPS: Final = 100
+SOURCE_STEP_BYTES: Final = 256
+"""The work of making a state, and how much of a script is compiled in a step."""
 MEMORY_VALUES: Final = 8
-"""Memory of a run: this much, or this many of the largest values."""
+"""A run has memory for at least this many of the largest values."""
 
 Call: TypeAlias = Callable[[list[bytes]], Answer]
 """Executes a command of a script."""
@@ -77,6 +65,7 @@ def run_script(
     seed: int = 0,
     only_compiles: bool = False,
     limits: ScriptLimits = ON_ONE_KEY,
+    spend: Callable[[int], float] | None = None,
 ) -> Answer:
     """Run a script; returns its result or error. A limit that it does not handle `is_limit`.
 
@@ -89,12 +78,18 @@ def run_script(
         seed: of `math.random`.
         only_compiles: whether it is checked, and not run.
         limits: of this run.
+        spend: see `Bridge`. What it raises ends the run, as for `call`.
     """
     try:
         from lupa import lua51  # noqa: PLC0415 - an extra
+
+        code = source if flags_of(source) is None else b"--" + source
+    except CommandError as error:
+        return error.problem
     except ImportError:
         return Problem("ERR scripts need the extra `lua` at this node: pip install lupa")
-    memory_max = max(MEMORY_BYTES_MIN, MEMORY_VALUES * value_max)
+    if limits.memory_bytes < MEMORY_VALUES * value_max:
+        limits = attrs.evolve(limits, memory_bytes=MEMORY_VALUES * value_max)
     lua = lua51.LuaRuntime(
         encoding=None,
         attribute_filter=_nothing,
@@ -103,31 +98,21 @@ def run_script(
         unpack_returned_tuples=True,
         max_memory=0,  # the sandbox sets it
     )
-    bridge = Bridge(lua, lua51.lua_type, memory_max)
-    host, name = _Host(bridge, call, seed, limits.calls), sha_of(source)
-    too_large = Problem(f"OOM the script needs more than {memory_max} bytes", is_limit=True)
-    if len(source) + sum(map(len, arguments)) > memory_max:
-        return too_large
+    bridge = Bridge(lua, lua51.lua_type, limits, spend)
+    host, name = _Host(bridge, call, seed), sha_of(source)
+    if len(source) + sum(map(len, arguments)) > limits.memory_bytes:
+        return host.too_large
 
     try:
-        most = (limits.steps, STEPS_AT_ONCE, limits.time_s, patterns.WORK_MAX, memory_max // 4)
-        functions = host.call, bridge.limit_memory, host.limits_met.add
-        run, bridge.null = lua.execute(_sandbox(), *functions, *most)
+        bridge.spend(START_STEPS + len(source) // SOURCE_STEP_BYTES)
+        functions = host.call, host.call_with, host.tick, bridge.limit_memory, host.limits_met.add
+        most = TICK_INSTRUCTIONS, patterns.WORK_MAX, limits.memory_bytes
+        errors = limits.too_slow.encode(), limits.too_large.encode()
+        run, bridge.null = lua.execute(_sandbox(), *functions, *most, *errors)
         lists = bridge.sequence(keys), bridge.sequence(arguments)
-        bridge.allow(limits.time_s)
-        outcome, result, line = run(source, *lists, only_compiles)
-        if outcome == b"compile":
-            return Problem(f"ERR Error compiling script (new function): {_words(result)}")
-        bridge.allow(limits.time_s)
-        bridge.begin()
-        if outcome == b"done":
-            answer = from_lua(bridge, result, host.protocol)
-        elif result == b"not enough memory":  # Lua reports it in no other way
-            return too_large
-        else:
-            answer = Problem(f"{_failure(bridge, result)} script: {name}, on @user_script:{line}.")
+        answer = host.answer_of(name, *run(code, *lists, only_compiles))
     except lua51.LuaMemoryError:
-        return too_large
+        return host.too_large
     except (lua51.LuaError, LibraryError) as error:
         first, *_ = str(error).splitlines() or ("",)  # without the stack
         answer = Problem(f"ERR {first} script: {name}", is_limit=type(error) is ScriptLimitError)
@@ -159,23 +144,54 @@ class _Host:
 
     Attributes:
         protocol: the version of RESP in which the script gets answers.
-        fault: an exception that no function should have raised; a script cannot hide it.
+        fault: an exception that is not meant for the script, and ends it.
     """
 
-    def __init__(self, bridge: Bridge, call: Call, seed: int, calls_max: int) -> None:
+    def __init__(self, bridge: Bridge, call: Call, seed: int) -> None:
         self._bridge: Final = bridge
         self._execute: Final = call
-        self._calls = 0
-        self._calls_max: Final = calls_max
         self._random = seed
         self.protocol = RESP2
-        self.fault: Exception | None = None
+        self.fault: BaseException | None = None
         self.limits_met: Final = set[bytes]()
         """The errors that this run got for limits. In Lua they are strings, without fields."""
+
+    @property
+    def too_large(self) -> Problem:
+        """The error for too much memory."""
+        return Problem(f"OOM {self._bridge.limits.too_large}", is_limit=True)
+
+    def answer_of(self, name: str, outcome: bytes, result: Any, line: int) -> Answer:
+        """The answer for what the sandbox has returned."""
+        if outcome == b"compile":
+            return Problem(f"ERR Error compiling script (new function): {_words(result)}")
+        self._bridge.begin()
+        if outcome == b"done":
+            return from_lua(self._bridge, result, self.protocol)
+        if result == b"not enough memory":  # Lua reports it in no other way
+            return self.too_large
+        return Problem(f"{_failure(self._bridge, result)} script: {name}, on @user_script:{line}.")
+
+    def tick(self) -> bool:
+        """Count instructions; returns whether the script may go on."""
+        try:
+            if self.fault is None:
+                self._bridge.spend(TICK_STEPS)
+        except ScriptLimitError:
+            return False
+        except BaseException as error:  # noqa: BLE001 - `run_script` raises it
+            self.fault = error
+        return self.fault is None
+
+    def call_with(self, library: bytes, name: bytes, table: Any, count: int) -> tuple[Any, ...]:
+        """As `call`, for more arguments than the stack of Lua has room for."""
+        return self.call(library, name, *[table[at + 1] for at in range(count)])
 
     def call(self, library: bytes, name: bytes, *arguments: Any) -> tuple[Any, ...]:
         """Call a function; returns True and its results, or False and its error."""
         bridge = self._bridge
+        if self.fault is not None:
+            return False, b"internal error"
         try:
             bridge.begin()
             if library in _LIBRARIES:
@@ -188,7 +204,7 @@ class _Host:
             if isinstance(error, ScriptLimitError):
                 self.limits_met.add(str(error).encode())
             return False, str(error).encode()
-        except Exception as error:  # noqa: BLE001 - `run_script` raises it
+        except BaseException as error:  # noqa: BLE001 - `run_script` raises it
             self.fault = error
             return False, b"internal error"
         return (True, *results) if len(results) <= RESULTS_MAX else (False, b"too many results")
@@ -204,17 +220,14 @@ class _Host:
 
     def command(self, words: Sequence[Any]) -> list[Any]:
         """Execute a command of the script: `redis.call` and `redis.pcall`."""
-        self._calls += 1
-        if self._calls > self._calls_max:
-            problem = f"a script has at most {self._calls_max} commands here"
-        elif not words:
+        if not words:
             problem = "Please specify at least one argument for this redis lib call"
         elif any(type(word) not in (bytes, int, float) for word in words):
             problem = "Lua redis lib command arguments must be strings or integers"
         else:
             texts = [word if type(word) is bytes else number_text(float(word)) for word in words]
             return self._told(self._execute(texts))
-        return self._told(Problem(f"ERR {problem}", is_limit=self._calls > self._calls_max))
+        return self._told(Problem(f"ERR {problem}"))
 
     def setresp(self, arguments: Sequence[Any]) -> list[Any]:
         """Choose the version of RESP for the answers of commands: `redis.setresp`."""

@@ -2,11 +2,12 @@
 --
 -- python(library, name, ...) calls a function in Python; it returns true and the results, or false
 -- and an error. limit_memory(is_limited) switches the limit; note_limit(error) reports any limit.
-local python, limit_memory, note_limit, steps, steps_at_once, time, work, size = ...
-local clock, getinfo, sethook = os.clock, debug.getinfo, debug.sethook
+-- tick() counts so many instructions, and returns whether the script may go on.
+local python, python_with, tick, limit_memory, note_limit, instructions, work, memory, too_slow,
+  too_large = ...
+local getinfo, sethook = debug.getinfo, debug.sethook
 local error, pcall, type, select, tonumber, tostring = error, pcall, type, select, tonumber, tostring
 local find, gsub = string.find, string.gsub
-local began
 
 -- The line of the script that is running. A tail call has left its line.
 local function line()
@@ -24,9 +25,21 @@ end
 
 local function refuse(problem) note_limit(problem) fail(problem) end
 
-local too_slow = 'the script takes too long'
-local function check_time()
-  if clock() - began > time then refuse(too_slow) end
+local is_running = true
+local function stop() error(too_slow, 0) end
+local function hook()
+  if tick() then return sethook(hook, '', instructions) end
+  is_running = false
+  note_limit(too_slow)
+  sethook(stop, '', 1)  -- so that no pcall of the script can go on
+  stop()
+end
+
+-- A few instructions can copy long texts for seconds. Their garbage brings the hook forward.
+local function watch_garbage()
+  if not is_running then return end
+  getmetatable(newproxy(true)).__gc = watch_garbage
+  if collectgarbage('count') > 4096 then sethook(hook, '', 1) end
 end
 
 -- Functions in Python ------------------------------------------------------------------------------
@@ -40,12 +53,17 @@ end
 
 -- Lua reports a lack of memory by a jump, which must not leave Python. So Python counts for itself.
 local function call(library, name, ...)
-  if select('#', ...) > 4 then
+  local count = select('#', ...)
+  if count > 4 then
     local given, bytes = {...}, 0
-    for at = 1, select('#', ...) do
+    for at = 1, count do
       if type(given[at]) == 'string' then bytes = bytes + #given[at] end
     end
-    if bytes > 4 * size then refuse('the arguments of one call have too many bytes') end
+    if bytes > memory then refuse(too_large) end
+    if count > 7000 then
+      limit_memory(false)
+      return results(pcall(python_with, library, name, given, count))
+    end
   end
   limit_memory(false)
   return results(pcall(python, library, name, ...))
@@ -80,7 +98,7 @@ local function check(name, text, pattern, start, is_plain)
   if most > work then
     call('patterns', 'check', name, text, pattern, tonumber(start) or 1, not not is_plain)
   elseif most > work / 100 then
-    check_time()
+    hook()
   end
 end
 local gmatch, match = string.gmatch, string.match
@@ -104,7 +122,7 @@ string.dump, string.gfind = nil, string.gmatch
 
 local rep = string.rep
 string.rep = function(text, count)
-  if #tostring(text) * count > size then refuse('the text of string.rep is too long') end
+  if #tostring(text) * count > memory / 4 then refuse(too_large) end
   return text == '' and text or rep(text, count)
 end
 
@@ -166,6 +184,7 @@ local seen = {
   _VERSION = _VERSION, pcall = function(...) return caught(pcall(...)) end,
   xpcall = function(run, handler) return handled(handler, pcall(run)) end,
 }
+seen._G = seen
 local libraries = {bit = true, cjson = true, cmsgpack = true, struct = true}
 setmetatable(seen, {
   __index = function(_, name)
@@ -187,16 +206,8 @@ local function run(source, keys, arguments, only_compiles)
   rawset(seen, 'KEYS', keys)
   rawset(seen, 'ARGV', arguments)
   setfenv(script, seen)
-  local function stop() error(too_slow, 0) end
-  began = clock()
-  sethook(function()
-    steps = steps - steps_at_once
-    if steps <= 0 or clock() - began > time then
-      sethook(stop, '', 1)  -- so that no pcall of the script can go on
-      note_limit(too_slow)
-      stop()
-    end
-  end, '', steps_at_once)
+  sethook(hook, '', instructions)
+  watch_garbage()
   local failed_at = 1
   limit_memory(true)
   local is_done, result = xpcall(script, function(problem)
@@ -204,6 +215,7 @@ local function run(source, keys, arguments, only_compiles)
     if type(problem) ~= 'string' then return problem end
     return (gsub(problem, '^sandbox:%d+:', 'user_script:' .. failed_at .. ':'))
   end)
+  is_running = false
   limit_memory(false)
   sethook()
   return is_done and 'done' or 'failed', result, failed_at

@@ -15,8 +15,10 @@ A script outside of MULTI is a transaction of its own (`ScriptExecution`).
 
 import random
 from collections.abc import Mapping, Sequence
+from itertools import islice
 from typing import Any, Final
 
+import attrs
 import trio
 
 from cluster.core.backoff import RetryDelays
@@ -69,8 +71,11 @@ IN_PART: Final = "ERR the transaction was executed in part, so that some keys ar
 PAUSE_FIRST_S: Final = 0.002
 PAUSE_MAX_S: Final = 0.1
 """Pauses after others have changed the key of a script."""
+TOGETHER_MAX: Final = 32
+"""Most scripts that share one read and one write of their key."""
 
 _OUTCOMES: Final = {Effect.NONE: "refused", Effect.UNKNOWN: "unknown", Effect.PARTIAL: "partial"}
+_INTERRUPTED: Final = Problem("ERR the script may or may not have taken effect", Effect.UNKNOWN)
 _DELETES: Final = frozenset((b"del", b"unlink"))
 _WARNINGS: Final = {
     "several_keys": "uses several keys: others can see one of them changed before the next",
@@ -85,6 +90,14 @@ class StoppedError(Exception):
     def __init__(self, answer: Answer) -> None:
         super().__init__(answer)
         self.answer: Final = answer
+
+
+@attrs.frozen
+class _ScriptQueue:
+    """The steps of the scripts that wait for one key, and have not been executed yet."""
+
+    lock: trio.StrictFIFOLock = attrs.Factory(trio.StrictFIFOLock)
+    steps: dict[int, TransactionStep] = attrs.Factory(dict)
 
 
 class Transactions:
@@ -104,7 +117,7 @@ class Transactions:
         self.rng: Final = rng
         self.may_fill: Final = may_fill
         self.watches: Final = Watches(services)
-        self.locks: Final[dict[bytes, trio.Lock]] = {}
+        self.queues: Final[dict[bytes, _ScriptQueue]] = {}
         """Scripts of this node on the same key run one after the other."""
         self._log: Final = ThrottledLog()
         self._has_warned = False
@@ -293,7 +306,7 @@ class Execution:
             step.is_heavy |= written_bytes > cell.value_max + OVERHEAD_BYTES_MAX
             if not step.is_heavy:
                 written += calls
-            if not self._is_one_script:
+            if not self._is_one_script or at + 1 < len(step.calls):
                 await trio.lowlevel.checkpoint()
         if step.is_heavy and cell.is_changed:
             written = calls_that_store(cell, before)
@@ -414,20 +427,45 @@ class ScriptExecution(Execution):
 
     async def evaluate(self, entry: Scripted) -> Answer:
         """Return the answer of the script; raises as `run`."""
-        step, locks = entry.step, self._shared.locks
+        step, queues = entry.step, self._shared.queues
         if not step.scripts[entry.at].keys:
             await self._rehearse(step, None)
             return await entry.finish()
-        lock = locks.setdefault(step.key, trio.Lock())
+        queue = queues[step.key] = queues.get(step.key) or _ScriptQueue()
+        queue.steps[id(step)] = step
         try:
-            async with lock:
-                await self._rehearse(step, *await self._records([step.key]))
-                if step.sent:
-                    await self._write([step])
+            async with queue.lock:
+                if id(step) in queue.steps and len(queue.steps) > 1:
+                    first = [*islice(queue.steps, TOGETHER_MAX)]
+                    await self._run_together([*map(queue.steps.pop, first)])
+                if not step.answers:
+                    await self._run_step(step)
                 return await entry.finish()
         finally:
-            if not lock.locked():
-                locks.pop(step.key, None)
+            queue.steps.pop(id(step), None)
+            if not queue.lock.locked():
+                queues.pop(step.key, None)
+
+    async def _run_step(self, step: TransactionStep) -> None:
+        await self._rehearse(step, *await self._records([step.key]))
+        if step.sent:
+            await self._write([step])
+
+    async def _run_together(self, steps: Sequence[TransactionStep]) -> None:
+        """Answer scripts by one read and one write. If that is refused, each has to run alone."""
+        joined = TransactionStep(steps[0].key, [each.calls[0] for each in steps], is_local=True)
+        for at, step in enumerate(steps):
+            joined.scripts[at], step.answers = step.scripts[0], [_INTERRUPTED]
+        try:
+            await self._run_step(joined)
+        except StoppedError as stopped:
+            is_refused = isinstance(why := stopped.answer, Problem) and why.effect is Effect.NONE
+            for step in steps:
+                step.answers = [] if is_refused else [why]
+            return
+        for at, step in enumerate(steps):
+            step.answers = [joined.answers[at]]
+            step.runs = {0: joined.runs[at]} if at in joined.runs else {}
 
 
 def _becomes_heavy(step: TransactionStep) -> bool:

@@ -24,7 +24,7 @@ class Store:
         self.last = self.view()
         self.rows.allow(10**9, 10**12)
         answer = self.last.call(COMMANDS[words[0].lower().decode()], words)
-        self.touched = 10**9 - self.rows.rows_left
+        self.touched = 10**9 - self.rows.steps_left
         self.rows.keep()
         return answer
 

@@ -4,7 +4,7 @@ import pytest
 from lupa import lua51
 
 from cluster.gateway.redis.lua import patterns
-from cluster.gateway.redis.lua.bridge import Bridge
+from cluster.gateway.redis.lua.bridge import Bridge, ScriptLimits
 from tests.cluster.kit.memory_cluster import generator
 
 PARTS = (
@@ -18,8 +18,7 @@ def test_it_finds_what_lua_finds(monkeypatch):
     monkeypatch.setattr(patterns, "TRIES_MAX", 0)
     lua, rng, matches = lua51.LuaRuntime(encoding=None), generator(1), 0
     find = lua.eval(b"function(...) return {pcall(string.find, ...)} end")
-    bridge = Bridge(lua, lua51.lua_type, 1 << 20)
-    bridge.allow(1e9)
+    bridge = Bridge(lua, lua51.lua_type, ScriptLimits(10**12))
     for _ in range(3000):
         pattern = "".join(rng.choices(PARTS, k=rng.randint(1, 5))).encode()
         text = "".join(rng.choices("aab1 ()-", k=rng.randint(0, 12))).encode()

@@ -28,6 +28,11 @@ def run(source):
         ("return ARGV[1] + redis.call('five')", 6),
         ("return redis.pcall('bad')", Problem("ERR value is not an integer or out of range")),
         ("return redis.error_reply('MY error')", Problem("MY error")),
+        ("#!lua flags=no-writes,allow-oom\nreturn _G.KEYS[1]", b"k"),
+        (
+            "local t = {} for i = 1, 7997 do t[i] = '' end return redis.call('five', 1, unpack(t))",
+            5,
+        ),
         ("return {ok='FINE'}", "FINE"),
         ("local done, e = pcall(redis.call, 'bad') return type(e)", b"string"),
         ("return ('a:b'):match('(.-):')", b"a"),
@@ -63,7 +68,7 @@ def test_a_script_returns_the_expected_value_and_type(source, answer):
         ("local a, t = ('a'):rep(4e6), {} return {a, a, a, a, a}", "more than 16777216 bytes"),
         (
             "local a = ('a'):rep(4e6) redis.call(a, a, a, a, a)",
-            "the arguments of one call have too many bytes",
+            "more than 16777216 bytes (--value-max)",
         ),
         ("local t = {} for i = 1, 999 do t[i] = redis.call('large') .. i end", "needs more than"),
         ("cjson.decode(('['):rep(999))", "too many nested data structures (101)"),
@@ -74,7 +79,7 @@ def test_a_script_returns_the_expected_value_and_type(source, answer):
         ("return (''):find(('a*'):rep(10^5))", "too many quantifiers"),
         ("error({})", "ERR unknown error"),
         ("local t = {} while true do t[#t + 1] = ('x'):rep(4e6) .. #t end", "needs more than"),
-        ("return ('x'):rep(10^9)", "the text of string.rep is too long"),
+        ("return ('x'):rep(10^9)", "needs more than"),
         ("return ('a'):rep(10^6):find(('a'):rep(10^5) .. 'b', 1, true)", "too much work"),
         (
             "local a = ('a'):rep(10^6) local t = {} for i = 1, 999 do t[i] = a end table.sort(t)",
@@ -85,14 +90,20 @@ def test_a_script_returns_the_expected_value_and_type(source, answer):
             "local function f() while true do end end while true do xpcall(f, f) end",
             "takes too long",
         ),
-        ("for i = 1, 1001 do redis.call('get') end", "at most 1000 commands"),
+        ("for i = 1, 10^4 do redis.call('get') end", "20000 steps here (--script-steps-max)"),
+        ("#!lua\nerror('boom')", "ERR user_script:2: boom"),
+        ("#!js\n", "Unexpected engine in script shebang: #!js"),
+        ("#!lua flags=fast\n", "Unexpected flag in script shebang: fast"),
+        ("#!lua name=a\n", "Unknown lua shebang option: name=a"),
+        ("#!lua", "Invalid script shebang"),
+        ("return _G.os", "nonexistent global variable 'os'"),
     ],
 )
 def test_errors_and_limits(source, error):
     problem = run(source)
     assert error in problem
     assert "\n" not in problem
-    limits = ("too long", "more than", "too many bytes", "too much work", "at most")
+    limits = ("too long", "more than", "too much work")
     assert problem.is_limit == any(each in problem for each in limits)
 
 
@@ -123,7 +134,7 @@ def test_a_script_cannot_hide_a_fault_of_the_node():
 
 
 def test_nothing_of_python_or_the_machine_is_within_reach():
-    for name in ("python", "os", "io", "debug", "package", "require", "load", "_G", "getfenv"):
+    for name in ("python", "os", "io", "debug", "package", "require", "load", "getfenv"):
         assert "nonexistent global variable" in run(f"return {name}")
     for source in ("return getmetatable(redis.call)", "return ('').dump"):
         assert run(source) is None

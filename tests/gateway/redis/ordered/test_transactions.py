@@ -1,14 +1,11 @@
 """Transactions, pipelines and scripts in an ordered database, through different nodes."""
 
-import attrs
 import pytest
 import trio
 
 from actors.testing import virtual
 from chaos.clients.redis.link import ErrorReply
-from cluster.assembly import ordered_actor
 from cluster.core.identity.proofs import digest_of
-from cluster.gateway.redis.lua.runner import ON_ALL_KEYS
 from tests.gateway.kit.identities import rules
 from tests.gateway.redis.ordered.kit import ask, counted, ordered
 from tests.gateway.redis.ports import say
@@ -125,10 +122,9 @@ async def test_the_messages_of_a_transaction_and_of_its_scripts_keep_their_order
 async def test_a_script_may_have_more_commands_than_one_on_a_single_key():
     async with ordered() as (_, connect):
         link = await connect("n1")
-        source = "for n = 1, 1001 do redis.call('incr', KEYS[1]) end return 1"
+        source = "for n = 1, 4001 do redis.call('incr', KEYS[1]) end return 1"
         assert await ask(link, "EVAL", source, 1, "n") == 1
-        assert await say(link, "GET n") == "1001"
-        assert "too long" in (await ask(link, "EVAL", "while true do end", 0)).text
+        assert await say(link, "GET n") == "4001"
 
 
 @virtual()
@@ -151,7 +147,7 @@ async def test_values_that_cannot_hold_a_head_are_a_clear_error_and_harm_no_othe
 
 @virtual()
 async def test_a_transaction_that_is_too_large_does_nothing():
-    async with ordered(1) as (_, connect):
+    async with ordered(1, ordered_steps_max=30_000) as (_, connect):
         link = await connect("n1")
         await ask(link, "SET", "large", "x" * 1_000_000)
         error = await say(link, "MULTI", "INCR n", *["STRLEN large"] * 40, "EXEC")
@@ -163,17 +159,17 @@ async def test_a_transaction_that_is_too_large_does_nothing():
 @pytest.mark.parametrize(
     ("rest", "limit"),
     [
-        ("while true do end", "takes too long"),
-        ("for _ = 1, 1000 do redis.call('llen', 'q') end", "at most 1000 commands"),
+        ("while true do end", "--ordered-steps-max"),
+        ("while true do pcall(redis.call, 'llen', 'q') end", "--ordered-steps-max"),
+        ("while true do redis.call('rpush', 'q', ('x'):rep(10^5)) end", "--ordered-bytes-max"),
+        ("local text = 'x' while true do text = text .. text end", "--ordered-bytes-max"),
         ("redis.call('setrange', 'text', 2^21, 'x')", "exceeds maximum"),
         ("redis.call('rpush', string.rep('k', 5000), 'x')", "a key has at most"),
     ],
 )
 @virtual()
-async def test_a_script_that_meets_a_limit_does_nothing(rest, limit, monkeypatch):
-    # At the real limit of commands, a slow machine would meet that of time first.
-    monkeypatch.setattr(ordered_actor, "ON_ALL_KEYS", attrs.evolve(ON_ALL_KEYS, calls=1000))
-    async with ordered(1) as (_, connect):
+async def test_a_script_that_meets_a_limit_does_nothing(rest, limit):
+    async with ordered(1, ordered_steps_max=30_000, ordered_bytes_max=4 << 20) as (_, connect):
         link, script = await connect("n1"), ["EVAL", f"redis.call('lpop', 'q') {rest}", "0"]
         before, error, after = await link.ask([["RPUSH", "q", "a"], script, ["LLEN", "q"]], 60)
         assert (before, after) == (1, 1)
