@@ -181,7 +181,7 @@ def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort, channels: Chann
     places = ClientSlots(config.node_id, gateway.budget.resp, wiring.access_control.usages)
     address = advertised(config.resp or "", port.address)
     publisher = Publisher(wiring.node, channels, store)
-    scripts = Scripts(store, rng)
+    scripts = Scripts(store, rng, config.script_steps_max)
     services = Services(
         store=store,
         keyspace=Keyspace(

@@ -11,6 +11,7 @@ from math import inf
 from typing import Any, Final, TypeAlias
 
 import attrs
+import trio
 
 from actors import Behaviour, Context, Ref, Reply
 from cluster.core.messages.operations import FailureCode, Refused, Settled
@@ -57,6 +58,7 @@ from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_context import NodeContext
 from cluster.services.ordered import metrics
+from cluster.services.ordered.turns import in_turns
 from cluster.wire.client_messages import FrameHeader
 
 KeyLister: TypeAlias = Callable[[bytes], Awaitable[Sequence[bytes]]]
@@ -68,6 +70,7 @@ BUGGIFIED: Final[dict[str, Any]] = {
     "page_bytes": 200,
     "checkpoint_bytes": 300,
     "tail_bytes_max": 1500,
+    "slice_steps": 10,
     "cache_bytes": 200_000,
     "hand_over_commits": 5,
 }
@@ -122,6 +125,7 @@ class OrderedActor(Behaviour[Any]):
         self._session_id = 0
         """0 until the databases are used for the first time."""
         self._armed_for = inf
+        self._has_closer = False
         self._wary_until: Final[dict[str, float]] = {}
         """By node that has shut down cleanly; "" stands for all that were lost otherwise."""
         self._open = 0
@@ -165,7 +169,7 @@ class OrderedActor(Behaviour[Any]):
         flows.clock, flows.owners_of = environment.now, self._owners_of
         flows.wary_until, flows.has_lua = self._wary_until, self._has_lua
         flows.record, flows.session = self._record, self._session_id
-        flows.emit_commit = self._emit_commit
+        flows.emit_commit, flows.in_turns = self._emit_commit, in_turns
         return OrderedDatabases(flows)
 
     def _record(self, kind: str, name: str, chain: int, link: int, node: str, took: float) -> None:
@@ -369,8 +373,18 @@ class OrderedActor(Behaviour[Any]):
         except ClusterError as error:
             own.tell_control(Refused(request.request_id, FailureCode.UNAVAILABLE, str(error)))
 
+    async def _close_at_end(self) -> None:
+        """End the threads of long transactions with this actor, however that ends."""
+        try:
+            await trio.sleep_forever()
+        finally:
+            self._flows.close()
+
     def _log_and_arm(self, ctx: Context[Any]) -> None:
         flows = self._flows
+        if flows.counts.slices and not self._has_closer:
+            self._has_closer = True
+            ctx.start_task(self._close_at_end, name="closer")
         while flows.lines:
             self._node.log(*flows.lines.pop(0))
         wake_at = flows.wake_at

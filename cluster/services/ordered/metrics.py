@@ -19,6 +19,7 @@ _ROWS: Final[Mapping[str, CounterRow]] = {
     "commits": ("ordered_commits", "Commits of this node as the leader of ordered databases."),
     "takeovers": ("ordered_takeovers", "Times that this node has become such a leader."),
     "repeats": ("ordered_repeats", "Batches that it has answered again without executing them."),
+    "slices": ("ordered_slices", "Slices in which it has executed long commands and scripts."),
     "checkpoints": ("ordered_checkpoints", "Times that it has written recent commits into pages."),
     "pages_loaded": (*_PAGES, "action", "loaded"),
     "pages_written": (*_PAGES, "action", "written"),

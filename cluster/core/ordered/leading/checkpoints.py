@@ -19,6 +19,8 @@ QUIET_S: Final = 10.0
 """A short tail is written after this time, too: its deletes may free large values."""
 RETRY_S: Final = 1.0
 """The same if the owners are full, and the pause after a checkpoint has failed."""
+CHECKPOINT_STEPS: Final = 1_000
+"""A longer tail takes several checkpoints, so that none holds up the node."""
 LOADED_KEYS: Final = 64
 """Keys whose pages a checkpoint loads at a time."""
 CACHES_MAX: Final = 8
@@ -81,13 +83,15 @@ class LoadedTree:
     def trim(self) -> None:
         """Forget pages beyond the size of the cache, unless a flow is collecting them."""
         if not self._loaders:
-            self._cache.trim(self._flows.limits.cache_bytes)
+            caches = CACHES_MAX - 2 if self.rows.is_held else 1
+            self._cache.trim(caches * self._flows.limits.cache_bytes)
 
 
 class Checkpoints(LoadedTree):
     """See the module.
 
     Attributes:
+        is_running: whether a checkpoint is under way.
         damage: why no checkpoint can be made until the database is flushed; empty: one can.
         kept: the pages that backups need.
     """
@@ -103,7 +107,7 @@ class Checkpoints(LoadedTree):
         self._replaced: list[PageId] = []
         """By checkpoints whose root is not committed yet."""
         self._writing: Collection[PageId] = ()
-        self._is_running = False
+        self.is_running = False
         self._changed_at = flows.now if head.tail else inf
         self._not_before = -inf
         self._clears = 0
@@ -132,7 +136,7 @@ class Checkpoints(LoadedTree):
     def shorten_tail(self, bytes_max: int) -> Flow[None]:
         """Wait until the tail has at most so many bytes; raises `StoreFailedError`."""
         while self.rows.tail_bytes > bytes_max:
-            if self._is_running:
+            if self.is_running:
                 yield inf
             else:
                 yield from self._checkpoint()
@@ -144,7 +148,7 @@ class Checkpoints(LoadedTree):
         while True:
             quiet_s = RETRY_S if self._space.is_full else QUIET_S
             due_at = -inf if self.rows.tail_bytes > tail_bytes else self._changed_at + quiet_s
-            due_at = inf if self._is_running else max(due_at, self._not_before)
+            due_at = inf if self.is_running or self.rows.is_held else max(due_at, self._not_before)
             if due_at > flows.now:
                 yield due_at
                 continue
@@ -158,11 +162,13 @@ class Checkpoints(LoadedTree):
 
     def _checkpoint(self) -> Flow[None]:
         rows, store = self.rows, self._store
-        root, all_changes, clears = rows.root, rows.changes(), rows.clears
-        changed_at, self._changed_at, self._is_running = self._changed_at, inf, True
+        root, all_changes, clears = rows.root, rows.changes(CHECKPOINT_STEPS), rows.clears
+        tail_rows = rows.tail_rows
+        changed_at, self._changed_at, self.is_running = self._changed_at, inf, True
+
         try:
             changes = yield from self._loaded_among(root, all_changes)
-            if len(changes) < len(all_changes):
+            if len(changes) < tail_rows:
                 self._changed_at = -inf
             new = TreeRewrite(
                 self._cache, root, changes, self._flows.limits.page_bytes, self._names.new_id
@@ -182,7 +188,7 @@ class Checkpoints(LoadedTree):
                 self.damage = str(error)
             raise
         finally:
-            self._is_running = False
+            self.is_running = False
             self._flows.nudge()
             unpublished, self._writing = self._writing, ()
             self._forget(unpublished)

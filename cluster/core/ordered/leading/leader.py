@@ -21,6 +21,7 @@ from cluster.core.ordered.leading import redelivery
 from cluster.core.ordered.leading.checkpoints import Checkpoints
 from cluster.core.ordered.leading.execution import SHARE_BYTES, SHARE_ROWS, SHARE_S, Executor
 from cluster.core.ordered.leading.queues import DatabaseQueues, QueueWatch
+from cluster.core.ordered.leading.slices import in_slices
 from cluster.core.ordered.leading.space import DatabaseSpace
 from cluster.core.ordered.names import register_key
 from cluster.core.ordered.packing import packed, unpacked
@@ -302,7 +303,7 @@ class _Term:
         if self._tree.damage and transaction.may_write and not _flushes(transaction):
             return _refused(self._tree.damage)
         run = partial(self.executor.run, node, transaction, is_full=self._space.is_full)
-        outcome = yield from self._tree.loading(run)
+        outcome = yield from in_slices(self._flows, self._tree, run)
         if self._rows.clears != self._clears:
             self._clears, self.damage, self._suspicion = self._rows.clears, "", ""
             self._tree.changed()
