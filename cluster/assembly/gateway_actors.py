@@ -10,7 +10,7 @@ import attrs
 from actors import ChildSpec, MailboxSpec, SupervisorSpec
 from cluster.assembly.membership_actors import is_first
 from cluster.assembly.ordered_actor import ordered_spec
-from cluster.assembly.wiring import Wiring, advertised
+from cluster.assembly.wiring import Wiring, resp_advertised
 from cluster.client.drivers.limits import SESSION_ID_BITS
 from cluster.core.owners.known_boots import BootRows, KnownBoots
 from cluster.core.values import Level
@@ -48,6 +48,7 @@ from cluster.services.ring.automation import RING_TENDER, RingAutomation
 from cluster.services.ring.ring_keeper import FIRST_STARTUP_WAIT_S
 
 TOPICS: Final = MailboxSpec(capacity=16_384)
+REQUEST_VALUES: Final = 256
 
 C = TypeVar("C", HttpDataClient, OwnDriver)
 
@@ -179,7 +180,6 @@ def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort, channels: Chann
     if reads_own:
         local.own.expect()
     places = ClientSlots(config.node_id, gateway.budget.resp, wiring.access_control.usages)
-    address = advertised(config.resp or "", port.address)
     publisher = Publisher(wiring.node, channels, store)
     scripts = Scripts(store, rng, config.script_steps_max)
     services = Services(
@@ -200,9 +200,11 @@ def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort, channels: Chann
             CommandLog(wiring.node),
             lambda: environment.now() - began,
             settings_of(config, gateway.budget.resp),
-            (config.resp_master, address),
+            (config.resp_master, resp_advertised(config, port.address)),
+            spreads=config.resp_spread,
         ),
         value_max=config.value_max_bytes,
+        request_max=max(config.resp_request_max_bytes, REQUEST_VALUES * config.value_max_bytes),
         wall_ms=environment.wall_ms,
         reads_own=reads_own,
     )

@@ -30,7 +30,7 @@ from cluster.assembly.gateway_actors import GatewayParts, gateway_spec
 from cluster.assembly.membership_actors import detector_spec, members_spec
 from cluster.assembly.repair_actors import repair_spec
 from cluster.assembly.replicator_actor import journal_spec, replicator_spec
-from cluster.assembly.wiring import Wiring
+from cluster.assembly.wiring import Wiring, resp_advertised
 from cluster.client.drivers.limits import FRAME_BYTES_MAX
 from cluster.client.drivers.trio_block import real_environment
 from cluster.config import Config
@@ -189,6 +189,8 @@ class Node:
             end=self.drained.set,
             access_control=self._wiring.access_control,
             http_address=self.http_address,
+            resp_address=self.resp_address
+            and resp_advertised(self._wiring.config, self.resp_address),
             faults=self._faults,
             certificates=self._certificates,
         )

@@ -18,6 +18,7 @@ from cluster.environment import Environment
 from cluster.gateway.access.access_control import AccessControl
 from cluster.gateway.access.identity_file import Identities
 from cluster.net.addresses import format_address, parse_address
+from cluster.parsing.values import host_of, is_wildcard
 from cluster.services.node_clock import NodeClock
 from cluster.services.node_context import NodeContext
 from cluster.services.replicator.copy_reader import CopyReader
@@ -174,6 +175,14 @@ class Wiring:
         for line, more in self._lines.held(self.environment.now()):
             level, _, text = line.partition(" ")
             self.log.log(level.upper(), "{}{}", text, more)
+
+
+def resp_advertised(config: Config, bound: str) -> str:
+    """Return where clients reach the Redis port: by the node's own name, if that leads there."""
+    resp = config.resp or bound
+    if is_wildcard(resp) or host_of(resp) == host_of(config.bind):
+        resp = config.advertise or config.bind
+    return format_address(parse_address(resp)[0], parse_address(bound)[1])
 
 
 def advertised(wanted: str, bound: str) -> str:

@@ -3,7 +3,7 @@
 import attrs
 
 from cluster.core.ring.ring_spec import MEMBERS_MAX
-from cluster.parsing.option_table import count, option, switch
+from cluster.parsing.option_table import count, option, size, switch
 from cluster.parsing.values import OFF, completed, either, host_fixed_port, host_port, name, one_of
 
 
@@ -102,6 +102,15 @@ class JoiningOptions:
         "mymaster",
         "name of the master for clients of Redis that use this node as a sentinel",
     )
+
+    resp_spread: bool = switch("resp-spread", "as a sentinel, spread clients over all nodes")
+    """Give it to all nodes, and only if every client can reach the `--resp` of each."""
+
+    resp_request_max_bytes: int = size(
+        "resp-request-max", "1MiB", "64GiB", "512MiB", "most memory of a Redis command or MULTI"
+    )
+    """It counts as 256 times `--value-max` if it is less. It also limits the subscriptions and the
+    watched keys of a connection, and the commands that wait at the node."""
 
     resp_redeliver: str = option(
         "resp-redeliver",

@@ -74,6 +74,7 @@ def test_every_option_can_come_from_each_source(tmp_path):
         "tls-mode": "prefer", "allowed-host": "cache.example",
         "data-dir": "/d", "fsync-interval": "2s",
         "resp": "127.0.0.1:3", "resp-master": "web", "resp-redeliver": "all",
+        "resp-spread": "true", "resp-request-max": "2MiB",
     }  # fmt: skip
     assert set(texts) == {each.name for each in options_of(Config)}
     switches = {each.name for each in options_of(Config) if each.switch}

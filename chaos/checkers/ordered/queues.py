@@ -65,7 +65,7 @@ def not_put_back(
     def is_undone(pop: RecordedTransaction) -> bool:
         has_crashed = any(n == pop.node and 0 <= at - pop.invoke_s < SERVING_S for at, n in crashes)
         last = pop.receipt or pop
-        is_refused = last.error.startswith(("ERR ", "CLUSTERDOWN ", "EXECABORT "))
+        is_refused = last.error.startswith(("ERR ", "CLUSTERDOWN ", "LOADING ", "EXECABORT "))
         return pop.confirmed_s > 0 and last.node == pop.node and (has_crashed or is_refused)
 
     found = []

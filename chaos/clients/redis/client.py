@@ -441,7 +441,9 @@ def error_of(answer: ErrorReply) -> ClusterError | None:
     """Return an error that says whether the command may have run; None if no fault causes it."""
     if answer.text.startswith(NOTHING_DONE) or answer.text.endswith("nothing was written"):
         return Unavailable(answer.text)
-    if answer.text.startswith("ERR ") and any(words in answer.text for words in UNSURE):
+    if answer.text.startswith("LOADING ") and ": nothing was done" in answer.text:
+        return Unavailable(answer.text)
+    if answer.text.startswith(("ERR ", "LOADING ")) and any(x in answer.text for x in UNSURE):
         return Timeout(answer.text)
     return None
 

@@ -255,6 +255,7 @@ class ControlApi(ControlAccess):
         end: Callable[[], None],
         access_control: AccessControl,
         http_address: str = "",
+        resp_address: str = "",
         faults: NodeFaults | None = None,
         certificates: Certificates | None = None,
     ) -> None:
@@ -268,12 +269,14 @@ class ControlApi(ControlAccess):
             end: begins a clean shutdown, as SIGTERM does.
             access_control: checks permissions.
             http_address: where HTTP is bound; empty if it is off.
+            resp_address: where clients reach the Redis port; the same.
             faults: how to inject faults into this node; None if that is off.
             certificates: TLS of its connections; None if they have none.
         """
         super().__init__(node, config, events, access_control, faults)
         self._system = system
         self.http_address: Final = http_address
+        self._resp_address: Final = resp_address
         self.channels: Final = Channels(node.environment.now, config.clock_offset_max_ms)
         self._started_at = node.environment.now()
         self._drain: Final = DrainTopic(node, self._own_status, end)
@@ -384,6 +387,7 @@ class ControlApi(ControlAccess):
             "boot": 0 if own is None else own.boot,
             "address": "" if own is None else own.address,
             "http": self.http_address,
+            "resp": self._resp_address,
             "cluster": self._config.cluster_name,
             "release": release(),
             "protocol": PROTOCOL_VERSION,

@@ -81,7 +81,7 @@ class ChannelListener:
     def __len__(self) -> int:
         return len(self.channels) + len(self.patterns)
 
-    def tell(self, *parts: bytes, written: dict[int, bytes] | None = None) -> None:
+    def tell(self, *parts: bytes | int | None, written: dict[int, bytes] | None = None) -> None:
         """Queue a message for the client, or cut it off if too many bytes wait.
 
         Listeners share its encodings in `written`, by version of the protocol.

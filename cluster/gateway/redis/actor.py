@@ -29,10 +29,9 @@ from cluster.gateway.redis.command_log import RUNNING
 from cluster.gateway.redis.connection import RespConnection
 from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.lone_commands import LONG_COMMANDS, LoneCommands
-from cluster.gateway.redis.parsing import Parsed, RequestParser, bytes_max
+from cluster.gateway.redis.parsing import Parsed, bytes_max
 from cluster.gateway.redis.pipelines import (
     RECEIVE_BYTES,
-    ROOM_FACTOR,
     OverrunError,
     PipelineRoom,
     PipelineStream,
@@ -52,6 +51,7 @@ from cluster.services.messages.front_door import (
     GetClients,
     Replies,
 )
+from cluster.services.messages.ordered import TransactionsEnded
 from cluster.services.messages.peers import MembersChanged
 from cluster.services.messages.replicator import GetSlowRequests
 
@@ -124,19 +124,20 @@ class RedisActor(Behaviour[Any]):
         self._certificates: Final = certificates
         self._open: Final[dict[int, RespStream | None]] = {}
         """The connections, by number; None while one has a command to execute."""
-        self._clients: Final[dict[int, tuple[RespClient, float]]] = {}
-        """By number: the clients, and when they connected."""
+        self._clients: Final[dict[int, tuple[RespClient, RespStream]]] = {}
+        """By number: the clients, and their connections."""
         self._outcomes: Final[dict[int, str]] = {}
         """By number: why this node ends connections."""
         self._strangers: Final = SharedCapacity[_Stranger](
             connections_max, due=lambda each: each.since + USUAL_S, end=self._send_away
         )
-        self._room: Final = PipelineRoom(ROOM_FACTOR * bytes_max(services.value_max))
+        self._room: Final = PipelineRoom(services.request_max)
         self._services: Final = services
         self._transactions: Final = transactions
         services.reports.clients = lambda: len(self._open)
         services.reports.listed = lambda: [client for client, _ in self._clients.values()]
-        services.reports.blocked = services.ordered.blocked
+        services.reports.ordered_reads = services.ordered.reads
+        services.reports.kill = self._kill
         services.reports.connections = lambda: self._accepted
         self._accepted = 0
         self._accepting: Final = trio.CancelScope()
@@ -157,6 +158,7 @@ class RedisActor(Behaviour[Any]):
         ctx.start_task(self._local.run, ctx.ref, name="requests")
         ctx.start_task(self._local.own.run, self._services.store.read, name="own_copy")
         ctx.start_task(self._lone.run, name="lone_commands")
+        ctx.start_task(self._lone.tick, name="ticks")
         ctx.start_task(self._services.publisher.run, ctx.ref, name="channels")
         ctx.start_task(self._transactions.watches.run, name="watches")
         ctx.start_task(self._serve, name="server")
@@ -167,6 +169,8 @@ class RedisActor(Behaviour[Any]):
             self._local.take(message.replies)
         elif isinstance(message, (ChannelsHeard, MembersChanged)):
             self._services.publisher.take(message)
+        elif isinstance(message, TransactionsEnded):
+            self._services.ordered.take(message)
         elif isinstance(message, Drain):
             self._local.is_closed = True
             ctx.reply(None)
@@ -187,11 +191,11 @@ class RedisActor(Behaviour[Any]):
             ConnectedClient(
                 client.remote,
                 "" if client.principal is None else client.principal.name,
-                now - since,
-                int((stream := self._open[number]) is None or self._lone.is_busy(stream)),
+                now - client.connected_at,
+                int(self._open[number] is None or self._lone.is_busy(stream)),
                 "redis",
             )
-            for number, (client, since) in reversed(self._clients.items())
+            for number, (client, stream) in reversed(self._clients.items())
         ]
 
     async def stopping(self, ctx: Context[Any]) -> None:
@@ -300,7 +304,7 @@ class RedisActor(Behaviour[Any]):
             take_place,
         )
         await client.enter(reads_own=self._services.reads_own)
-        self._clients[number] = client, trio.current_time()
+        self._clients[number] = client, stream
         async with trio.open_nursery() as nursery:
 
             def on_overrun() -> None:
@@ -321,7 +325,7 @@ class RedisActor(Behaviour[Any]):
             connection.call.session = self._port.session_of(stream.remote)
             RUNNING.set(connection.call)
             try:
-                problem = await self._answer(client, connection, pipeline, stream)
+                problem = await self._answer(connection, pipeline)
             except OverrunError:
                 problem = f"ERR {self._why_overrun()}"
             finally:
@@ -337,7 +341,8 @@ class RedisActor(Behaviour[Any]):
     def _why_overrun(self) -> str:
         return (
             f"more than {self._room.size_bytes} bytes of commands wait for clients that read no "
-            "answers: the rest of this pipeline is not executed; send shorter ones"
+            "answers: the rest of this pipeline is not executed; send shorter ones, or raise "
+            "--resp-request-max"
         )
 
     def _note_end(self, client: RespClient, outcome: str, why: str) -> None:
@@ -346,6 +351,14 @@ class RedisActor(Behaviour[Any]):
         text = f"resp: connection of {client.remote} ended: {why}"
         self._log.say(outcome, text, peer=client.remote)
 
+    def _kill(self, client: RespClient) -> None:
+        """Close a connection. Commands that have begun go on."""
+        _, stream = self._clients.pop(client.number)
+        self._note_end(client, "killed", "another client has sent CLIENT KILL")
+        self._lone.forget(stream)
+        self._lone.dismiss(stream)
+        stream.close()
+
     async def _pass_on(
         self, client: RespClient, connection: RespConnection, stream: RespStream
     ) -> None:
@@ -353,79 +366,67 @@ class RedisActor(Behaviour[Any]):
         self._note_end(client, "cut_off", await connection.pass_on())
         stream.close()
 
-    async def _answer(
-        self,
-        client: RespClient,
-        connection: RespConnection,
-        pipeline: PipelineStream,
-        stream: RespStream,
-    ) -> str:
+    async def _answer(self, connection: RespConnection, pipeline: PipelineStream) -> str:
         """Answer commands until the connection has to end; returns the error to send, if any."""
-        parser, problem = RequestParser(self._services.value_max), ""
-        is_first = True
+        client, parser, problem, is_first = connection.call.client, connection.parser, "", True
         while not problem and not client.is_leaving and not self._stop.is_set():
             if (
                 is_first
                 or parser.unfinished_bytes
                 or not (connection.is_plain and pipeline.is_idle)
             ):
-                data = await self._receive(client, pipeline, stream)
+                data = await self._receive(client, pipeline)
                 may_be_tls = is_first and self._certificates is None  # later bytes may be a value
                 if not data or (may_be_tls and data.startswith(_TLS_BEGINS)):
                     break
                 if len(data) == RECEIVE_BYTES:  # else the next read waits, and lets others run
                     await trio.lowlevel.checkpoint()
-                is_first, parsed = False, _feed(client, parser, data)
+                is_first, parsed = False, connection.feed(data)
             else:
-                left = await self._leave_to_lone(client, connection, parser, stream)
+                left = await self._leave_to_lone(connection, pipeline)
                 if left is None:
                     break
                 parsed = left
-            problem = await self._execute(client, connection, parser, pipeline, parsed)
+            is_late = self._lone.has_stood_still(self._services.reports.log.now())
+            if is_late and parsed.commands and not pipeline.is_open():
+                self._note_end(client, "given_up", "it has left while this node stood still")
+                break
+            problem = await self._execute(connection, pipeline, parsed)
             if parser.unfinished_bytes >= KEPT_BYTES_MIN and not problem:
-                problem = await self._finish(client, connection, parser, pipeline)
+                problem = await self._finish(connection, pipeline)
         return problem
 
     async def _leave_to_lone(
-        self,
-        client: RespClient,
-        connection: RespConnection,
-        parser: RequestParser,
-        stream: RespStream,
+        self, connection: RespConnection, pipeline: PipelineStream
     ) -> Parsed | None:
         """Wait until `lone_commands` gives the connection back, and finish what it has begun.
 
         Returns the commands that are left; None if the connection ends.
         """
-        self._open[client.number] = stream
+        self._open[number := connection.call.client.number] = pipeline.stream
         try:
-            rest = await self._lone.serve(connection.call, stream, parser, connection.own_since())
+            rest = await self._lone.serve(connection, pipeline)
         finally:
-            self._open[client.number] = None
+            self._open[number] = None
         if rest.write is not None:
             await connection.finish(rest.parsed.commands, rest.write)
             rest.parsed = Parsed([])
-        if rest.unsent or stream.has_unsent:
+        if rest.unsent or pipeline.has_unsent:
             await connection.send(rest.unsent)
-        if rest.read is not None:
+        if rest.read is not None or connection.ordered.begun is not None:
             connection.reader.begun, rest.read = rest.read, None
             await connection.answer(rest.parsed.commands)
             return Parsed([])
         return None if rest.is_end else rest.parsed
 
     async def _execute(
-        self,
-        client: RespClient,
-        connection: RespConnection,
-        parser: RequestParser,
-        pipeline: PipelineStream,
-        parsed: Parsed,
+        self, connection: RespConnection, pipeline: PipelineStream, parsed: Parsed
     ) -> str:
         """Execute what has arrived; returns why the connection has to end, or nothing.
 
         The parts of a pipeline that arrive meanwhile share its batches.
         """
-        turns = count(1)
+        client, parser, turns = connection.call.client, connection.parser, count(1)
         while True:
             if parsed.commands:
                 await connection.take(parsed.commands)
@@ -441,19 +442,17 @@ class RedisActor(Behaviour[Any]):
                     break
             if client.principal is not None or not next(turns) % STRANGERS_COMMANDS:
                 await trio.lowlevel.checkpoint()
-            parsed = _feed(client, parser, data)
+            parsed = connection.feed(data)
         await connection.answer()
         return parsed.problem
 
-    async def _receive(
-        self, client: RespClient, pipeline: PipelineStream, stream: RespStream
-    ) -> bytes:
+    async def _receive(self, client: RespClient, pipeline: PipelineStream) -> bytes:
         """Wait for commands.
 
         Returns no bytes if the client has closed the connection or has not authenticated in time,
         or if this actor stops.
         """
-        self._open[client.number] = stream
+        self._open[client.number] = pipeline.stream
         try:
             if client.principal is not None:
                 return await pipeline.receive_some()
@@ -466,13 +465,7 @@ class RedisActor(Behaviour[Any]):
             self._open[client.number] = None
         return b""
 
-    async def _finish(
-        self,
-        client: RespClient,
-        connection: RespConnection,
-        parser: RequestParser,
-        pipeline: PipelineStream,
-    ) -> str:
+    async def _finish(self, connection: RespConnection, pipeline: PipelineStream) -> str:
         """Receive the rest of a large command, while the node has room for it.
 
         Returns why the connection has to end, or nothing.
@@ -480,11 +473,11 @@ class RedisActor(Behaviour[Any]):
         Raises:
             trio.BrokenResourceError: it has lost its room while commands were executed.
         """
-        kept = self._services.access_control.kept
-        party = client.remote if client.principal is None else client.principal.party
+        kept, most_bytes = self._services.access_control.kept, bytes_max(self._services.value_max)
+        party, parser = connection.party, connection.parser
         problem, is_executing = "", False
         while not problem and (size_bytes := parser.unfinished_bytes) >= KEPT_BYTES_MIN:
-            async with kept.keeping(party, size_bytes) as keeping:
+            async with kept.keeping(party, min(size_bytes, most_bytes)) as keeping:
                 while not problem and 0 < parser.unfinished_bytes <= size_bytes:
                     data = b""
                     with trio.move_on_after(REST_WITHIN_S):
@@ -492,8 +485,8 @@ class RedisActor(Behaviour[Any]):
                     if not data:
                         return "ERR Protocol error: the rest of a command did not come"
                     is_executing = True
-                    parsed = _feed(client, parser, data)
-                    problem = await self._execute(client, connection, parser, pipeline, parsed)
+                    parsed = connection.feed(data)
+                    problem = await self._execute(connection, pipeline, parsed)
                     is_executing = False
                     await trio.lowlevel.checkpoint()
             if is_executing:  # no error is true of it, and an answer may be sent in part
@@ -501,11 +494,6 @@ class RedisActor(Behaviour[Any]):
             if keeping.cancelled_caught:
                 return "TRYAGAIN a large command took long, and others needed the room"
         return problem
-
-
-def _feed(client: RespClient, parser: RequestParser, data: bytes) -> Parsed:
-    parser.is_known = client.principal is not None
-    return parser.feed(data)
 
 
 async def _end(stream: RespStream, last_words: bytes = b"") -> None:

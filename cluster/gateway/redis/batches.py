@@ -78,7 +78,7 @@ SPELLED: Final[Mapping[bytes, RedisCommand]] = {
 
 IN_PART: Final = "ERR the command was executed in part, so that some keys are written: "
 TOO_LONG: Final = Problem(
-    "ERR the answer would have more bytes than nodes hold for it: ask for fewer keys", is_limit=True
+    "ERR the answer would exceed 64 MiB and 64 times --value-max: ask for fewer keys", is_limit=True
 )
 NO_ROOM: Final = Problem(
     "TRYAGAIN this node holds too many answers for clients that have not read them yet"

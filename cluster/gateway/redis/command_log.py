@@ -143,11 +143,12 @@ class CommandLog:
         self._until_noted = 1
         """Calls in ordered databases until the next one whose keys count as hot keys."""
 
-    def begin(self, call: RunningCall) -> None:
-        """Note that commands have arrived."""
+    def begin(self, call: RunningCall) -> float:
+        """Note that commands have arrived; returns the time."""
         call.started = self.now()
         if (spans := self.node.spans) is not None:
             call.context = spans.root() if spans.is_chosen() else b""
+        return call.started
 
     def add(self, call: RunningCall, commands: Sequence[Words]) -> None:
         """Add commands to a call, in the task of its connection."""

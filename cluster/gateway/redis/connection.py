@@ -9,11 +9,13 @@ database, `ordered` takes the place of `batches`.
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
+from itertools import chain
 from typing import Final
 
 import trio
 
-from cluster.core.redis.answers import OK, RESP2, Answer, Problem, Push, bytes_in, encoded, pieces
+from cluster.core.identity.identity import shown
+from cluster.core.redis.answers import OK, RESP2, Answer, Problem, bytes_in, encoded, pieces
 from cluster.core.redis.cell import CommandError
 from cluster.core.redis.syntax import help_of
 from cluster.core.redis.table import (
@@ -26,6 +28,7 @@ from cluster.core.redis.table import (
     plan_of,
 )
 from cluster.errors import ClusterError, Forbidden, Unauthorized
+from cluster.gateway.access.access_control import Principal
 from cluster.gateway.access.permissions import Keys, Permission
 from cluster.gateway.control.channels import ChannelListener
 from cluster.gateway.redis.batches import (
@@ -43,25 +46,29 @@ from cluster.gateway.redis.command_log import RunningCall
 from cluster.gateway.redis.handlers import HANDLERS, TEXT_CHARS_MAX, Services, wrong_number
 from cluster.gateway.redis.keyspace import prefix_of
 from cluster.gateway.redis.ordered import OrderedCommands
-from cluster.gateway.redis.parsing import bytes_max
+from cluster.gateway.redis.parsing import Parsed, RequestParser, TooLarge, bytes_max, exceeds
 from cluster.gateway.redis.port import SendingStream
 from cluster.gateway.redis.records.store import problem_of
-from cluster.gateway.redis.transactions.commands import UNQUEUED, TransactionCommands
+from cluster.gateway.redis.transactions.commands import (
+    HANDLED_AT_ONCE,
+    SUBSCRIBING,
+    UNQUEUED,
+    TransactionCommands,
+)
 from cluster.gateway.redis.transactions.execution import Transactions
 
 SENT_AT_BYTES: Final = 64 * 1024
 """Answers of this size are sent before the next commands are executed."""
-CHANNELS_MAX: Final = 1_000
-"""Most channels and patterns of one client: each message is compared with all patterns."""
+CHANNEL_BYTES: Final = 512
+PATTERN_BYTES: Final = 32 * 1024
+"""What subscriptions count beside their names. Each message is compared with all patterns."""
 WORDS_MAX: Final = 10_000
-"""Most words of a command that does not execute a part for each of its keys."""
+"""Most words of a question about the server."""
 
 SLOW: Final = "it took its answers slowly, and others needed the room"
 SAID: Final = "said"
 """Stands for answers that were written already."""
-_WHILE_LISTENING: Final = frozenset(
-    ("ping", "psubscribe", "punsubscribe", "quit", "reset", "subscribe", "unsubscribe")
-)
+_WHILE_LISTENING: Final = SUBSCRIBING | {"ping", "quit", "reset"}
 """Commands for clients that listen to channels by version 2 of the protocol."""
 _NO_AUTH: Final = frozenset(("auth", "hello", "quit", "reset"))
 """Commands for clients that have not authenticated."""
@@ -85,6 +92,7 @@ class RespConnection:
     Attributes:
         reader: how its batches read.
         call: its commands that are not answered yet.
+        ordered: its commands in ordered databases.
     """
 
     def __init__(
@@ -104,15 +112,19 @@ class RespConnection:
         self._out_bytes = 0
         self._log: Final = services.reports.log
         self.call: Final = RunningCall(client)
+        self.parser: Final = RequestParser(services.value_max, services.request_max)
         self.reader: Final = Reader(self.own_since)
         self._batch = self._new_batch()
         self._messages: list[Sequence[bytes]] = []
         """Those of a run of PUBLISH; they come before the commands of the batch."""
-        self._ordered: Final = OrderedCommands(services.ordered, client, is_open)
+        self.ordered: Final = OrderedCommands(services.ordered, self.call, is_open, self._refusal)
         self._transaction: Final = TransactionCommands(
-            services, transactions, client, self._ordered, self._refusal, self._handle
+            services, transactions, client, self.ordered, self._refusal, self._handle
         )
         self._listener: Final = ChannelListener(lambda: client.protocol)
+        self._listened_bytes = 0
+        self._listens_within: tuple[bytes, ...] = ()
+        """Prefixes with which all its subscriptions are known to begin."""
         client.subscriptions = lambda: (len(self._listener.channels), len(self._listener.patterns))
         self._queued_bytes_max: Final = bytes_max(services.value_max)
         self._turn: Final = trio.Lock()
@@ -121,10 +133,7 @@ class RespConnection:
         """Held while an answer is sent in pieces, so that no message of a channel gets into it."""
         self._own: Final[dict[str, Callable[[Sequence[bytes]], Awaitable[Answer]]]] = {
             "discard": self._transaction.discard,
-            "psubscribe": self._subscribe,
-            "punsubscribe": self._unsubscribe,
-            "subscribe": self._subscribe,
-            "unsubscribe": self._unsubscribe,
+            **dict.fromkeys(SUBSCRIBING, self._subscribe),
             "exec": self._exec,
             "multi": self._transaction.multi,
             "unwatch": self._transaction.unwatch,
@@ -134,7 +143,7 @@ class RespConnection:
     @property
     def is_plain(self) -> bool:
         """Whether commands on keys mean what they say, and no other task sends to the client."""
-        if self._ordered.is_selected:
+        if self.ordered.is_selected and self._transaction.has_watched:
             return False
         has_listened = self._start is None
         return not (has_listened or self._client.principal is None or self._transaction.is_open)
@@ -149,14 +158,23 @@ class RespConnection:
             client.connected_at if client.reads_own and not self._transaction.is_watching else None
         )
 
+    def feed(self, data: bytes) -> Parsed:
+        """Pass received bytes to `parser`."""
+        self.parser.is_known = self._client.principal is not None
+        return self.parser.feed(data)
+
     async def answer(self, requests: Sequence[Sequence[bytes]] = ()) -> None:
         """Execute the commands that `take` has left, and then these, and send the answers."""
         if requests:
             await self.take(requests)
-        await self._flush()
+        await self._flush(answers_follow=False)
         self.reader.begun = None
+        self.ordered.end_pipeline()
         await self._send_out()
+        has_failed = self.call.outcome in ("timeout", "unavailable")
         self._log.end(self.call)
+        if has_failed and await self._services.reports.is_master_no_longer():
+            self._client.is_leaving = True  # so that it asks its sentinels again
 
     async def finish(
         self, commands: Sequence[Sequence[bytes]], write: Callable[[], Awaitable[list[bytes]]]
@@ -170,7 +188,8 @@ class RespConnection:
         """Begin commands. The last ones on keys wait for further ones, or for `answer`."""
         self._services.reports.commands += len(requests)
         self._log.add(self.call, requests)
-        self._ordered.moves_on()
+        self.ordered.moves_on()
+        self._services.ordered.send()
         if self._client.has_password:
             await self._client.reauthenticate()
         is_free, prefix = False, b""
@@ -198,7 +217,9 @@ class RespConnection:
             self._client.is_leaving = True
             return
         command = COMMANDS.get(name)
-        if command is None:
+        if isinstance(words, TooLarge):
+            self._batch.refuse(self._transaction.refuse(words.name, words.problem))
+        elif command is None:
             self._batch.refuse(self._transaction.refuse(name, unknown(words)))
         elif (problem := self._refusal(command, words)) and not self._fails_later(command, words):
             self._batch.refuse(self._transaction.refuse(name, problem))
@@ -219,7 +240,7 @@ class RespConnection:
         client = self._client
         if client.principal is None or client.is_leaving or self._transaction.is_open:
             return False
-        if self._ordered.is_selected or (len(self._listener) and client.protocol == RESP2):
+        if self.ordered.is_selected or (len(self._listener) and client.protocol == RESP2):
             return False
         try:
             return client.identity.is_free
@@ -227,18 +248,18 @@ class RespConnection:
             return False
 
     async def _execute(self, command: RedisCommand, words: Sequence[bytes]) -> None:
-        if self._ordered.takes(command):
+        if self.ordered.takes(command):
             await self._add_ordered(command, words)
             return
         if command.function is not None:
             await self._add(command, words)
             return
         if command.name == "publish":
-            if len(self._batch):
+            if len(self._batch) or self.ordered.waiting:
                 await self._flush()
             self._messages.append(words[1:])
             return
-        await self._flush()
+        await self._flush(answers_follow=command.name not in SUBSCRIBING)
         own = self._own.get(command.name)
         if kind_of(command.word) is SCRIPT:
             await self._tell_made(await self._transaction.evaluate(command, words))
@@ -266,15 +287,12 @@ class RespConnection:
         if "blocking" in command.flags:
             await self._flush()
             await self._send_out()
-            answer = await self._ordered.pop(
-                command, words, lambda: not self._refusal(command, words)
-            )
-            await self._tell_written([answer])
+            await self._tell_written([await self.ordered.pop(command, words)])
             return
         if len(self._batch):  # of commands that were refused
             await self._flush()
         try:
-            if self._ordered.add(await self._ordered.prepared(command, words)):
+            if self.ordered.add(await self.ordered.prepared(command, words)):
                 await self._flush()
         except CommandError as error:
             self._batch.refuse(error.problem)
@@ -283,7 +301,6 @@ class RespConnection:
         if name == "ping" and len(self._listener) and self._client.protocol == RESP2:
             return [b"pong", *(arguments or [b""])]  # as messages of channels look
         if name == "reset":
-            self._say_messages()
             self.close()
         if (text := help_of(name, arguments)) is not None:
             return text
@@ -307,14 +324,18 @@ class RespConnection:
         self._out.append(data)
         self._out_bytes += len(data)
 
-    async def _flush(self) -> None:
+    async def _flush(self, *, answers_follow: bool = True) -> None:
         """Execute the commands on keys that wait, and note their answers."""
+        if self._start is None and (
+            answers_follow or self._messages or self.ordered.waiting or len(self._batch)
+        ):
+            self._say_messages()  # the answers to SUBSCRIBE are among them
         if self._messages:
             messages, self._messages = self._messages, []
             for each in await self._services.publisher.publish_all(messages):
                 self._say(problem_of(each) if isinstance(each, ClusterError) else each)
-        while self._ordered.waiting:
-            await self._tell_written(await self._ordered.run_waiting())
+        while self.ordered.waiting:
+            await self._tell_written(await self.ordered.run_waiting())
         if len(self._batch):
             batch, self._batch = self._batch, self._new_batch()
             await self._run(batch)
@@ -330,7 +351,7 @@ class RespConnection:
                 if self._out_bytes >= SENT_AT_BYTES:
                     await self._send_out()
                 return
-            if self._services.access_control.kept.has_room(self._party, size_bytes):
+            if self._services.access_control.kept.has_room(self.party, size_bytes):
                 await self._tell_kept(answers, size_bytes)
                 return
         del answers
@@ -345,7 +366,7 @@ class RespConnection:
             trio.BrokenResourceError: the client takes them slowly, and others need the room.
         """
         kept = self._services.access_control.kept
-        async with kept.keeping(self._party, min(size_bytes, self._queued_bytes_max)) as keeping:
+        async with kept.keeping(self.party, min(size_bytes, self._queued_bytes_max)) as keeping:
             if isinstance(answers, CommandBatch):
                 answers = await answers.run() or ()
             for answer in answers:
@@ -355,33 +376,29 @@ class RespConnection:
             raise trio.BrokenResourceError(SLOW)
 
     @asynccontextmanager
-    async def _making(self) -> AsyncIterator[Callable[[int], bool]]:
+    async def _making(self, size_bytes: int = 0) -> AsyncIterator[Callable[[int], bool]]:
         """Count an answer that cannot be made again until it is sent; see `KeptBytes.making`.
 
         Raises:
-            trio.BrokenResourceError: as in `_tell_kept`.
+            trio.BrokenResourceError: the node has no room for `size_bytes`, or as in `_tell_kept`.
         """
         with (
             trio.CancelScope() as scope,
-            self._services.access_control.kept.making(self._party, scope) as keep,
+            self._services.access_control.kept.making(self.party, scope) as keep,
         ):
+            if size_bytes and not keep(min(size_bytes, self._queued_bytes_max)):
+                raise trio.BrokenResourceError("other answers take all the room")
             yield keep
         if scope.cancelled_caught:
             raise trio.BrokenResourceError(SLOW)
 
     async def _tell_made(self, answer: Answer) -> None:
-        """Send an answer that cannot be made again.
-
-        Raises:
-            trio.BrokenResourceError: the node has no room for it, or as in `_tell_kept`.
-        """
+        """Send an answer that cannot be made again; raises as `_making` does."""
         size_bytes = bytes_in(answer)
         if size_bytes < LARGE_BYTES:
             self._say(answer)
             return
-        async with self._making() as keep:
-            if not keep(min(size_bytes, self._queued_bytes_max)):
-                raise trio.BrokenResourceError("other answers take all the room")
+        async with self._making(size_bytes):
             await self._tell(answer)
 
     async def _tell_written(self, answers: Sequence[bytes]) -> None:
@@ -390,15 +407,14 @@ class RespConnection:
         self._out += answers
         self._out_bytes += size_bytes
         if size_bytes >= LARGE_BYTES:
-            async with self._making() as keep:
-                if not keep(min(size_bytes, self._queued_bytes_max)):
-                    raise trio.BrokenResourceError("other answers take all the room")
+            async with self._making(size_bytes):
                 await self._send_out()
         elif self._out_bytes >= SENT_AT_BYTES:
             await self._send_out()
 
     @property
-    def _party(self) -> str:
+    def party(self) -> str:
+        """The identity or address for which its bytes count in `KeptBytes`."""
         principal = self._client.principal
         return self._client.remote if principal is None else principal.party
 
@@ -460,51 +476,67 @@ class RespConnection:
     def _may_listen(self) -> bool:
         """Whether the rules still allow the client all that it listens to."""
         principal, listener = self._client.principal, self._listener
-        names = [*listener.channels, *listener.patterns]
-        return not names or (principal is not None and principal.may(READS, names))
+        if not len(listener) or principal is None or not principal.may(READS):
+            return not len(listener)
+        prefixes, names = (
+            principal.identity.key_prefixes,
+            chain(listener.channels, listener.patterns),
+        )
+        if prefixes != self._listens_within and principal.may(READS, names):
+            self._listens_within = prefixes
+        return prefixes == self._listens_within
 
     def close(self) -> None:
         """End the client's subscriptions, its transaction and its watch."""
         self._transaction.reset()
-        self._ordered.close()
+        self.ordered.close()
         self._services.publisher.channels.forget(self._listener)
+        self._listened_bytes = 0
 
     # ------------------------------------------------------------------ channels
 
     async def _subscribe(self, words: Sequence[bytes]) -> Answer:
-        is_pattern = words[0].lower() == b"psubscribe"
+        """Execute one of `SUBSCRIBING`. Its answers wait among the messages.
+
+        So further subscriptions begin even while the client reads nothing, as Celery expects.
+        """
+        word, listener = words[0].lower(), self._listener
+        is_pattern, leaves = word.startswith(b"p"), b"un" in word
+        names = words[1:] or [*(listener.patterns if is_pattern else listener.channels)]
         if self._start is not None:
             self._start()
             self._start = None
-        await self._services.publisher.prepare_to_listen()
-        for name in words[1:]:
-            if len(self._listener) >= CHANNELS_MAX:
-                return Problem(f"ERR a client listens to at most {CHANNELS_MAX} channels here")
-            try:
-                self._services.publisher.channels.listen(
-                    self._listener, name, is_pattern=is_pattern
-                )
-            except CommandError as error:
-                return error.problem
-            self._say(Push([words[0].lower(), name, len(self._listener)]))
+        if not leaves:
+            await self._services.publisher.prepare_to_listen()
+        if not names:
+            listener.tell(word, None, len(listener))
+        try:
+            for number, name in enumerate(names, 1):
+                self._listen(name, is_pattern=is_pattern, leaves=leaves)
+                listener.tell(word, name, len(listener))
+                if not number % HANDLED_AT_ONCE:
+                    await trio.lowlevel.checkpoint()
+        except CommandError as error:
+            self._say_messages()
+            return error.problem
         return SAID
 
-    async def _unsubscribe(self, words: Sequence[bytes]) -> Answer:
-        is_pattern = words[0].lower() == b"punsubscribe"
-        held = self._listener.patterns if is_pattern else self._listener.channels
-        names: list[bytes | None] = [*words[1:]] or [*held] or [None]
-        self._say_messages()
-        for name in names:
-            if name is not None:
-                self._services.publisher.channels.leave(self._listener, name, is_pattern=is_pattern)
-            self._say(Push([words[0].lower(), name, len(self._listener)]))
-        return SAID
+    def _listen(self, name: bytes, *, is_pattern: bool, leaves: bool) -> None:
+        services, listener, before = self._services, self._listener, len(self._listener)
+        size_bytes = len(name) + (PATTERN_BYTES if is_pattern else CHANNEL_BYTES)
+        if not leaves and self._listened_bytes + size_bytes > services.request_max:
+            raise CommandError(exceeds("the subscriptions of a client", services.request_max))
+        channels = services.publisher.channels
+        (channels.leave if leaves else channels.listen)(listener, name, is_pattern=is_pattern)
+        self._listened_bytes += size_bytes * (len(listener) - before)
+        if not name.startswith(self._listens_within):
+            self._listens_within = ()
 
     # ------------------------------------------------------------------ transactions
 
     async def _exec(self, _: Sequence[bytes]) -> Answer:
         self.call.commands = self._transaction.queued
-        if self._ordered.is_selected:
+        if self.ordered.is_selected:
             await self._tell_made(await self._transaction.execute_ordered())
             return SAID
         async with self._making() as keep:
@@ -516,9 +548,11 @@ class RespConnection:
 
     def _refusal(self, command: RedisCommand, words: Sequence[bytes]) -> Problem | None:
         """Why a command is not executed; None if it is."""
+        if self.ordered.begun is not None:  # it was allowed when it was executed
+            return None
         if not command.takes(len(words)):
             return wrong_number(command.name)
-        if len(words) > WORDS_MAX and command.function is None and not command.needs_order:
+        if len(words) > WORDS_MAX and command.name in HANDLERS:
             return Problem(f"ERR '{command.name}' has at most {WORDS_MAX} words here")
         if (principal := self._client.principal) is None:
             is_open = command.name in _NO_AUTH
@@ -533,25 +567,36 @@ class RespConnection:
                 f"ERR Can't execute '{command.name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / "
                 "PING / QUIT / RESET are allowed in this context"
             )
-        if command.needs_order and not self._ordered.is_selected:
+        if command.needs_order and not self.ordered.is_selected:
             return Problem(NEEDS_ORDER.format(command.name))
+        return self._lack_of_rights(principal, command, words)
+
+    def _lack_of_rights(
+        self, principal: Principal, command: RedisCommand, words: Sequence[bytes]
+    ) -> Problem | None:
         client, check = self._client, self._services.access_control.check
         try:
             if command.name not in _NO_AUTH and not client.identity.is_free:  # it may be revoked
                 plan, prefix = plan_of(command, words), prefix_of(client.database)
                 names = [*plan.channels, *(prefix + key for key in plan.keys)]
                 check(principal, command.name.upper(), Permission(plan.scopes, Keys.ONE), names)
-        except (Unauthorized, Forbidden) as error:
+        except Unauthorized as error:
             return problem_of(error)
+        except Forbidden as error:
+            name = next((each for each in plan.channels if not principal.may((), [each])), None)
+            which = (
+                "" if name is None else f"; the channel {shown([name[:TEXT_CHARS_MAX]])} does not"
+            )
+            return Problem(problem_of(error) + which * principal.may(plan.scopes))
         return None
 
 
 def unknown(words: Sequence[bytes]) -> Problem:
     """The answer to a command that is not supported."""
     name = words[0][:TEXT_CHARS_MAX].decode(errors="replace")
-    shown = ""
+    first = ""
     for word in words[1:]:
-        if len(shown) >= TEXT_CHARS_MAX:
+        if len(first) >= TEXT_CHARS_MAX:
             break
-        shown += f"'{word[: TEXT_CHARS_MAX - len(shown)].decode(errors='replace')}' "
-    return Problem(f"ERR unknown command '{name}', with args beginning with: {shown}")
+        first += f"'{word[: TEXT_CHARS_MAX - len(first)].decode(errors='replace')}' "
+    return Problem(f"ERR unknown command '{name}', with args beginning with: {first}")

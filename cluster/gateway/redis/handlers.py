@@ -48,6 +48,7 @@ class Services:
         publisher: passes messages on to clients that listen.
         ordered: the ordered databases.
         value_max: most bytes of a value.
+        request_max: see `--resp-request-max`.
         wall_ms: returns the wall clock.
         reads_own: whether connections begin as if they had sent READONLY.
     """
@@ -60,6 +61,7 @@ class Services:
     publisher: Publisher
     ordered: OrderedAccess
     value_max: int
+    request_max: int
     wall_ms: Callable[[], int]
     reads_own: bool = False
 
@@ -170,27 +172,66 @@ async def _client(services: Services, client: RespClient, arguments: Sequence[by
     what = word.lower().decode("latin-1")
     if what == "list":
         return await _client_list(services, client, rest)
+    if what == "kill":
+        return _client_kill(services, client, rest)
     count, function = _CLIENT.get(what, (0, None))
     if function is None or len(rest) != count:
         return wrong_subcommand("client", word, _CLIENT)
     return function(client, rest)
 
 
+def _seen_by(services: Services, client: RespClient) -> list[RespClient]:
+    """The clients of this node; without the scope `admin`, those of the same identity."""
+    clients = [*services.reports.listed()]
+    if client.principal is not None and client.principal.may((Scope.ADMIN,)):
+        return clients
+    return [each for each in clients if each.user == client.user] if client.user else [client]
+
+
+def _filtered(clients: list[RespClient], option: bytes, value: bytes) -> list[RespClient]:
+    """The clients that match one filter of CLIENT KILL or CLIENT LIST."""
+    if option == b"type":
+        if value.lower() not in (b"normal", b"pubsub", b"master", b"replica", b"slave"):
+            raise CommandError(f"ERR Unknown client type '{_shown(value)}'")
+        kinds = {False: b"normal", True: b"pubsub"}
+        return [each for each in clients if kinds[any(each.subscriptions())] == value.lower()]
+    if option == b"id":
+        if not value.isdigit() or not (number := integer(value)):
+            raise CommandError("ERR client-id should be greater than 0")
+        return [each for each in clients if each.number == number]
+    if option == b"addr":
+        return [each for each in clients if each.remote.encode() == value]
+    if option == b"user":
+        return [each for each in clients if (each.user.encode() or DEFAULT_USER) == value]
+    raise CommandError(SYNTAX)
+
+
+def _client_kill(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    if not arguments:
+        return wrong_number("client|kill")
+    is_address = len(arguments) == 1
+    words = [b"addr", *arguments, b"skipme", b"no"] if is_address else arguments
+    filters = dict(zip(map(bytes.lower, words[::2]), words[1::2], strict=False))
+    skips = filters.pop(b"skipme", b"yes").lower()
+    if len(words) % 2 or skips not in (b"yes", b"no"):
+        raise CommandError(SYNTAX)
+    clients = [each for each in _seen_by(services, client) if each is not client or skips == b"no"]
+    for option, value in filters.items():
+        clients = _filtered(clients, option, value)
+    for each in clients:
+        each.is_leaving = True
+        if each is not client:
+            services.reports.kill(each)
+    return len(clients) if not is_address else OK if clients else Problem("ERR No such client")
+
+
 async def _client_list(
     services: Services, client: RespClient, arguments: Sequence[bytes]
 ) -> Answer:
-    """The clients of this node; without the scope `admin`, those of the same identity."""
-    clients = [*dict.fromkeys([*services.reports.listed(), client])]
-    if client.principal is None or not client.principal.may((Scope.ADMIN,)):
-        clients = (
-            [each for each in clients if each.user == client.user] if client.user else [client]
-        )
+    clients = _seen_by(services, client)
     option, *values = [word.lower() for word in arguments] or [b""]
     if option == b"type" and len(values) == 1:
-        if values[0] not in (b"normal", b"pubsub", b"master", b"replica", b"slave"):
-            raise CommandError(f"ERR Unknown client type '{_shown(arguments[1])}'")
-        kinds = {False: b"normal", True: b"pubsub"}
-        clients = [each for each in clients if kinds[any(each.subscriptions())] == values[0]]
+        clients = _filtered(clients, option, arguments[1])
     elif option == b"id" and values:
         try:
             numbers = dict.fromkeys(map(integer, values))
@@ -356,8 +397,8 @@ async def _slowlog(services: Services, client: RespClient, arguments: Sequence[b
     return services.reports.log.slowlog(client.identity, arguments)
 
 
-async def _sentinel(services: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
-    return await services.reports.sentinel(arguments)
+async def _sentinel(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    return await services.reports.sentinel(arguments, client.remote)
 
 
 async def _role(_: Services, __: RespClient, ___: Sequence[bytes]) -> Answer:

@@ -5,8 +5,9 @@ costs more than the command. So this task reads what has arrived, and begins it 
 
 * a command that reads one key, or some GETs;
 * a command that stores a value whatever its key holds, or some SETs without options;
-* or another write with a short answer, such as INCR, if this node coordinates its key and has no
-  step under way for that.
+* another write with a short answer, such as INCR, if this node coordinates its key and has no
+  step under way for that;
+* or, in an ordered database, a command on keys, or a short transaction of those (`ordered`).
 
 The calls of all connections leave together (`local_requests`), and each is answered when its reply
 comes. This task never waits for a reply or for a client. Everything else goes back to the task of
@@ -18,6 +19,7 @@ commands in order. In each turn it gets one short read, so none can starve the o
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from functools import partial
+from math import inf
 from typing import Any, Final
 
 import attrs
@@ -25,6 +27,7 @@ import trio
 
 from cluster.core.identity.identity import Identity, Scope
 from cluster.core.messages.operations import Atomic, Read
+from cluster.core.ordered.transactions import Words
 from cluster.core.redis.answers import OK, Answer, Problem, bytes_in, encoded
 from cluster.core.redis.calls import execute
 from cluster.core.redis.cell import cell_of
@@ -42,9 +45,12 @@ from cluster.gateway.redis.batches import (
 )
 from cluster.gateway.redis.client import RespClient
 from cluster.gateway.redis.command_log import RunningCall
+from cluster.gateway.redis.connection import RespConnection
 from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.keyspace import prefix_of
+from cluster.gateway.redis.ordered import OrderedCall, OrderedCommands
 from cluster.gateway.redis.parsing import AT_ONCE_BYTES_MAX, Parsed, RequestParser
+from cluster.gateway.redis.pipelines import PipelineStream
 from cluster.gateway.redis.port import Poller, RespStream
 from cluster.gateway.redis.records.local_requests import LocalCall
 from cluster.gateway.redis.records.shared_steps import StepOutcome
@@ -56,7 +62,11 @@ TURN_BYTES: Final = 32 * 1024
 """Bytes of commands that are read before other tasks run."""
 READ_BYTES: Final = 128
 """What a read costs in addition, as bytes of commands."""
+TICK_S: Final = 1.0
+STILL_S: Final = 2.0
+"""If a tick is so late, the node has stood still, and clients may have given up their commands."""
 
+_BOTH: Final = READS | WRITES
 _GETS: Final = frozenset((b"GET", b"get"))
 _GET_WORDS: Final = 2
 _SETS: Final = frozenset((b"SET", b"set"))
@@ -93,6 +103,8 @@ class _Served:
     call: RunningCall
     client: RespClient
     stream: RespStream
+    pipeline: PipelineStream
+    ordered: OrderedCommands | None
     parser: RequestParser
     prefix: bytes
     own_since: float | None
@@ -131,25 +143,21 @@ class LoneCommands:
         self._poller: Final = poller
         self._served: Final[dict[RespStream, _Served]] = {}
         self._is_stopping = False
+        self._tick_at = inf
 
-    async def serve(
-        self,
-        call: RunningCall,
-        stream: RespStream,
-        parser: RequestParser,
-        own_since: float | None,
-    ) -> Leftover:
+    async def serve(self, connection: RespConnection, pipeline: PipelineStream) -> Leftover:
         """Have commands executed until there is work for the caller. Raises what the stream does.
 
         Args:
-            call: of a client that has authenticated, and is in no transaction.
-            stream: holds no received data, and no other task uses it. It stays with the poller,
+            connection: which `is_plain`, and holds no part of a command.
+            pipeline: is idle, and no other task uses it. Its stream stays with the poller,
                 which saves system calls, so call `forget` at its end.
-            parser: holds no part of a command.
-            own_since: see `RecordStore.begin_read`.
         """
-        parser.is_known, client = True, call.client
-        served = _Served(call, client, stream, parser, prefix_of(client.database), own_since)
+        parser, call, stream = connection.parser, connection.call, pipeline.stream
+        parser.is_known = True
+        ordered = connection.ordered if connection.ordered.is_selected else None
+        prefix, own_since = prefix_of(call.client.database), connection.own_since()
+        served = _Served(call, call.client, stream, pipeline, ordered, parser, prefix, own_since)
         self._poller.add(stream)
         self._served[stream] = served
         try:
@@ -173,9 +181,25 @@ class LoneCommands:
     def stop(self) -> None:
         """End each connection that is served here, after the answer that it waits for."""
         self._is_stopping = True
-        for served in [*self._served.values()]:
-            if served.parsed is None:
-                self._give_back(served, Leftover(is_end=True))
+        for stream in [*self._served]:
+            self.dismiss(stream)
+
+    def dismiss(self, stream: RespStream) -> None:
+        """End a connection if it waits here for its next command."""
+        if (served := self._served.get(stream)) and served.parsed is None:
+            self._give_back(served, Leftover(is_end=True))
+
+    def has_stood_still(self, now: float) -> bool:
+        """Whether commands that are read now may have waited for seconds."""
+        return now > self._tick_at + STILL_S
+
+    async def tick(self) -> None:
+        """Keep `has_stood_still` false while the node runs, until cancelled."""
+        while True:
+            self._tick_at = self._log.now() + TICK_S
+            await trio.sleep(TICK_S)
+            if self.has_stood_still(self._log.now()):
+                await trio.sleep(TICK_S)  # until those commands are read
 
     async def run(self) -> None:
         """Read and begin commands until cancelled."""
@@ -201,8 +225,9 @@ class LoneCommands:
                 except Exception as error:  # noqa: BLE001 - the task of the connection raises it
                     self._give_back(served, error)
                 if left_bytes <= 0:
-                    return True
-        return False
+                    break
+        self._services.ordered.send()
+        return left_bytes <= 0
 
     def _give_back(self, served: _Served, outcome: Leftover | Exception) -> None:
         self._served.pop(served.stream, None)
@@ -220,20 +245,24 @@ class LoneCommands:
             return 0
         served.parsed = parsed = served.parser.feed(data)
         is_whole = not (parsed.problem or parsed.has_more or served.parser.unfinished_bytes)
-        self._log.begin(served.call)
-        may_begin = is_whole and parsed.commands and not served.call.context
-        call = self._begin(served, parsed.commands) if may_begin else None
+        is_late, call = self.has_stood_still(self._log.begin(served.call)), None
+        if is_whole and parsed.commands and not (served.call.context or is_late):
+            call = self._begin(served, parsed.commands)
         if call is None:
             self._give_back(served, Leftover(parsed))
+        elif isinstance(call, OrderedCall):
+            call.on_done = partial(self._on_done, served, call)
         elif call.outcomes is None:
             call.on_done = partial(self._on_done, served)
         else:
             self._on_done(served, call)
         return len(data)
 
-    def _begin(self, served: _Served, commands: Sequence[Sequence[bytes]]) -> LocalCall | None:
+    def _begin(self, served: _Served, commands: Sequence[Words]) -> LocalCall | OrderedCall | None:
         """Begin commands; None if they are not for this task, and nothing was done."""
         words, prefix = commands[0], served.prefix
+        if served.ordered is not None:
+            return served.ordered.begin_lone(commands) if served.may(_BOTH, [prefix]) else None
         if len(words) == _SET_WORDS and words[0] in _SETS:
             sets = [each for each in commands if len(each) == _SET_WORDS and each[0] in _SETS]
             values = {prefix + key: _TEXT + value for _, key, value in sets}
@@ -285,14 +314,28 @@ class LoneCommands:
 
     # ------------------------------------------------------------------ answers
 
-    def _on_done(self, served: _Served, call: LocalCall) -> None:
+    def _on_done(self, served: _Served, call: LocalCall | OrderedCall) -> None:
         try:
-            if call.kind is Atomic:
+            if isinstance(call, OrderedCall):
+                self._answer_ordered(served, call)
+            elif call.kind is Atomic:
                 self._answer_step(served, call, self._services.store.end_step(call))
             elif self._served.get(served.stream) is served:
                 self._answer(served, call)
         except Exception as error:  # noqa: BLE001 - the task of the connection raises it
             self._give_back(served, error)
+
+    def _answer_ordered(self, served: _Served, call: OrderedCall) -> None:
+        parsed, ordered = served.parsed, served.ordered
+        if self._served.get(served.stream) is not served or parsed is None or ordered is None:
+            return  # its task was cancelled
+        if not (answers := ordered.end_lone(call)):
+            self._give_back(served, Leftover(parsed))
+            return
+        self._services.reports.commands += len(parsed.commands)
+        self._log.add(served.call, parsed.commands)
+        served.call.note_errors(answers[:1])
+        self._send(served, None, b"".join(answers))
 
     def _answer_step(self, served: _Served, call: LocalCall, outcome: StepOutcome | None) -> None:
         assert served.parsed is not None, "its command is under way"
@@ -333,14 +376,17 @@ class LoneCommands:
             data = _STORED * len(commands)
         self._send(served, call, data)
 
-    def _send(self, served: _Served, call: LocalCall, data: bytes) -> None:
+    def _send(self, served: _Served, call: LocalCall | None, data: bytes) -> None:
         stream, parsed, served.parsed = served.stream, served.parsed, None
         assert parsed is not None, "its commands were under way"
         is_sent = stream.send_now(data)
-        self._log.end_lone(served.call, parsed.commands, call.steps)
+        if call is None:
+            self._log.end(served.call)
+        else:
+            self._log.end_lone(served.call, parsed.commands, call.steps)
         if not is_sent:
             self._give_back(served, Leftover(unsent=data))
-        elif stream.has_unsent or stream.has_buffered or self._is_stopping:
+        elif stream.has_unsent or not served.pipeline.is_idle or self._is_stopping:
             self._give_back(served, Leftover())
         else:
             self._poller.add(stream)

@@ -2,8 +2,12 @@
 
 They are checked here, and executed by the leader of the database (`core.ordered`), which also
 writes their answers. Messages are published here, after the commit.
+
+Every transaction is an `OrderedCall`. `lone_commands` begins and answers the usual ones. If such a
+call has an unusual outcome, the connection executes its commands with that outcome (`begun`).
 """
 
+from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from math import inf
 from typing import Any, Final, TypeAlias
@@ -39,11 +43,12 @@ from cluster.core.redis.answers import (
 )
 from cluster.core.redis.calls import discarded
 from cluster.core.redis.cell import CommandError
-from cluster.core.redis.table import SCRIPT, RedisCommand, kind_of
+from cluster.core.redis.table import REPLACE, SCRIPT, RedisCommand, kind_of
+from cluster.core.telemetry.calls import Step
 from cluster.core.values import KEY_BYTES_MAX
-from cluster.errors import ClusterError, Draining, Timeout
-from cluster.gateway.redis.client import RespClient
-from cluster.gateway.redis.command_log import RUNNING, add_steps
+from cluster.errors import ClusterError, Draining, Overloaded, Timeout, Unavailable
+from cluster.gateway.redis.batches import LARGE_BYTES
+from cluster.gateway.redis.command_log import RunningCall, add_steps
 from cluster.gateway.redis.keyspace import prefix_of
 from cluster.gateway.redis.publisher import Publisher
 from cluster.gateway.redis.records.store import problem_of
@@ -52,20 +57,17 @@ from cluster.services.asking import ask
 from cluster.services.messages.ordered import (
     AbandonPop,
     ConfirmPop,
+    FromPort,
     ListDatabases,
     RecordFailed,
     RunTransaction,
+    TransactionsEnded,
 )
 from cluster.services.node_context import NodeContext
 
 PIPELINE_COMMANDS_MAX: Final = 500
 PIPELINE_BYTES_MAX: Final = 128 * 1024
 """Commands that have arrived together go to the leader once they are so many, or so large."""
-SHARED_MAX: Final = 64
-SHARED_BYTES_MAX: Final = 4 * 1024
-"""Most single commands of different clients in one pipeline, and most bytes of each."""
-WATCHED_MAX: Final = 10_000
-"""Most keys that a client watches."""
 KOMBU_MARK: Final = b"\x06\x16"
 """Stands between the name of a queue and its priority in the keys that kombu waits for, by
 default. A leader of 0.2.0 does not recognize tasks, so it has to be told."""
@@ -73,9 +75,19 @@ default. A leader of 0.2.0 does not recognize tasks, so it has to be told."""
 OTHER_DATABASE: Final = "ERR a transaction of an ordered database has all its keys in that one"
 FLUSH_OTHERS: Final = "flush others"
 """The name of the handler for the rest of FLUSHALL, once the client's own database is flushed."""
-_INTERRUPTED: Final = (
-    "another client's command was interrupted: it may or may not have taken effect"
+SEND_AGAIN: Final = "LOADING "
+"""Begins the errors after which redis-py connects again. Other errors end workers."""
+_REPEATABLE: Final = frozenset(b"del expire hdel hset sadd srem zadd zrem".split())
+_MESSAGES_LOST: Final = "ERR it was executed, but messages may be lost"
+_RESTARTED: Final = "the actor `ordered` has restarted: it may or may not have taken effect"
+_WHOLE_READS: Final = frozenset(
+    b"get getdel getex hgetall hkeys hlen hvals llen scard smembers zcard".split()
 )
+_MISSES: Final = (b"$-1", b"_", b":0", b"*0", b"%0", b"~0")
+"""Commands whose answers tell whether their keys exist, and how those for absent keys begin."""
+_MULTI: Final = [b"MULTI"], [b"multi"]
+_EXEC: Final = [b"EXEC"], [b"exec"]
+_SUCCEEDED: Final = Ending.DONE, Ending.HELD
 _TICKET_BYTES: Final = 8
 
 Handle: TypeAlias = Callable[[str, Sequence[bytes]], Awaitable[Answer]]
@@ -83,13 +95,20 @@ Handle: TypeAlias = Callable[[str, Sequence[bytes]], Awaitable[Answer]]
 
 
 @attrs.define(eq=False)
-class _SharedPipeline:
-    """Single commands of several clients that leave as one pipeline, which costs far less."""
+class OrderedCall:
+    """A transaction of one client.
+
+    Attributes:
+        request: as the client would send it alone.
+        on_done: called when the outcome is known. Set it before `OrderedAccess.send`.
+        outcome: without an answer if a shared command has to be sent again.
+        steps: see `Call`.
+    """
 
     request: RunTransaction
-    commands: list[Words]
-    is_done: trio.Event = attrs.field(factory=trio.Event)
+    on_done: Callable[[], object] = lambda: None
     outcome: TransactionOutcome | ClusterError | None = None
+    steps: list[Step] = attrs.Factory(list)
 
 
 @attrs.frozen
@@ -102,6 +121,8 @@ class OrderedAccess:
         publisher: passes messages on.
         redeliver: the pops whose elements may be put back: `kombu`, `all` or `none`.
         port_closed: set when this node stops, and refuses connections.
+        reads: how many keys its clients have found (True) and missed (False).
+        confirmed: the pops that the next `send` confirms.
     """
 
     node: NodeContext
@@ -109,78 +130,76 @@ class OrderedAccess:
     publisher: Publisher
     redeliver: str
     port_closed: trio.Event = attrs.field(factory=trio.Event, init=False)
-    _shared: dict[tuple[int, int, bool], _SharedPipeline] = attrs.field(factory=dict, init=False)
-    """The latest one for each database, protocol, and whether it writes."""
+    reads: Counter[bool] = attrs.field(factory=Counter, init=False)
+    confirmed: list[ConfirmPop] = attrs.field(factory=list, init=False)
+    _shared: dict[object, list[OrderedCall]] = attrs.field(factory=dict, init=False)
+    _open: dict[int, tuple[RunTransaction, float, list[OrderedCall]]] = attrs.field(
+        factory=dict, init=False
+    )
 
-    async def run(self, request: RunTransaction) -> TransactionOutcome:
-        """Execute a transaction; raises `ClusterError`."""
-        request.chain, request.trace = self.node.new_id(), ASKED_IN.get()
-        since = self.node.environment.now()
-        try:
-            return await ask(self.node, "ordered", request, inf)
-        finally:
-            self._add_steps(request, since)
+    def begin(self, request: RunTransaction, slot: object = None) -> OrderedCall:
+        """Gather a transaction. Single commands with equal slots share one, which costs less."""
+        call = OrderedCall(request)
+        self._shared.setdefault(slot or call, []).append(call)
+        return call
 
-    def _add_steps(self, request: RunTransaction, since: float) -> None:
-        if (blocked_s := request.blocked_s) and (call := RUNNING.get()):
-            call.blocked_s += blocked_s
-            add_steps([(since + blocked_s, "wait", "blocked", "", 0, blocked_s)])
-        node, chain = self.node.node_id, request.chain
-        attempt = since + blocked_s, "attempt", "Transaction", node, chain, 0.0
-        add_steps(
-            [attempt, (self.node.environment.now(), "answer", request.ending, node, chain, 0.0)]
-        )
+    def send(self) -> None:
+        """Pass all that is gathered to the actor `ordered`."""
+        if not (self.confirmed or self._shared):
+            return
+        messages, chains, node = list[Any](self.confirmed), [], self.node
+        for calls in self._shared.values():
+            request = _joined([each.request for each in calls]) if calls[1:] else calls[0].request
+            request.chain, request.trace = node.new_id(), ASKED_IN.get()
+            self._open[request.chain] = request, node.environment.now(), calls
+            messages.append(request)
+            chains.append(request.chain)
+        self.confirmed.clear()
+        self._shared.clear()
+        if not node.actor("ordered").hand_over(FromPort(messages)):
+            full = Overloaded("the mailbox of the actor `ordered` is full: nothing was done")
+            self.take(TransactionsEnded([(chain, full) for chain in chains]))
 
-    async def run_shared(
-        self, database: int, protocol: int, words: Words, *, is_write: bool
-    ) -> TransactionOutcome:
-        """Execute a command as a pipeline, with those that other clients send at the same moment.
+    def take(self, ended: TransactionsEnded) -> None:
+        """Pass outcomes to their calls."""
+        now, node = self.node.environment.now(), self.node.node_id
+        for chain, outcome in ended.outcomes or [(x, Timeout(_RESTARTED)) for x in self._open]:
+            if chain not in self._open:  # one of the two actors has restarted
+                continue
+            request, since, calls = self._open.pop(chain)
+            steps = [
+                (since + request.blocked_s, "attempt", "Transaction", node, chain, 0.0),
+                (now, "answer", request.ending, node, chain, 0.0),
+            ]
+            is_done = isinstance(outcome, TransactionOutcome) and outcome.ending is Ending.DONE
+            answers = outcome.answers if is_done else ()  # type: ignore[union-attr]
+            self._count_reads(request.transaction.commands, answers)
+            has_lost_one = isinstance(outcome, Unavailable) and not request.is_there()
+            for at, call in enumerate(calls):
+                call.outcome, call.steps = outcome, steps
+                if calls[1:] and (is_done or (has_lost_one and call.request.is_there())):
+                    call.outcome = TransactionOutcome(Ending.DONE, answers[at : at + 1])
+                call.on_done()
 
-        The outcome has no answer if it has to be sent again. Raises `ClusterError`.
-        """
-        slot = database, protocol, is_write
-        shared = self._shared.get(slot)
-        if shared is None or shared.request.is_taken or len(shared.commands) >= SHARED_MAX:
-            commands, at = [words], 0
-            pipeline = Transaction(commands, TransactionKind.PIPELINE, protocol)
-            shared = self._shared[slot] = _SharedPipeline(
-                RunTransaction(database, pipeline), commands
-            )
-            try:
-                shared.outcome = await self.run(shared.request)
-            except ClusterError as error:
-                shared.outcome = error
-            finally:
-                shared.request.is_taken = True
-                shared.is_done.set()
-        else:
-            at, since = len(shared.commands), self.node.environment.now()
-            shared.commands.append(words)
-            await shared.is_done.wait()
-            self._add_steps(shared.request, since)
-        outcome = shared.outcome or Timeout(_INTERRUPTED)
-        if isinstance(outcome, ClusterError):
-            raise outcome
-        if outcome.ending is Ending.DONE:
-            return TransactionOutcome(Ending.DONE, outcome.answers[at : at + 1])
-        return outcome
+    def _count_reads(self, commands: Sequence[Words], answers: Sequence[bytes]) -> None:
+        for words, answer in zip(commands, answers, strict=False):
+            name = b"" if answer.startswith(b"-") else words[0].lower()
+            if name in _WHOLE_READS:
+                self.reads[not answer.startswith(_MISSES)] += 1
+            elif name == b"mget" and isinstance(values := decoded(answer), list):
+                self.reads.update(each is not None for each in values)
 
     async def used(self) -> list[int]:
         """The databases that have ever been used; raises `ClusterError`."""
         return await ask(self.node, "ordered", ListDatabases(), inf)
-
-    def blocked(self) -> int:
-        """How many clients of this node wait in a pop."""
-        family = self.node.registry.find("hypercache_dist_ordered_blocked")
-        series: Any = None if family is None else family.labels()
-        return int(series.value) if series else 0
 
     async def flush_all(self, identity: Identity, but: int | None = None) -> None:
         """Empty all ordered databases, or all but one, as far as an identity may."""
         flush = Transaction([[b"flushdb"]], key_prefixes=identity.key_prefixes)
         for database in await self.used():
             if database != but and identity.within(prefix_of(database)):
-                (answer,) = (await self.run(RunTransaction(database, flush))).answers
+                request = RunTransaction(database, flush)
+                (answer,) = (await ask(self.node, "ordered", request, inf)).answers
                 if answer != encoded(OK):
                     raise Timeout(str(decoded(answer)))
 
@@ -190,22 +209,36 @@ class OrderedCommands:
 
     Args:
         access: of the node.
-        client: its database, protocol and identity.
+        running: has the client, with its database, protocol and identity.
         is_there: returns whether the client has not closed its connection.
+        refusal: returns why the client may not execute a command; None if it may.
 
     Attributes:
         waiting: the commands that have arrived together, until `run_waiting`.
+        begun: a finished call of `begin_lone`, which stands for the next transaction.
+        watched: the token of each key that it watches.
     """
 
     def __init__(
-        self, access: OrderedAccess, client: RespClient, is_there: Callable[[], bool]
+        self,
+        access: OrderedAccess,
+        running: RunningCall,
+        is_there: Callable[[], bool],
+        refusal: Callable[[RedisCommand, Words], Problem | None],
     ) -> None:
         self._access: Final = access
-        self._client: Final = client
+        self._running: Final = running
+        self._client: Final = running.client
+        self._refusal: Final = refusal
         self._is_there: Final = is_there
         self.waiting: list[Words] = []
+        self.begun: OrderedCall | None = None
+        self._was_allowed = True
+        """Whether the client still had the right to its pop at the last look."""
+        self._has_written = self._is_sent_again = False
+        """Whether earlier commands of the present pipeline have written, or got `SEND_AGAIN`."""
         self._waiting_bytes = 0
-        self._watched: dict[bytes, bytes] = {}
+        self.watched: dict[bytes, bytes] = {}
         self._watched_in = 0
         self._popped: ConfirmPop | None = None
         self._may_record_here = False
@@ -223,8 +256,12 @@ class OrderedCommands:
     def moves_on(self, *, pops: bool = False) -> None:
         """Note that the client has sent more commands, so that it has read earlier answers."""
         if self._popped is not None and (pops or not self._may_record_here):
-            self._access.node.actor("ordered").tell(self._popped)
+            self._access.confirmed.append(self._popped)
             self._popped = None
+
+    def end_pipeline(self) -> None:
+        """Note that all commands that have arrived together are answered."""
+        self._has_written = self._is_sent_again = False
 
     def close(self) -> None:
         """Note that the connection has ended."""
@@ -232,46 +269,65 @@ class OrderedCommands:
             self._access.node.actor("ordered").tell(AbandonPop(popped.database, popped.ticket))
             self._popped = None
 
-    def _transaction(
+    def _request(
         self, commands: Sequence[Words], kind: TransactionKind, **more: Any
     ) -> RunTransaction:
-        client = self._client
+        client, access = self._client, self._access
         prefixes = client.identity.key_prefixes
-        transaction = Transaction(commands, kind, client.protocol, key_prefixes=prefixes, **more)
-        return RunTransaction(client.database, transaction)
+        more.setdefault("protocol", client.protocol)
+        transaction = Transaction(commands, kind, key_prefixes=prefixes, **more)
+        is_lone = kind is TransactionKind.PIPELINE and len(commands) == 1
+        is_rpop = is_lone and commands[0][0].lower() == b"rpop" and not commands[0][2:]
+        if is_rpop or kind is TransactionKind.POP:  # it may have to be confirmed
+            transaction.ticket = int.from_bytes(access.node.environment.entropy(_TICKET_BYTES)) | 1
+            transaction.redelivers_tasks = access.redeliver != "none"
+            self.moves_on(pops=True)
+        return RunTransaction(client.database, transaction, is_there=self._is_there)
 
-    async def _run(self, request: RunTransaction) -> TransactionOutcome:
-        """Execute a transaction. At a node that stops, end the connection without an answer.
+    async def _run(
+        self, make: Callable[..., RunTransaction], *arguments: Any, **more: Any
+    ) -> TransactionOutcome:
+        """Make a request, unless it is `begun`, and wait for its outcome. Raises `CommandError`.
 
-        Clients then go to another node, whereas an error would end a worker of Celery.
+        At a node that stops, end the connection without an answer, so that the client moves.
         """
-        transaction, access = request.transaction, self._access
-        try:
-            if not ASKED_IN.get() and (command := _shareable(transaction)):
-                (words,), protocol = transaction.commands, transaction.protocol
-                return await access.run_shared(
-                    request.database, protocol, words, is_write=command.is_write
-                )
-            return await access.run(request)
-        except ClusterError as error:
-            if tag := recorded_by(transaction):  # it may not have reached the database
-                access.node.actor("ordered").tell_control(RecordFailed(request.database, tag))
-            if not isinstance(error, Draining):
-                raise
+        access, call, self.begun = self._access, self.begun, None
+        if self._is_sent_again:
+            raise CommandError(f"{SEND_AGAIN}an earlier command has failed: nothing was done")
+        if call is None:
+            try:
+                call, is_done = access.begin(make(*arguments, **more)), trio.Event()
+            except ClusterError as error:  # its identity has ended
+                raise CommandError(problem_of(error)) from None
+            call.on_done = is_done.set
+            access.send()
+            await is_done.wait()
+        add_steps(*self._note(call))
+        outcome, transaction = call.outcome, call.request.transaction
+        if isinstance(outcome, TransactionOutcome):
+            self._has_written |= bool(outcome.answers) and transaction.may_write
+            return outcome
+        assert outcome is not None, "the call is done"
+        if tag := recorded_by(transaction):  # it may not have reached the database
+            access.node.actor("ordered").tell_control(RecordFailed(call.request.database, tag))
+        if isinstance(outcome, Draining):
             await access.port_closed.wait()
-            raise trio.ClosedResourceError from error
+            raise trio.ClosedResourceError from outcome
+        problem = problem_of(outcome)
+        if not self._has_written and _may_be_repeated(transaction, outcome):
+            problem, self._is_sent_again = Problem(SEND_AGAIN + problem.partition(" ")[2]), True
+        self._has_written |= isinstance(outcome, Timeout)
+        raise CommandError(problem)
 
-    async def _run_pop(self, request: RunTransaction) -> TransactionOutcome:
-        """The same for a pop, which may have to be confirmed."""
-        access, pop = self._access, request.transaction
-        pop.ticket = int.from_bytes(access.node.environment.entropy(_TICKET_BYTES)) | 1
-        pop.redelivers_tasks = access.redeliver != "none"
-        self.moves_on(pops=True)
-        outcome = await self._run(request)
-        if outcome.ending is Ending.HELD:
+    def _note(self, call: OrderedCall) -> list[list[Step]]:
+        """Take note of a finished call; returns its steps."""
+        request, pop = call.request, call.request.transaction
+        if isinstance(call.outcome, TransactionOutcome) and call.outcome.ending is Ending.HELD:
             self._popped = ConfirmPop(request.database, pop.ticket)
             self._may_record_here = pop.kind is TransactionKind.PIPELINE
-        return outcome
+        self._running.blocked_s += request.blocked_s
+        waited = call.steps[0][0], "wait", "blocked", "", 0, request.blocked_s
+        return [[waited], call.steps] if request.blocked_s else [call.steps]
 
     async def prepared(self, command: RedisCommand, words: Words) -> Words:
         """A command as the leader gets it: a script with its source. Raises `CommandError`."""
@@ -287,18 +343,54 @@ class OrderedCommands:
         answers, messages = [*outcome.answers], outcome.messages
         if not messages:
             return answers
-        pairs, problem = zip(messages[::2], messages[1::2], strict=True), b""
-        try:
-            counts = [await self._access.publisher.publish(*pair) for pair in pairs]
-        except ClusterError as error:
-            problem = encoded(Problem(f"ERR it was executed, but messages may be lost: {error}"))
+        pairs = [*zip(messages[::2], messages[1::2], strict=True)]
+        counts: list[Any] = await self._access.publisher.publish_all(pairs)
+        error = next((each for each in counts if isinstance(each, ClusterError)), None)
         for at, (words, answer) in enumerate(zip(commands, outcome.answers, strict=False)):
             name = words[0].lower()
-            if problem and name in (b"eval", b"publish"):
-                answers[at] = problem
+            if error and name in (b"eval", b"publish"):
+                answers[at] = encoded(Problem(f"{_MESSAGES_LOST}: {error}"))
             elif name == b"publish" and isinstance(place := decoded(answer), int):
                 answers[at] = encoded(counts[place])
         return answers
+
+    # ------------------------------------------------------------------ lone commands
+
+    def begin_lone(self, commands: Sequence[Words]) -> OrderedCall | None:
+        """Begin one command on keys, or some between MULTI and EXEC; None: these are others."""
+        is_whole = commands[0] in _MULTI and commands[-1] in _EXEC
+        inner, command = commands[1:-1] if is_whole else commands, None
+        for words in inner if is_whole or len(inner) == 1 else ():
+            command = command_of(words)
+            if not (command and command.first and runs(command) and command.takes(len(words))):
+                return None
+        if command is None:
+            return None
+        self.moves_on()
+        if is_whole:
+            return self._access.begin(self._request(inner, TransactionKind.WHOLE))
+        if "blocking" in command.flags:
+            try:
+                return self._access.begin(self._pop_request(command, inner[0], 0.0))
+            except CommandError:  # the connection answers with it
+                return None
+        request = self._request(inner, TransactionKind.PIPELINE)
+        own = request.transaction
+        slot = request.database, own.protocol, own.key_prefixes, own.ticket, command.is_write
+        return self._access.begin(request, slot)
+
+    def end_lone(self, call: OrderedCall) -> list[bytes]:
+        """The answers to such a call; none if it is left to the connection as `begun`."""
+        outcome = call.outcome
+        is_done = isinstance(outcome, TransactionOutcome) and outcome.ending in _SUCCEEDED
+        answers = [*outcome.answers] if is_done else []  # type: ignore[union-attr]
+        if not 0 < sum(map(len, answers)) < LARGE_BYTES:
+            self.begun = call
+            return []
+        self._running.steps += self._note(call)
+        if call.request.transaction.kind is not TransactionKind.WHOLE:
+            return answers
+        return [b"+OK\r\n" + b"+QUEUED\r\n" * len(answers) + b"*%d\r\n" % len(answers), *answers]
 
     # ------------------------------------------------------------------ pipelines
 
@@ -313,54 +405,45 @@ class OrderedCommands:
         """Execute the first commands that wait; returns their answers, which may be none yet."""
         commands = self.waiting
         try:
-            request = self._transaction(commands, TransactionKind.PIPELINE)
-            is_rpop = len(commands) == 1 and commands[0][0].lower() == b"rpop"
-            outcome = await (self._run_pop if is_rpop and not commands[0][2:] else self._run)(
-                request
-            )
+            outcome = await self._run(self._request, commands, TransactionKind.PIPELINE)
             answers = await self._answers_of(commands, outcome)
             if outcome.ending is not Ending.DONE:
                 answers *= len(commands)
-        except ClusterError as error:
-            answers = [encoded(problem_of(error))] * len(commands)
+        except CommandError as error:
+            answers = [encoded(error.problem)] * len(commands)
         self.waiting, self._waiting_bytes = commands[len(answers) :], 0
         return answers
 
     # ------------------------------------------------------------------ pops that block
 
-    async def pop(
-        self, command: RedisCommand, words: Words, is_allowed: Callable[[], bool]
-    ) -> bytes:
-        """Execute a blocking command; returns its answer, or nothing if the client has left."""
-        access, was_allowed = self._access, True
-
+    def _pop_request(self, command: RedisCommand, words: Words, waited_s: float) -> RunTransaction:
         def is_there() -> bool:
-            nonlocal was_allowed
-            was_allowed = is_allowed()
-            return was_allowed and self._is_there()
+            self._was_allowed = not self._refusal(command, words)
+            return self._was_allowed and self._is_there()
 
+        (keys, seconds), redeliver = wait_of(command, words), self._access.redeliver
+        is_kombu = redeliver == "kombu" and any(KOMBU_MARK in key for key in keys)
+        redelivers = command.word in PUSHES and (is_kombu or redeliver == "all")
+        kind = TransactionKind.POP if keys else TransactionKind.WHOLE
+        request, self._was_allowed = self._request([words], kind, redelivers=redelivers), True
+        request.blocks_s, request.is_there = max(0.0, (seconds or inf) - waited_s), is_there
+        return request
+
+    async def pop(self, command: RedisCommand, words: Words) -> bytes:
+        """Execute a blocking command; returns its answer, or nothing if the client has left."""
+        before_s = self._running.blocked_s
         try:
-            keys, seconds = wait_of(command, words)
             words = await self._from_last_entries(words) if command.name == "xread" else words
-            is_kombu = access.redeliver == "kombu" and any(KOMBU_MARK in key for key in keys)
-            redelivers = command.word in PUSHES and (is_kombu or access.redeliver == "all")
-            kind = TransactionKind.POP if keys else TransactionKind.WHOLE
-            blocks_s = seconds or inf
-            until = trio.current_time() + blocks_s
             while True:
-                request = self._transaction([words], kind, redelivers=redelivers)
-                request.blocks_s, request.is_there, was_allowed = blocks_s, is_there, True
-                outcome = await self._run_pop(request)
-                if outcome.ending is not Ending.BLOCKED or was_allowed:
+                waited_s = self._running.blocked_s - before_s
+                outcome = await self._run(self._pop_request, command, words, waited_s)
+                if outcome.ending is not Ending.BLOCKED or self._was_allowed:
                     break
                 await self._client.reauthenticate()  # the answer of a verifier may have expired
-                if not is_allowed():
+                if self._refusal(command, words):
                     break
-                blocks_s = max(0.0, until - trio.current_time())
         except CommandError as error:
             return encoded(error.problem)
-        except ClusterError as error:
-            return encoded(problem_of(error))
         self._client.is_leaving |= outcome.ending is Ending.BLOCKED
         return b"".join(outcome.answers)
 
@@ -369,12 +452,8 @@ class OrderedCommands:
         read = read_in(words[1:])
         if b"$" not in read.ids or read.block_ms is None:
             return words
-        request = self._transaction(
-            [[b"xrevrange", key, b"+", b"-", b"count", b"1"] for key in read.keys],
-            TransactionKind.WHOLE,
-        )
-        request.transaction.protocol = RESP3
-        outcome = await self._run(request)
+        lasts = [[b"xrevrange", key, b"+", b"-", b"count", b"1"] for key in read.keys]
+        outcome = await self._run(self._request, lasts, TransactionKind.WHOLE, protocol=RESP3)
         found: list[Any] = [*map(decoded, outcome.answers)]
         if problems := [each for each in found if isinstance(each, Problem)]:
             raise CommandError(problems[0])
@@ -389,42 +468,35 @@ class OrderedCommands:
     @property
     def watched_in(self) -> int | None:
         """The database in which the client watches keys; None: it watches none."""
-        return self._watched_in if self._watched else None
-
-    def unwatch(self) -> None:
-        """Forget the watched keys."""
-        self._watched = {}
+        return self._watched_in if self.watched else None
 
     async def watch(self, words: Words) -> Problem | None:
         """WATCH; returns the error if it fails."""
-        keys = [key for key in dict.fromkeys(words[1:]) if key not in self._watched]
+        keys = [key for key in dict.fromkeys(words[1:]) if key not in self.watched]
         if self.watched_in not in (None, self._client.database):
             return Problem(OTHER_DATABASE)
-        if len(self._watched) + len(keys) > WATCHED_MAX or max(map(len, words)) > KEY_BYTES_MAX:
-            return Problem(
-                f"ERR a client watches at most {WATCHED_MAX} keys of {KEY_BYTES_MAX} bytes here"
-            )
+        if max(map(len, words)) > KEY_BYTES_MAX:
+            return Problem(f"ERR a key has at most {KEY_BYTES_MAX} bytes here")
         try:
-            request = self._transaction([[b"watch", *keys]], TransactionKind.WATCH)
-            outcome = await self._run(request)
-        except ClusterError as error:
-            return problem_of(error)
+            outcome = await self._run(self._request, [[b"watch", *keys]], TransactionKind.WATCH)
+        except CommandError as error:
+            return error.problem
         if outcome.ending is not Ending.DONE:
             return Problem(decoded(outcome.answers[0]))
-        self._watched.update(zip(keys, outcome.answers, strict=True))
-        self._watched_in = request.database
+        self.watched.update(zip(keys, outcome.answers, strict=True))
+        self._watched_in = self._client.database
         return None
 
     async def execute(self, queue: Sequence[tuple[RedisCommand, Words]], handle: Handle) -> Answer:
         """EXEC. Commands that concern no key are executed after the commit."""
-        watched, self._watched = self._watched, {}
+        watched, self.watched = self.watched, {}
         has_scripts = any(kind_of(command.word) is SCRIPT for command, _ in queue)
         commands, early = await self._divided(queue, handle, has_scripts=has_scripts)
         try:
-            request = self._transaction(commands, TransactionKind.WHOLE, watched=watched)
-            outcome = await self._run(request)
-        except ClusterError as error:
-            return problem_of(error)
+            kind = TransactionKind.WHOLE
+            outcome = await self._run(self._request, commands, kind, watched=watched)
+        except CommandError as error:
+            return error.problem
         if outcome.ending is Ending.CHANGED:
             return NO_LIST
         if outcome.ending is not Ending.DONE:
@@ -442,6 +514,8 @@ class OrderedCommands:
             else:
                 answer = encoded(await handle(command.name, words[1:]), self._client.protocol)
             answers.add_written(answer)
+            if not (at + 1) % PIPELINE_COMMANDS_MAX:
+                await trio.lowlevel.checkpoint()
         return answers
 
     async def _divided(
@@ -463,14 +537,27 @@ class OrderedCommands:
                 early[at] = await handle(command.name, words[1:])
             elif command.name == "unwatch":
                 early[at] = OK
+            if not (at + 1) % PIPELINE_COMMANDS_MAX:
+                await trio.lowlevel.checkpoint()
         return commands, early
 
 
-def _shareable(transaction: Transaction) -> RedisCommand | None:
-    """The only command of a pipeline, if it is small, and has keys that need no check."""
-    if transaction.kind is not TransactionKind.PIPELINE or len(transaction.commands) > 1:
-        return None
-    command = command_of(transaction.commands[0])
-    is_plain = not transaction.key_prefixes and transaction.size_bytes <= SHARED_BYTES_MAX
-    is_plain &= not transaction.redelivers_tasks
-    return command if is_plain and command is not None and command.first else None
+def _joined(requests: Sequence[RunTransaction]) -> RunTransaction:
+    """One pipeline of the single commands of several clients."""
+    first, commands = requests[0], [each.transaction.commands[0] for each in requests]
+    pipeline = attrs.evolve(first.transaction, commands=commands)
+    return RunTransaction(
+        first.database, pipeline, inf, lambda: all(x.is_there() for x in requests)
+    )
+
+
+def _may_be_repeated(transaction: Transaction, error: ClusterError) -> bool:
+    """Whether nothing was done, or it is a pop, or a second execution would store the same."""
+    if not isinstance(error, Timeout):
+        return isinstance(error, Unavailable | Overloaded)
+    return transaction.kind is TransactionKind.POP or all(
+        kind_of(command.word, words, 3) is REPLACE
+        or (command.word in _REPEATABLE and b"incr" not in map(bytes.lower, words[2:6]))
+        for words in transaction.commands
+        if (command := command_of(words)) and command.is_write
+    )

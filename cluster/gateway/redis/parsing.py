@@ -1,10 +1,9 @@
 """Splits the bytes that a client sends into commands, and refuses what Redis refuses.
 
 A command is a list of bulk strings, or a line of words that a person has typed (an inline command).
-hiredis reads the lists. But it was made for clients: it accepts strings of any length, and numbers
-and lists as parts of a command. So this module checks lengths and types before it passes a command
-to hiredis. Small commands are the exception: hiredis reads some kilobytes of them at once, and its
-result counts if they turn out to be written exactly as clients write them.
+hiredis reads some kilobytes of small commands at once. But it was made for clients: it accepts
+strings of any length, and numbers and lists as parts of a command. So its result counts only if the
+commands turn out to be written exactly as clients write them. This module reads all others itself.
 """
 
 import re
@@ -13,17 +12,19 @@ from typing import Final
 
 import attrs
 
+from cluster.core.redis.answers import Problem
 from cluster.errors import ConfigError
+from cluster.gateway.access.buffer_limit import KEPT_BYTES_MAX, KEPT_VALUES_MAX
 
 LINE_BYTES_MAX: Final = 64 * 1024
 """Longest inline command, and longest line that contains a length."""
-WORDS_MAX: Final = 1024 * 1024
+LENGTH_MAX: Final = 512 << 20
+"""A larger number of words or bytes is malformed."""
+WORD_BYTES: Final = 48
+"""Memory that a word takes beside its bytes."""
 UNKNOWN_WORDS_MAX: Final = 10
 UNKNOWN_BYTES_MAX: Final = 16 * 1024
 """Limits of a client that has not authenticated yet: words of a command, and bytes of each."""
-REQUEST_BYTES_MAX: Final = 64 * 1024 * 1024
-"""Least limit for a whole command. It is higher where 64 of the largest values need more."""
-VALUES_MAX: Final = 64
 WORDS_AT_ONCE: Final = 500
 """Words that are read before other tasks run."""
 AT_ONCE_BYTES_MAX: Final = 8 * 1024
@@ -36,12 +37,31 @@ _LONG_LIST: Final = re.compile(rb"[*~>|][0-9]{4,}\r")
 """hiredis makes room for all items of a list when it reads their number, which can take seconds."""
 _LIST: Final = ord("*")
 _STRING: Final = ord("$")
-_ESCAPES: Final = {ord("n"): 10, ord("r"): 13, ord("t"): 9, ord("b"): 8, ord("a"): 7}
+_WORD: Final = re.compile(
+    rb"""\s*+([^\s"']*+)(?:"((?:\\.|[^"\\])*)"|'((?:\\.|[^'\\])*)')?(?!\S)""", re.DOTALL
+)
+"""A word of an inline command: a bare part, and then one in double or single quotes."""
+_ESCAPE: Final = re.compile(rb"\\(?:x([0-9a-fA-F]{2})|(.))", re.DOTALL)
+_ESCAPES: Final = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"b": b"\b", b"a": b"\a"}
 
 
 def bytes_max(value_max: int) -> int:
-    """Most bytes of a command, or of all those in a transaction."""
-    return max(REQUEST_BYTES_MAX, VALUES_MAX * value_max)
+    """Most bytes that one command or answer takes of the room of `KeptBytes`."""
+    return max(KEPT_BYTES_MAX, KEPT_VALUES_MAX * value_max)
+
+
+def exceeds(what: str, request_max: int) -> Problem:
+    """The error for something that needs too much memory."""
+    return Problem(f"ERR {what} may take at most {request_max} bytes here (--resp-request-max)")
+
+
+class TooLarge(list[bytes]):
+    """Stands for a command that was skipped; it has the name of that, and its answer."""
+
+    def __init__(self, words: list[bytes], problem: Problem) -> None:
+        super().__init__([b""])
+        self.name: Final = b"".join(words[:1]).lower().decode("latin-1")
+        self.problem: Final = problem
 
 
 class MalformedError(Exception):
@@ -80,12 +100,13 @@ class RequestParser:
 
     Args:
         value_max: most bytes of one word.
+        request_max: most memory of one command.
 
     Attributes:
         is_known: whether the client has authenticated, or need not.
     """
 
-    def __init__(self, value_max: int) -> None:
+    def __init__(self, value_max: int, request_max: int) -> None:
         import hiredis  # noqa: PLC0415 - an extra, and `check_parser` has found it
 
         self.is_known = False
@@ -94,16 +115,14 @@ class RequestParser:
         self._write: Final = hiredis.pack_command
         self._reader = self._new_reader()
         self._value_max: Final = value_max
-        self._bytes_max: Final = bytes_max(value_max)
+        self._bytes_max: Final = request_max
         self._at_once_max: Final = min(AT_ONCE_BYTES_MAX, value_max)
         self._buffer: Final = bytearray()
-        """The received part of an incomplete command, without the part that the reader has
-        taken.
-        """
-        self._passed = 0
-        """Bytes of the command that the reader has."""
-        self._at = 0
-        """The position in the buffer of the next line that contains a length."""
+        self._command: list[bytes] = []
+        self._command_bytes = 0
+        """The whole words of an incomplete command, and its memory with the next one."""
+        self._due = 0
+        """Bytes of the next word and its line end; 0: its length is not read yet."""
         self._words: int | None = None
         """Words of the command that were not seen yet; None: it has not begun."""
         self._left = 0
@@ -178,85 +197,73 @@ class RequestParser:
         """Bytes that a command needs which has arrived in part; 0 if there is none."""
         if self._words is None:
             return len(self._buffer)
-        return self._passed + max(self._at, len(self._buffer))
+        return 1 if isinstance(self._command, TooLarge) else max(1, self._command_bytes)
 
     # ------------------------------------------------------------------ lists
 
     def _list(self) -> list[bytes] | None:
         """Take a command from the buffer; None if it is not whole yet, or others have to run."""
-        buffer = self._buffer
         if self._words is None:
-            count = self._length(0, "multibulk")
+            count = self._length("multibulk", UNKNOWN_WORDS_MAX)
             if count is None:
                 return None
-            if count > WORDS_MAX:
-                raise MalformedError("invalid multibulk length")
-            if not self.is_known and count > UNKNOWN_WORDS_MAX:
-                raise MalformedError("unauthenticated multibulk length")
-            if count <= 0:  # a list without words is no command
-                del buffer[: self._at]
-                self._at = 0
-                return []
-            self._words = count
+            self._words = max(0, count)  # a list without words is no command
         while self._words:
-            if self._at >= len(buffer) or self._left <= 0:
-                self._pass()
+            if self._left <= 0 or not (self._due or self._begin_word()) or not self._end_word():
                 return None
-            if buffer[self._at] != _STRING:
-                raise MalformedError(f"expected '$', got '{chr(buffer[self._at])}'")
-            if not self._word():
-                return None
-        return self._pass()
+            self._words -= 1
+            self._left -= 1
+        command, self._command, self._command_bytes, self._words = self._command, [], 0, None
+        return command
 
-    def _word(self) -> bool:
-        """Pass over a word, which may not have arrived; False if not even its length has."""
-        start = self._at
-        length = self._length(start, "bulk")
+    def _begin_word(self) -> bool:
+        """Read the length of a word; False if it has not arrived."""
+        if self._buffer and self._buffer[0] != _STRING:
+            raise MalformedError(f"expected '$', got '{chr(self._buffer[0])}'")
+        length = self._length("bulk", UNKNOWN_BYTES_MAX)
         if length is None:
-            self._at = start
             return False
         if length < 0:
             raise MalformedError("invalid bulk length")
+        self._due = length + len(_END)
+        self._command_bytes += length + WORD_BYTES
+        if isinstance(self._command, TooLarge):
+            return True
         if length > self._value_max:
-            why = f"a value has at most {self._value_max} bytes here (--value-max)"
-            raise MalformedError(f"invalid bulk length: {why}")
-        if not self.is_known and length > UNKNOWN_BYTES_MAX:
-            raise MalformedError("unauthenticated bulk length")
-        self._at += length + len(_END)
-        assert self._words, "a word is expected"
-        self._words -= 1
-        self._left -= 1
-        if self._passed + self._at > self._bytes_max:
-            raise MalformedError(f"a command has at most {self._bytes_max} bytes here")
+            why = (
+                f"ERR a value has at most {self._value_max} bytes here (--value-max), not {length}"
+            )
+            self._command = TooLarge(self._command, Problem(why))
+        elif self._command_bytes > self._bytes_max:
+            self._command = TooLarge(self._command, exceeds("a command", self._bytes_max))
         return True
 
-    def _length(self, at: int, kind: str) -> int | None:
-        """Read the number in a line, and go to the next one; None if the line is not whole."""
-        end = self._buffer.find(_END, at, at + LINE_BYTES_MAX)
+    def _end_word(self) -> bool:
+        """Take a word from the buffer, or skip it; False if it is not whole yet."""
+        size_bytes = min(self._due, len(self._buffer))
+        if not isinstance(self._command, TooLarge):
+            if size_bytes < self._due:
+                return False
+            self._command.append(bytes(self._buffer[: size_bytes - len(_END)]))
+        del self._buffer[:size_bytes]
+        self._due -= size_bytes
+        return not self._due
+
+    def _length(self, kind: str, unknown_max: int) -> int | None:
+        """Take a line with a number from the buffer; None if it is not whole."""
+        end = self._buffer.find(_END, 0, LINE_BYTES_MAX)
         if end < 0:
-            if len(self._buffer) - at >= LINE_BYTES_MAX:
+            if len(self._buffer) >= LINE_BYTES_MAX:
                 name = "mbulk" if kind == "multibulk" else kind
                 raise MalformedError(f"too big {name} count string")
             return None
-        self._at = end + len(_END)
-        text = bytes(self._buffer[at + 1 : end])
-        if not _LENGTH.fullmatch(text):
+        text = self._buffer[1:end]
+        del self._buffer[: end + len(_END)]
+        if not _LENGTH.fullmatch(text) or (length := int(text)) > LENGTH_MAX:
             raise MalformedError(f"invalid {kind} length")
-        return int(text)
-
-    def _pass(self) -> list[bytes] | None:
-        """Pass the checked bytes to hiredis; returns the command if it is complete."""
-        end = min(self._at, len(self._buffer))
-        self._reader.feed(bytes(self._buffer[:end]))
-        del self._buffer[:end]
-        self._at -= end
-        self._passed += end
-        command = self._reader.gets()
-        if command is False:
-            return None
-        self._words, self._passed = None, 0
-        whole: list[bytes] = command
-        return whole
+        if not self.is_known and length > unknown_max:
+            raise MalformedError(f"unauthenticated {kind} length")
+        return length
 
     # ------------------------------------------------------------------ lines
 
@@ -279,50 +286,15 @@ def words_of(line: bytes) -> list[bytes]:
     Raises:
         MalformedError: a quote is not closed, or a word follows it without a blank.
     """
-    words: list[bytes] = []
-    at = 0
-    while True:
-        while at < len(line) and line[at : at + 1].isspace():
-            at += 1
-        if at == len(line):
-            return words
-        word = bytearray()
-        while at < len(line) and not line[at : at + 1].isspace():
-            if line[at : at + 1] in (b'"', b"'"):
-                at = _quoted(line, at, word)
-            else:
-                word.append(line[at])
-                at += 1
-        words.append(bytes(word))
+    words, at, end = list[bytes](), 0, len(line.rstrip())
+    while at < end:
+        if (word := _WORD.match(line, at)) is None:
+            raise MalformedError("unbalanced quotes in request")
+        (bare, double, single), at = word.groups(b""), word.end()
+        words.append(bare + _ESCAPE.sub(_unescaped, double) + single.replace(b"\\'", b"'"))
+    return words
 
 
-def _quoted(line: bytes, at: int, word: bytearray) -> int:
-    """Add a quoted part to a word; returns the position after the quotes."""
-    quote = line[at]
-    at += 1
-    while at < len(line) and line[at] != quote:
-        if line[at] == ord("\\") and at + 1 < len(line):
-            at = _escaped(line, at + 1, word, is_double=quote == ord('"'))
-        else:
-            word.append(line[at])
-            at += 1
-    after = line[at + 1 : at + 2]
-    if at >= len(line) or (after and not after.isspace()):
-        raise MalformedError("unbalanced quotes in request")
-    return at + 1
-
-
-def _escaped(line: bytes, at: int, word: bytearray, *, is_double: bool) -> int:
-    """Add an escaped character to a word; returns the position after it."""
-    if not is_double:  # only a quote can be escaped there
-        word += b"'" if line[at] == ord("'") else line[at - 1 : at + 1]
-        return at + 1
-    if line[at] == ord("x"):
-        try:
-            word.append(int(line[at + 1 : at + 3], 16))
-        except ValueError:
-            word.append(line[at])
-            return at + 1
-        return at + 3
-    word.append(_ESCAPES.get(line[at], line[at]))
-    return at + 1
+def _unescaped(escape: re.Match[bytes]) -> bytes:
+    digits, char = escape.groups()
+    return bytes([int(digits, 16)]) if digits else _ESCAPES.get(char, char)

@@ -18,8 +18,6 @@ import trio
 
 from cluster.gateway.redis.port import RespStream
 
-ROOM_FACTOR: Final = 4
-"""The room of a node, as a multiple of the largest command."""
 RECEIVE_BYTES: Final = 64 * 1024
 LONG_BYTES: Final = RECEIVE_BYTES // 2
 """After this many bytes in one read, more are expected."""
@@ -74,7 +72,7 @@ class PipelineStream:
         is_known: Callable[[], bool],
         on_overrun: Callable[[], None],
     ) -> None:
-        self._stream: Final = stream
+        self.stream: Final = stream
         self._room: Final = room
         self._nursery: Final = nursery
         self._is_known: Final = is_known
@@ -91,18 +89,18 @@ class PipelineStream:
     @property
     def has_unsent(self) -> bool:
         """Whether bytes that `send_now` has accepted are still unsent."""
-        return self._stream.has_unsent
+        return self.stream.has_unsent
 
     def send_now(self, data: bytes) -> bool:
         """Accept all data if some can be sent at once; returns whether it was accepted."""
-        return self._stream.send_now(data)
+        return self.stream.send_now(data)
 
     async def send_all(self, data: bytes) -> None:
         """Send everything, and receive meanwhile."""
         self._sending_since = trio.current_time()
         self._start()
         try:
-            await self._stream.send_all(data)
+            await self.stream.send_all(data)
         finally:
             self._sending_since = inf
 
@@ -125,7 +123,7 @@ class PipelineStream:
         else:
             self._is_receiving = True
             try:
-                data = await self._stream.receive_some(RECEIVE_BYTES)
+                data = await self.stream.receive_some(RECEIVE_BYTES)
             finally:
                 self._is_receiving = False
         if len(data) >= LONG_BYTES or self._sending_since < inf:
@@ -139,7 +137,7 @@ class PipelineStream:
         if self._ahead is not None or self._error is not None:
             return b""
         try:
-            data = self._stream.receive_now(RECEIVE_BYTES) or b""
+            data = self.stream.receive_now(RECEIVE_BYTES) or b""
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
             self._error = error
             return b""
@@ -154,7 +152,7 @@ class PipelineStream:
         """
         try:
             while self._ahead is None and self._error is None:
-                data = self._stream.receive_now(RECEIVE_BYTES)
+                data = self.stream.receive_now(RECEIVE_BYTES)
                 if not data:
                     return data is None
                 self._chunks.append(data)
@@ -169,7 +167,7 @@ class PipelineStream:
     @property
     def is_idle(self) -> bool:
         """Whether nothing is received ahead, so that another task may read the stream."""
-        is_held = self._chunks or self._stream.has_buffered
+        is_held = self._chunks or self.stream.has_buffered
         return self._ahead is None and self._error is None and not is_held
 
     def _next_chunk(self) -> bytes:
@@ -210,7 +208,7 @@ class PipelineStream:
         try:
             with scope:
                 await trio.lowlevel.checkpoint_if_cancelled()
-                while data := await self._stream.receive_some(RECEIVE_BYTES):
+                while data := await self.stream.receive_some(RECEIVE_BYTES):
                     if self._error is None:
                         self._room.streams[self] = None
                         self._chunks.append(data)

@@ -6,7 +6,7 @@ Monitors show these answers, and programs decide by them. So what is not known i
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from cluster.config import Config
 from cluster.core.ordered.names import DATABASES as ORDERED_DATABASES
@@ -18,6 +18,7 @@ from cluster.core.redis.table import COMMANDS, SCRIPT, RedisCommand, kind_of, pl
 from cluster.core.storage.record import expiry_of, is_visible
 from cluster.core.telemetry.calls import SLOW_S
 from cluster.core.telemetry.history import total_of
+from cluster.core.values import hash_of
 from cluster.errors import ClusterError
 from cluster.gateway.redis.client import RespClient
 from cluster.gateway.redis.command_log import SLOWLOG_MAX, CommandLog
@@ -25,7 +26,8 @@ from cluster.gateway.redis.keyspace import DATABASES, Keyspace, database_of
 from cluster.gateway.redis.records.store import RecordStore
 from cluster.net.addresses import parse_address
 from cluster.parsing.option_table import release
-from cluster.parsing.values import is_wildcard
+from cluster.services.asking import ask
+from cluster.services.messages.peers import STATE_ALIVE, GetMembers
 
 SETTINGS: Final[Mapping[str, str]] = {
     "databases": str(ORDERED_DATABASES.stop),
@@ -39,6 +41,8 @@ SETTINGS: Final[Mapping[str, str]] = {
 FEW_KEYS: Final = 1_000
 FEW_BYTES: Final = 4 << 20
 """INFO reads all keys if there are no more, and this node stores no more bytes."""
+SPREAD_S: Final = 0.3
+"""How long a sentinel waits for the status of another node, before it names its own."""
 
 _SENTINEL: Final = {
     "masters": 0,
@@ -70,11 +74,14 @@ class Reports:
         log: records the commands at this node.
         uptime_s: how long the node has run.
         settings: the options of the node as CONFIG GET names them; see `settings_of`.
-        master: the name that SENTINEL knows, and the address of this port.
+        master: the name that SENTINEL knows, and the address at which clients reach this port.
+        spreads: see `--resp-spread`.
 
     Attributes:
         clients: returns how many clients are connected.
         listed: returns these clients.
+        kill: closes the connection of one of them.
+        ordered_reads: see `OrderedAccess.reads`.
         connections: returns how many have connected so far.
         commands: that clients have sent so far.
     """
@@ -86,6 +93,8 @@ class Reports:
         uptime_s: Callable[[], float],
         settings: Mapping[str, str] | None = None,
         master: tuple[str, str] = ("", ""),
+        *,
+        spreads: bool = False,
     ) -> None:
         self._store: Final = store
         self._node_id: Final = log.node.node_id
@@ -93,8 +102,12 @@ class Reports:
         self._uptime_s: Final = uptime_s
         self._settings: Final = {**SETTINGS, **(settings or {})}
         self._master_name, self._address = master
+        self._spreads: Final = spreads
+        self._was_master = spreads
+        """Whether a sentinel may have sent clients here."""
+        self.kill: Callable[[RespClient], None] = lambda _: None
+        self.ordered_reads = Counter[bool]()
         self.clients: Callable[[], int] = lambda: 0
-        self.blocked: Callable[[], int] = lambda: 0
         self.listed: Callable[[], Iterable[RespClient]] = tuple
         self.connections: Callable[[], int] = lambda: 0
         self.commands = 0
@@ -141,12 +154,28 @@ class Reports:
             return Problem("ERR options of a node are set where it is started: see hypercache node")
         return wrong_subcommand("config", word, ("get", "resetstat"))
 
-    async def sentinel(self, arguments: Sequence[bytes]) -> Answer:
-        """Answer as a sentinel whose only master is this node.
+    async def _status_if_up(self, node: str, timeout_s: float | None = None) -> Any:
+        """A node's status, if it is ready and reaches a quorum for half of the keys; else None."""
+        try:
+            status = await self._store.ask("status", node, timeout_s=timeout_s)
+        except ClusterError:  # it does not take part now
+            return None
+        is_up = status["ready"] and 2 * status["partitions_without_quorum"] <= status["partitions"]
+        return status if is_up else None
 
-        That is down unless it is ready, and reaches a quorum for half of the keys or more.
-        A client asks its addresses in turn, so no node has to know the ports of the others.
-        """
+    async def is_master_no_longer(self) -> bool:
+        """Whether clients of sentinels may be connected here, and would be sent elsewhere now."""
+        return self._was_master and not await self._status_if_up(self._node_id)
+
+    async def _spread(self, remote: str) -> str:
+        """The Redis port of the node that a client's host belongs to; empty: that is not up."""
+        members = await ask(self.log.node, "peers", GetMembers(), self._store.timeout_s)
+        alive, host = [x.id for x in members if x.state == STATE_ALIVE], parse_address(remote)[0]
+        node = max(alive or [self._node_id], key=lambda each: hash_of(f"{each} {host}".encode()))
+        return str((await self._status_if_up(node, SPREAD_S) or {}).get("resp", ""))
+
+    async def sentinel(self, arguments: Sequence[bytes], remote: str) -> Answer:
+        """Answer a client as a sentinel. While this node is down, the client asks the next one."""
         word, *names = arguments
         what = word.lower().decode("latin-1")
         if _SENTINEL.get(what) != len(names):
@@ -157,14 +186,10 @@ class Reports:
             return NO_LIST if is_asked_where else Problem("ERR No such master with that name")
         if what in ("replicas", "sentinels", "slaves"):
             return []
-        host, port = parse_address(self._address)
-        try:
-            status = await self._store.ask("status", self._node_id)
-        except ClusterError:  # this node does not take part now
-            status = {"ready": False, "address": self._address}
-        if is_wildcard(self._address):
-            host = parse_address(status["address"])[0]
-        is_up = status["ready"] and 2 * status["partitions_without_quorum"] <= status["partitions"]
+        status, self._was_master = await self._status_if_up(self._node_id), True
+        is_up = status is not None
+        other = await self._spread(remote) if is_up and self._spreads else ""
+        host, port = parse_address(other or self._address)
         if what == "get-master-addr-by-name":
             return [host.encode(), b"%d" % port] if is_up else NO_LIST
         master: Answer = {
@@ -174,7 +199,7 @@ class Reports:
             b"flags": b"master" if is_up else b"s_down,master",
             b"role-reported": b"master",
             b"num-slaves": b"0",
-            b"num-other-sentinels": b"0",
+            b"num-other-sentinels": b"%d" % (status["members"] - 1 if is_up else 0),
             b"quorum": b"1",
         }
         return master if names else [master]
@@ -198,16 +223,17 @@ class Reports:
         """
         named = {word.lower() for word in arguments}
         wants_all = not named or not named.isdisjoint((b"default", b"all", b"everything"))
-        sections: dict[str, Callable[[], Awaitable[_Fields | None]]] = {
+        blocked = total_of(self.log.node.registry, "ordered_blocked")
+        sections: dict[str, _Fields | Callable[[], Awaitable[_Fields | None]]] = {
             "Server": lambda: self._server(version),
-            "Clients": self._of_clients,
-            "Memory": _nothing if keyspace is None else lambda: self._memory(database),
-            "Persistence": self._persistence,
-            "Stats": self._statistics,
-            "Replication": self._replication,
+            "Clients": {"connected_clients": self.clients(), "blocked_clients": blocked},
+            "Memory": {} if keyspace is None else lambda: self._memory(database),
+            "Persistence": {"loading": 0},
+            "Stats": {name: total - self._reset[name] for name, total in self._totals().items()},
+            "Replication": {"role": "master", "connected_slaves": 0},
             "Commandstats": self.log.commandstats,
-            "Cluster": self._cluster,
-            "Keyspace": _nothing
+            "Cluster": {"cluster_enabled": 0},
+            "Keyspace": {}
             if keyspace is None
             else lambda: self._keyspace(keyspace, wall_ms, is_named=b"keyspace" in named),
         }
@@ -215,8 +241,9 @@ class Reports:
             del sections["Commandstats"]
         lines: list[str] = []
         for name, section in sections.items():
-            is_wanted = wants_all or name.lower().encode() in named
-            if is_wanted and (fields := await section()) is not None:
+            if not (wants_all or name.lower().encode() in named):
+                continue
+            if (fields := await section() if callable(section) else section) is not None:
                 lines += [f"# {name}", *(f"{key}:{value}" for key, value in fields.items()), ""]
         return "\r\n".join(lines).encode()
 
@@ -232,9 +259,6 @@ class Reports:
             "uptime_in_days": uptime_s // 86_400,
         }
 
-    async def _of_clients(self) -> _Fields:
-        return {"connected_clients": self.clients(), "blocked_clients": self.blocked()}
-
     async def _memory(self, database: int) -> _Fields:
         """The memory that the records of this node need."""
         try:
@@ -249,27 +273,17 @@ class Reports:
             **({"maxmemory_policy": policy} if policy else {}),
         }
 
-    async def _statistics(self) -> _Fields:
-        return {name: total - self._reset[name] for name, total in self._totals().items()}
-
     def _totals(self) -> dict[str, int]:
         registry = self.log.node.registry
         return {
             "total_connections_received": self.connections(),
             "total_commands_processed": self.commands,
             "evicted_keys": total_of(registry, "evicted_total"),
-            "keyspace_hits": total_of(registry, "keys_read_total", "hit"),
-            "keyspace_misses": total_of(registry, "keys_read_total", "miss"),
+            "keyspace_hits": total_of(registry, "keys_read_total", "hit")
+            + self.ordered_reads[True],
+            "keyspace_misses": total_of(registry, "keys_read_total", "miss")
+            + self.ordered_reads[False],
         }
-
-    async def _persistence(self) -> _Fields:
-        return {"loading": 0}
-
-    async def _replication(self) -> _Fields:
-        return {"role": "master", "connected_slaves": 0}
-
-    async def _cluster(self) -> _Fields:
-        return {"cluster_enabled": 0}
 
     async def _keyspace(
         self, keyspace: Keyspace, wall_ms: int, *, is_named: bool
@@ -330,24 +344,10 @@ class Reports:
         return fields
 
 
-async def _nothing() -> _Fields:
-    return {}
-
-
 def _described(command: RedisCommand) -> Answer:
     """A command as COMMAND INFO shows it."""
-    places = (command.first, command.last, command.step)
-    groups = [f"@{command.group}"]
-    return [
-        command.name.encode(),
-        command.arity,
-        sorted(command.flags),
-        *places,
-        groups,
-        [],
-        [],
-        [],
-    ]
+    places, groups = (command.first, command.last, command.step), [f"@{command.group}"]
+    return [command.word, command.arity, sorted(command.flags), *places, groups, [], [], []]
 
 
 def _documented(command: RedisCommand) -> Answer:

@@ -37,6 +37,7 @@ async def test_status():
             "boot": 5,
             "address": "n1.example:7946",
             "http": "127.0.0.1:8946",
+            "resp": "",
             "cluster": "default",
             "release": release(),
             "protocol": 1,

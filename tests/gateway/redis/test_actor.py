@@ -1,5 +1,6 @@
 """The port for Redis clients, over real sockets: an error ends only its own connection."""
 
+import re
 import socket
 from contextlib import asynccontextmanager
 
@@ -40,7 +41,7 @@ VALUE_MAX = 1000
 
 
 @asynccontextmanager
-async def port(connections_max=10, certificates=None, identities=None):
+async def port(connections_max=10, certificates=None, identities=None, request_max=256 << 20):
     """Run a node with a Redis port and fake nodes behind it; yields a function that connects."""
     async with town_of("websocket", 1) as town:
         listener = (await open_resp("127.0.0.1:0"))[0]
@@ -65,6 +66,7 @@ async def port(connections_max=10, certificates=None, identities=None):
                     ordered=OrderedAccess(node.context, scripts, publisher, "none"),
                     reports=Reports(store, CommandLog(node.context), trio.current_time),
                     value_max=VALUE_MAX,
+                    request_max=request_max,
                     wall_ms=lambda: WALL_MS,
                 )
                 return RedisActor(
@@ -98,7 +100,7 @@ async def test_malformed_input_ends_its_connection_with_the_error_of_redis():
     async with port() as connect, await connect() as good:
         for data, error in (
             (b"*1\r\n:1\r\n", b"-ERR Protocol error: expected '$', got ':'\r\n"),
-            (b"*1\r\n$1001\r\n", b"-ERR Protocol error: invalid bulk length: a value has at most"),
+            (b"*1\r\n$2000000000\r\n", b"-ERR Protocol error: invalid bulk length"),
             (b'GET "a\r\n', b"-ERR Protocol error: unbalanced quotes in request\r\n"),
         ):
             async with await connect() as bad:
@@ -204,6 +206,28 @@ async def test_a_pipeline_is_answered_though_its_client_reads_only_at_the_end():
         assert await rest_of(stream) == answers + b"+OK\r\n"
 
 
+@pytest.mark.slow
+async def test_a_client_subscribes_while_it_reads_no_messages(monkeypatch):
+    """Celery subscribes to each result before it sends the task, and reads only at the end."""
+    made = []
+
+    async def prepare(publisher):
+        made.append(publisher.channels)
+
+    monkeypatch.setattr(Publisher, "prepare_to_listen", prepare)
+    async with port() as connect, await connect() as stream:
+        narrow(stream)
+        for name, size_bytes in ((b"a", 16 << 20), (b"b", 1), (b"c", 1)):
+            await stream.send_all(b"SUBSCRIBE %b\r\n" % name)
+            while not (made and made[0].deliver(name, bytes(size_bytes))):
+                await trio.lowlevel.checkpoint()
+        await stream.send_all(b"QUIT\r\n")
+        heard = re.findall(rb"[a-zOK]+", await rest_of(stream))
+        assert b" ".join(heard) == (
+            b"subscribe a message a subscribe b message b subscribe c message c OK"
+        )
+
+
 async def test_a_value_may_begin_like_tls():
     async with port() as connect, await connect() as stream:
         await stream.send_all(b"PING\r\n*2\r\n$4\r\nECHO\r\n$2\r\n")
@@ -214,12 +238,11 @@ async def test_a_value_may_begin_like_tls():
 
 @pytest.mark.slow
 async def test_a_pipeline_without_room_ends_with_the_reason(monkeypatch):
-    monkeypatch.setattr(actor, "bytes_max", lambda _: 100_000)
     monkeypatch.setattr(actor, "OVERRUN_S", 60.0)
     monkeypatch.setattr(actor, "LINGER_S", 60.0)
     monkeypatch.setattr(pipelines, "STUCK_S", 0.0)
     commands, answers = echoes(30_000)
-    async with port() as connect:
+    async with port(request_max=400_000) as connect:
         async with await connect() as stream:
             narrow(stream)
             await stream.send_all(commands)
@@ -247,8 +270,8 @@ async def test_a_large_command_takes_room_until_it_is_whole(monkeypatch):
 
 async def test_a_client_that_does_not_authenticate_in_time_is_disconnected(monkeypatch):
     async with port(identities=known()) as connect, await connect() as good:
-        await good.send_all(b"AUTH all\r\nPING\r\n")
-        assert await good.receive_some() == b"+OK\r\n+PONG\r\n"
+        await good.send_all(b"AUTH all\r\n")
+        assert await good.receive_some() == b"+OK\r\n"
         monkeypatch.setattr(actor, "UNKNOWN_S", 0.0)
         async with await connect() as stranger:
             assert await rest_of(stranger) == b""

@@ -417,19 +417,28 @@ async def test_answers_have_no_more_bytes_than_a_command_may(monkeypatch):
 
 @virtual()
 async def test_limits():
-    async with redis_cluster(1) as cluster:
+    async with redis_cluster(1, value_max_bytes=4400, resp_request_max_bytes=1_200_000) as cluster:
         say = await talker(cluster)
-        assert await say(f"SCAN {'9' * 5000}") == "-ERR invalid cursor"
-        names = [b"%d" % number for number in range(connection.CHANNELS_MAX)]
+        assert await say(f"SCAN {'9' * 4400}") == "-ERR invalid cursor"
+        names = [b"%d" % number for number in range(2327)]
         await say("SUBSCRIBE", *names)
         for _ in names[1:]:
             await say.receive()
-        assert "at most 1000 channels" in await say("PSUBSCRIBE a*")
-        await say("MULTI")
-        say.connection._transaction._bytes_max = 7
-        assert await say("SET k 1") == "QUEUED"
-        assert "at most 7 bytes" in await say("SET k 1")
-        assert (await say("EXEC")).startswith("-EXECABORT")
+        assert "--resp-request-max" in await say("SUBSCRIBE more")
+        await say("UNSUBSCRIBE 1")
+        assert await say("SUBSCRIBE more") == [b"subscribe", b"more", len(names)]
+        assert "--resp-request-max" in await say("WATCH", *names)
+        for database in (0, 16):
+            await say(f"SELECT {database}")
+            for size, count, option in (
+                (4401, 1, "--value-max"),
+                (4400, 250, "--resp-request-max"),
+            ):
+                sets = [[b"SET", b"k", bytes(size)]] * count
+                *_, last, end = await say.many([b"MULTI"], *sets, [b"EXEC"])
+                assert option in last
+                assert end.startswith("EXECABORT")
+            assert await say("GET k") is None
 
 
 @pytest.mark.slow

@@ -17,7 +17,7 @@ def packed(words):
 
 
 def parser(is_known=True):
-    made = RequestParser(VALUE_MAX)
+    made = RequestParser(VALUE_MAX, 100_000)
     made.is_known = is_known
     return made
 
@@ -51,7 +51,7 @@ def test_no_room_is_made_for_a_list_that_is_refused(start):
     reader = parser()
     tracemalloc.start()
     try:
-        problem = reader.feed(start + b"2000000\r\n").problem
+        problem = reader.feed(start + b"2000000\r\n:").problem
         _, peak_bytes = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
@@ -71,6 +71,21 @@ def test_others_run_while_many_words_are_read():
     assert pauses >= (len(command) + count) // WORDS_AT_ONCE
 
 
+@pytest.mark.parametrize("size", [7, 1000, 1 << 20])
+@pytest.mark.parametrize(
+    ("words", "option"),
+    [([b"x" * 200_000, b"y"], "--value-max"), ([b"x" * 900] * 200, "--resp-request-max")],
+    ids=["value", "command"],
+)
+def test_too_large_a_command_is_skipped_and_not_kept(words, option, size):
+    data, reader, found = packed([b"RPUSH", *words]) + packed([b"PING"]), parser(), []
+    for at in range(0, len(data), size):
+        found += reader.feed(data[at : at + size]).commands
+        assert len(reader._buffer) + sum(map(len, reader._command)) <= 100_000
+    assert option in found[0].problem
+    assert found[1:] == [[b"PING"]]
+
+
 def test_inline_commands_and_lists_mix():
     data = b'PING\r\n\r\n*1\r\n$4\r\nPING\r\nset k "a b"\n*0\r\n*-1\r\n*-5\r\nGET k\r\nGE'
     commands = [[b"PING"], [b"PING"], [b"set", b"k", b"a b"], [b"GET", b"k"]]
@@ -83,7 +98,7 @@ def test_inline_commands_and_lists_mix():
     ("data", "problem"),
     [
         (b"*a\r\n", "invalid multibulk length"),
-        (b"*9999999\r\n", "invalid multibulk length"),
+        (b"*3000000000\r\n", "invalid multibulk length"),
         (b"*1\r\n:1\r\n", "expected '$', got ':'"),
         (b"*1\r\n+PING\r\n", "expected '$', got '+'"),
         (b"*1\r\n*1\r\n$1\r\na\r\n", "expected '$', got '*'"),
@@ -92,7 +107,7 @@ def test_inline_commands_and_lists_mix():
         (b"*1\r\n$04\r\nPING\r\n", "invalid bulk length"),
         (b"*1\r\n$-0\r\n", "invalid bulk length"),
         (b"*01\r\n", "invalid multibulk length"),
-        (b"*1\r\n$1001\r\n", "invalid bulk length: a value has at most 1000 bytes"),
+        (b"*1\r\n$2000000000\r\n", "invalid bulk length"),
         (b"*1" + b"0" * 70_000, "too big mbulk count string"),
         (b"*1\r\n$1" + b"0" * 70_000, "too big bulk count string"),
         (b"a" * 70_000, "too big inline request"),
@@ -116,7 +131,7 @@ def test_an_unauthenticated_client_may_send_only_small_commands():
     assert reader.feed(b"").commands == [[b"a"] * 11], "after that it may send more"
     unknown = parser(is_known=False)
     assert "unauthenticated multibulk" in unknown.feed(packed([b"a"] * 11)).problem
-    large = RequestParser(1 << 20).feed(packed([b"AUTH", b"a" * 20_000]))
+    large = RequestParser(1 << 20, 1 << 20).feed(packed([b"AUTH", b"a" * 20_000]))
     assert "unauthenticated bulk" in large.problem
 
 

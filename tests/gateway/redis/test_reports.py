@@ -1,5 +1,6 @@
 """What a node tells Redis clients about itself is true, or absent."""
 
+from functools import partial
 from unittest.mock import Mock
 
 import pytest
@@ -90,14 +91,16 @@ async def test_the_list_of_clients():
 @virtual()
 async def test_a_node_names_itself_as_the_master_while_it_is_ready():
     class Store(dict):
-        async def ask(self, *_):
+        async def ask(self, *_, **__):
             return self
 
-    store = Store(ready=True, address="10.0.0.7:7946", partitions=8, partitions_without_quorum=4)
-    ask = reports.Reports(store, Mock(), trio.current_time, master=("web", "0.0.0.0:6379")).sentinel
+    store = Store(ready=True, members=3, partitions=8, partitions_without_quorum=4)
+    own = reports.Reports(store, Mock(), trio.current_time, master=("web", "10.0.0.7:6379"))
+    ask = partial(own.sentinel, remote="client:1")
     where = [b"GET-MASTER-ADDR-BY-NAME", b"web"]
     assert await ask(where) == [b"10.0.0.7", b"6379"]
     assert (await ask([b"masters"]))[0][b"flags"] == b"master"
+    assert (await ask([b"masters"]))[0][b"num-other-sentinels"] == b"2"
     assert await ask([b"replicas", b"web"]) == []
     assert await ask([b"master", b"other"]) == "ERR No such master with that name"
     store["ready"] = False

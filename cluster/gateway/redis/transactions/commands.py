@@ -21,7 +21,7 @@ from cluster.gateway.redis.client import RespClient
 from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.keyspace import Keyspace, ScanResult, prefix_of
 from cluster.gateway.redis.ordered import OTHER_DATABASE, OrderedCommands
-from cluster.gateway.redis.parsing import WORDS_MAX, bytes_max
+from cluster.gateway.redis.parsing import WORD_BYTES, exceeds
 from cluster.gateway.redis.records.store import problem_of
 from cluster.gateway.redis.scripts import Script, not_one_key
 from cluster.gateway.redis.transactions.execution import (
@@ -43,14 +43,14 @@ from cluster.gateway.redis.transactions.plan import (
 )
 from cluster.gateway.redis.transactions.watches import Watch
 
-QUEUED_MAX: Final = 100_000
-"""Most commands of a transaction, and most watched keys."""
+WATCHED_BYTES: Final = 4 * 1024
+"""What a watched key counts against the limit of a request."""
 HANDLED_AT_ONCE: Final = 500
 """Commands and keys that are planned or answered before other tasks run."""
 
 UNQUEUED: Final = frozenset(("discard", "exec", "multi", "quit", "reset", "watch"))
 """Commands that are executed within a transaction, not noted."""
-_UNQUEUEABLE: Final = frozenset(("psubscribe", "punsubscribe", "subscribe", "unsubscribe"))
+SUBSCRIBING: Final = frozenset(("psubscribe", "punsubscribe", "subscribe", "unsubscribe"))
 _AT_ONCE: Final = frozenset(("script", "select"))
 """Commands that are executed while the plan is made, since those behind them depend on them."""
 
@@ -60,6 +60,8 @@ _RETRIED: Final = ("CLUSTERDOWN", "TRYAGAIN")
 _Queue: TypeAlias = list[tuple[RedisCommand, Sequence[bytes]]]
 
 _ABSENT: Final = "none"
+_ENTRY_WORDS: Final = 8
+"""A queued command and its plan take as much memory as so many further words."""
 
 
 @attrs.define
@@ -69,7 +71,6 @@ class _Queued:
     commands: _Queue = attrs.field(factory=list)
     is_spoilt: bool = False
     size_bytes: int = 0
-    words: int = 0
 
 
 class TransactionCommands:
@@ -102,7 +103,7 @@ class TransactionCommands:
         self._ordered: Final = ordered
         self._refusal: Final = refusal
         self._handle: Final = handle
-        self._bytes_max = bytes_max(services.value_max)
+        self._bytes_max = services.request_max
         self._watch = Watch()
         self.reset()
 
@@ -111,13 +112,18 @@ class TransactionCommands:
         self.is_open = False
         self._queued = _Queued()
         self._shared.watches.end(self._watch)
-        self._ordered.unwatch()
+        self._ordered.watched = {}
         self._watch = Watch()
 
     @property
     def is_watching(self) -> bool:
         """Whether any key is watched."""
         return bool(self._watch.versions)
+
+    @property
+    def has_watched(self) -> bool:
+        """Whether a WATCH in any database concerns the next EXEC, even one that has failed."""
+        return bool(self._watch.versions or self._ordered.watched) or self._watch.until == -inf
 
     @property
     def queued(self) -> list[Sequence[bytes]]:
@@ -137,22 +143,17 @@ class TransactionCommands:
     def add(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
         """Note a command of the open transaction."""
         queued = self._queued
-        queued.size_bytes += sum(map(len, words))
-        queued.words += len(words)
-        if command.name in _UNQUEUEABLE:
-            why = f"{command.name.upper()} is not allowed in transactions"
+        queued.size_bytes += sum(map(len, words)) + WORD_BYTES * (len(words) + _ENTRY_WORDS)
+        if command.name in SUBSCRIBING:
+            problem = Problem(f"ERR {command.name.upper()} is not allowed in transactions here")
         elif command.name == "select" and self._crosses_ordered(words[1]):
-            return self.refuse(command.name, Problem(OTHER_DATABASE))
-        elif len(queued.commands) >= QUEUED_MAX:
-            why = f"a transaction has at most {QUEUED_MAX} commands"
-        elif queued.words > WORDS_MAX:
-            why = f"a transaction has at most {WORDS_MAX} words"
+            problem = Problem(OTHER_DATABASE)
         elif queued.size_bytes > self._bytes_max:
-            why = f"a transaction has at most {self._bytes_max} bytes"
+            problem = exceeds("a transaction", self._bytes_max)
         else:
             queued.commands.append((command, words))
             return "QUEUED"
-        return self.refuse(command.name, Problem(f"ERR {why} here"))
+        return self.refuse(command.name, problem)
 
     def _crosses_ordered(self, database: bytes) -> bool:
         """Whether SELECT would enter or leave an ordered database."""
@@ -182,19 +183,18 @@ class TransactionCommands:
         """WATCH key [key ...]. If it fails, so does the next EXEC, which may have been sent."""
         if self.is_open:
             return Problem("ERR WATCH inside MULTI is not allowed")
+        before = len(self._watch.versions) + len(self._ordered.watched)
+        if (before + len(words) - 1) * WATCHED_BYTES > self._bytes_max:
+            return self.refuse("watch", exceeds("the watched keys of a client", self._bytes_max))
         if self._ordered.is_selected:
             problem = await self._ordered.watch(words)
             return OK if problem is None else self.refuse("watch", problem)
         prefix, watched = prefix_of(self._client.database), self._watch.versions
         keys = [key for each in dict.fromkeys(words[1:]) if (key := prefix + each) not in watched]
-        if len(watched) + len(keys) > QUEUED_MAX:
-            self._watch.until = -inf
-            return Problem(f"ERR a client watches at most {QUEUED_MAX} keys here")
         try:
             await self._shared.watches.add(self._watch, keys)
         except ClusterError as error:
-            self._watch.until = -inf
-            return problem_of(error)
+            return self.refuse("watch", problem_of(error))
         return OK
 
     def _why_not_executed(self) -> Problem | None:
@@ -223,9 +223,11 @@ class TransactionCommands:
         try:
             if self._watch.until == -inf:
                 return NO_LIST
-            refusals = (self._refusal(*each) for each in self._queued.commands)
-            if problem := next(filter(None, refusals), None):  # its rights have changed
-                return discarded(problem)
+            for number, each in enumerate(self._queued.commands, 1):
+                if problem := self._refusal(*each):  # its rights have changed
+                    return discarded(problem)
+                if not number % HANDLED_AT_ONCE:
+                    await trio.lowlevel.checkpoint()
             return await self._ordered.execute(self._queued.commands, handle)
         finally:
             self.reset()
