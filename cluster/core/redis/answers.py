@@ -299,6 +299,8 @@ def _read(data: bytes, at: int) -> tuple[Answer, int]:
     end = data.index(_END, at)
     kind, text, end = data[at : at + 1], data[at + 1 : end], end + len(_END)
     if kind == b"$":
+        if text == b"-1":  # RESP 2
+            return None, end
         value = data[end : end + int(text)]
         return value, end + len(value) + len(_END)
     simple = _SIMPLE.get(kind)

@@ -184,7 +184,7 @@ echo message
 hello [version [AUTH username password] [SETNAME name]]
 auth [username] password
 select index
-client (ID | INFO | LIST [...] | GETNAME | SETNAME name | SETINFO attribute value | NO-EVICT ON)
+client (ID | INFO | LIST [...] | KILL ... | GETNAME | SETNAME name | SETINFO key val | NO-EVICT ON)
 readonly
 readwrite
 reset

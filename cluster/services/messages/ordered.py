@@ -10,6 +10,7 @@ from cluster.core.messages.ordered import OrderedPart
 from cluster.core.ordered.head import Head
 from cluster.core.ordered.leading.queues import DatabaseQueues
 from cluster.core.ordered.transactions import Transaction, TransactionOutcome
+from cluster.errors import ClusterError
 
 
 @attrs.define  # made for every command
@@ -24,7 +25,6 @@ class RunTransaction(Request[TransactionOutcome]):
         transaction: the commands.
         blocks_s: how long a pop waits.
         is_there: returns whether its client still does. If not, it ends as `Ending.BLOCKED`.
-        is_taken: whether the actor has it; until then, commands may be added.
         chain: its id in traces; 0: it has none.
         trace: the context of its span; empty: it has none.
         blocked_s: at its end, how long a pop has waited for an element.
@@ -35,7 +35,6 @@ class RunTransaction(Request[TransactionOutcome]):
     transaction: Transaction
     blocks_s: float = inf
     is_there: Callable[[], bool] = lambda: True
-    is_taken: bool = False
     chain: int = 0
     trace: bytes = b""
     blocked_s: float = 0.0
@@ -51,8 +50,22 @@ class ConfirmPop:
 
 
 @attrs.frozen
+class FromPort:
+    """What clients have sent in one turn of the Redis port, which gets `TransactionsEnded`."""
+
+    messages: Sequence[RunTransaction | ConfirmPop]
+
+
+@attrs.frozen
+class TransactionsEnded:
+    """Tells `resp` outcomes by their chains; None: all open ones are lost in a restart."""
+
+    outcomes: Sequence[tuple[int, TransactionOutcome | ClusterError]] | None
+
+
+@attrs.frozen
 class AbandonPop:
-    """That client has closed its connection instead."""
+    """The client of a pop that may be undone has closed its connection."""
 
     database: int
     ticket: int

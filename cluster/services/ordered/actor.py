@@ -44,6 +44,7 @@ from cluster.services.messages.link import Outgoing
 from cluster.services.messages.ordered import (
     AbandonPop,
     ConfirmPop,
+    FromPort,
     GetQueues,
     ListDatabases,
     OrderedHeard,
@@ -51,6 +52,7 @@ from cluster.services.messages.ordered import (
     ReadPages,
     RecordFailed,
     RunTransaction,
+    TransactionsEnded,
 )
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
 from cluster.services.messages.replicator import ClientBatch, ClientGone
@@ -84,6 +86,20 @@ _ID_BYTES: Final = 8
 @attrs.frozen
 class _Due:
     """A time that the core waits for has come."""
+
+
+@attrs.define
+class _PortReply:
+    """Takes the place of a `Reply` for a transaction of the Redis port."""
+
+    chain: int
+    ended: list[tuple[int, TransactionOutcome | ClusterError]]
+    open: bool = True
+
+    def send(self, outcome: TransactionOutcome | ClusterError) -> None:
+        self.ended.append((self.chain, outcome))
+
+    fail = send
 
 
 class OrderedActor(Behaviour[Any]):
@@ -130,13 +146,14 @@ class OrderedActor(Behaviour[Any]):
         """By node that has shut down cleanly; "" stands for all that were lost otherwise."""
         self._open = 0
         """Transactions without an outcome."""
+        self._ended: Final[list[tuple[int, TransactionOutcome | ClusterError]]] = []
         self._is_draining = False
         self._drained: Reply[None] | None = None
         self._handlers: Final[dict[type, Callable[[Context[Any], Any], Any]]] = {
-            RunTransaction: self._on_run,
+            RunTransaction: lambda ctx, run: self._run(run, ctx.take_reply()),
+            FromPort: self._on_port,
             Replies: self._on_replies,
             OrderedHeard: self._on_heard,
-            ConfirmPop: lambda _, pop: self._confirmations(pop.database).moves_on(pop.ticket),
             AbandonPop: lambda _, pop: self._confirmations(pop.database).abandon(pop.ticket),
             RecordFailed: lambda _, task: self._confirmations(task.database).claim(task.tag),
             ReadHead: self._on_read_head,
@@ -195,6 +212,8 @@ class OrderedActor(Behaviour[Any]):
         """Ask for the peers that can be reached, and for the ring."""
         for source in self._node.present("peers", "ring_keeper"):
             source.tell_control(Republish(ctx.ref))
+        if self._has_port and ctx.incarnation > 1:
+            self._node.actor("resp").tell_control(TransactionsEnded(None))
 
     def _on_ring(self, _: Context[Any], message: RingChanged) -> None:
         self._view = message.view
@@ -217,8 +236,14 @@ class OrderedActor(Behaviour[Any]):
 
     # ------------------------------------------------------------------ clients
 
-    def _on_run(self, ctx: Context[Any], run: RunTransaction) -> None:
-        reply, run.is_taken = ctx.take_reply(), True
+    def _on_port(self, _: Context[Any], sent: FromPort) -> None:
+        for each in sent.messages:
+            if isinstance(each, ConfirmPop):
+                self._confirmations(each.database).moves_on(each.ticket)
+            else:
+                self._run(each, _PortReply(each.chain, self._ended))
+
+    def _run(self, run: RunTransaction, reply: Reply[Any] | _PortReply) -> None:
         if self._earlier:
             why = f"{min(self._earlier)} runs an earlier release, upgrade all nodes first"
             reply.fail(Unavailable(f"ordered database {run.database}: {why}: nothing was done"))
@@ -226,7 +251,7 @@ class OrderedActor(Behaviour[Any]):
             self._submit(run, reply, reply.send)
 
     def _submit(
-        self, run: RunTransaction, reply: Reply[Any], then: Callable[[TransactionOutcome], Any]
+        self, run: RunTransaction, reply: Reply[Any] | _PortReply, then: Callable[[Any], Any]
     ) -> None:
         def is_there() -> bool:
             return reply.open and not self._is_draining and run.is_there()
@@ -341,6 +366,11 @@ class OrderedActor(Behaviour[Any]):
                 self._log_and_arm(ctx)
                 break
             self._ask_store(ctx)
+        if self._ended:
+            ended, port = TransactionsEnded([*self._ended]), self._node.actor("resp")
+            self._ended.clear()
+            if not port.hand_over(ended):  # each connection waits for one outcome at most
+                port.tell_control(ended)
         if self._drained is not None and not self._open:
             self._drained.send(None)
             self._drained = None

@@ -101,7 +101,7 @@ async def test_a_node_of_an_earlier_release_holds_up_commands_and_is_sent_nothin
         assert await say(await connect("n2", 0), "FLUSHALL") == "OK"
         assert await say(await connect("n1"), "INCR n") == 1
         refusal = (await say(link, "INCR n")).text
-        assert refusal.startswith("CLUSTERDOWN ordered database 16: n1 runs an earlier release")
+        assert refusal.startswith("LOADING ordered database 16: n1 runs an earlier release")
         await at(cluster, "n2", "ordered", ReadHead(16, keep_s=1.0))  # as a backup does
         cluster.kill("n1")
         await trio.sleep(10)
@@ -134,7 +134,7 @@ async def test_without_a_majority_errors_say_whether_anything_may_have_happened(
         cluster.network.faults.partition("n1", ["n2", "n3"])
         assert "may or may not" in (await say(link, "INCR n")).text
         for line in ("INCR n", "GET n"):
-            assert (await say(link, line)).text.startswith("CLUSTERDOWN")
+            assert (await say(link, line)).text.startswith("LOADING")
         assert await say(await connect("n2"), "INCR n") == 6
 
 

@@ -6,10 +6,9 @@ from unittest.mock import patch
 import pytest
 import trio
 
+from actors import Ref
 from actors.testing import virtual
 from cluster.core.ordered.leading.tasks import tag_of
-from cluster.errors import Overloaded
-from cluster.gateway.redis.ordered import OrderedAccess
 from tests.gateway.redis.ordered.kit import counted, ordered
 from tests.gateway.redis.ports import say
 
@@ -67,7 +66,7 @@ async def test_a_task_comes_back_if_its_record_is_refused_and_its_worker_goes_on
 async def test_a_task_comes_back_if_its_node_is_too_busy_for_its_record():
     async with ordered(1) as (_, connect):
         worker = await taken(await connect("n1"), "RPOP q")
-        with patch.object(OrderedAccess, "run", side_effect=Overloaded("its mailbox is full")):
+        with patch.object(Ref, "hand_over", return_value=False):
             assert "mailbox" in (await say(worker, *RECORD)).text
         assert await say(worker, "RPOP q") is None
         assert await returned(worker) == 1

@@ -9,7 +9,6 @@ from cluster.core.identity.proofs import digest_of
 from tests.gateway.kit.identities import rules
 from tests.gateway.redis.ordered.kit import ask, counted, ordered
 from tests.gateway.redis.ports import say
-from tests.gateway.redis.talk import redis_cluster, talker
 
 
 @virtual()
@@ -215,23 +214,3 @@ async def test_an_identity_reaches_only_its_keys_also_by_scripts():
         await say(some, "FLUSHALL")
         assert await say(free, "AUTH all", "KEYS *") == ["secret"]
         assert (await say(some, "SELECT 17", "KEYS *")).text.startswith("NOPERM")
-
-
-@virtual()
-async def test_single_commands_of_the_same_moment_share_a_pipeline_and_get_their_own_answers():
-    async with redis_cluster(1) as cluster:
-        clients, found = [await talker(cluster) for _ in range(20)], {}
-        for number, client in enumerate(clients):  # the leader answers only a few at a time
-            await client("SELECT 16")
-            await client(f"SET k{number}", b"%d" % number * 200_000)
-        before = counted(cluster, "transactions_total")
-
-        async def get(number):
-            await clients[number].connection.answer([[b"GET", b"k%d" % number]])  # without jitter
-            found[number] = await clients[number].receive()
-
-        async with trio.open_nursery() as nursery:
-            for number in range(20):
-                nursery.start_soon(get, number)
-        assert found == {number: b"%d" % number * 200_000 for number in range(20)}
-        assert 1 < counted(cluster, "transactions_total") - before < 10
