@@ -92,8 +92,10 @@ def test_a_command_uses_only_its_keys_and_changes_nothing_if_it_fails(seed, monk
         assert store.last.changed.keys() <= used <= set(command.keys_of(words)), words
         if isinstance(answer, Problem) or not command.is_write:
             assert not store.last.changed, words
-        if not store.last.changed:
             assert store.dump() == before, words
+        elif not store.last.changed:  # as in Redis, WATCH does not see changes of groups
+            differing = store.dump().items() ^ before.items()
+            assert all(key.startswith(b"m\x80") for key, _ in differing), words
         assert store("DBSIZE") == store("EXISTS " + " ".join(ALL_KEYS))
     assert_nothing_is_left(store)
 
