@@ -29,4 +29,5 @@ async def scenario(world: World) -> None:
             await world.restart(node)
             await world.sleep(2)
     await world.settle(timeout=30, idle_s=0)
+    await world.demand_one_leader()
     world.check_all()

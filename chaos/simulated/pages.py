@@ -59,14 +59,7 @@ async def held_pages(lives: list[Life], database: int) -> HeldPages:
         for key in _page_keys(life, prefix)
         if key.removeprefix(prefix)[:size] not in used
     ]
-    is_led = any(_leads(life, database) for life in lives)
-    return HeldPages(missing, unused, has_tail=bool(head.tail), is_led=is_led)
-
-
-def _leads(life: Life, database: int) -> bool:
-    actor = behaviour_of(life, "ordered", OrderedActor)
-    sender = actor and actor._core.used.get(database)  # noqa: SLF001
-    return bool(sender and sender.leader and not sender.leader.has_ended)
+    return HeldPages(missing, unused, has_tail=bool(head.tail))
 
 
 async def _ask(life: Life, request: ReadHead | ReadPages) -> Any:

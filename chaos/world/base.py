@@ -77,13 +77,11 @@ class HeldPages:
         missing: those that it refers to, but that cannot be read.
         unused: the copies of those that it does not refer to.
         has_tail: whether it has changes that are still to be written into pages.
-        is_led: whether a node leads it; none does between a failed commit and the next command.
     """
 
     missing: list[str]
     unused: list[str]
     has_tail: bool
-    is_led: bool
 
 
 class WorldBase(abc.ABC):

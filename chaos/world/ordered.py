@@ -22,7 +22,7 @@ from chaos.checkers.ordered import queues, serializable
 from chaos.checkers.phrases import contradiction
 from chaos.clients.ordered import at_rest, backups
 from chaos.clients.ordered.client import LOST, OrderedClient, Sending
-from chaos.clients.ordered.keys import TASKS, OrderedKeys, Piece
+from chaos.clients.ordered.keys import TASKS, TEXT, OrderedKeys
 from chaos.clients.ordered.load import (
     BALLAST,
     OrderedPlan,
@@ -31,10 +31,10 @@ from chaos.clients.ordered.load import (
     sleep_on,
     work_slowly,
 )
-from chaos.clients.redis.client import PLAIN
 from chaos.errors import ScenarioError
 from chaos.history.violation import DURABILITY, LIVENESS, PAGES_REMOVED, QUEUES, Violation
-from chaos.world.base import CRASHED, WorldBase
+from chaos.world.base import CRASHED
+from chaos.world.faults import Faults
 from cluster.environment import random_stream
 from cluster.errors import ClusterError
 from cluster.gateway.control.ordered import reading
@@ -42,6 +42,7 @@ from cluster.gateway.control.ordered import reading
 AT_REST_S: Final = 5.0
 """Seconds that a transaction may take in a healthy cluster."""
 AGAIN_S: Final = 0.2
+APART: Final = 3
 IN_ORDER: Final = 4
 """The clients of step 3: one leaves, two wait, one pushes."""
 SWEPT_S: Final = 40.0
@@ -60,7 +61,7 @@ class _Used:
     sleepers: dict[str, trio.Event] = attrs.field(factory=dict)
 
 
-class Transacting(WorldBase):
+class Transacting(Faults):
     """Provides `transactions`; see the module.
 
     Attributes:
@@ -186,6 +187,27 @@ class Transacting(WorldBase):
                         return False
         return True
 
+    async def demand_one_leader(self) -> None:
+        """Check that watches last while some nodes lose each other's messages about databases."""
+        apart = (await self._ready())[:-1][:APART] if self._used else []
+        for used in self._used.values() if apart[1:] else ():
+            cut = self.drop(apart, apart, rate=1.0, message="OrderedPart")
+            try:  # twice, since a leader may hand over
+                if not (await self._watch_at(used, apart) or await self._watch_at(used, apart)):
+                    self._does_not_work(used, f"with {', '.join(apart)} apart: watches fail")
+            except ClusterError as error:
+                self._does_not_work(used, f"with {', '.join(apart)} apart: {error}")
+            cut.stop()
+
+    async def _watch_at(self, used: _Used, nodes: Sequence[str]) -> bool:
+        """Whether a watch at each node outlasts the transactions at the later ones."""
+        async with self._ordered_client(used.keys) as client:
+            await client.connect(nodes[0])
+            reads = await client.watch([used.keys.at(TEXT, 0)])
+            if reads is None or (nodes[1:] and not await self._watch_at(used, nodes[1:])):
+                return False
+            return (await client.send(Sending([reads]))).is_ok
+
     async def _ready(self) -> list[str]:
         recovering = await self.recovering()
         return [node for node in self.up() if node not in recovering]
@@ -275,10 +297,6 @@ class Transacting(WorldBase):
             is_busy = held.unused or (until_idle and held.has_tail)
             if held.missing or not is_busy or self.now_s() > deadline_s:
                 break
-            if not held.is_led:
-                async with self._ordered_client(self._used[database].keys) as client:
-                    await client.connect((await self._ready())[0])
-                    await client.send(Sending([Piece([["EXISTS", BALLAST]])], PLAIN))
             await trio.sleep(SWEEP_S)
         text = f"the last commit of database {database}"
         if held.missing:

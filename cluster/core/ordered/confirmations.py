@@ -1,5 +1,6 @@
 """Decides when the clients of one node have the elements of their pops; see `redelivery`."""
 
+from collections.abc import Container
 from itertools import takewhile
 from math import inf
 from typing import Final
@@ -22,6 +23,7 @@ RECORD_S: Final = 120.0
 class _DeliveredPop:
     """A pop that counts as confirmed at `due_at`, unless it needs more time."""
 
+    tag: int
     due_at: float
     record_until: float
     is_unrecorded: bool
@@ -48,17 +50,21 @@ class PopConfirmations:
         """Note that the element of a pop is sent to its client."""
         now, self._tags[ticket] = self._flows.now, tag
         record_until = now + RECORD_S if tag and not is_unrecorded else now
-        self._delivered[ticket] = _DeliveredPop(now + CONFIRM_S, record_until, is_unrecorded)
+        self._delivered[ticket] = _DeliveredPop(tag, now + CONFIRM_S, record_until, is_unrecorded)
         self._due_at = min(self._due_at, now + CONFIRM_S)
 
     def claim(self, tag: int) -> int:
         """Let only the success of a record confirm its pop. Returns that ticket; 0: unknown."""
-        tickets = [ticket for ticket, each in self._tags.items() if each == tag]
-        if len(tickets) != 1:
-            return 0
-        del self._tags[tickets[0]]
-        self._delivered.pop(tickets[0], None)
-        return tickets[0]
+        return self.doubt([tag])[0] if [*self._tags.values()].count(tag) == 1 else 0
+
+    def doubt(self, tags: Container[int]) -> list[int]:
+        """Confirm no pop of these tasks, nor of their copies. Returns the tickets."""
+        tickets = [ticket for ticket, tag in self._tags.items() if tag in tags]
+        closed = [ticket for ticket, pop in self._delivered.items() if pop.tag in tags]
+        for ticket in tickets + closed:
+            self._tags.pop(ticket, None)
+            self._delivered.pop(ticket, None)
+        return tickets
 
     def moves_on(self, ticket: int) -> None:
         """Note that the client of a pop has sent another command on that connection."""

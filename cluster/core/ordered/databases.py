@@ -9,9 +9,22 @@ from cluster.core.ordered.leading.checkpoints import LoadedTree
 from cluster.core.ordered.leading.queues import SEARCH_S, DatabaseQueues, QueueWatch
 from cluster.core.ordered.names import register_key
 from cluster.core.ordered.parts import PartJoiner, parts_of
-from cluster.core.ordered.sender import DatabaseSender
-from cluster.core.ordered.storing import DatabaseStore, recent_heads
-from cluster.core.ordered.transactions import LeadInstead, NotLeading, TransactionBatch
+from cluster.core.ordered.sender import CHECK_S, DatabaseSender
+from cluster.core.ordered.storing import (
+    DatabaseStore,
+    StoreFailedError,
+    recent_heads,
+    used_databases,
+)
+from cluster.core.ordered.transactions import (
+    LeaderProbe,
+    LeaderProbed,
+    LeadInstead,
+    NotLeading,
+    OrderedMessage,
+    Relayed,
+    TransactionBatch,
+)
 from cluster.core.values import NodeId
 
 
@@ -20,13 +33,14 @@ class OrderedDatabases:
 
     Attributes:
         flows: see there for the clocks, the requests to the store and the lines for the log.
-        used: the databases that clients of this node have used, or that it was asked to lead.
+        used: the databases that clients of this node have used, or that it may have to lead.
     """
 
     def __init__(self, flows: Flows) -> None:
         self.flows: Final = flows
         self.used: Final[dict[int, DatabaseSender]] = {}
         self._joiner: Final = PartJoiner()
+        self._search: Flow[None] | None = None
         self._leaderless: Final[dict[int, tuple[Head, QueueWatch]]] = {}
         """The databases without a leader whose queues this node reports."""
 
@@ -55,21 +69,65 @@ class OrderedDatabases:
             found.append((yield from look))
         return found
 
+    def check_leaders(self) -> None:
+        """See to it that databases have leaders: only these remove expired keys, and undo pops."""
+        if self._search is not None:
+            self.flows.cancel(self._search)
+        self._search = self.flows.start(self._check_leaders())
+
+    def _check_leaders(self) -> Flow[None]:
+        flows, found = self.flows, None
+        while found is None:
+            try:
+                found = yield from used_databases(flows)
+            except StoreFailedError:  # none can lead until a majority is back
+                yield from flows.sleep(CHECK_S[1])
+        for database in found:
+            owners = flows.owners_of(register_key(database))
+            if database in self.used or flows.node in owners or not owners:
+                self.sender(database).check_soon()
+
     def on_part(self, node: NodeId, part: OrderedPart) -> None:
         """Take a message of another node; raises `UnpackError` if it is none."""
-        message, sender = self._joiner.add(node, part), self.used.get(part.database)
-        if isinstance(message, LeadInstead):
-            flows = self.flows
+        if (message := self._joiner.add(node, part)) is not None:
+            self._route(node, part.database, message)
+        elif sender := self.used.get(part.database):
+            sender.heard(node, is_long=True)
+
+    def _route(self, node: NodeId, database: int, message: OrderedMessage) -> None:
+        flows = self.flows
+        if not isinstance(message, Relayed):
+            self._take(node, database, message, "")
+        elif message.target == flows.node:
+            relay = "" if node == message.origin else node
+            self._take(message.origin, database, message.message, relay)
+        elif message.target in flows.reachable:
+            flows.counts.relayed += 1
+            flows.send(message.target, database, message)
+        elif isinstance(message.message, LeaderProbe):
+            answer = LeaderProbed(is_reached=False)
+            flows.send(node, database, Relayed(message.target, node, answer))
+
+    def _take(self, node: NodeId, database: int, message: OrderedMessage, relay: NodeId) -> None:
+        flows, sender = self.flows, self.used.get(database)
+        leader = sender.leader if sender and sender.leader and not sender.leader.has_ended else None
+        if isinstance(message, TransactionBatch):
+            self.sender(database).relays[node] = relay
+            if leader:
+                leader.take(node, message)
+            else:
+                flows.send(node, database, NotLeading())
+        elif isinstance(message, LeaderProbe):
+            answer = LeaderProbed(is_reached=True)
+            flows.send(relay or node, database, Relayed(flows.node, node, answer))
+            if leader:
+                leader.renew(node, message.tickets)
+        elif isinstance(message, LeadInstead):
             has_room = flows.limits.value_max >= message.value_max
             if flows.may_lead and has_room and flows.has_lua >= message.has_lua:
-                self.sender(part.database).lead_instead(node)
-        elif sender is None:
-            if isinstance(message, TransactionBatch):
-                self.flows.send(node, part.database, NotLeading())
-        elif message is None:
-            sender.heard(node)
-        else:
-            sender.on_message(node, message)
+                self.sender(database).lead_instead(node)
+        elif sender:
+            sender.on_message(node, message, relay)
 
     def on_down(self, node: NodeId) -> None:
         """Note that a node cannot be reached."""
@@ -85,7 +143,9 @@ class OrderedDatabases:
             messages, flows.messages = flows.messages, []
             for node, database, message in messages:
                 if node == flows.node:
-                    self.used[database].on_message(node, message)
+                    self._route(node, database, message)
+                elif type(message) is not Relayed and (by := self.used[database].relays.get(node)):
+                    flows.send(by, database, Relayed(flows.node, node, message))
                 else:
                     parts.setdefault(node, []).extend(parts_of(database, message))
             flows.run()

@@ -2,10 +2,12 @@
 
 The register names the leader. One batch is under way at a time, and what comes meanwhile leaves
 together in the next one. A batch is sent until a leader answers it, or its time is over.
+
+A node that does not reach the leader tries **relays**, which are other nodes, before it takes over.
 """
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from math import inf
 from typing import Final
 
@@ -23,8 +25,12 @@ from cluster.core.ordered.transactions import (
     BatchCommitted,
     BatchUnderWay,
     Ending,
+    LeaderProbe,
+    LeaderProbed,
     NotLeading,
     OrderedMessage,
+    RecordsFailed,
+    Relayed,
     TookOver,
     Transaction,
     TransactionBatch,
@@ -40,17 +46,27 @@ BATCH_BYTES_MAX: Final = 128 * 1024
 RESEND_S: Final = 0.25
 RESEND_BYTES_S: Final = 4 << 20
 """A batch is sent again after that time, and a second more for so many of its bytes."""
+UNANSWERED_DIRECT: Final = 2
 UNANSWERED_MAX: Final = 6
-"""After so many messages without a word from the leader, this node takes over."""
-PATIENT_UNANSWERED_MAX: Final = 20
+"""After so many messages without a word from the leader, this node tries relays, and takes over."""
+PATIENT_UNANSWERED_MAX: Final = 12
 PATIENT_S: Final = 10.0
-"""For this time after a leader was displaced, it waits for so many. A long command may have held up
-that leader, and will hold up the next one."""
+"""For this time after a leader was displaced, it waits for so many. What has held up that leader
+may hold up the next one."""
+RELAYS_MAX: Final = 3
+RELAYS_S: Final = 0.5
+"""How many relays are tried at once, and for how long if the leader is unreachable."""
+CHECK_S: Final = 1.0, 3.0
+"""After a random time between these, a node without clients sees to it that there is a leader."""
+LATE_START_S: Final = 0.5
+"""A transaction is not begun with less time left, nor after so long if its client has left."""
+LONG_MAX_S: Final = 600.0
+"""How much longer it waits while the leader works on a long command."""
 PAUSE_FIRST_S: Final = 0.02
 PAUSE_MAX_S: Final = 0.5
 """Random pauses before it looks for a leader again, so that nodes do not displace each other."""
-ASK_AGAIN_S: Final = 1.0
-"""How often pops ask again without being woken, since a message or the leader may be lost."""
+RENEW_S: Final = 1.0
+"""How often the leader is told which pops sleep, since a message or the leader may be lost."""
 TIMEOUTS_S: Final = 0.02
 """Timeouts of pops are checked at most this often."""
 
@@ -65,9 +81,9 @@ class PendingTransaction:
     Attributes:
         transaction: what the client wants.
         end: takes the outcome.
-        is_there: returns whether the client of a pop still waits.
+        is_there: returns whether the client still waits.
         blocks_until: when a pop ends without an element.
-        deadline: when it ends as unavailable, if it is still in the queue.
+        deadline: when it is given up, unless the leader works on a long command.
         chain: its id in traces; 0: it has none.
         trace: the context of its span; empty: it has none.
         queued_at: when it has last entered the queue.
@@ -97,6 +113,8 @@ class DatabaseSender:
     Attributes:
         leader: the leader of this node, if it has one.
         confirmations: of the pops of its clients.
+        relays: by node, the relay for messages to it; none or empty: they go directly.
+        is_leaving: whether this node stops, and has yet to hand over.
     """
 
     def __init__(self, flows: Flows, database: int) -> None:
@@ -108,16 +126,24 @@ class DatabaseSender:
         self._target: NodeId | None = None
         """Where batches go; None: the register has to tell."""
         self._avoided: NodeId | None = None
-        self._is_asked_to_lead = False
+        self._rival = ""
+        """The last node that has taken over while this one led."""
+        self._must_send = self.is_leaving = False
+        self.relays: Final[dict[NodeId, NodeId]] = {}
+        self._probed = ""
+        self._ways: list[NodeId] = []
+        """The node that has not answered the last probe, and by which relays it still may."""
         self._why = "no node leads the database"
         self._pauses: Final = RetryDelays(PAUSE_FIRST_S, PAUSE_MAX_S, flows.rng)
         self._number = 0
         self._answer: BatchCommitted | None = None
         self._unanswered = 0
-        self._patient_until = -inf
+        self._patient_until = self._works_until = -inf
         self._resend_at = 0.0
         """Each part of an answer puts this off, since a repeat would send all of it again."""
         self._queue: Final = deque[PendingTransaction]()
+        self._sent: Final = deque[PendingTransaction]()
+        """Those under way that are not given up. Both are in the order of their deadlines."""
         self._pops: Final[dict[int, PendingTransaction]] = {}
         """By ticket, the oldest first."""
         self._left: list[int] = []
@@ -126,7 +152,7 @@ class DatabaseSender:
         self._awaited = ""
         """What the queue waits for."""
         self.confirmations: Final = PopConfirmations(flows)
-        self._ask_again_at = self._timeout_at = inf
+        self._renew_at = self._timeout_at = self._check_at = inf
         flows.start(self._send_all())
         flows.start(self._keep_times())
 
@@ -145,14 +171,26 @@ class DatabaseSender:
             pending.confirms = self.confirmations.claim(tag)
         self._enqueue(pending)
 
+    def record_failed(self, tag: int) -> None:
+        """Note that a client could not record a task, which it may have popped at any node."""
+        self.confirmations.doubt([tag])
+        for node in self._flows.reachable:
+            self._flows.send(node, self._database, RecordsFailed([tag]))
+
     def drain(self) -> None:
         """Note that this node stops."""
         self.confirmations.drain()
-        self.ask_again()
+        self._ask_again()
+        self.is_leaving = True
+        self._flows.start(self._leave())
 
-    def ask_again(self) -> None:
-        """Let all pops ask again now. That also ends those whose clients have left."""
-        self._ask_again_at = inf
+    def _leave(self) -> Flow[None]:
+        yield from self._flows.wait_for(lambda: self._answer and not self._queue, RESEND_S)
+        if self.leader is not None:
+            yield from self.leader.resign()
+        self.is_leaving = False
+
+    def _ask_again(self) -> None:
         for pending in self._pops.values():
             self._wake(pending)
         self._flows.nudge()
@@ -180,6 +218,8 @@ class DatabaseSender:
         counts.unavailable += outcome.ending is Ending.UNAVAILABLE
         if outcome.ending in _FAILED:
             self.confirmations.doubt_all()
+            if tag := tasks.recorded_by(transaction):
+                self.record_failed(tag)
         elif pending.confirms and outcome.ending is Ending.DONE:
             self.confirmations.confirm(pending.confirms)
         elif transaction.redelivers_tasks and outcome.answers and pending.is_there():
@@ -195,19 +235,42 @@ class DatabaseSender:
             self._flows.counts.unprotected_pops += 1
 
     def _keep_times(self) -> Flow[None]:
-        flows, queue = self._flows, self._queue
+        flows = self._flows
         while True:
-            while queue and queue[0].deadline <= flows.now:
-                flows.waited(queue[0].chain, self._awaited, queue[0].queued_at)
-                self._end(
-                    queue.popleft(), TransactionOutcome(Ending.UNAVAILABLE, [self._why.encode()])
-                )
-            if self._ask_again_at <= flows.now:
-                self.ask_again()
+            if self._renew_at <= flows.now:
+                self._renew()
             if self._timeout_at <= flows.now:
                 self._wake_late_pops()
-            deadline = queue[0].deadline if queue else inf
-            yield min(deadline, self._ask_again_at, self._timeout_at)
+            if self._check_at <= flows.now:
+                self._check_at, self._must_send = inf, self._must_send or flows.may_lead
+                flows.nudge()
+            sent_until = self._give_up(self._sent, Ending.UNKNOWN, 0.0)
+            queued_until = self._give_up(self._queue, Ending.UNAVAILABLE, LATE_START_S)
+            yield min(sent_until, queued_until, self._renew_at, self._timeout_at, self._check_at)
+
+    def _give_up(self, waiting: deque[PendingTransaction], ending: Ending, early_s: float) -> float:
+        """End the transactions whose time is over; returns when that of the next one is."""
+        while waiting:
+            first = waiting[0]
+            deadline = min(max(first.deadline, self._works_until), first.deadline + LONG_MAX_S)
+            if deadline - early_s > self._flows.now:
+                return deadline - early_s
+            if waiting is self._queue:
+                self._flows.waited(first.chain, self._awaited, first.queued_at)
+            self._end(waiting.popleft(), TransactionOutcome(ending, [self._why.encode()]))
+            self._flows.nudge()
+        return inf
+
+    def _renew(self) -> None:
+        """Probe the leader, and test by a batch that it still leads. 0.2.0 answers no probes."""
+        self._renew_at = inf
+        for pending in self._pops.values():
+            if self._probed or not pending.is_there():
+                self._wake(pending)
+        if self._target is not None:
+            self._probe(self._target, tries_relays=False)
+        self._must_send |= bool(self._pops)
+        self._flows.nudge()
 
     def _wake_late_pops(self) -> None:
         now, next_at = self._flows.now, inf
@@ -220,20 +283,23 @@ class DatabaseSender:
 
     # ------------------------------------------------------------------ other nodes
 
-    def on_message(self, node: NodeId, message: OrderedMessage) -> None:
+    def on_message(self, node: NodeId, message: OrderedMessage, relay: NodeId) -> None:
         """Take a message of a node, which may be this one."""
-        if isinstance(message, TransactionBatch):
-            if self.leader is None or self.leader.has_ended:
-                self._flows.send(node, self._database, NotLeading())
-            else:
-                self.leader.take(node, message)
-        elif isinstance(message, NotLeading | TookOver):
+        if isinstance(message, NotLeading | TookOver):
             self._on_change(node, message)
+        elif isinstance(message, LeaderProbed):
+            if node == self._probed and relay in self._ways:
+                self._ways.remove(relay)
+                if message.is_reached:  # the quickest way is taken
+                    self.relays[node], self._probed, self._ways = relay, "", []
+                self._flows.nudge()
+        elif isinstance(message, RecordsFailed):
+            self.confirmations.doubt(message.tags)
         elif isinstance(message, WakePops):
             for pending in filter(None, map(self._pops.get, message.tickets)):
                 self._wake(pending)
         elif isinstance(message, BatchCommitted | BatchUnderWay) and message.number == self._number:
-            self.heard(node)
+            self.heard(node, is_long=isinstance(message, BatchUnderWay) and message.is_long)
             if isinstance(message, BatchCommitted):
                 self._trace("answer", "ok", node)
                 self._answer = message
@@ -241,36 +307,64 @@ class DatabaseSender:
 
     def _on_change(self, node: NodeId, message: NotLeading | TookOver) -> None:
         if isinstance(message, TookOver):
-            if self._target not in (node, self._flows.node):
-                self._target = None
-            self.ask_again()
+            if self._target not in (None, node):
+                self._patient_until = self._flows.now + PATIENT_S
+            if self._target == self._flows.node:
+                self._rival, self._must_send = node, True  # a batch tells who came later
+            elif self._number:
+                self._target, self._unanswered = node, 0
+            self._ask_again()
         elif node != self._flows.node:
             self._replace(node, f"{node} could not commit")
         elif self.leader is not None and self.leader.has_ended:
             self._replace(node, f"{node} could not commit ({self.leader.failure})")
+            if self._rival in self._flows.reachable:
+                self._target, self._rival, self._unanswered = self._rival, "", 0
 
     def lead_instead(self, node: NodeId) -> None:
         """Take over from a node, if the register still names that."""
         if self._target != self._flows.node or self.leader is None or self.leader.has_ended:
             self._target, self._avoided, self.leader = None, node, None
-        self._is_asked_to_lead = True  # if it believes that it leads, an empty batch tests that
-        self.ask_again()
+        self._must_send = True  # if it believes that it leads, an empty batch tests that
+        self._ask_again()
 
-    def heard(self, node: NodeId) -> None:
-        """Note that a node is working for this one."""
-        if node == self._target:
+    def check_soon(self) -> None:
+        """Note that there may be no leader. Nodes that can run scripts come first."""
+        wait_s = self._flows.rng.uniform(*CHECK_S) + (0.0 if self._flows.has_lua else CHECK_S[1])
+        self._check_at = min(self._check_at, self._flows.now + wait_s)
+        self._flows.nudge()
+
+    def heard(self, node: NodeId, *, is_long: bool) -> None:
+        """Note that a node is working for this one. For long work, transactions wait longer."""
+        if self._target is not None and node in (self._target, self.relays.get(self._target)):
             self._unanswered = 0
             self._resend_at = max(self._resend_at, self._flows.now + RESEND_S)
+            if is_long:
+                more_s = RESEND_S + self._flows.limits.give_up_s / 2
+                self._works_until = self._flows.clock() + more_s
+
+    def _probe(self, node: NodeId, *, tries_relays: bool) -> None:
+        flows = self._flows
+        others = [each for each in flows.reachable if tries_relays and each != node]
+        chosen = flows.rng.sample(others, min(len(others), RELAYS_MAX))
+        ways = dict.fromkeys(["", self.relays.get(node, ""), *chosen])
+        self._ways = [x for x in ways if (x or node) in flows.reachable or node == flows.node]
+        self._probed = node
+        probe = LeaderProbe([ticket for ticket, pop in self._pops.items() if pop.is_asleep])
+        for relay in self._ways:
+            flows.send(relay or node, self._database, Relayed(flows.node, node, probe))
 
     def on_down(self, node: NodeId) -> None:
         """Note that a node cannot be reached."""
-        self._lose(node, f"{node}, which led the database, cannot be reached")
+        for each in [node, *(key for key, relay in self.relays.items() if relay == node)]:
+            self.relays.pop(each, None)
+            self._lose(each, f"{each}, which led the database, cannot be reached")
         if self.leader is not None:
             self.leader.forget(node)
 
     def _replace(self, node: NodeId, why: str) -> None:
         if node == self._target:
-            self._patient_until = self._flows.now + PATIENT_S
+            self._avoided, self._patient_until = node, self._flows.now + PATIENT_S
         self._lose(node, why)
 
     def _is_silent(self) -> bool:
@@ -279,15 +373,16 @@ class DatabaseSender:
 
     def _lose(self, node: NodeId, why: str) -> None:
         if node == self._target:
-            self._target, self._avoided, self._why, self.leader = None, node, why, None
-            self.ask_again()
+            self._target, self._why, self.leader = None, why, None
+            self.check_soon()
+            self._ask_again()
 
     # ------------------------------------------------------------------ batches
 
     def _send_all(self) -> Flow[None]:
         while True:
             must_confirm = self.confirmations.due_at <= self._flows.now
-            has_work = self._queue or must_confirm or self._is_asked_to_lead
+            has_work = self._queue or must_confirm or self._must_send
             if self._target is None and has_work:
                 yield from self._find_leader(may_renumber=True)
             elif self._target is not None and (has_work or self._left):
@@ -298,23 +393,29 @@ class DatabaseSender:
     def _find_leader(self, *, may_renumber: bool) -> Flow[None]:
         """Try once to learn who leads, or to take over."""
         flows = self._flows
-        self._is_asked_to_lead, self._awaited = False, "a leader"
         is_first, pause_s = not self._pauses.failures, self._pauses.next_delay()
-        yield from flows.sleep(0.0 if is_first and not self._number else pause_s)
+        self._awaited, pause_s = "a leader", 0.0 if is_first and not self._number else pause_s
+        yield from flows.wait_for(lambda: self._target, pause_s)
         try:
-            head = yield from self._store.read_head()
+            head = None if self._target else (yield from self._store.read_head())
         except StoreFailedError as error:
-            self._why = str(error)
+            head, self._why, self._must_send = None, str(error), False
+            self.check_soon()
+        if head is None:
             return
-        last = head.last_of(flows.node)
         if may_renumber:
-            self._number_above(last)
+            self._number_above(head.last_of(flows.node))
+        follows = head.leader not in ("", self._avoided, flows.node)
+        if follows and head.leader not in flows.reachable:
+            self._probe(head.leader, tries_relays=True)
+            yield from flows.wait_for(lambda: self._target or not self._ways, RELAYS_S)
+            follows = not self._probed
         self._unanswered = 0
-        if head.leader in flows.reachable and head.leader not in (self._avoided, flows.node):
-            self._target = head.leader
+        if self._target or follows:  # a new leader may have announced itself meanwhile
+            self._target = self._target or head.leader
             return
         self._space = self._space or DatabaseSpace(flows, self._store)
-        self._target = flows.node
+        self._target, self._must_send = flows.node, False
         self.leader = DatabaseLeader(flows, self._database, self._store, self._space)
 
     def _number_above(self, last: int) -> None:
@@ -330,20 +431,25 @@ class DatabaseSender:
         transactions = [each.transaction for each in sent]
         confirmed, aged, renewed = self.confirmations.take()
         batch = TransactionBatch(self._number, transactions, self._left, confirmed + aged, renewed)
-        self._left, self._is_asked_to_lead = [], False
+        self._left, self._must_send = [], False
+        self._sent.extend(sent)
         batch.traces = tuple([each.trace for each in sent if each.trace])
         self._chains, self._awaited = [x.chain for x in sent if x.chain], "the commit before"
-        answer = yield from self._exchange(batch, RESEND_S + size_bytes / RESEND_BYTES_S)
+        answer = yield from self._exchange(batch, size_bytes / RESEND_BYTES_S)
         if answer is None or len(answer.outcomes) != len(sent):
-            self.confirmations.repeat(confirmed)
-            for pending in sent:
-                self._end(pending, TransactionOutcome(Ending.UNKNOWN, [self._why.encode()]))
+            # Ticket 0 is a change. Once the next batch is committed, this one can never be.
+            self.confirmations.repeat([*confirmed, 0] if sent and 0 not in confirmed else confirmed)
+            self._give_up(self._sent, Ending.UNKNOWN, inf)
+            self._must_send |= bool(sent)
+            self.check_soon()
             return
         self._pauses.reset()
-        if not self._is_asked_to_lead:
-            self._avoided = None
+        if self._target is not None:
+            self._avoided, self._check_at = None, inf
         self._number_above(answer.last)
-        self._take_outcomes(sent, answer)
+        self._take_outcomes(answer.outcomes[len(sent) - len(self._sent) :])
+        if self._pops or self.relays.get(self._target or ""):
+            self._renew_at = min(self._renew_at, flows.now + RENEW_S)
 
     def _take_from_queue(self) -> tuple[list[PendingTransaction], int]:
         sent, size_bytes = list[PendingTransaction](), 0
@@ -354,6 +460,9 @@ class DatabaseSender:
                 self._left.append(transaction.ticket)
                 self._end(pending, TransactionOutcome(Ending.BLOCKED))
                 continue
+            if self._flows.now > pending.queued_at + LATE_START_S and not pending.is_there():
+                self._end(pending, TransactionOutcome(Ending.UNAVAILABLE, [b"its client has left"]))
+                continue
             if transaction.kind in POPS and pending.blocks_until <= self._flows.now:
                 pending.transaction = attrs.evolve(transaction, kind=TransactionKind.POP_LAST)
             self._flows.waited(pending.chain, self._awaited, pending.queued_at)
@@ -361,11 +470,18 @@ class DatabaseSender:
             size_bytes += transaction.size_bytes
         return sent, size_bytes
 
-    def _exchange(self, batch: TransactionBatch, resend_s: float) -> Flow[BatchCommitted | None]:
-        flows = self._flows
+    def _exchange(self, batch: TransactionBatch, travel_s: float) -> Flow[BatchCommitted | None]:
+        flows, self._why = self._flows, "its commit took too long"
         until = flows.now + flows.limits.give_up_s
-        self._why = "its commit took too long"
-        while not self._is_answered() and flows.now < until:
+        self._works_until = max(self._works_until, flows.now + 2 * travel_s)
+
+        def is_open() -> bool:
+            if self._answer is not None or batch.transactions:
+                return self._answer is None and bool(self._sent)
+            is_needed = self._target or batch.confirmed or batch.renewed
+            return bool(is_needed) and flows.now < max(until, self._works_until)
+
+        while is_open():
             if (target := self._target) is None:
                 since = flows.now
                 yield from self._find_leader(may_renumber=False)
@@ -376,24 +492,22 @@ class DatabaseSender:
             else:
                 flows.send(target, self._database, batch)
                 self._trace("attempt", "LeaderBatch", target)
+                if self._unanswered >= UNANSWERED_DIRECT:
+                    self._probe(target, tries_relays=target != flows.node)
                 self._unanswered += 1
-                self._resend_at = flows.now + resend_s
-                while not self._is_answered() and self._target == target:
-                    if (wake_at := min(self._resend_at, until)) <= flows.now:
-                        break
-                    yield wake_at
+                self._resend_at = flows.now + RESEND_S + travel_s
+                while is_open() and self._target == target and flows.now < self._resend_at:
+                    yield self._resend_at
         return self._answer
 
     def _trace(self, kind: str, name: str, node: NodeId) -> None:
         for chain in self._chains:
             self._flows.record(kind, name, chain, self._number, node, 0.0)
 
-    def _is_answered(self) -> bool:
-        return self._answer is not None
-
-    def _take_outcomes(self, sent: list[PendingTransaction], answer: BatchCommitted) -> None:
+    def _take_outcomes(self, outcomes: Sequence[TransactionOutcome]) -> None:
         later = list[PendingTransaction]()
-        for pending, outcome in zip(sent, answer.outcomes, strict=True):
+        for outcome in outcomes:
+            pending = self._sent.popleft()
             if outcome.ending is Ending.LATER:
                 pending.queued_at = self._flows.now
                 later.append(pending)
@@ -409,7 +523,6 @@ class DatabaseSender:
             pending.transaction, kind=TransactionKind.POP_AGAIN, place=place
         )
         pending.is_asleep = True
-        self._ask_again_at = min(self._ask_again_at, self._flows.now + ASK_AGAIN_S)
         self._timeout_at = min(self._timeout_at, pending.blocks_until)
         if pending.is_woken:
             self._wake(pending)

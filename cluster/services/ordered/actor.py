@@ -25,10 +25,11 @@ from cluster.core.ordered.flows import (
     OrderedCounts,
     OrderedLimits,
     ScriptRunner,
+    answer_in,
 )
 from cluster.core.ordered.head import VALUE_BYTES_MIN, head_of
 from cluster.core.ordered.packing import UnpackError
-from cluster.core.ordered.sender import PendingTransaction
+from cluster.core.ordered.sender import DatabaseSender, PendingTransaction
 from cluster.core.ordered.storing import DatabaseStore, StoreFailedError, used_databases
 from cluster.core.ordered.transactions import (
     Ending,
@@ -39,6 +40,7 @@ from cluster.core.ordered.transactions import (
 from cluster.core.ring.ring import RingView
 from cluster.core.telemetry.spans import TRACE_ID_BYTES, EndedSpan
 from cluster.errors import ClusterError, Draining, InvalidValue, Timeout, Unavailable
+from cluster.services.asking import ask
 from cluster.services.messages.front_door import CloseSlowClient, Drain, Replies
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.ordered import (
@@ -55,7 +57,7 @@ from cluster.services.messages.ordered import (
     TransactionsEnded,
 )
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
-from cluster.services.messages.replicator import ClientBatch, ClientGone
+from cluster.services.messages.replicator import ClientBatch, ClientGone, GetReplicatorStatistics
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_context import NodeContext
@@ -66,6 +68,8 @@ from cluster.wire.client_messages import FrameHeader
 KeyLister: TypeAlias = Callable[[bytes], Awaitable[Sequence[bytes]]]
 """Lists the keys of the whole cluster that have a prefix. Raises `ClusterError`."""
 
+CHECK_AFTER_S: Final = 1.0
+"""How long after its start or the loss of a peer a node looks for databases without a leader."""
 SETTLED_EVERY: Final = 16
 """Requests after which the replicator is told which replies have arrived."""
 BUGGIFIED: Final[dict[str, Any]] = {
@@ -100,6 +104,13 @@ class _PortReply:
         self.ended.append((self.chain, outcome))
 
     fail = send
+
+
+@attrs.frozen
+class _Check:
+    """A leader may have ended. `has_records`: this node is known to store parts of databases."""
+
+    has_records: bool = False
 
 
 class OrderedActor(Behaviour[Any]):
@@ -155,7 +166,7 @@ class OrderedActor(Behaviour[Any]):
             Replies: self._on_replies,
             OrderedHeard: self._on_heard,
             AbandonPop: lambda _, pop: self._confirmations(pop.database).abandon(pop.ticket),
-            RecordFailed: lambda _, task: self._confirmations(task.database).claim(task.tag),
+            RecordFailed: lambda _, task: self._core.sender(task.database).record_failed(task.tag),
             ReadHead: self._on_read_head,
             ReadPages: self._on_read_pages,
             ListDatabases: lambda ctx, _: self._read(ctx.take_reply(), used_databases(self._flows)),
@@ -165,14 +176,13 @@ class OrderedActor(Behaviour[Any]):
             CloseSlowClient: lambda _ctx, _: None,  # replies were dropped: their requests time out
             RingChanged: self._on_ring,
             PeerUp: self._on_up,
-            PeerDown: lambda _, down: self._on_down(down.node_id, has_left=down.has_left),
-            PeersReset: lambda _ctx, _: [*map(self._on_down, [*self._links, *self._earlier])],
+            PeerDown: lambda ctx, down: self._on_down(ctx, down.node_id, has_left=down.has_left),
+            PeersReset: lambda c, _: [*map(partial(self._on_down, c), self._links | self._earlier)],
             Drain: self._on_drain,
             _Due: self._on_due,
+            _Check: self._on_check,
         }
-        metrics.show(
-            node.registry, self._counts, lambda: self._core.used if self._session_id else {}
-        )
+        metrics.show(node.registry, self._counts, lambda: self._used)
 
     @cached_property
     def _core(self) -> OrderedDatabases:
@@ -208,12 +218,39 @@ class OrderedActor(Behaviour[Any]):
     def _flows(self) -> Flows:
         return self._core.flows
 
+    @property
+    def _used(self) -> dict[int, DatabaseSender]:
+        return self._core.used if self._session_id else {}
+
+    @property
+    def _may_lead(self) -> bool:
+        return self._has_port and not self._is_draining and not self._earlier
+
     async def started(self, ctx: Context[Any]) -> None:
         """Ask for the peers that can be reached, and for the ring."""
         for source in self._node.present("peers", "ring_keeper"):
             source.tell_control(Republish(ctx.ref))
         if self._has_port and ctx.incarnation > 1:
             self._node.actor("resp").tell_control(TransactionsEnded(None))
+        self._check_soon(ctx)
+
+    def _check_soon(self, ctx: Context[Any]) -> None:
+        if self._has_port:
+            ctx.set_timer("check", CHECK_AFTER_S, _Check(ctx.incarnation > 1))
+
+    def _on_check(self, ctx: Context[Any], check: _Check) -> None:
+        async def look() -> None:
+            try:
+                held = await ask(self._node, "replicator", GetReplicatorStatistics(), inf)
+            except ClusterError:  # it is busy, so the other nodes have to tell
+                held = None
+            if held is None or held["records_reserved"]:
+                ctx.ref.tell_control(_Check(has_records=True))
+
+        if check.has_records or self._session_id:
+            self._core.check_leaders()
+        else:
+            ctx.start_task(look, name="check")
 
     def _on_ring(self, _: Context[Any], message: RingChanged) -> None:
         self._view = message.view
@@ -254,7 +291,8 @@ class OrderedActor(Behaviour[Any]):
         self, run: RunTransaction, reply: Reply[Any] | _PortReply, then: Callable[[Any], Any]
     ) -> None:
         def is_there() -> bool:
-            return reply.open and not self._is_draining and run.is_there()
+            is_ended = self._is_draining and run.transaction.ticket  # pops end at once
+            return reply.open and not is_ended and run.is_there()
 
         def end(outcome: TransactionOutcome) -> None:
             self._open -= 1
@@ -281,9 +319,9 @@ class OrderedActor(Behaviour[Any]):
         return self._core.sender(database).confirmations
 
     def _on_drain(self, ctx: Context[Any], _: Drain) -> None:
-        """Refuse further transactions, end pops that wait, and answer when all have ended."""
+        """Refuse further transactions, end pops that wait, hand over, and then answer."""
         self._is_draining, self._drained = True, ctx.take_reply()
-        for sender in self._core.used.values() if self._session_id else ():
+        for sender in self._used.values():
             sender.drain()
 
     def _on_read_head(self, ctx: Context[Any], read: ReadHead) -> None:
@@ -306,7 +344,7 @@ class OrderedActor(Behaviour[Any]):
         self._read(ctx.take_reply(), DatabaseStore(self._flows, read.database).load(read.ids))
 
     def _on_get_queues(self, ctx: Context[Any], get: GetQueues) -> None:
-        if get.has_records or (self._session_id and self._core.used):
+        if get.has_records or self._used:
             self._read(ctx.take_reply(), self._core.queues())
         else:
             ctx.reply([])
@@ -323,11 +361,14 @@ class OrderedActor(Behaviour[Any]):
     # ------------------------------------------------------------------ other actors and nodes
 
     def _on_replies(self, _: Context[Any], replies: Replies) -> None:
+        self._flows.disk_s = replies.disk_s
         for reply in replies.replies:
+            if answer_in(reply) in ("timeout", "unavailable"):
+                self._flows.failed_at = self._flows.now
             self._flows.on_reply(reply)
 
     def _on_heard(self, _: Context[Any], heard: OrderedHeard) -> None:
-        self._flows.may_lead = self._has_port and not self._is_draining
+        self._flows.may_lead = self._may_lead
         try:
             self._core.on_part(heard.sender, heard.part)
         except UnpackError as error:
@@ -340,10 +381,10 @@ class OrderedActor(Behaviour[Any]):
             self._earlier.pop(up.node_id, None)
             self._links[up.node_id] = up.link
         else:
-            self._on_down(up.node_id)  # it may have led a database before it was downgraded
+            self._on_down(ctx, up.node_id)  # it may have led a database before it was downgraded
             self._earlier[up.node_id] = None
 
-    def _on_down(self, node: str, *, has_left: bool = False) -> None:
+    def _on_down(self, ctx: Context[Any], node: str, *, has_left: bool = False) -> None:
         self._links.pop(node, None)
         self._earlier.pop(node, None)
         now = self._node.environment.now()
@@ -352,6 +393,7 @@ class OrderedActor(Behaviour[Any]):
         self._wary_until[node if has_left else ""] = now + WARY_S
         if self._session_id:
             self._core.on_down(node)
+        self._check_soon(ctx)
 
     def _on_due(self, _ctx: Context[Any], _: _Due) -> None:
         self._armed_for = inf
@@ -359,6 +401,7 @@ class OrderedActor(Behaviour[Any]):
     def settled(self, ctx: Context[Any]) -> None:
         """Do all that can be done, and send the output."""
         while self._session_id:
+            self._flows.may_lead = self._may_lead
             for node, parts in self._core.run().items():
                 if link := self._links.get(node):
                     link.hand_over(Outgoing(_HEADER, parts))
@@ -371,7 +414,7 @@ class OrderedActor(Behaviour[Any]):
             self._ended.clear()
             if not port.hand_over(ended):  # each connection waits for one outcome at most
                 port.tell_control(ended)
-        if self._drained is not None and not self._open:
+        if self._drained and not self._open and not any(x.is_leaving for x in self._used.values()):
             self._drained.send(None)
             self._drained = None
 

@@ -18,6 +18,7 @@ _ROWS: Final[Mapping[str, CounterRow]] = {
     "unknown": (*_FAILED, "outcome", "unknown"),
     "commits": ("ordered_commits", "Commits of this node as the leader of ordered databases."),
     "takeovers": ("ordered_takeovers", "Times that this node has become such a leader."),
+    "relayed": ("ordered_relayed", "Messages that it has relayed between a leader and a node."),
     "repeats": ("ordered_repeats", "Batches that it has answered again without executing them."),
     "slices": ("ordered_slices", "Slices in which it has executed long commands and scripts."),
     "checkpoints": ("ordered_checkpoints", "Times that it has written recent commits into pages."),

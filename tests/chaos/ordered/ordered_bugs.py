@@ -7,6 +7,7 @@ import attrs
 
 from chaos.world import ordered
 from cluster.core.eviction import victims
+from cluster.core.ordered import sender
 from cluster.core.ordered.commands import combinations
 from cluster.core.ordered.head import Head
 from cluster.core.ordered.leading import backups, leader, redelivery, space
@@ -75,6 +76,10 @@ def nobody_is_woken():
     """Pops get their elements only when they ask again by themselves."""
     wake = Waiters.wake
     return patch.object(Waiters, "wake", lambda *arguments: wake(*arguments).clear() or {})
+
+
+def no_relay_is_tried():
+    return patch.object(sender, "RELAYS_MAX", 0)
 
 
 def clients_never_leave():

@@ -10,7 +10,7 @@ from chaos.checkers.ordered.queues import PUT_BACK_S
 from chaos.clients.ordered.at_rest import push, read_everything, run_alone
 from chaos.clients.ordered.client import Sending
 from chaos.clients.ordered.keys import TASKS, OrderedKeys
-from chaos.history.violation import DURABILITY, PAGES_REMOVED, QUEUES, SERIALIZABLE
+from chaos.history.violation import DURABILITY, LIVENESS, PAGES_REMOVED, QUEUES, SERIALIZABLE
 from chaos.world import ordered
 from tests.chaos.kit.playing import NO_IDLING
 from tests.chaos.ordered import ordered_bugs as bugs
@@ -48,9 +48,16 @@ async def write_pages(client):
     await trio.sleep(0.1)
 
 
-@shows_in_order(
-    {bugs.commits_have_no_condition: SERIALIZABLE, bugs.reads_need_no_commit: SERIALIZABLE}
-)
+@shows_in_order({bugs.commits_have_no_condition: SERIALIZABLE})
+async def test_a_leader_writes_that_was_replaced_without_notice(world):
+    async with clients(world) as (one, other):
+        with during(lose(world, "OrderedPart")):
+            await append(other)
+        await append(one)
+        await read_everything(one)
+
+
+@shows_in_order({bugs.reads_need_no_commit: SERIALIZABLE})
 async def test_a_leader_reads_that_was_replaced_without_notice(world):
     async with clients(world) as (one, other):
         with during(lose(world, "OrderedPart")):
@@ -65,6 +72,12 @@ async def test_a_new_leader_misses_pages_in_the_middle_of_a_transaction(world):
         await world.crash("n1")
         first = other.keys.append("text-1", other.new_element())
         await other.send(Sending([first, *other.keys.read_all()]))
+
+
+@shows_in_order({bugs.no_relay_is_tried: LIVENESS})
+async def test_a_node_does_not_reach_the_leader(world):
+    async with clients(world):
+        await world.demand_one_leader()
 
 
 @shows_in_order({bugs.batches_run_twice: SERIALIZABLE})

@@ -51,6 +51,17 @@ UPKEEP_MAX_S: Final = 60.0
 """The longest wait for an expiry, since the wall clock may be set meanwhile."""
 HAND_OVER_S: Final = 10.0
 """The least time between two requests to lead instead, since that owner may fail to."""
+RESIGN_S: Final = 0.25
+SUCCESSORS_MAX: Final = 3
+"""A leader that stops asks so many nodes in turn, and waits so long for each."""
+DISK_SHARE: Final = 0.6
+DISK_LOST_S: Final = 0.5
+"""The own disk is slow if commits have waited so long for it alone, beyond that share of their
+time. One commit counts for at most a quarter of this."""
+LONG_S: Final = 1.0
+"""A commit of this age is long, if no request has failed since it began."""
+STALL_S: Final = 2.5
+"""After so long a commit, the renewals of pops that have waited behind it come before upkeep."""
 
 _ANSWERS: Final = b"\0a"
 """The prefix of the rows that hold the outcomes of each node's last batch."""
@@ -81,6 +92,7 @@ class DatabaseLeader:
         self._term: _Term | None = None
         self.has_ended = False
         self.failure = ""
+        self._began, self._disk_lost_s = inf, 0.0
         self._taken_at: Final[dict[NodeId, float]] = {}
         self._flow: Final = flows.start(self._lead())
 
@@ -101,7 +113,17 @@ class DatabaseLeader:
             self._waiting[node], self._taken_at[node] = batch, self._flows.clock()
             self._flows.nudge()
         elif known.number == batch.number:
-            self._flows.send(node, self._database, BatchUnderWay(batch.number))
+            self._flows.send(node, self._database, BatchUnderWay(batch.number, self._is_long()))
+
+    def _is_long(self) -> bool:
+        return self._flows.failed_at < self._began <= self._flows.clock() - LONG_S
+
+    def renew(self, node: NodeId, tickets: Sequence[int]) -> None:
+        """Note the pops that sleep at a node, and wake those that should not."""
+        if self._term is not None:
+            waiters, now = self._term.executor.waiters, self._flows.now
+            if missed := [each for each in tickets if not waiters.renew((node, each), now)]:
+                self._flows.send(node, self._database, WakePops(missed))
 
     def forget(self, node: NodeId) -> None:
         """Note that a node cannot be reached: it would not get what its pops take."""
@@ -115,8 +137,8 @@ class DatabaseLeader:
         try:
             stamp, head = yield from self._store.take_over()
             flows.counts.takeovers += 1
-            for node in head.numbers:
-                if node != flows.node and node in flows.reachable:
+            for node in flows.reachable:
+                if node != flows.node:
                     flows.send(node, self._database, TookOver())
             flows.lines.append(("info", f"this node leads ordered database {self._database}"))
             self._term = _Term(flows, self._database, self._store, self._space, stamp, head)
@@ -138,20 +160,28 @@ class DatabaseLeader:
                 yield due_at
             self._under_way, self._waiting = self._waiting, {}
             answers = dict[NodeId, BatchCommitted]()
-            began = self._trace_start(is_first=commits == 1)
+            began = self._began = self._trace_start(is_first=commits == 1)
             for node, batch in self._under_way.items():
                 outcomes = yield from term.execute(node, batch)
                 answers[node] = BatchCommitted(batch.number, outcomes, term.last_of(node))
-            for batch in self._under_way.values():
+            for node, batch in self._under_way.items():
+                if self._is_long():  # it may have answered no repeat meanwhile
+                    self.take(node, batch)
                 self._flows.waited(batch.number, "execution", max(began, self._flows.now))
+            term.note_stall(began)
+            sent_at, self._flows.disk_s = self._flows.clock(), 0.0
             yield from term.commit(has_answers=bool(answers))
+            term.note_stall(began)
+            lost_s = self._flows.disk_s - DISK_SHARE * (self._flows.clock() - sent_at)
+            self._disk_lost_s = max(0.0, self._disk_lost_s + min(lost_s, DISK_LOST_S / 4))
             for trace in [x for batch in self._flows.serving.pop(self._flow) for x in batch.traces]:
                 self._flows.emit_commit(trace, began)
             self._under_way = {}
             for node, answer in answers.items():
                 self._flows.send(node, self._database, answer)
-            if not commits % self._flows.limits.hand_over_commits:
-                self._hand_over()
+            is_slow = self._disk_lost_s >= DISK_LOST_S
+            if is_slow or not commits % self._flows.limits.hand_over_commits:
+                self._hand_over(is_slow=is_slow)
 
     def _trace_start(self, *, is_first: bool) -> float:
         flows, what = self._flows, "the takeover" if is_first else "the commit before"
@@ -160,16 +190,27 @@ class DatabaseLeader:
             flows.waited(batch.number, what, self._taken_at.pop(node))
         return flows.clock()
 
-    def _hand_over(self) -> None:
-        """Without a copy of the register, a commit takes two rounds. An owner needs only one."""
-        flows = self._flows
+    def _hand_over(self, *, is_slow: bool) -> None:
+        """Commits wait for the leader's disk. They take two rounds if it is no owner."""
+        flows, self._disk_lost_s = self._flows, 0.0 if is_slow else self._disk_lost_s
         owners = flows.owners_of(register_key(self._database))
         reachable = [each for each in owners if each in flows.reachable]
         is_due = flows.hand_over_at.get(self._database, -inf) <= flows.now
-        if reachable and flows.node not in owners and is_due:
+        if reachable and (is_slow or flows.node not in owners) and is_due:
             flows.hand_over_at[self._database] = flows.now + HAND_OVER_S
-            message = LeadInstead(flows.limits.value_max, flows.has_lua)
-            flows.send(flows.rng.choice(reachable), self._database, message)
+            self._ask_to_lead(flows.rng.choice(reachable))
+
+    def resign(self) -> Flow[None]:
+        """Ask other nodes to lead, owners first. It serves until one of them does."""
+        flows, owners = self._flows, self._flows.owners_of(register_key(self._database))
+        for node in sorted(flows.reachable, key=lambda each: each not in owners)[:SUCCESSORS_MAX]:
+            if not self.has_ended and node in flows.reachable:
+                self._ask_to_lead(node)
+                yield from flows.wait_for(lambda: self.has_ended, RESIGN_S)
+
+    def _ask_to_lead(self, node: NodeId) -> None:
+        flows = self._flows
+        flows.send(node, self._database, LeadInstead(flows.limits.value_max, flows.has_lua))
 
 
 class _Term:
@@ -209,6 +250,11 @@ class _Term:
         self._flows.cancel(self._checkpoints)
         self._space.end()
         return self.executor.waiters.nodes
+
+    def note_stall(self, began: float) -> None:
+        """Put upkeep off if a commit began long ago; see `STALL_S`."""
+        if self._flows.now >= began + STALL_S:
+            self._upkeep_at = max(self._upkeep_at, self._flows.now + UPKEEP_S)
 
     def _tail_bytes_max(self) -> int:
         limits = self._flows.limits

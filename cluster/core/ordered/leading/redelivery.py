@@ -63,6 +63,11 @@ def is_unrecorded(rows: Rows, queue: int) -> bool:
     return rows.get(_row_of(queue)) == queue.to_bytes(8)
 
 
+def is_held(rows: Rows, tag: int) -> bool:
+    """Whether the pop of a task waits for its record."""
+    return any(each[1] == tag for each in _tasks(rows))
+
+
 def note_record(rows: Rows, database: Database, tag: int) -> None:
     """Forget the pop of a task that was recorded, or remove the task if it was put back.
 

@@ -2,7 +2,7 @@
 
 The leader hands no element to a pop that waits: its client may have left, or its node may be dead.
 It wakes the pop, whose node checks the client and asks again. Meanwhile the element is reserved.
-All of this is about order and speed only: nodes ask again every second anyway.
+All of this is about order and speed only: every second, nodes name their sleeping pops.
 
 Each pop gets a **place**, a number that rises from leader to leader. It names that when it asks
 again, so a new leader restores the order of the queues.
@@ -20,7 +20,7 @@ from cluster.core.values import NodeId
 TURN_S: Final = 0.25
 """How long an element is reserved for a pop that was woken."""
 UNHEARD_S: Final = 3.0
-"""A pop that has not asked again for so long has left."""
+"""A pop that was not heard of for so long has left."""
 
 Ticket: TypeAlias = tuple[NodeId, int]
 Awaited: TypeAlias = tuple[bytes, str]
@@ -38,6 +38,7 @@ class _Waiter:
     asked_at: float
     place: int
     consumer_group: bytes | None
+    is_asleep: bool = True
 
 
 class Waiters:
@@ -105,6 +106,12 @@ class Waiters:
                 self._stirred[each] = None
         return place
 
+    def renew(self, ticket: Ticket, now: float) -> bool:
+        """Note that a pop sleeps at its node. Returns whether it should."""
+        if (waiter := self._all.pop(ticket, None)) is not None:
+            self._all[ticket], waiter.asked_at = waiter, now
+        return waiter is not None and waiter.is_asleep
+
     def remove(self, ticket: Ticket) -> None:
         """Forget a pop, if it waits."""
         had_turn = self._woken.pop(ticket, None) is not None
@@ -155,6 +162,8 @@ class Waiters:
         by_node = dict[NodeId, list[int]]()
         for node, number in tickets:
             by_node.setdefault(node, []).append(number)
+            if waiter := self._all.get((node, number)):
+                waiter.is_asleep = False
         return by_node
 
     def _drop_late(self, now: float) -> None:

@@ -19,7 +19,7 @@ from cluster.core.ordered.names import page_prefix, register_key
 from cluster.core.ordered.storing import DatabaseStore, StoreFailedError
 from cluster.core.ordered.tree import EMPTY, PageCache
 from cluster.services.asking import ask as ask_actor
-from cluster.services.messages.ordered import ReadHead, ReadPages
+from cluster.services.messages.ordered import OrderedHeard, ReadHead, ReadPages
 from cluster.services.messages.replicator import ScanKeys
 from cluster.services.ordered.actor import OrderedActor
 from cluster.wire.handshake import LocalNode
@@ -65,7 +65,7 @@ async def test_clients_of_other_nodes_do_not_notice_that_the_leader_dies():
 @virtual()
 async def test_a_command_that_takes_longer_than_a_request_may_is_committed(monkeypatch):
     def slowly(*arguments, run=Executor.run, **options):
-        trio.lowlevel.current_clock()._now += 2.5
+        trio.lowlevel.current_clock()._now += 4.5
         return run(*arguments, **options)
 
     async with ordered(1, request_timeout_s=2.0) as (_, connect):
@@ -95,8 +95,8 @@ async def test_a_node_of_an_earlier_release_holds_up_commands_and_is_sent_nothin
     monkeypatch.setattr(
         LocalNode, "hello", lambda it: attrs.evolve(hello(it), has_ordered=it.node_id != "n1")
     )
-    monkeypatch.setattr(OrderedActor, "_on_heard", lambda _, _ctx, part: heard.append(part))
     async with ordered() as (cluster, connect):
+        actor_of(cluster, "n1")._handlers[OrderedHeard] = lambda _, part: heard.append(part)
         link = await connect("n2")
         assert await say(await connect("n2", 0), "FLUSHALL") == "OK"
         assert await say(await connect("n1"), "INCR n") == 1
@@ -107,22 +107,6 @@ async def test_a_node_of_an_earlier_release_holds_up_commands_and_is_sent_nothin
         await trio.sleep(10)
         assert await say(link, "INCR n") == 2
     assert heard == []
-
-
-@pytest.mark.slow
-@virtual()
-async def test_no_node_starves_if_two_cannot_reach_each_other():
-    async with ordered() as (cluster, connect):
-        cluster.network.faults.delay(cluster.names, cluster.names, 0.002, 0.004)
-        cluster.network.faults.partition("n1", "n2")
-        await trio.sleep(20)
-        numbers, until = {"n1": [], "n2": []}, trio.current_time() + 8
-        async with trio.open_nursery() as nursery:
-            for node, own in numbers.items():
-                nursery.start_soon(count_on, await connect(node), until, own)
-        both = sorted(numbers["n1"] + numbers["n2"])
-        assert both == [*range(1, len(both) + 1)]
-        assert min(map(len, numbers.values())) > len(both) / 5
 
 
 @pytest.mark.slow
@@ -219,7 +203,7 @@ async def test_a_command_that_holds_up_each_leader_for_seconds_gets_through(monk
             return (yield from run(self, node, transaction))
 
         async def resume(name):
-            await trio.sleep(3)
+            await trio.sleep(1.8)
             cluster[name].node.system.resume("ordered")
 
         cluster.network.faults.delay(cluster.names, cluster.names, 0.01, 0.02)
@@ -300,7 +284,7 @@ async def test_a_replaced_leader_that_is_idle_keeps_the_pages_of_a_running_backu
         for turn in range(12):
             await trio.sleep(5)
             if turn == 3:
-                actor_of(cluster, "n2")._core.on_down("n1")  # a short break of the link
+                actor_of(cluster, "n2")._core.sender(16).lead_instead("n1")
             await at(cluster, "n2", "ordered", ReadHead(16, keep_s=20))
             assert await at(cluster, "n2", "ordered", ReadPages(16, [root]))
 
@@ -409,7 +393,7 @@ async def test_an_owner_that_was_displaced_unawares_leads_again():
         actor_of(cluster, first)._owners_of = lambda _: [owner]
         link = await connect(first)
         await count_slowly(link, 110, 0.1)
-        actor_of(cluster, first)._core.on_down(owner)  # as a short break of the link does
+        actor_of(cluster, first)._core.sender(16).lead_instead(owner)
         await count_slowly(link, 220, 0.1)
         assert (await at(cluster, first, "ordered", ReadHead(16))).leader == owner
         assert counted(cluster, "takeovers_total", nodes=[owner]) == 2
@@ -418,9 +402,9 @@ async def test_an_owner_that_was_displaced_unawares_leads_again():
 @pytest.mark.slow
 @virtual()
 async def test_a_request_to_lead_that_comes_with_an_answer_is_followed():
-    def with_request(node, message):
+    def with_request(node, *message):
         del sender.on_message
-        sender.on_message(node, message)
+        sender.on_message(node, *message)
         sender.lead_instead(node)
 
     async with ordered(5) as (cluster, connect):

@@ -68,7 +68,8 @@ async def test_a_backlog_outlives_its_leader_and_watching_reads_it_once_and_writ
         results = " ".join(f"result{at} {at}" for at in range(1200))
         await say(await connect("n1"), "RPUSH jobs a b c", f"MSET {results}")
         await trio.sleep(1)
-        await cluster.stop("n1")
+        cluster.kill("n1")
+        await trio.sleep(0.1)
         for leader in (None, "n3"):
             commits = counted(cluster, "commits_total")
             assert await listed(cluster, "length", "growth_per_s", "leader") == [

@@ -8,7 +8,9 @@ import trio
 
 from actors import Ref
 from actors.testing import virtual
+from cluster.core.ordered.leading.execution import Executor
 from cluster.core.ordered.leading.tasks import tag_of
+from cluster.core.ordered.storing import StoreFailedError
 from tests.gateway.redis.ordered.kit import counted, ordered
 from tests.gateway.redis.ports import say
 
@@ -70,6 +72,23 @@ async def test_a_task_comes_back_if_its_node_is_too_busy_for_its_record():
             assert "mailbox" in (await say(worker, *RECORD)).text
         assert await say(worker, "RPOP q") is None
         assert await returned(worker) == 1
+
+
+@pytest.mark.parametrize("closes", [False, True])
+@pytest.mark.parametrize("case", ["elsewhere", "copies", "unrecorded"])
+@virtual()
+async def test_a_task_comes_back_wherever_its_record_fails(case, closes):
+    async with ordered() as (_, connect):
+        other = await connect("n1" if case == "copies" else "n2")
+        if case == "copies":
+            await taken(await connect("n1"), "BRPOP copy 1", "copy")
+        elif case == "unrecorded":
+            await say(await taken(await connect("n1")), "BRPOP q 2")
+        worker = await taken(await connect("n1"))
+        with patch.object(Executor, "run", side_effect=StoreFailedError("pages cannot be read")):
+            assert "pages" in (await say(other, *RECORD)).text
+        await (worker.close() if closes else say(worker, POPS[0]))
+        assert await returned(other) == 1
 
 
 @pytest.mark.parametrize(("records", "left"), [(1, 1), (2, 0)])
