@@ -218,6 +218,7 @@ class RespConnection:
             return
         command = COMMANDS.get(name)
         if isinstance(words, TooLarge):
+            self._log.node.log("warning", f"resp: a command was refused: {words.problem}")
             self._batch.refuse(self._transaction.refuse(words.name, words.problem))
         elif command is None:
             self._batch.refuse(self._transaction.refuse(name, unknown(words)))

@@ -230,9 +230,7 @@ class RequestParser:
         if isinstance(self._command, TooLarge):
             return True
         if length > self._value_max:
-            why = (
-                f"ERR a value has at most {self._value_max} bytes here (--value-max), not {length}"
-            )
+            why = f"ERR a value has at most {self._value_max} bytes here (--value-max)"
             self._command = TooLarge(self._command, Problem(why))
         elif self._command_bytes > self._bytes_max:
             self._command = TooLarge(self._command, exceeds("a command", self._bytes_max))
