@@ -98,6 +98,8 @@ class AtomicKind(enum.IntEnum):
     """Add to its integer, or to 0 if it is absent."""
     COMMAND = 5
     """Execute calls of commands, see `core.redis.calls`. Releases without them refuse it."""
+    UPDATE = 6
+    """As REPLACE, but it keeps its expiry. Releases up to 0.2.0 refuse it."""
 
     @property
     def verb(self) -> str:

@@ -60,6 +60,8 @@ class Act(enum.Enum):
     """Give the held value exactly this expiry, or none."""
     ADD = "add"
     REPLACE = "replace"
+    UPDATE = "update"
+    """Replace a value, and keep its expiry."""
     REMOVE = "remove"
     """Delete a value that meets a condition."""
     INCREMENT = "increment"
@@ -78,6 +80,7 @@ class Act(enum.Enum):
 _ACTS: Final = {
     AtomicKind.ADD: Act.ADD,
     AtomicKind.REPLACE: Act.REPLACE,
+    AtomicKind.UPDATE: Act.UPDATE,
     AtomicKind.DELETE: Act.REMOVE,
     AtomicKind.INCREMENT: Act.INCREMENT,
     AtomicKind.COMMAND: Act.COMMAND,
@@ -248,7 +251,8 @@ def _after(
         return _sum(step, before, held, stamp, rec.expiry_of(held))
     elif act in (Act.TOUCH, Act.EXPIRE):
         return _with_end(step, held, stamp), ""
-    elif act is Act.REPLACE and _meets(held, step.condition):
+    elif act in (Act.REPLACE, Act.UPDATE) and _meets(held, step.condition):
+        expiry_ms = rec.expiry_of(held) if act is Act.UPDATE else expiry_ms
         return rec.make(stamp, step.body, expiry_ms), ""
     elif act is Act.REMOVE and _meets(held, step.condition):
         return rec.tombstone(stamp), ""
