@@ -1,12 +1,12 @@
 """A client of HyperCache that records its operations; see `chaos.clients.recorder`."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Any, Final
 
 from chaos.clients.recorder import ATOMIC, RecordedCall, Recorder, RecordingClient, text_of
 from chaos.errors import ScenarioError
 from chaos.history.operations import Action
-from cluster.client import Cache, Stamp
+from cluster.client import Cache, Entry, Stamp
 
 
 class Client(RecordingClient):
@@ -73,13 +73,21 @@ class Client(RecordingClient):
                 call.ok(key, value=found, stamp=str(Stamp(held)) if held else "")
             return found
         with self._calls(Action.GET, [key], level, timeout_s, final=final) as call:
-            entry = await self.cache.get_entry(key, **call.how)
-            if entry is None:
-                call.ok(key)
-                return None
-            value = text_of(entry.value) or ""
-            self._seen[key] = (value, entry.stamp)
-            call.ok(key, value=value, stamp=str(entry.stamp))
+            return self._found(call, key, await self.cache.get_entry(key, **call.how))
+
+    async def next_state(self, key: str, states: AsyncIterator[Entry | None]) -> Entry | None:
+        """Wait for the next state of `cache.watch(key)`, and record it as a read."""
+        with self._calls(Action.GET, [key], "QUORUM") as call:
+            self._found(call, key, entry := await anext(states))
+        return entry
+
+    def _found(self, call: RecordedCall, key: str, entry: Entry | None) -> str | None:
+        if entry is None:
+            call.ok(key)
+            return None
+        value = text_of(entry.value) or ""
+        self._seen[key] = (value, entry.stamp)
+        call.ok(key, value=value, stamp=str(entry.stamp))
         return value
 
     async def set(

@@ -18,6 +18,7 @@ SESSION_GUARANTEES: Final = "session guarantees"
 NEAR_READS: Final = "near reads"
 """A value that a client serves from its own memory is no older than its lease and its session
 allow."""
+WATCHED_KEYS: Final = "watched keys"
 DURABILITY: Final = "durability"
 NO_RESURRECTION: Final = "no resurrection"
 NO_INVENTED_VALUE: Final = "no invented value"
@@ -64,6 +65,7 @@ PROPERTIES: Final = (
     READS_NEVER_GO_BACK,
     SESSION_GUARANTEES,
     NEAR_READS,
+    WATCHED_KEYS,
     LINEARIZABLE,
     FENCING,
     WATCH,

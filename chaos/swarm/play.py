@@ -44,6 +44,7 @@ from chaos.swarm.plan import (
     Plan,
     PlanStep,
 )
+from chaos.swarm.watcher import KEY, KeyWatcher
 from chaos.world import World
 from chaos.world.base import CRASHED, FAILED, PAUSED, STOPPED, UP
 from chaos.world.faults import FaultHandle
@@ -98,8 +99,8 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
 
     async def play(world: World) -> None:
         """Play both phases, then let the cluster come to rest."""
-        await _safety(world, plan)
-        await _liveness(world, plan)
+        watcher = await _safety(world, plan)
+        await _liveness(world, plan, watcher)
         buggify_sites.stop()
         await _steady_burst(world, plan)
         world.heal()
@@ -112,11 +113,13 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
     return Scenario("swarm", play)
 
 
-async def _safety(world: World, plan: Plan) -> None:
+async def _safety(world: World, plan: Plan) -> KeyWatcher | None:
     async with AsyncExitStack() as stack:
         for load in plan.loads:
             start = world.transactions if "database" in load.options else world.workload
             await stack.enter_async_context(start(**load.options))
+        has_near = any("near_s" in load.options for load in plan.loads)
+        watcher = KeyWatcher(world) if has_near else None
         steps = _Steps(world, plan)
         async with trio.open_nursery() as nursery:
             if world.has_disks and ALONE.isdisjoint(plan.kinds):
@@ -126,6 +129,7 @@ async def _safety(world: World, plan: Plan) -> None:
             if catches_up(plan.kinds):
                 await _catch_up(world)
             nursery.cancel_scope.cancel()
+    return watcher
 
 
 async def _catch_up(world: World) -> None:
@@ -333,7 +337,7 @@ class _Steps:
             await self._world.restart(node)
 
 
-async def _liveness(world: World, plan: Plan) -> None:
+async def _liveness(world: World, plan: Plan, watcher: KeyWatcher | None) -> None:
     """Check that every operation works in the core while the outcast is broken."""
     world.heal()
     await _recovered(world, has_pages=not WITH_ORDERED.isdisjoint(plan.kinds))
@@ -341,12 +345,14 @@ async def _liveness(world: World, plan: Plan) -> None:
     world.event("phase", CORE_WORKS)
     await world.sleep(GRACE_S)
     if ALONE.isdisjoint(plan.kinds):
-        await _demand_keys(world, plan)
+        await _demand_keys(world, plan, watcher)
+    if watcher:
+        watcher.scope.cancel()
     within_s = DEMAND_S + (FREED_S if FULL_MEMORY in plan.kinds else 0.0)
     await world.demand_transactions([plan.outcast.node] if plan.outcast else [], within_s)
 
 
-async def _demand_keys(world: World, plan: Plan) -> None:
+async def _demand_keys(world: World, plan: Plan, watcher: KeyWatcher | None) -> None:
     until_s = world.now_s() + DEMAND_S
     connecting = world.client(level="QUORUM", timeout_s=DEMAND_TIMEOUT_S, patience_s=DEMAND_S)
     try:
@@ -356,6 +362,10 @@ async def _demand_keys(world: World, plan: Plan) -> None:
             if plan.nodes > SMALL_NODES_MAX:
                 keys = [f"live-batch-{number}" for number in range(DEMAND_BATCH_KEYS)]
                 await _demand(world, client, keys, until_s)
+            if watcher:
+                await watcher.judge(client)
+                await _demand(world, client, [KEY], world.now_s() + DEMAND_S)
+                await watcher.judge(client)
     except ClusterError as error:
         text = f"no client could connect to the healed core: {error}"
         world.found([Violation(LIVENESS, text, at_s=world.now_s(), nodes=tuple(world.up()))])

@@ -12,7 +12,7 @@ _SAME: Final = {
     "set KEY VALUE": "put store write",
     "set KEY VALUE --ttl 60s": "setex psetex",
     "add KEY VALUE": "setnx",
-    "replace KEY VALUE --expected STAMP": "cas watch",
+    "replace KEY VALUE --expected STAMP": "cas",
     "del KEY": "delete unlink rm getdel",
     "ttl KEY": "exists pttl expiretime",
     "expire KEY --ttl 60s": "pexpire expireat pexpireat getex",

@@ -35,20 +35,8 @@ PROGRAMS: Final[Mapping[str, tuple[str, str]]] = {
 MODULES: Final[Mapping[str, Sequence[str]]] = {
     "dev": ("dev",),
     "data": (
-        *(
-            "get",
-            "set",
-            "add",
-            "replace",
-            "incr",
-            "decr",
-            "del",
-            "mget",
-            "mset",
-            "touch",
-            "expire",
-            "ttl",
-        ),
+        *("get", "set", "add", "replace", "incr", "decr", "del", "mget", "mset"),
+        *("touch", "expire", "ttl", "watch"),
     ),
     "survey": ("status", "ring", "keys"),
     "doctor": ("doctor", "acknowledge-loss"),

@@ -46,7 +46,7 @@ from cluster.client.methods.arguments import (
     locate,
     near_cache,
 )
-from cluster.client.methods.cache import LOCK_TTL_S, WAIT_S
+from cluster.client.methods.cache import LOCK_TTL_S, WAIT_S, WATCH_EVERY_S
 from cluster.client.methods.lock import Lock, LockBlock
 from cluster.client.near.options import Near
 from cluster.client.values import ConsistencyOrName, Duration, Key, Serializer
@@ -105,19 +105,19 @@ class _Block(AbstractContextManager[Lock]):
             raise
 
 
-class _Keys(Iterator[Key]):
+class _Items(Iterator[T]):
     """An iterator that is made from an async one that never suspends."""
 
-    def __init__(self, cache: "Cache", keys: AsyncIterator[Key]) -> None:
+    def __init__(self, cache: "Cache", items: AsyncIterator[T]) -> None:
         self._cache = cache  # keeps it alive: it ends when it is garbage
-        self._keys: Any = keys
+        self._items: Any = items
 
-    def __next__(self) -> Key:
+    def __next__(self) -> T:
         try:
-            key: Key = result_of(anext(self._keys))
+            item: T = result_of(anext(self._items))
         except StopAsyncIteration:
             raise StopIteration from None
-        return key
+        return item
 
 
 class _Session:
@@ -249,7 +249,13 @@ class Cache:
         self, prefix: Key = "", *, match: Key = "", timeout: Duration | None = None
     ) -> Iterator[Key]:
         """Return an iterator over keys; see `cluster.client.Cache.keys`."""
-        return _Keys(self, self._session.keys(prefix, match=match, timeout=timeout))
+        return _Items[Key](self, self._session.keys(prefix, match=match, timeout=timeout))
+
+    def watch(
+        self, key: Key, *, every: Duration = WATCH_EVERY_S, timeout: Duration | None = None
+    ) -> Iterator[Entry | None]:
+        """Return an iterator over the states of a key; see `cluster.client.Cache.watch`."""
+        return _Items(self, self._session.watch(key, every=every, timeout=timeout))
 
     @property
     def last_chain(self) -> int:

@@ -4,7 +4,7 @@ A body is one flags byte that names the encoding, then the value. `bytes` and `s
 they are, everything else is encoded by msgpack or by the caller's serializer. Nothing is pickled.
 Encoding is strict: a value that would be read back as something else (a tuple as a list, a subclass
 as its base) is refused when it is written. Only members of enumerations that equal their text or
-number are stored as that.
+number are stored as that. `typed_values` has dates, decimals, UUIDs and sets.
 
 The nodes' limit for values (`--value-max`) is not checked here. The client core knows it once it is
 connected.
@@ -15,7 +15,10 @@ import enum
 import inspect
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from typing import Any, Final, Literal, Protocol, TypeVar
+from functools import cache
+from importlib import import_module
+from types import ModuleType
+from typing import Any, Final, Literal, Protocol, TypeGuard, TypeVar
 
 import msgpack
 
@@ -47,7 +50,7 @@ _BYTES: Final = bytes((record.BYTES,))
 _STR: Final = bytes((record.STR,))
 _MSGPACK: Final = bytes((record.MSGPACK,))
 _CUSTOM: Final = bytes((record.CUSTOM,))
-_BASES: Final = (str, bytes, int, float, list, dict)
+_BASES: Final = (str, bytes, int, float, list, dict, set, frozenset)
 """Types that are stored, but whose subclasses are not."""
 _ONLY_BYTES: Final = frozenset((bytes,))
 _ONLY_STR: Final = frozenset((str,))
@@ -229,7 +232,7 @@ def ttl_to_ms(ttl: Duration | None, name: str = "a ttl") -> int:
     )
 
 
-def check_timeout(timeout: Duration) -> float:
+def check_timeout(timeout: Duration, name: str = "a timeout") -> float:
     """Check a timeout, and return it in seconds.
 
     Raises:
@@ -238,9 +241,9 @@ def check_timeout(timeout: Duration) -> float:
     if (type(timeout) is float or type(timeout) is int) and 0 < timeout <= TIMEOUT_S_MAX:
         return timeout
     if isinstance(timeout, dt.timedelta):
-        return check_timeout(timeout.total_seconds())
+        return check_timeout(timeout.total_seconds(), name)
     raise InvalidValue(
-        f"a timeout is seconds above 0 up to {TIMEOUT_S_MAX:.0f}, not {timeout!r:.{_SHOWN_CHARS}}"
+        f"{name} is seconds above 0 up to {TIMEOUT_S_MAX:.0f}, not {timeout!r:.{_SHOWN_CHARS}}"
     )
 
 
@@ -387,7 +390,7 @@ def has_stamp(stamp: object) -> bytes:
     raise InvalidValue(f"what is expected is a Stamp, as set and get_entry give it, not {stamp!r}")
 
 
-def has_value(data: bytes | None) -> bool:
+def has_value(data: bytes | None) -> TypeGuard[bytes]:
     """Whether a record has a value: the key is not absent, deleted or expired."""
     return data is not None and bool(data[record.FLAGS_AT] & record.ENCODING_MASK)
 
@@ -417,7 +420,16 @@ def _unpacked(data: bytes) -> Any:
 
         if flaw := flaw_of(data, strict=False, what="it"):
             raise ValueError(flaw)
-    return msgpack.unpackb(data, strict_map_key=False)
+    try:
+        return msgpack.unpackb(data, strict_map_key=False)
+    except TypeError:  # a key of a map is a list
+        return _typed_values().unpacked(data)
+
+
+@cache
+def _typed_values() -> ModuleType:
+    """Load that module when it is first needed: its imports would delay every program."""
+    return import_module("cluster.client.typed_values")
 
 
 def _packer() -> Callable[[Any], bytes]:
@@ -427,11 +439,13 @@ def _packer() -> Callable[[Any], bytes]:
 
 
 def _plain(value: Any) -> Any:
-    """Return the text or number that a member of an enumeration equals; refuse all else."""
+    """Return what msgpack stores in place of a value whose type it lacks, or refuse that."""
     if isinstance(value, enum.Enum) and isinstance(value, str | int) and value == value.value:
         return value.value
     if type(value) is int:
         raise OverflowError("Integer value out of range")
+    if (form := _typed_values().packable(value, _packer)) is not None:
+        return form
     kind = _TupleError if type(value) is tuple else TypeError
     raise kind(f"can not serialize {type(value).__name__!r} object")
 
@@ -461,7 +475,7 @@ def _cannot_encode(value: Any, error: Exception) -> str:
     return (
         f"a value of type {type(value).__name__} cannot be stored: {error}{_advice(value, error)}; "
         "store bytes, str or what msgpack carries (None, bool, int, float, str, bytes, list, "
-        "dict), or give `connect` a serializer"
+        "dict), a date, time, Decimal, UUID or set, or give `connect` a serializer"
     )
 
 

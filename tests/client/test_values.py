@@ -184,7 +184,7 @@ def test_keys_of_mappings_may_be_numbers():
 
 @pytest.mark.parametrize(
     "value",
-    [(1, 2), [(1,)], {1, 2}, object(), 2**64, "\ud800", ["\ud800"], Stamp(STAMP), True + 1j],
+    [(1, 2), [(1,)], {(1, 2)}, object(), 2**64, "\ud800", ["\ud800"], Stamp(STAMP), True + 1j],
     ids=lambda value: type(value).__name__ if type(value) is object else repr(value),
 )
 def test_a_value_that_would_not_round_trip_is_refused(value):

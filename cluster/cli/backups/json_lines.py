@@ -22,10 +22,12 @@ import msgpack
 
 from cluster.cli.backups.importing import record_of
 from cluster.cli.terminal.output import json_text
+from cluster.client.typed_values import typed, unpacked
+from cluster.client.values import ValueCodec
 from cluster.core.journal.frames import Stored
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.ordered.names import DATABASES
-from cluster.core.ordered.pieces import STREAM, STRING, TYPES, KeyPiece, Member, checked
+from cluster.core.ordered.pieces import STREAM, STRING, TYPES, KeyPiece, Member, checked, name_of
 from cluster.core.redis.packed import (
     TYPE_NAMES,
     Collection,
@@ -38,17 +40,20 @@ from cluster.core.redis.packed import (
 )
 from cluster.core.storage import record as rec
 from cluster.core.values import WALL_MS_MAX, CoreError, check_key
+from cluster.errors import InvalidValue
 from cluster.services.journal.exports import PART_BYTES, ExportPart
 from cluster.wire.formats.msgpack_format import flaw_of
 
-FIELDS: Final = ("key", "type", "value", "expires_at", "ttl")
-ORDERED_FIELDS: Final = (*FIELDS, "database", "from", "length", "last_id")
+FIELDS: Final = ("key", "type", "value", "expires_at", "ttl", "database")
+ORDERED_FIELDS: Final = (*FIELDS, "from", "length", "last_id")
 """Those of a key in an ordered database."""
 ESCAPED_MAX: Final = 8
 """Most characters of a line for each byte that is stored."""
 _ENCODINGS: Final = {"bytes": rec.BYTES, "serializer": rec.CUSTOM, "msgpack": rec.MSGPACK}
 _NAMES: Final = {encoding: name for name, encoding in _ENCODINGS.items()}
-_UNFIT: Final = (ValueError, TypeError, OverflowError, RecursionError, CoreError)
+_UNFIT: Final = (ValueError, TypeError, OverflowError, RecursionError, CoreError, InvalidValue)
+_PYTHON: Final = "python"
+"""The type of a value in which objects such as `{"$date": "2030-01-31"}` stand for other types."""
 
 
 def is_json_lines(start: bytes) -> bool:
@@ -96,9 +101,10 @@ def _readable(body: bytes) -> dict[str, Any]:
     except NoCollectionError:
         if flaw := flaw_of(body[1:], strict=False, what="it"):
             raise ValueError(flaw) from None
-        value = msgpack.unpackb(body[1:])
+        value = unpacked(body[1:], lambda name, content: {f"${name}": content})
         json.dumps(value)  # refuses bytes, timestamps and the like
-        return {"value": value}
+        is_plain = msgpack.packb(value) == body[1:]
+        return {"value": value} if is_plain else {"type": _PYTHON, "value": value}
     return {"type": TYPE_NAMES[type(found)], "value": [*found] if type(found) is Set else found}
 
 
@@ -218,23 +224,33 @@ def _parsed(
     fields = json.loads(line)
     if type(fields) is not dict or "key" not in fields or "value" not in fields:
         raise ValueError('it is no object with "key" and "value"')
-    known = ORDERED_FIELDS if "database" in fields else FIELDS
+    database = _database_in(fields.get("database"))
+    if fields.get("type") == STRING:
+        fields["type"] = "bytes"
+    known = ORDERED_FIELDS if database in DATABASES else FIELDS
     for name in fields:
         if name not in known:
             raise ValueError(f"the field {name!r:.80} is none of {', '.join(known)}")
     key = _bytes(fields["key"], "the key")
-    if "database" in fields:
-        return _PieceLine(fields["database"], _piece_in(key, fields, _expiry_in(fields, wall_ms)))
-    check_key(key)
+    if database in DATABASES:
+        return _PieceLine(database, _piece_in(key, fields, _expiry_in(fields, wall_ms)))
+    key = check_key(name_of(database, key) if database else key)
     return key, record_of(_body_in(fields), _expiry_in(fields, wall_ms))
 
 
+def _database_in(given: Any) -> int:
+    text = "0" if given is None else str(given)
+    if not text.isdecimal() or int(text) > DATABASES[-1]:
+        raise ValueError(f'"database" is a number from 0 to {DATABASES[-1]}, not {given!r:.80}')
+    return int(text)
+
+
 def _piece_in(key: bytes, fields: dict[str, Any], expiry_ms: int) -> KeyPiece:
-    if type(fields["database"]) is not int or fields["database"] not in DATABASES:
-        raise ValueError(f'"database" is an ordered one: {DATABASES[0]} to {DATABASES[-1]}')
     kind, value = fields.get("type", "bytes"), fields["value"]
     if kind == "bytes":
-        kind, value = STRING, [value]
+        kind, value = STRING, [str(value) if type(value) is int else value]
+    elif kind in ("hash", "zset") and type(value) is dict:  # as in other databases
+        value = [[a, b] if kind == "hash" else [str(b), a] for a, b in value.items()]
     if type(kind) is not str or type(value) is not list:
         raise ValueError('in an ordered database, a value whose "type" is not bytes is a list')
     members: list[Member] = [
@@ -263,26 +279,35 @@ def _body_in(fields: dict[str, Any]) -> bytes:
             return bytes((rec.STR,)) + value.encode()
         packed: bytes = msgpack.packb(value)
         return bytes((rec.MSGPACK,)) + packed
-    known = (*_ENCODINGS, *TYPE_NAMES.values())
+    known = (*_ENCODINGS, _PYTHON, *TYPE_NAMES.values())
     if kind not in known:
         raise ValueError(f"the type {kind!r:.80} is none of {', '.join(known)}")
+    if kind == _PYTHON:
+        return ValueCodec().encode(json.loads(json.dumps(value), object_hook=_typed))
     if kind in _ENCODINGS:
         return bytes((_ENCODINGS[kind],)) + _bytes(value, f"a value of type {kind}")
     return body_of_collection(_collection(kind, value))
 
 
+def _typed(fields: dict[str, Any]) -> Any:
+    name = next(iter(fields), "")
+    return typed(name[1:], fields[name]) if len(fields) == 1 and name.startswith("$") else fields
+
+
 def _collection(kind: str, value: Any) -> Collection:
     is_list = kind in {"list", "set"}
+    if not is_list and type(value) is list and all(type(each) is list for each in value):
+        value = dict(value) if kind == "hash" else {name: float(score) for score, name in value}
     if not value or type(value) not in ({list} if is_list else {dict}):
         raise ValueError(f"a {kind} is {'a list' if is_list else 'an object'} that is not empty")
     if is_list:
         members = [_bytes(each, f"a member of a {kind}") for each in value]
         return members if kind == "list" else Set(dict.fromkeys(members))
     if kind == "hash":
-        return Hash({name.encode(): _bytes(each, "a field") for name, each in value.items()})
+        return Hash({_bytes(a, "a field"): _bytes(b, "a field") for a, b in value.items()})
     if any(type(each) not in {int, float} or each != each for each in value.values()):  # noqa: PLR0124 - NaN
         raise ValueError("the scores of a zset are numbers")
-    return SortedSet({name.encode(): float(each) for name, each in value.items()})
+    return SortedSet({_bytes(name, "a member"): float(each) for name, each in value.items()})
 
 
 def _bytes(value: Any, what: str) -> bytes:
@@ -298,11 +323,11 @@ def _expiry_in(fields: dict[str, Any], wall_ms: Callable[[], int]) -> int:
     """Return the expiry in milliseconds since the epoch; 0: never."""
     at: Any = fields.get("expires_at")
     ttl = fields.get("ttl")
-    if ttl is not None:
+    if ttl not in (None, -1):  # Redis answers -1 for a key without expiry
         if at is not None:
             raise ValueError('it has both "expires_at" and "ttl"')
         if type(ttl) not in {int, float} or not 0 < ttl * 1000 <= WALL_MS_MAX - wall_ms():
-            raise ValueError(f'"ttl" is seconds above 0, or null, not {ttl!r:.80}')
+            raise ValueError(f'"ttl" is seconds above 0, or -1 or null, not {ttl!r:.80}')
         return wall_ms() + max(1, round(float(ttl) * 1000))
     if at is None:
         return 0

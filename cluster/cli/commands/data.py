@@ -1,4 +1,4 @@
-"""Commands for data: get, set, del, add, replace, incr, decr, mget, mset, touch, expire, ttl.
+"""Data commands: get, set, del, add, replace, incr, decr, mget, mset, touch, expire, ttl, watch.
 
 A key is taken from the command line byte for byte, or quoted as `hypercache keys` prints it. A
 value is text unless it comes from standard input, which is stored as bytes. An unmet condition
@@ -14,6 +14,7 @@ from typing import Any, Final
 from cluster.cli.exits import DONE, NOT_FOUND
 from cluster.cli.parsing import Command, Commands, checked
 from cluster.cli.shell import Shell, seconds
+from cluster.cli.terminal.output import readable
 from cluster.cli.terminal.quoting import quoted, quoted_key, split_pair, unquoted
 from cluster.client import Stamp
 from cluster.client.values import PassOn
@@ -77,6 +78,10 @@ def add_commands(commands: Commands) -> None:
     ttl = commands.add("ttl", _ttl, "print the remaining time to live of a key, in seconds")
     ttl.add_argument("key", type=unquoted, metavar="KEY")
 
+    text = "print the value of a key and then newer ones, until Ctrl-C"
+    watch = commands.add("watch", _watch, text, without_level="it always reads at QUORUM")
+    watch.add_argument("key", type=unquoted, metavar="KEY")
+
 
 def _add_atomic(commands: Commands) -> None:
     add = commands.add("add", _add, "set a key if it is absent", without_level=ONE_ORDER)
@@ -133,6 +138,18 @@ async def _get(shell: Shell, arguments: argparse.Namespace) -> int:
     if entry is None:
         return _absent(shell, arguments.key)
     shell.output.raw(entry.value)
+    return DONE
+
+
+async def _watch(shell: Shell, arguments: argparse.Namespace) -> int:
+    async with shell.cache() as cache:
+        async for entry in cache.watch(arguments.key):
+            if shell.output.as_json:
+                shell.output.json(_entry_json(arguments.key, entry))
+            elif entry is None:
+                _absent(shell, arguments.key)
+            else:
+                shell.output.line(readable(_cell(entry.value)))
     return DONE
 
 

@@ -77,10 +77,17 @@ def json_text(value: Any) -> str:
     sys.setrecursionlimit(max(sys.getrecursionlimit(), _RECURSION))
     # A number by itself is plain text for people and shells, even if it is NaN.
     ready = value if isinstance(value, float) else json_ready(value)
-    # Clients in other languages may have stored a timestamp: print seconds since the epoch, as for
-    # all other times.
-    text = json.dumps(ready, ensure_ascii=False, default=lambda each: each.to_unix())
+    text = json.dumps(ready, ensure_ascii=False, default=_other_type)
     return _NOT_IN_JSON.sub(lambda match: f"\\u{ord(match[0]):04x}", text)
+
+
+def _other_type(value: Any) -> Any:
+    """Return a set as a list, a timestamp of msgpack as seconds, and other values as text."""
+    from cluster.client.typed_values import text_of  # noqa: PLC0415 - few values have such types
+
+    if isinstance(value, set | frozenset):
+        return json_ready(sorted(value, key=repr))
+    return value.to_unix() if hasattr(value, "to_unix") else text_of(value)
 
 
 def _json_key(key: Any) -> str:

@@ -183,6 +183,8 @@ class ClientConnections:
     def close(self, reason: str) -> None:
         """Fail all operations in flight, and close all connections."""
         self.core.close(reason)
+        for watched, _ in self.core.feed.watches() if self.core.feed else ():
+            watched.event.set()
         if completed := self.actions.take()[3]:
             self.core.calls.completed(completed, self._now())
         for operation in completed:

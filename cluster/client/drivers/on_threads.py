@@ -193,11 +193,8 @@ class ThreadsDriver:
     def statistics(self) -> Statistics:
         """Return the current counters and connection states."""
         self._refuse_nesting()
+        self.catch_up()
         with self._lock:
-            if not self._closed:
-                self._begin()
-                self._handle_missed_events()
-                self._end()
             return self.core.statistics()
 
     def catch_up(self) -> None:

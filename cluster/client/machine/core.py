@@ -98,7 +98,7 @@ class ClientCore:
         self.actions: Final = Actions()
         self.calls: Final = CallLog(session_id)
         self.feed: Feed | None = None
-        """Receives invalidations for the near cache; None: the client has none."""
+        """Receives invalidations for the near cache and watches; None: there were none."""
         self.value_bytes_max = inf
         """Largest value in bytes that the nodes store; infinite until a node has sent its limit."""
         self._links = Links(seeds, rng, members)

@@ -1,4 +1,4 @@
-"""Subscribes a client with a near cache to invalidations, and handles them.
+"""Subscribes a client with a near cache or watches to invalidations, and handles them.
 
 A client follows partitions: it asks a node to send invalidations for all keys in them. When it asks
 a node for a key, the same frame starts with the request to follow the partition of that key. So no
@@ -7,17 +7,19 @@ owner, so it gets all writes.
 
 No operation waits for invalidations, and no guarantee depends on them. But if some may be missing
 (after a gap in their numbers, a lost connection or a change of the ring), all entries of those
-partitions are removed, as no further invalidations would come for them.
+partitions are removed, as no further invalidations would come for them. Watches read again.
 """
 
+import threading
 from collections.abc import Callable, Iterable, Sequence
 from collections.abc import Set as AbstractSet
 from typing import TYPE_CHECKING, Any, Final
+from weakref import WeakKeyDictionary, WeakValueDictionary
 
 import attrs
 
 from cluster.client.machine.links import ClientLink
-from cluster.core.messages.following import CHANGE_BYTES, Changed, Follow
+from cluster.core.messages.following import CHANGE_BYTES, HASH_BYTES, Changed, Follow
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.values import hash_of, partition_shift
 
@@ -43,6 +45,15 @@ class _Followed:
     in_vain: int = 0
 
 
+@attrs.define(eq=False)
+class WatchedKey:
+    """The key of one watch, the event that wakes it, and the stamp of the last invalidation."""
+
+    key: bytes
+    event: Any = None
+    stamp: bytes = b""
+
+
 class Feed:
     """The partitions that the client follows at all nodes.
 
@@ -52,17 +63,23 @@ class Feed:
         on_missed: called with partitions for which invalidations may be missing, and the number of
             partitions in the ring.
         held: takes the number of partitions in the ring, and returns those that have cached keys.
+            None: there is no near cache, so only watched keys are followed.
     """
 
     def __init__(
         self,
-        on_changed: Callable[[bytes], int],
-        on_missed: Callable[[set[int], int], None],
-        held: Callable[[int], set[int]],
+        on_changed: Callable[[bytes], int] = lambda _: 0,
+        on_missed: Callable[[set[int], int], None] = lambda *_: None,
+        held: Callable[[int], set[int]] | None = None,
     ) -> None:
         self._on_changed = on_changed
-        self._on_missed = on_missed
+        self._drop = on_missed
         self._held = held
+        self._watches: Final = WeakKeyDictionary[WatchedKey, int]()
+        """With the hashes of their keys."""
+        self._latest: Final = WeakValueDictionary[int, WatchedKey]()
+        """By the hash of a key, the watch that has read it last."""
+        self._lock: Final = threading.RLock()  # any thread may begin a watch
         self._at: dict[ClientLink, _Followed] = {}
         self._followed: set[int] = set()
         """The partitions that are followed at any node."""
@@ -73,6 +90,17 @@ class Feed:
     def is_followed(self) -> bool:
         """Whether a partition is followed at any node."""
         return bool(self._at)
+
+    def watch(self, watched: WatchedKey) -> None:
+        """Wake a watch whenever its key may have changed, until it is garbage."""
+        with self._lock:
+            self._watches[watched] = hashed = hash_of(watched.key)
+            self._latest[hashed] = watched
+
+    def watches(self) -> list[tuple[WatchedKey, int]]:
+        """Return the watches, with the hashes of their keys."""
+        with self._lock:
+            return list(self._watches.items())
 
     def asks(
         self, link: ClientLink, messages: Iterable[Any], ring: RingSpec | None
@@ -86,6 +114,7 @@ class Feed:
             hashed >> shift
             for message in messages
             for hashed in map(hash_of, getattr(message, "keys", ()))
+            if self._held or hashed in self._latest
         }
         new = asked - self._followed
         known = self._at.get(link)
@@ -96,7 +125,8 @@ class Feed:
             known = self._at[link] = _Followed()
         if is_full:
             known.in_vain = 0
-            idle = known.partitions - self._held(self._partitions) - asked
+            idle = known.partitions - asked - {hashed >> shift for _, hashed in self.watches()}
+            idle -= self._held(self._partitions) if self._held else set()
             known.partitions -= idle
             self._followed -= idle
             self._on_missed(idle, self._partitions)  # the answer to a read may be under way
@@ -137,6 +167,10 @@ class Feed:
         if message.number:
             told = len(message.changes) // CHANGE_BYTES
             known.in_vain += told - self._on_changed(message.changes)
+            for watched, hashed in self.watches():
+                if (at := message.changes.find(hashed.to_bytes(HASH_BYTES, "big"))) >= 0:
+                    watched.stamp = message.changes[at + HASH_BYTES : at + CHANGE_BYTES]
+                    watched.event.set()
         else:
             self._leave(link)
 
@@ -153,6 +187,12 @@ class Feed:
             for link in list(self._at):
                 self.lost(link)
             self._ring_digest, self._partitions = ring.digest, ring.virtual_nodes
+
+    def _on_missed(self, partitions: set[int], count: int) -> None:
+        self._drop(partitions, count)
+        for watched, hashed in self.watches():
+            if hashed >> partition_shift(count) in partitions:
+                watched.event.set()
 
     def _leave(self, link: ClientLink) -> None:
         self._followed -= self._at.pop(link).partitions

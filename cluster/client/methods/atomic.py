@@ -15,6 +15,7 @@ from cluster.client.methods.data import DataCache
 from cluster.client.methods.retry_pauses import Waiting
 from cluster.client.values import (
     Duration,
+    K,
     Key,
     amount_of,
     body_of_amount,
@@ -27,7 +28,6 @@ from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage.record import stamp_of
 from cluster.errors import ClusterError, Contended, InvalidKey, InvalidValue
 
-K = TypeVar("K", str, bytes, str | bytes)
 T = TypeVar("T")
 
 _ANYTHING: Final = object()
@@ -58,7 +58,7 @@ class AtomicCache(DataCache):
             InvalidValue: the value or the ttl is not allowed.
             ValueTooLarge: the value is larger than the nodes allow.
         """
-        body = self._body(key, value)
+        body = self._body(value)
         stamp, _ = await self._decide(key, AtomicKind.ADD, body=body, ttl=ttl, timeout=timeout)
         return Stamp(stamp) if stamp else None
 
@@ -100,7 +100,7 @@ class AtomicCache(DataCache):
             if condition:
                 raise InvalidValue("replace: give expected or expected_value, not both")
             condition = self._values.encode(expected_value)
-        body = self._body(key, value)
+        body = self._body(value)
         stamp, _ = await self._decide(
             key, AtomicKind.REPLACE, body=body, condition=condition, ttl=ttl, timeout=timeout
         )
@@ -145,6 +145,7 @@ class AtomicCache(DataCache):
         ttl: Duration | None = None,
         *,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
+        keep_ttl: bool = False,
     ) -> T:
         """Replace a key's value by what a function makes of it; returns the new value.
 
@@ -159,6 +160,8 @@ class AtomicCache(DataCache):
                 did.
             timeout: seconds during which further attempts are made; also the limit for each request
                 to the nodes.
+            keep_ttl: whether a key that exists keeps its expiry, so that `ttl` is only for an
+                absent one. Nodes up to release 0.2.0 refuse that with `InvalidValue`.
 
         Raises:
             Contended: other clients changed the key at every attempt. Nothing was written.
@@ -167,10 +170,24 @@ class AtomicCache(DataCache):
             ValueTooLarge: the new value is larger than the nodes allow.
         """
         waiting = Waiting(self._driver, self._timeout_s if timeout is None else timeout)
+        change = AtomicKind.UPDATE if keep_ttl else AtomicKind.REPLACE
         with one_call(self._driver, "update"):
             while True:
-                was_stored, value = await self._try_update(key, function, ttl, timeout)
-                if was_stored:
+                reading = self._reading([self._key(key)], Consistency.LINEARIZABLE, timeout)
+                await self._run(reading, "update")
+                if has_value(record := single(reading.outcomes)):
+                    value = function(self._values.decode(record))
+                    kind, condition = change, has_stamp(stamp_of(record))
+                else:
+                    value = function(None)
+                    kind, condition = AtomicKind.ADD, b""
+                if inspect.iscoroutine(value):
+                    value.close()
+                    raise InvalidValue("update: its function is async: give a plain one")
+                stamp, _ = await self._decide(
+                    key, kind, body=self._body(value), condition=condition, ttl=ttl, timeout=timeout
+                )
+                if stamp:
                     return value
                 await waiting.pause(
                     Contended(
@@ -178,36 +195,6 @@ class AtomicCache(DataCache):
                         "written: try again, or wait longer (timeout)"
                     )
                 )
-
-    async def _try_update(
-        self,
-        key: Key,
-        function: Callable[[Any], T],
-        ttl: Duration | None,
-        timeout_s: Duration | None,
-    ) -> tuple[bool, T]:
-        """Make one attempt to update a key.
-
-        Returns whether the new value was stored, which fails if another client changed the key
-        between the read and the write, and that value.
-        """
-        operation = self._reading([self._key(key)], Consistency.LINEARIZABLE, timeout_s)
-        await self._run(operation, "update")
-        record = single(operation.outcomes)
-        if has_value(record):
-            value = function(self._values.decode(record))
-            kind, condition = AtomicKind.REPLACE, has_stamp(stamp_of(record))
-        else:
-            value = function(None)
-            kind, condition = AtomicKind.ADD, b""
-        if inspect.iscoroutine(value):
-            value.close()
-            raise InvalidValue("update: its function is async: give a plain one")
-        body = self._body(key, value)
-        stamp, _ = await self._decide(
-            key, kind, body=body, condition=condition, ttl=ttl, timeout=timeout_s
-        )
-        return bool(stamp), value
 
     # ---------------------------------------------------------------- batches
 
@@ -227,7 +214,7 @@ class AtomicCache(DataCache):
                 than the nodes allow. The other values are stored where the key was absent.
         """
         keys = self._distinct(pairs_of_batch("add_many", items))
-        bodies = self._bodies(dict(zip(keys, items.values(), strict=True)))
+        bodies = self._values.encode_all(items.values())
         done, errors = await self._decide_many(items, keys, AtomicKind.ADD, bodies, ttl, timeout)
         added = {key: Stamp(stamp) for key, (stamp, _) in done.items() if stamp}
         return all_or_raise("add_many", added, errors, len(keys))

@@ -2,17 +2,18 @@
 
 Its methods are grouped by subject, in classes that inherit from each other: `calls` (shared code),
 `data` (get, set, delete, touch, expire), `atomic` (add, replace, incr, update). This module adds
-the methods that build on those: locks, loading, listing, and questions about the cluster.
+the methods that build on those: locks, loading, watching, listing, and questions about the cluster.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
+from math import inf
 from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar, overload
 
 import attrs
 
-from cluster.client.entry import Consistency
-from cluster.client.machine.operation import ControlOperation
+from cluster.client.entry import Consistency, Entry
+from cluster.client.machine.operation import ControlOperation, ReadOperation
 from cluster.client.machine.statistics import Statistics
 from cluster.client.methods.atomic import AtomicCache
 from cluster.client.methods.calls import one_call, single
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
+WATCH_EVERY_S: Final = 1.0
 LOCK_TTL_S: Final = 10.0
 LOADING_TTL_S: Final = 5.0
 """Seconds after which another caller may load a value if the first loader's process has ended."""
@@ -162,6 +164,35 @@ class Cache(AtomicCache):
     def _lease(self, key: bytes, ttl_s: float) -> Lease:
         self._key(key)  # raises now if it is too long
         return Lease(self._decide, self._driver, key, ttl_s, self._timeout_s)
+
+    def watch(
+        self, key: Key, *, every: Duration = WATCH_EVERY_S, timeout: Duration | None = None
+    ) -> AsyncIterator[Entry | None]:
+        """Return an iterator over the present `Entry` of a key and newer ones; None: it is absent.
+
+        It may skip states, and never goes back. It reads at QUORUM, waits while the cluster is
+        unavailable, and ends when the client is closed. One task or thread uses it at a time.
+
+        Args:
+            key: `str` or `bytes`.
+            every: seconds after which it reads again although no node has told of a change.
+            timeout: seconds that each step waits for a new state; None: no limit.
+
+        Raises:
+            Timeout: no new state was read within `timeout`. The iterator can go on.
+            InvalidValue: a time is not allowed, or a value cannot be decoded.
+        """
+        from cluster.client.methods.watching import KeyWatch  # noqa: PLC0415 - most programs do without
+
+        async def read(deadline: float) -> ReadOperation:
+            operation = self._reading([encoded], Consistency.QUORUM, None)
+            operation.deadline = min(operation.deadline, deadline)
+            await self._run(operation, "watch")
+            return operation
+
+        encoded = self._key(key)
+        times = check_timeout(every, "every"), inf if timeout is None else check_timeout(timeout)
+        return KeyWatch(self._driver, self._near, encoded, read, self._entry_of, *times)
 
     # ---------------------------------------------------------------- all keys with a prefix
 

@@ -6,7 +6,7 @@ The driver and the core do everything in between.
 
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import attrs
 
@@ -22,6 +22,7 @@ from cluster.client.near.outcomes import MISSED
 from cluster.client.values import (
     ConsistencyOrName,
     Duration,
+    K,
     Key,
     ValueCodec,
     check_level,
@@ -41,7 +42,6 @@ if TYPE_CHECKING:
     from cluster.client.methods.arguments import CacheSettings
     from cluster.client.near.near_cache import NearCache
 
-K = TypeVar("K", str, bytes, str | bytes)
 
 _MS: Final = 1000
 _VERBS: Final = {kind: kind.verb for kind in AtomicKind}
@@ -158,16 +158,12 @@ class Calls:
         outcome: tuple[bytes, bytes | None] = single(operation.outcomes)
         return outcome
 
-    def _body(self, _key: Key, value: Any) -> bytes:
+    def _body(self, value: Any) -> bytes:
         """Encode a value, and check its size."""
         body = self._values.encode(value)
         if len(body) - 1 > self._driver.core.value_bytes_max:  # without the encoding
             raise self._too_large(body)
         return body
-
-    def _bodies(self, items: dict[bytes, Any]) -> list[bytes]:
-        """Encode values; `_run_unique` handles those that are too large."""
-        return self._values.encode_all(items.values())
 
     def _too_large(self, body: bytes) -> ValueTooLarge:
         return ValueTooLarge(

@@ -2,12 +2,13 @@
 
 from collections.abc import Iterable, Mapping
 from math import inf
-from typing import Any, Final, TypeVar, overload
+from typing import Any, Final, overload
 
 from cluster.client.entry import Entry, Stamp
 from cluster.client.machine.operation import (
     DeleteOperation,
     ExpireOperation,
+    ReadOperation,
     TouchOperation,
     WriteOperation,
 )
@@ -16,6 +17,7 @@ from cluster.client.near.outcomes import ABSENT, MISSED
 from cluster.client.values import (
     ConsistencyOrName,
     Duration,
+    K,
     Key,
     expires_at,
     has_stamp,
@@ -27,8 +29,6 @@ from cluster.client.values import (
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT, stamp_of
 from cluster.errors import ClusterError, InvalidValue
-
-K = TypeVar("K", str, bytes, str | bytes)
 
 TTL_S_MIN: Final = 0.001
 """The least that `ttl` returns for a key that exists, so that the result counts as true."""
@@ -80,6 +80,9 @@ class DataCache(Calls):
         """
         operation = self._reading([self._key(key)], consistency, timeout)
         await self._run(operation, "get_entry")
+        return self._entry_of(operation)
+
+    def _entry_of(self, operation: ReadOperation) -> Entry | None:
         record = single(operation.outcomes)
         if not has_value(record):
             return None
@@ -156,7 +159,7 @@ class DataCache(Calls):
             InvalidValue: the value or the ttl is not allowed.
             ValueTooLarge: the value is larger than the nodes allow.
         """
-        body = self._body(key, value)
+        body = self._body(value)
         level, deadline = self._how(consistency, timeout)
         ttl_ms = 0 if ttl is None else ttl_to_ms(ttl)
         operation = WriteOperation(level, deadline, [self._key(key)], [body], ttl_ms)
@@ -366,7 +369,7 @@ class DataCache(Calls):
         keys = list(pairs_of_batch("set_many", items))
         encoded = self._keys(keys)
         unique = dict(zip(encoded, items.values(), strict=True))
-        bodies = self._bodies(unique)
+        bodies = self._values.encode_all(unique.values())
         ttl_ms = ttl_to_ms(ttl)
         level, deadline = self._how(consistency, timeout)
         operation = WriteOperation(level, deadline, list(unique), bodies, ttl_ms)

@@ -37,7 +37,8 @@ from cluster.client.machine.operation import (
 from cluster.client.machine.statistics import NearStatistics
 from cluster.client.near.options import Near
 from cluster.client.near.outcomes import ABSENT, MISSED
-from cluster.client.near.store import NOTHING, Asked, Ended, NearEntry, NearStore, has_value
+from cluster.client.near.store import NOTHING, Asked, Ended, NearEntry, NearStore
+from cluster.client.values import has_value
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage.clock import STAMP_BYTES, hlc_of
 from cluster.core.storage.record import expiry_of, make, tombstone
@@ -140,7 +141,7 @@ class NearCache:
         if now >= self._catch_up_at:
             self._catch_up_at = now + CATCH_UP_S
             self._catch_up()
-            self._join()
+            self.join()
         entries = self._store.entries
         entry = entries.get(key)
         if entry is None:
@@ -173,11 +174,6 @@ class NearCache:
             entry.record = None  # in this order, since other threads read them
         return value
 
-    def version(self, key: bytes) -> bytes:
-        """Return the stamp of a key's entry; empty: there is no entry, or the key is absent."""
-        entry = self._store.entries.get(key)
-        return b"" if entry is None else entry.stamp
-
     def _missed(self, entry: NearEntry, now: float) -> Any:
         """Make this caller ask the nodes; others are served from here until the lease ends."""
         if now < entry.ends_at:
@@ -207,7 +203,7 @@ class NearCache:
 
     async def run(self, operation: BatchOperation, name: str = "") -> None:
         """Run an operation, and update the entries of its keys; see `Driver.run`."""
-        self._join()
+        self.join()
         kind, session = type(operation), self._driver.core.session
         asked = Asked(self._now(), self._store.turn, session.ages)
         if kind not in _HARMLESS:
@@ -219,7 +215,7 @@ class NearCache:
 
     # ---------------------------------------------------------------- what nodes tell
 
-    def _join(self) -> None:
+    def join(self) -> None:
         """Connect a feed to the session; there is a new session after a thread was interrupted."""
         if self._core is self._driver.core:
             return

@@ -23,10 +23,11 @@ the clock, wait or lock: `near_cache` does.
 from collections import OrderedDict
 from collections.abc import Iterable
 from math import inf
-from typing import Any, Final, TypeGuard
+from typing import Any, Final
 
 import attrs
 
+from cluster.client.values import has_value
 from cluster.core.messages.following import CHANGE_BYTES, HASH_BYTES
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT, is_lease
@@ -329,8 +330,3 @@ class NearStore:
 
 NOTHING: Final = bytes(STAMP_BYTES + 1)
 """Stands for the record of an absent key."""
-
-
-def has_value(record: bytes | None) -> TypeGuard[bytes]:
-    """Whether a record has a value."""
-    return record is not None and bool(record[FLAGS_AT] & ENCODING_MASK)

@@ -44,7 +44,7 @@ class Sample:
         repaired: records that an owner lacked, and got by a read or a comparison of copies.
         hints: hints that wait for peers, at its end.
         memory_bytes: memory of the records at its end.
-        latency: time from reading a request to answering it.
+        latency: time from reading a request to answering it, unless it was refused as unavailable.
     """
 
     number: int
@@ -85,6 +85,7 @@ class _Totals:
     repaired: int
     hints: int
     memory_bytes: int
+    unavailable: int
     latency: Sequence[int]
     direct_latency: Sequence[int]
     """Only some requests on the direct path are timed."""
@@ -105,6 +106,7 @@ class _Totals:
             + total_of(registry, "read_repairs_total", "written_back"),
             hints=total_of(registry, "hints"),
             memory_bytes=total_of(registry, "memory_bytes"),
+            unavailable=total_of(registry, "operations_total", "unavailable"),
             latency=_counts(registry, "operation_seconds"),
             direct_latency=_counts(registry, "direct_request_seconds"),
         )
@@ -200,6 +202,9 @@ def _sum_of(samples: Sequence[Sample]) -> Sample:
 def _latency(before: _Totals, after: _Totals) -> Buckets:
     """The latencies of one step. Those of the direct path stand for all its requests."""
     counts = _growth(before.latency, after.latency)
+    refused = after.unavailable - before.unavailable
+    for bucket, count in enumerate(counts):  # it has no outcomes, but refusals are the fastest
+        counts[bucket], refused = max(0, count - refused), max(0, refused - count)
     timed = _growth(before.direct_latency, after.direct_latency)
     direct = after.direct_reads + after.direct_writes - before.direct_reads - before.direct_writes
     weight = direct / max(1, sum(timed))

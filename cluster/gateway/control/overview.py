@@ -240,7 +240,7 @@ def shown(sample: Sample, copies: int) -> dict[str, Any]:
     seconds, reads = max(1e-3, sample.seconds), sample.hits + sample.misses
     return {
         "at_ms": sample.number * STEP_S * 1000,
-        "requests_per_s": round(sample.asked(copies) / seconds, 1),
+        "requests_per_s": round(sample.asked(copies) / seconds, 2),
         "failures_per_s": round(sample.failures / seconds, 2),
         "evicted_per_s": round(sample.evicted / seconds, 1),
         "hit_ratio": round(sample.hits / reads, 4) if reads else None,

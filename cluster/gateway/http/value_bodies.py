@@ -15,6 +15,7 @@ import trio
 from starlette.datastructures import Headers
 from starlette.exceptions import HTTPException
 
+from cluster.client.typed_values import HEADS, unpacked
 from cluster.client.values import Packed
 from cluster.errors import InvalidValue
 
@@ -126,7 +127,7 @@ def as_json(packed: bytes) -> bytes | None:
         return None
     try:
         _reader(packed).skip()  # as in `checked`
-        value = msgpack.unpackb(packed, strict_map_key=False)
+        value = unpacked(packed, lambda _name, content: content)
         return json.dumps(value, ensure_ascii=False, allow_nan=False).encode()
     except (TypeError, ValueError, RecursionError, msgpack.UnpackException):
         return None
@@ -164,6 +165,10 @@ async def checked(body: bytes) -> Packed:
         kind = body[reader.tell()]
         if kind not in _LISTS and kind not in _MAPS:
             reader.unpack()
+        elif body.startswith(HEADS, reader.tell()):
+            reader.read_map_header()
+            reader.skip()
+            rows.append([1, 0])
         elif row[1] and row[0] % 2:
             raise ValueError("a key of a map is a list or a map")
         elif kind in _LISTS:

@@ -12,6 +12,7 @@ from unittest.mock import patch
 import attrs
 
 from cluster.client.machine.near_feed import Feed
+from cluster.client.methods.watching import KeyWatch
 from cluster.client.near.near_cache import NearCache
 from cluster.client.near.store import Asked, NearStore
 
@@ -44,3 +45,26 @@ def answers_that_overtake_writes() -> Iterator[None]:
 
     with patch.object(NearStore, "keep", keep), nodes_that_tell_nothing():
         yield
+
+
+@contextmanager
+def watches_that_trust_invalidations() -> Iterator[None]:
+    """A watch reads again only when a node tells it to."""
+
+    def plan(self: KeyWatch, **_: Any) -> None:
+        self._due_at = float("inf")
+
+    with patch.object(KeyWatch, "_plan", plan), nodes_that_tell_nothing():
+        yield
+
+
+def watches_that_go_back() -> AbstractContextManager[Any]:
+    """As its tenth state, a watch shows its first value again."""
+    original, shown = KeyWatch.__anext__, dict[KeyWatch, list[Any]]()
+
+    async def step(self: KeyWatch) -> Any:
+        states = shown.setdefault(self, [])
+        states.append(await original(self))
+        return next(filter(None, states)) if len(states) == 10 else states[-1]
+
+    return patch.object(KeyWatch, "__anext__", step)

@@ -4,10 +4,11 @@ from contextlib import nullcontext
 
 import pytest
 
-from chaos.history.violation import NEAR_READS
+from chaos.history.violation import NEAR_READS, REGULAR_READS, WATCHED_KEYS
 from chaos.scenarios import near_clients
+from chaos.swarm.draw import draw
 from tests.chaos.kit.playing import play
-from tests.chaos.kit.search import search_runs
+from tests.chaos.kit.search import search_plans, search_runs
 from tests.chaos.planted import near_bugs
 
 pytestmark = pytest.mark.swarm
@@ -32,3 +33,16 @@ def test_it_holds_whether_or_not_nodes_tell_of_changes(telling):
 )
 def test_a_planted_bug_is_found(bug, seeds):
     search_runs(bug, map(played, seeds), NEAR_READS)
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(
+    ("bug", "wanted"),
+    [
+        (near_bugs.watches_that_trust_invalidations, WATCHED_KEYS),
+        (near_bugs.watches_that_go_back, REGULAR_READS),
+    ],
+)
+def test_the_swarm_finds_a_bug_of_watches(bug, wanted, seeds, pytestconfig):
+    plans = (plan for plan in map(draw, seeds) if any("near_s" in e.options for e in plan.loads))
+    search_plans(bug, plans, wanted, pytestconfig, is_rare=False)

@@ -159,3 +159,27 @@ async def test_an_import_counts_bad_lines_and_refuses_damaged_compression(tmp_pa
         assert await cache.get("b") == 2
         file.write_bytes(b"")
         assert (await run(cluster, "import", file)).code == 0
+
+
+@pytest.mark.parametrize("database", [0, 2, "2", 16, "16"])
+@virtual()
+async def test_lines_are_taken_as_scripts_write_them_into_any_database(database):
+    lines = [
+        {"key": "s", "type": "string", "value": "text", "ttl": -1},
+        {"key": "h", "type": "hash", "value": {"a": "1"}},
+        {"key": "h2", "type": "hash", "value": [["a", "1"]]},
+        {"key": "z", "type": "zset", "value": {"a": 1.5}},
+        {"key": "z2", "type": "zset", "value": [["1.5", "a"]]},
+    ]
+    text = "\n".join(json.dumps(each | {"database": database}) for each in lines)
+    async with memory_cluster(1) as cluster:
+        ran = await run(cluster, "import", "-", stdin=text.encode())
+        assert ran.code == 0, ran.err
+        ran = await run(cluster, "export", "-", "--format", "jsonl")
+    found = {each.pop("key"): each for each in map(json.loads, ran.out.splitlines())}
+    prefix = "redis-db2:" if int(database) == 2 else ""
+    string, *others = (found[prefix + each["key"]] for each in lines)
+    is_ordered = int(database) == 16
+    assert string == {"type": "bytes", "value": "text"} | ({"database": 16} if is_ordered else {})
+    wanted = [lines[at + is_ordered]["value"] for at in (1, 1, 3, 3)]
+    assert [each["value"] for each in others] == wanted

@@ -174,7 +174,7 @@ async def test_bad_arguments_are_refused_before_anything_is_sent(town):
             (InvalidValue, lambda: cache.replace("k", 1, expected=b"short")),
             (InvalidValue, lambda: cache.replace("k", 1, expected=stamp, expected_value=1)),
             (InvalidValue, lambda: cache.delete("k", expected=stamp, consistency=Consistency.ONE)),
-            (InvalidValue, lambda: cache.add("k", {1, 2})),
+            (InvalidValue, lambda: cache.add("k", (1, 2))),
             (InvalidKey, lambda: cache.add("", 1)),
             (InvalidKey, lambda: cache.incr_many({"k": 1, b"k": 1})),
             (ValueTooLarge, lambda: cache.add("k", b"v" * 101)),

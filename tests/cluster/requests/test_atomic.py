@@ -208,3 +208,16 @@ async def test_a_loader_that_dies_is_followed_by_one_other():
             assert results == ["loaded"] * 20
             assert len(loads) == 1
             nursery.cancel_scope.cancel()
+
+
+@virtual()
+async def test_update_can_keep_the_expiry_exactly():
+    async with memory_cluster(3) as cluster, cluster.client(near=60) as cache:
+        ends = set()
+        for _ in range(3):
+            await cache.update("k", lambda held: (held or 0) + 1, ttl=2, keep_ttl=True)
+            ends.add((await cache.get_entry("k")).expires_at)
+        assert len(ends) == 1
+        assert await cache.update("k", str, keep_ttl=True) == await cache.get("k") == "3"
+        await trio.sleep(2)
+        assert await cache.get("k") is None

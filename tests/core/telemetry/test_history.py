@@ -147,3 +147,16 @@ def test_percentiles():
     latency = ((fast, 98), (slow, 2))
     assert percentile(latency, 0.5) <= 1e-3
     assert 0.07 < percentile(latency, 0.99) <= 0.1
+
+
+def test_refusals_do_not_make_the_latency_look_low():
+    node = Node()
+    history = SampleHistory(node.registry, 0.0)
+    for number, outcomes in enumerate((["unavailable"], ["unavailable"] * 9 + ["timeout"]), 1):
+        for outcome in outcomes:
+            node.operations.labels("get", "QUORUM", outcome).value += 1
+            node.seconds.labels("get").observe(2.0 if outcome == "timeout" else 25e-6)
+        history.take(number, 5.0 * number)
+    refused, mixed = history.after(0)
+    assert percentile(refused.latency, 0.5) is None
+    assert percentile(mixed.latency, 0.5) >= 1

@@ -17,7 +17,7 @@ const compact = new Intl.NumberFormat("en", { notation: "compact" });
 
 const TERMS = [
   ["Requests/s", "Requests of clients, and how many of them failed."],
-  ["Latency", "From reading a request to answering it, without the network to the client. Half of the requests were faster than p50, and 99 of 100 were faster than p99. The scale is logarithmic."],
+  ["Latency", "From reading a request to answering it, without the network to the client. Requests that were refused as unavailable do not count. Half of the requests were faster than p50, and 99 of 100 were faster than p99. The scale is logarithmic."],
   ["Hit ratio", "How many of the keys that clients read had a value."],
   ["Memory", "Memory of the records, with all their replicas. The dashed line is the current limit."],
   ["Evictions/s", "Keys that were dropped because the memory was full."],

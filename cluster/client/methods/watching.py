@@ -1,0 +1,116 @@
+"""Follows the state of one key, for `Cache.watch`.
+
+Each state comes from a read at QUORUM that began after the one before had ended, so none is older
+than an earlier one. Invalidations (`machine.near_feed`) only bring the next read forward.
+"""
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from math import inf
+from typing import Final
+
+import attrs
+
+from cluster.client.drivers.base import Driver
+from cluster.client.entry import Entry
+from cluster.client.machine.near_feed import Feed, WatchedKey
+from cluster.client.machine.operation import ReadOperation
+from cluster.client.methods.calls import cluster_time_s, single
+from cluster.client.methods.error_log import warn
+from cluster.client.methods.retry_pauses import PASSING
+from cluster.client.near.near_cache import NearCache
+from cluster.client.values import expires_at, has_value
+from cluster.core.storage import record as rec
+from cluster.errors import Timeout
+
+PAUSE_S: Final = 0.025
+"""Least seconds between two reads, and how often a thread looks for invalidations."""
+
+
+@attrs.define(eq=False, repr=False)
+class KeyWatch(AsyncIterator[Entry | None]):
+    """The states of a key. It has no task, and a step that fails or is cancelled loses nothing."""
+
+    _driver: Driver
+    _near: NearCache | None
+    _key: bytes
+    _read: Callable[[float], Awaitable[ReadOperation]]
+    """Reads the key, until a deadline at the latest."""
+    _entry_of: Callable[[ReadOperation], Entry | None]
+    _every_s: float
+    _timeout_s: float
+    _watched: WatchedKey | None = None
+    _shown: bytes | None = None
+    """The version of the last state; empty: the key was absent; None: there was no state yet."""
+    _marker: bytes = b""
+    """The last record without a value."""
+    _began: float = -inf
+    _due_at: float = -inf
+    _retry_s: float = PAUSE_S
+
+    async def __anext__(self) -> Entry | None:
+        driver = self._driver
+        deadline = driver.deadline(self._timeout_s)
+        while True:
+            await self._wait(deadline)
+            if driver.now() >= deadline:
+                raise Timeout(f"watch: no new state was read within {self._timeout_s:g} s")
+            self._began = self._due_at = driver.now()
+            watched = self._follow()
+            try:
+                reading = await self._read(deadline)
+                record = single(reading.outcomes)
+            except PASSING as error:
+                if driver.is_closed:
+                    raise StopAsyncIteration from None
+                if driver.now() < deadline:
+                    warn("watch: a read has failed, and is repeated", error)
+                self._plan(is_behind=True)
+                continue
+            # An owner may tell of a write before a majority has it.
+            self._plan(is_behind=watched.stamp > (record or b""))
+            if (version := self._version_of(record)) != self._shown:
+                self._shown = version
+                return self._entry_of(reading) if version else None
+
+    def _follow(self) -> WatchedKey:
+        """Have the feed of the present session tell of changes from now on."""
+        core, feed = self._driver.core, Feed()
+        if self._near is not None:
+            self._near.join()
+        core.feed = core.feed or feed
+        watched = self._watched = self._watched or WatchedKey(self._key)
+        if watched.event is None or watched.event.is_set():
+            watched.event, self._retry_s = self._driver.new_event(), PAUSE_S
+        core.feed.watch(watched)
+        return watched
+
+    def _plan(self, *, is_behind: bool) -> None:
+        """Set the time of the next read, with growing pauses while reads are in vain."""
+        self._retry_s = min(2 * self._retry_s, self._every_s) if is_behind else PAUSE_S
+        self._due_at = self._began + (self._retry_s if is_behind else self._every_s)
+
+    def _version_of(self, record: bytes | None) -> bytes:
+        """Return the version to show, empty if the key is absent; and plan a read at its expiry."""
+        if not has_value(record):
+            self._marker = record or self._marker
+            return b""
+        if end_s := expires_at(record):
+            if rec.stamp_of(record) < self._marker and expires_at(self._marker) == end_s:
+                return b""  # it has expired by the clock of another node
+            left_s = end_s - cluster_time_s(self._driver)
+            self._due_at = min(self._due_at, self._driver.now() + left_s)
+        return rec.version(record)
+
+    async def _wait(self, deadline: float) -> None:
+        """Wait until the next read is due."""
+        if self._watched is None:
+            return
+        driver, event, until = self._driver, self._watched.event, min(self._due_at, deadline)
+        catch_up = getattr(driver, "catch_up", None)  # without calls, no thread reads the sockets
+        await driver.sleep(max(0.0, min(self._began + PAUSE_S, deadline) - driver.now()))
+        while not (event.is_set() or driver.is_closed) and (left_s := until - driver.now()) > 0:
+            if catch_up is None:
+                await event.wait(left_s)
+                return
+            await driver.sleep(min(PAUSE_S, left_s))
+            catch_up()

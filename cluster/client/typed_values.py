@@ -1,0 +1,116 @@
+"""Stores the types that msgpack lacks: dates, times, decimals, UUIDs and sets.
+
+Such a value is a map whose only key is a list that names its type: `{["date"]: "2030-01-31"}`.
+No dict has that form, so clients up to release 0.2.0 refuse it. They would return an extension type
+of msgpack as if it were the value.
+
+This is stored data: every later release has to read it.
+"""
+
+import datetime as dt
+import re
+from collections.abc import Callable, Mapping
+from decimal import Decimal
+from typing import Any, Final
+from uuid import UUID  # noqa: TID251 - none is drawn
+from zoneinfo import ZoneInfo
+
+import attrs
+import msgpack
+
+_READERS: Final[Mapping[str, Callable[[Any], Any]]] = {
+    "datetime": lambda text: _moment_in(dt.datetime, text),
+    "date": lambda text: dt.date.fromisoformat(text),  # noqa: PLW0108 - freezegun swaps the class
+    "time": lambda text: _moment_in(dt.time, text),
+    "timedelta": lambda text: _duration_in(text),  # noqa: PLW0108 - defined below
+    "decimal": Decimal,
+    "uuid": UUID,
+    "set": set,
+    "frozenset": frozenset,
+}
+_NAMES: Final = {
+    **{f"datetime.{name}": name for name in ("datetime", "date", "time", "timedelta")},
+    "decimal.Decimal": "decimal",
+    "uuid.UUID": "uuid",
+    "builtins.set": "set",
+    "builtins.frozenset": "frozenset",
+    "asyncpg.pgproto.pgproto.UUID": "uuid",
+    "freezegun.api.FakeDatetime": "datetime",
+    "freezegun.api.FakeDate": "date",
+}
+"""The stored name of each class. The last three are subclasses that stand in for their base."""
+HEADS: Final = tuple(b"\x81" + msgpack.packb([name]) for name in _READERS)
+"""The bytes with which these values begin."""
+_FOLD: Final = "[fold=1]"
+
+
+@attrs.frozen
+class _TypeName:
+    """The key of such a map, until it is packed as a list."""
+
+    name: str
+
+
+def packable(value: Any, new_packer: Callable[[], Callable[[Any], bytes]]) -> Any:
+    """Return the form in which msgpack stores a value; None: it has none of these types."""
+    if type(value) is _TypeName:
+        return [value.name]
+    name = _NAMES.get(f"{type(value).__module__}.{type(value).__qualname__}")
+    if name is None:
+        return None
+    if isinstance(value, set | frozenset):  # sorted, so that `replace` can compare the bytes
+        return {_TypeName(name): sorted(value, key=new_packer())}
+    return {_TypeName(name): text_of(value)}
+
+
+def text_of(value: Any) -> str:
+    """Return a value other than a set as text; times in ISO 8601, with the name of their zone."""
+    if isinstance(value, dt.timedelta):
+        seconds, rest = divmod(abs(value), dt.timedelta(seconds=1))
+        fraction = f".{rest.microseconds:06}".rstrip(".0")
+        return f"{'-' if value.days < 0 else ''}PT{seconds}{fraction}S"
+    if isinstance(value, dt.datetime | dt.time):
+        zone = value.tzinfo.key if isinstance(value.tzinfo, ZoneInfo) else None
+        return value.isoformat() + (f"[{zone}]" if zone else "") + _FOLD * value.fold
+    return str(value)
+
+
+def typed(name: str, content: Any) -> Any:
+    """Make a value from the name of its type, and its text or members; or raise `ValueError`."""
+    if name not in _READERS:
+        raise ValueError(f"the type {name!r:.80} is none of {', '.join(_READERS)}")
+    if type(content) is not (list if name.endswith("set") else str):
+        raise ValueError(f"a {name} is not made of {type(content).__name__}")
+    try:
+        return _READERS[name](content)
+    except (ValueError, TypeError, ArithmeticError, LookupError, OSError) as error:
+        raise ValueError(f"it has an invalid {name} ({type(error).__name__})") from error
+
+
+def unpacked(data: bytes, convert: Callable[[str, Any], Any] = typed) -> Any:
+    """Unpack msgpack data; `convert` makes the values of these types, as `typed` does."""
+
+    def of_pairs(given: Any) -> Any:
+        match pairs := list(given):
+            case [(list([str(name)]), content)]:
+                return convert(name, content)
+        return dict(pairs)
+
+    return msgpack.unpackb(data, strict_map_key=False, object_pairs_hook=of_pairs)
+
+
+def _moment_in(kind: type[dt.datetime | dt.time], text: str) -> dt.datetime | dt.time:
+    written, _, zone = text.removesuffix(_FOLD).removesuffix("]").partition("[")
+    moment = kind.fromisoformat(written).replace(fold=int(text.endswith(_FOLD)))
+    zoned = moment.replace(tzinfo=ZoneInfo(zone)) if zone else moment
+    if isinstance(moment, dt.datetime) and moment.utcoffset() not in (None, zoned.utcoffset()):
+        return moment.astimezone(zoned.tzinfo)  # the writer had other rules for this zone
+    return zoned
+
+
+def _duration_in(text: str) -> dt.timedelta:
+    found = re.fullmatch(r"(-?)PT([0-9]+)(?:\.([0-9]{1,6}))?S", text)
+    if found is None:
+        raise ValueError("a duration looks like PT90.5S")
+    sign, seconds, fraction = found.groups("")
+    return dt.timedelta(microseconds=int(f"{sign}{seconds}{fraction:0<6}"))
