@@ -234,7 +234,7 @@ async def test_a_full_cluster_ends_the_import_at_the_beginning_of_a_key():
 @pytest.mark.parametrize(
     ("fields", "why"),
     [
-        ({"database": 15}, "is an ordered one"),
+        ({"database": 32}, "from 0 to 31"),
         ({"type": "zset", "value": [["nan", "a"]]}, "begins with its score"),
         ({"type": "hash", "value": ["a"]}, "has 2 words"),
         ({"type": "list", "value": []}, "cannot have members"),
