@@ -29,6 +29,7 @@ CHANGE_BYTES: Final = 100
 MISSED_MAX: Final = 1_000
 """Most pages that `get_many` asks for at a time."""
 KEPT_AT_ONCE: Final = 500
+"""Most keys for one call of `on_keep`."""
 GAP_ROWS: Final = 8
 GAPS_MAX: Final = 16
 """So many runs of so many deleted rows are remembered, or each pop in a loop would pass them."""
@@ -116,9 +117,11 @@ class Rows:
         """Whether a transaction runs in slices."""
         return self._pause is not None
 
-    def spend(self, steps: int) -> float:
-        """Count work; returns the steps that are left."""
+    def spend(self, steps: int, size_bytes: int = 0) -> float:
+        """Count work, and the bytes that it has read; returns the steps that are left."""
+        steps += size_bytes // STEP_BYTES
         self.steps_left -= steps
+        self._read_left -= size_bytes
         if self.steps_left < 0 or self._read_left < 0 or self._written_left < 0:
             raise TooManyRowsError("too many steps or bytes")
         if self._pause:
@@ -130,11 +133,6 @@ class Rows:
         if self._slice_left < 0 and self._pause:
             self._slice_left = self._slice_steps
             self._pause(None)
-
-    def _note_read(self, key: bytes, value: bytes | None) -> None:
-        size_bytes = len(key) + len(value or b"")
-        self._read_left -= size_bytes
-        self.spend(1 + size_bytes // STEP_BYTES)
 
     def _in_tree(self, read: Callable[..., T], *arguments: Any) -> T:
         while True:
@@ -153,7 +151,7 @@ class Rows:
     def get(self, key: bytes) -> bytes | None:
         """The value of a key; None if it is absent."""
         value = self._changes[key] if key in self._changes else self._in_tree(self._cache.get, key)
-        self._note_read(key, value)
+        self.spend(1, len(key) + len(value or b""))
         return value
 
     def get_many(self, keys: Iterable[bytes]) -> list[bytes | None]:
@@ -176,7 +174,7 @@ class Rows:
         edge, gaps, passed = stop if reverse else start, self._gaps, 0.0
         low, high = gaps.get((edge, reverse), (edge, edge))
         for key, value in self._merged(*((start, low) if reverse else (high, stop)), reverse):
-            self._note_read(key, value)
+            self.spend(1, len(key) + len(value or b""))
             if value is not None:
                 passed = -inf
                 yield key, value
@@ -290,23 +288,21 @@ class Rows:
 
     def keep(self) -> bool:
         """Make all changes a part of the tail; returns whether there were any."""
-        has_changed, undo = bool(self._undo), self._undo
+        has_changed, undo, keys = bool(self._undo), self._undo, dict[bytes, None]()
         self._gaps.clear()
         while undo:
-            keys = dict[bytes, None]()
-            for step in [undo.popleft() for _ in range(min(len(undo), KEPT_AT_ONCE))]:
-                if isinstance(step, _Cleared):
-                    keys, self._written, self.tail_bytes = {}, {}, 0
-                    self.clears += 1
-                elif step[0] in self._changes:  # else a later step has cleared it
-                    keys[step[0]] = None
-            for key in keys:
-                row = _written(key, self._changes[key])
+            if isinstance(step := undo.popleft(), _Cleared):
+                keys, self._written, self.tail_bytes = {}, {}, 0
+                self.clears += 1
+            elif (key := step[0]) not in keys and key in self._changes:  # or cleared later
+                keys[key], row = None, _written(key, self._changes[key])
                 self.tail_bytes += len(row) - len(self._written.get(key, b""))
                 self._written[key] = row
-                self._pace(1 + len(row) // STEP_BYTES)
-            if self.on_keep is not None:
+                if self._pause:
+                    self._pace(1 + len(row) // STEP_BYTES)
+            if self.on_keep is not None and (not undo or len(keys) == KEPT_AT_ONCE):
                 self.on_keep(keys, self._changes)
+                keys = {}
         return has_changed
 
     # ------------------------------------------------------------------ the tail

@@ -168,7 +168,7 @@ class BatchCommitted:
 
 @attrs.frozen
 class BatchUnderWay:
-    """The leader has this batch, and works on it. `is_long`: it takes long, though nothing fails."""
+    """The leader has this batch, and works on it. `is_long`: for long, though nothing fails."""
 
     number: int
     is_long: bool = False
