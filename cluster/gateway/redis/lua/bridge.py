@@ -12,8 +12,8 @@ import attrs
 
 STEP_S: Final = 5e-6
 """The processor time for each step that a script may take: one instruction may copy a long text."""
-PAUSING_S: Final = 5.0
-"""The least such time of a script that can pause."""
+PAUSING_S: Final = 120.0
+"""A script that can pause has this much more, so that its steps decide also on a slow machine."""
 SLOW_S: Final = 0.1
 SLOW_STEPS: Final = 1_000
 """If a script takes fewer steps in that time, the time counts as steps, so that it still pauses."""
@@ -97,9 +97,7 @@ class Bridge:
         self._left_bytes, self._left_steps = limits.memory_bytes, limits.steps
         self._values = 0
         self._looked_s, self._left_then = thread_time(), spend(0) if spend else 0.0
-        self._until_s: Final = self._looked_s + max(
-            limits.steps * STEP_S, PAUSING_S if spend else SLOW_S
-        )
+        self._until_s: Final = self._looked_s + limits.steps * STEP_S + (PAUSING_S if spend else 0)
         self.null: Any = None
 
     def close(self) -> None:

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.core.ordered import flows
+from cluster.core.ordered import flows, sender
 from cluster.core.ordered.storing import DatabaseStore, StoreFailedError
 from tests.gateway.redis.ordered.kit import ask, counted, ordered
 from tests.gateway.redis.ports import say
@@ -18,9 +18,7 @@ SPIN = "redis.call('incr', 'n') for _ = 1, 10^6 do end "
 
 @virtual()
 async def test_only_its_own_database_waits_for_a_long_script(monkeypatch):
-    monkeypatch.setattr(
-        flows, "PAUSE_S", 0.25
-    )  # in all, longer than nodes wait for a silent leader
+    monkeypatch.setattr(flows, "PAUSE_S", 0.2)  # in all, longer than nodes wait for a silent leader
     async with ordered() as (cluster, connect):
         one, two = await connect("n1"), await connect("n2")
         others = [await connect("n1", database) for database in (0, 17)]
@@ -36,9 +34,18 @@ async def test_only_its_own_database_waits_for_a_long_script(monkeypatch):
 
 
 @virtual()
+async def test_a_node_waits_for_a_long_script_that_it_repeats_seldom(monkeypatch):
+    monkeypatch.setattr(flows, "PAUSE_S", 1.0)
+    async with ordered() as (_, connect):
+        await say(await connect("n1"), "SET n 0")
+        monkeypatch.setattr(sender, "RESEND_BYTES_S", 20)  # as for a batch of many megabytes
+        assert await ask(await connect("n2"), "EVAL", SPIN + "return 7", 0) == 7
+
+
+@virtual()
 async def test_a_long_script_loads_pages_as_it_goes_or_does_nothing(monkeypatch):
     def load(store, ids, real=DatabaseStore.load):
-        if counted(cluster, "slices_total", nodes=["n2", "n3"]) > 10:
+        if counted(cluster, "slices_total", nodes=["n2", "n3"]) > 18:
             raise StoreFailedError("no pages today")
         return real(store, ids)
 
@@ -61,7 +68,7 @@ async def test_a_long_script_loads_pages_as_it_goes_or_does_nothing(monkeypatch)
 
 @virtual()
 async def test_a_node_that_is_killed_in_a_long_script_leaves_no_thread(monkeypatch):
-    monkeypatch.setattr(flows, "PAUSE_S", 0.25)
+    monkeypatch.setattr(flows, "PAUSE_S", 0.2)
     async with ordered() as (cluster, connect):
         one, two, before = await connect("n1"), await connect("n2"), {*threading.enumerate()}
         await say(one, "SET n 0")
