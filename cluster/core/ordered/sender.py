@@ -139,6 +139,8 @@ class DatabaseSender:
         self._answer: BatchCommitted | None = None
         self._unanswered = 0
         self._patient_until = self._works_until = -inf
+        self._travel_s = 0.0
+        """Of the last batch: it is repeated so much later, and arrives so much later again."""
         self._resend_at = 0.0
         """Each part of an answer puts this off, since a repeat would send all of it again."""
         self._queue: Final = deque[PendingTransaction]()
@@ -340,7 +342,7 @@ class DatabaseSender:
             self._unanswered = 0
             self._resend_at = max(self._resend_at, self._flows.now + RESEND_S)
             if is_long:
-                more_s = RESEND_S + self._flows.limits.give_up_s / 2
+                more_s = RESEND_S + 2 * self._travel_s + self._flows.limits.give_up_s / 2
                 self._works_until = self._flows.clock() + more_s
 
     def _probe(self, node: NodeId, *, tries_relays: bool) -> None:
@@ -472,7 +474,7 @@ class DatabaseSender:
 
     def _exchange(self, batch: TransactionBatch, travel_s: float) -> Flow[BatchCommitted | None]:
         flows, self._why = self._flows, "its commit took too long"
-        until = flows.now + flows.limits.give_up_s
+        until, self._travel_s = flows.now + flows.limits.give_up_s, travel_s
         self._works_until = max(self._works_until, flows.now + 2 * travel_s)
 
         def is_open() -> bool:
