@@ -9,8 +9,11 @@ that one more draw in one place changes no other stream.
 import hashlib
 import os
 import random
+import sys
 import time
 from collections.abc import Callable, Iterable
+from functools import partial
+from types import BuiltinFunctionType
 from typing import Final, Protocol
 
 import trio
@@ -131,14 +134,29 @@ class MachineClock(trio.abc.Clock):
     A node reads the time some 15 times for each request.
     """
 
-    current_time = staticmethod(time.perf_counter)
+    current_time = staticmethod(
+        time.perf_counter
+        if isinstance(time.perf_counter, BuiltinFunctionType)  # else a test has frozen it
+        else partial(time.clock_gettime, time.CLOCK_MONOTONIC)
+    )
 
     def start_clock(self) -> None:
         """Do nothing: the machine's clock already runs."""
 
     def deadline_to_sleep_time(self, deadline: float) -> float:
         """Return the seconds until a deadline."""
-        return deadline - time.perf_counter()
+        return deadline - self.current_time()
+
+
+def _wall_clock() -> Callable[[], int]:
+    """Return the machine's wall clock in nanoseconds, also where tests can freeze or move it."""
+    machine = sys.modules.get("time_machine")
+    if machine is None and "freezegun" not in sys.modules:
+        return time.time_ns
+    real = machine.escape_hatch.time if machine and machine.escape_hatch.is_travelling() else time
+    elapsed_ns = partial(time.clock_gettime_ns, time.CLOCK_MONOTONIC)
+    start_ns: int = real.clock_gettime_ns(time.CLOCK_REALTIME) - elapsed_ns()
+    return lambda: start_ns + elapsed_ns()
 
 
 class RealEnvironment(_Seeded):
@@ -159,6 +177,7 @@ class RealEnvironment(_Seeded):
         drawn = int.from_bytes(os.urandom(_SEED_BYTES), "big") if seed is None else seed
         super().__init__(drawn, transport)
         self.now: Final = now
+        self._wall_ns: Final = _wall_clock()
 
     entropy = staticmethod(os.urandom)
     """It comes from the operating system even if a seed is given: numbers from a seed can be
@@ -166,7 +185,7 @@ class RealEnvironment(_Seeded):
 
     def wall_ms(self) -> int:
         """Return the machine's wall clock, plus skew."""
-        return time.time_ns() // 1_000_000 + self.skew_ms
+        return self._wall_ns() // 1_000_000 + self.skew_ms
 
 
 class SimulatedEnvironment(_Seeded):

@@ -33,7 +33,7 @@ from cluster.client.adapters.location import Location, Startable, nodes_in
 from cluster.client.adapters.objects import Objects
 from cluster.client.methods.error_log import warn
 from cluster.client.values import Serializer, seconds_of
-from cluster.errors import BatchError, ClusterError, ConfigError
+from cluster.errors import BatchError, ClusterError, ConfigError, NodeFailed, Timeout
 
 __all__ = ["Cache"]
 
@@ -85,7 +85,7 @@ class Cache(BaseCache):
     @property
     def _store(self) -> FrameworkStore:
         try:
-            return _location_of(self._nodes, self._options).store
+            return _location_of(self._nodes, self._options).begin_call()
         except ConfigError as error:  # of a shared node; it names the directory
             raise ImproperlyConfigured(f"CACHES, LOCATION: {error}") from None
 
@@ -105,11 +105,8 @@ class Cache(BaseCache):
         self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> None:
         """Store a value."""
-        made, stored, ttl = (
-            self._made_key(key, version),
-            self._objects.stored(value),
-            self._ttl(timeout),
-        )
+        made, ttl = self._made_key(key, version), self._ttl(timeout)
+        stored = self._objects.stored(value)
         if ttl == 0:
             self._bearing(lambda: self._store.delete_many([made]), None)
         else:
@@ -123,9 +120,10 @@ class Cache(BaseCache):
         Of concurrent callers in the whole cluster one succeeds.
         """
         made, ttl = self._made_key(key, version), self._ttl(timeout)
-        added = self._client.add(made, self._objects.stored(value), ttl or None) is not None
+        stored, store = self._objects.stored(value), self._store
+        added = store.client.add(made, stored, ttl or None, timeout=store.left_s) is not None
         if added and ttl == 0:
-            self._client.delete(made)
+            store.delete_many([made])
         return added
 
     def touch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
@@ -133,7 +131,8 @@ class Cache(BaseCache):
         made, ttl = self._made_key(key, version), self._ttl(timeout)
         if ttl == 0:
             return self.delete(key, version)
-        return self._bearing(lambda: self._client.expire(made, ttl), instead=False)
+        store = self._store
+        return self._bearing(lambda: store.client.expire(made, ttl, timeout=store.left_s), False)
 
     def delete(self, key: Any, version: int | None = None) -> bool:
         """Delete a key; returns whether it existed. Concurrent callers may get the same answer."""
@@ -147,11 +146,11 @@ class Cache(BaseCache):
             ValueError: the key is absent.
             WrongValue: the value is not an integer.
         """
-        made = self._made_key(key, version)
-        if self._client.get_entry(made) is None:
+        made, ttl, store = self._made_key(key, version), self._ttl(DEFAULT_TIMEOUT), self._store
+        if store.client.get_entry(made, timeout=store.left_s) is None:
             raise ValueError("the key is not there")
         # If the key expires just now, this counts from 0, and the new key must expire, too.
-        return self._client.incr(made, delta, self._ttl(DEFAULT_TIMEOUT) or None)
+        return store.client.incr(made, delta, ttl or None, timeout=store.left_s)
 
     def get_or_set(
         self, key: Any, default: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
@@ -196,6 +195,9 @@ class Cache(BaseCache):
         except BatchError as error:
             warn("values were not stored", next(iter(error.errors.values())))
             return [asked[made] for made in error.errors]
+        except (NodeFailed, Timeout) as error:  # of a shared node
+            warn("values were not stored", error)
+            return [*data]
         return []
 
     def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:

@@ -57,7 +57,7 @@ class Cache(BaseCache):
 
     @property
     def _store(self) -> FrameworkStore:
-        return self._location.store
+        return self._location.begin_call()
 
     @property
     def _client(self) -> blocking.Cache:
@@ -93,8 +93,8 @@ class Cache(BaseCache):
 
         Of concurrent callers in the whole cluster one succeeds.
         """
-        stored = self._objects.stored(value)
-        return self._client.add(self._front + key, stored, self._ttl(timeout)) is not None
+        stored, ttl, store = self._objects.stored(value), self._ttl(timeout), self._store
+        return store.client.add(self._front + key, stored, ttl, timeout=store.left_s) is not None
 
     def set_many(self, mapping: dict[str, Any], timeout: Timeout = None) -> list[Any]:
         """Store several values in one batch; returns their keys."""
@@ -118,7 +118,8 @@ class Cache(BaseCache):
 
     def inc(self, key: str, delta: int = 1) -> int:
         """Add to an integer, in one step; an absent one counts as 0."""
-        return self._client.incr(self._front + key, delta, self._ttl(None))
+        store = self._store
+        return store.client.incr(self._front + key, delta, self._ttl(None), timeout=store.left_s)
 
     def dec(self, key: str, delta: int = 1) -> int:
         """Subtract from an integer, in one step."""

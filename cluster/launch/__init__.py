@@ -33,7 +33,7 @@ from cluster.process.starting import kept_port, node_environment
 
 __all__ = ["LaunchError", "LocalCluster", "NodeProcess", "launch_cluster"]
 
-NODE_COMMAND: Final = (sys.executable, "-m", "cluster.node")
+NODE_COMMAND: Final = (sys.executable, "-P", "-m", "cluster.node")
 READY_TIMEOUT_S: Final = 120.0
 TERMINATE_GRACE_S: Final = 30.0
 """Longer than all timeouts of a clean shutdown together."""

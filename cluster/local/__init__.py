@@ -6,8 +6,7 @@
     node = cluster.local.shared("/var/lib/shop/cache")  # one process for all workers of a machine
     cache = connect(node.url)
 
-Each name is imported when it is first used: pytest loads this package in every run, for `plugin`,
-and the users of a shared node do without trio.
+Each name is imported when it is first used: the users of a shared node do without trio.
 """
 
 from importlib import import_module

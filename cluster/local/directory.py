@@ -7,12 +7,16 @@ file is ever stale and no process id is trusted:
   exclusively knows that there is no user, and tells the keeper by this to end the node.
 * `node.lock`: held by the keeper and its node, until both have ended.
 * `address.json`: counts only while the keeper locks it, which it does while the node serves.
+
+A cleaner of old files may delete a locked file. So the directory itself is locked like
+`users.lock`, and `journal` like `node.lock`. Release 0.2.0 knows only the files.
 """
 
 import fcntl
 import json
 import os
 import stat
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -28,7 +32,8 @@ TOKEN: Final = "client.token"  # noqa: S105 - the name of the file
 SECRET: Final = "node.secret"  # noqa: S105 - as above
 IDENTITIES: Final = "identities.toml"
 
-_KNOWN: Final = (USERS_LOCK, NODE_LOCK, ADDRESS, LOG, TOKEN, SECRET, IDENTITIES, "lost+found")
+_OWN: Final = (USERS_LOCK, NODE_LOCK, ADDRESS, LOG, TOKEN, SECRET, IDENTITIES)
+_KNOWN: Final = (*_OWN, "lost+found")
 
 LAYOUT: Final = 1
 """Version of these files and rules. Releases with the same one can use each other's node."""
@@ -39,15 +44,15 @@ POLL_S: Final = 0.02
 _ADDRESS_BYTES_MAX: Final = 1 << 16
 
 
-def prepare(directory: Path) -> None:
-    """Create the directory if there is none, and check that it is for this user's node alone.
+def check(directory: Path) -> None:
+    """Check that the directory is for this user's node alone.
+
+    Rights that others were given, as by `fsGroup` of Kubernetes, are taken back.
 
     Raises:
         ConfigError: it is not.
-        OSError: it cannot be created or read.
+        OSError: it cannot be read.
     """
-    with suppress(FileExistsError):
-        directory.mkdir(0o700, parents=True)
     found = directory.stat()
     if not stat.S_ISDIR(found.st_mode):
         raise ConfigError(f"{directory} is a file, not a directory")
@@ -56,23 +61,37 @@ def prepare(directory: Path) -> None:
             f"{directory} belongs to user {found.st_uid}, and this is user {os.geteuid()}: run as "
             "that user, or give each user a directory"
         )
-    if found.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
-        raise ConfigError(f"other users can change {directory}: chmod go-w {directory}")
     names = sorted(each.name for each in directory.iterdir())
     foreign = [name for name in names if name not in _KNOWN and not name.startswith(".")]
+    if all(each.name.startswith((JOURNAL, "lock")) for each in directory.glob(f"{JOURNAL}/*")):
+        foreign = [name for name in foreign if name != JOURNAL or (directory / name).is_file()]
     if foreign and not (JOURNAL in names and {USERS_LOCK, IDENTITIES} & {*names}):
         raise ConfigError(f"{directory} has other files, such as {foreign[0]!r}: name an empty one")
+    if found.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
+        is_public = found.st_mode & stat.S_IWOTH and JOURNAL not in names  # such as an empty /tmp
+        if is_public or any(each.st_uid != found.st_uid for _, each in own_files(directory)):
+            raise ConfigError(f"other users can change {directory}: chmod go-w {directory}")
+        directory.chmod(0o700)
+
+
+def own_files(directory: Path) -> Iterator[tuple[Path, os.stat_result]]:
+    """Yield the files of node and keeper that exist, each with its status."""
+    for path in (*(directory / name for name in (*_OWN, JOURNAL)), *directory.glob(f"{JOURNAL}/*")):
+        with suppress(FileNotFoundError):
+            yield path, path.lstat()
 
 
 def open_lock(path: Path) -> int:
-    """Open a file for `try_lock`; it is created if there is none."""
-    return os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
+    """Open a directory or file for `try_lock`; a file is created if there is none."""
+    is_file = path.name in {USERS_LOCK, NODE_LOCK}
+    return os.open(path, os.O_RDWR | os.O_CREAT if is_file else os.O_RDONLY, 0o600)
 
 
-def try_lock(descriptor: int, kind: int) -> bool:
-    """Take `fcntl.LOCK_SH` or `LOCK_EX` if that is possible now; returns whether it was."""
+def try_lock(kind: int, *descriptors: int) -> bool:
+    """Take `fcntl.LOCK_SH` or `LOCK_EX` of each as far as possible now; returns whether of all."""
     try:
-        fcntl.flock(descriptor, kind | fcntl.LOCK_NB)
+        for each in descriptors:
+            fcntl.flock(each, kind | fcntl.LOCK_NB)
     except BlockingIOError:
         return False
     return True

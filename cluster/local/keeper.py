@@ -1,6 +1,6 @@
 """The small process that starts a shared node, restarts it, and ends it after its last user.
 
-A user runs this module with the directory and the node's options. That process ends once a node
+A user or its `standby` runs this module with directory and options. That process ends once a node
 serves, or prints why none does. The keeper is forked off from it, so it is no child of a worker,
 and gets no signal that is meant for workers. See `directory` for the locks.
 """
@@ -24,8 +24,10 @@ from cluster.core.identity.proofs import TOKEN_PREFIX, digest_of
 from cluster.errors import ConfigError
 from cluster.local import directory as files
 from cluster.local.flags import FREE_PORT, flags_of
+from cluster.local.standby import part_from_user
 from cluster.net.addresses import parse_address
 from cluster.process.starting import kept_port
+from cluster.services.journal.syncing import sync_directory
 
 TICK_S: Final = 0.2
 """How often the keeper looks for users."""
@@ -38,6 +40,9 @@ RESTARTS_MAX: Final = 5
 
 END_TIMEOUT_S: Final = 30.0
 """Longer than all timeouts of a clean shutdown together."""
+
+TOUCH_S: Final = 600.0
+"""How often all files get a new date, so that cleaners of old files leave them."""
 
 LOG_BYTES_MAX: Final = 8 << 20
 """A longer log is cut down to its last quarter."""
@@ -56,7 +61,7 @@ class Keeper:
         directory: of the node.
         options: of the node; see `flags.texts_of`.
         release: the version of the user that has started this keeper.
-        node_lock: the descriptor of `node.lock`, which is held.
+        node_locks: the descriptors of `journal` and `node.lock`, which are held.
         starter: a pipe that is closed when the node first serves; or it gets the reason why not.
     """
 
@@ -65,17 +70,20 @@ class Keeper:
         directory: Path,
         options: dict[str, list[str]],
         release: str,
-        node_lock: int,
+        node_locks: list[int],
         starter: IO[bytes],
     ) -> None:
         self._directory: Final = directory
         self._options: Final = options
         self._release: Final = release
-        self._node_lock: Final = node_lock
+        self._node_locks: Final = node_locks
         self._starter: Final = starter
-        self._users: Final = files.open_lock(directory / files.USERS_LOCK)
+        self._users: Final = [*map(files.open_lock, (directory, directory / files.USERS_LOCK))]
+        self._written: Final[dict[str, tuple[str, int]]] = {}
+        """The text and the descriptor of each file that `_write` has written."""
+        self._was_damaged = False
         self._log: Final = (directory / files.LOG).open("a+b", buffering=0)
-        self._used_at = host.now()
+        self._used_at = self._touch_at = host.now()
         self._is_over = False
         for stream in (1, 2):
             os.dup2(self._log.fileno(), stream)
@@ -84,7 +92,11 @@ class Keeper:
         """Run one node after the other, until there is no user or no node starts any more."""
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, lambda *_: setattr(self, "_is_over", True))
-        _write_identities(self._directory)
+        for name, text in _identities(self._directory).items():
+            self._write(name, text)
+        for path, found in files.own_files(self._directory):
+            if found.st_mode & 0o077 and not path.is_symlink():
+                path.chmod(found.st_mode & 0o700)
         failures = 0
         while True:
             logged = self._log.seek(0, os.SEEK_END)
@@ -114,7 +126,7 @@ class Keeper:
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 bufsize=0,
-                pass_fds=[self._node_lock],
+                pass_fds=self._node_locks,
             )
             with process:
                 try:
@@ -131,6 +143,8 @@ class Keeper:
         with ExitStack() as published:
             while self._is_needed():
                 self._limit_log()
+                with suppress(OSError):  # a full disk must not end the node; the next tick repeats
+                    self._keep_files()
                 if not select.select([process.stdout], [], [], TICK_S)[0]:
                     continue
                 line = process.stdout.readline().decode(errors="replace")
@@ -145,12 +159,13 @@ class Keeper:
                     addresses = {option: at for option, at in found.items() if at != "off"}
                     reserved.close()
                 elif line.startswith("ready ") and not has_served:
-                    published.callback(os.close, self._publish(addresses, process.pid))
+                    self._publish(addresses, process.pid)
+                    published.callback(lambda: os.close(self._written.pop(files.ADDRESS)[1]))
                     has_served = True
                     self._starter.close()
         return has_served
 
-    def _publish(self, addresses: dict[str, str], pid: int) -> int:
+    def _publish(self, addresses: dict[str, str], pid: int) -> None:
         said = {
             "layout": files.LAYOUT,
             "release": self._release,
@@ -158,7 +173,30 @@ class Keeper:
             "addresses": addresses,
             "pids": {"keeper": os.getpid(), "node": pid},  # for people
         }
-        return files.write_private(self._directory / files.ADDRESS, json.dumps(said) + "\n")
+        self._write(files.ADDRESS, json.dumps(said) + "\n")
+
+    def _write(self, name: str, text: str) -> None:
+        self._written[name] = text, files.write_private(self._directory / name, text)
+
+    def _keep_files(self) -> None:
+        """Make deleted files again, and keep all young."""
+        locks = {files.USERS_LOCK: self._users[1], files.NODE_LOCK: self._node_locks[1]}
+        held = locks | {name: each for name, (_, each) in self._written.items()}
+        gone = [name for name in held if not files.is_at(held[name], self._directory / name)]
+        # Only at the second look: the whole directory may be in the middle of its removal.
+        for name in gone if self._was_damaged else ():
+            if name in locks:
+                with (self._directory / name).open("ab") as file:
+                    if name == files.USERS_LOCK or files.try_lock(fcntl.LOCK_EX, file.fileno()):
+                        os.dup2(file.fileno(), held[name], inheritable=False)
+            else:
+                self._write(name, self._written[name][0])
+                os.close(held[name])
+        self._was_damaged = bool(gone)
+        if host.now() >= self._touch_at:
+            for path, _ in files.own_files(self._directory):
+                os.utime(path)
+            self._touch_at = host.now() + TOUCH_S
 
     def _with_last_ports(self, reserved: ExitStack) -> dict[str, list[str]]:
         """Return all options, with the ports that clients know unless these are taken by now."""
@@ -173,16 +211,16 @@ class Keeper:
 
     def _is_needed(self) -> bool:
         """Whether the node has to go on. If it lacks users, new ones now wait for its end."""
-        if self._is_over or not files.is_at(self._users, self._directory / files.USERS_LOCK):
+        if self._is_over or not files.is_at(self._node_locks[0], self._directory / files.JOURNAL):
             self._is_over = True
-        elif files.try_lock(self._users, fcntl.LOCK_EX):
+        elif files.try_lock(fcntl.LOCK_EX, *self._users):
             self._is_over = host.now() - self._used_at >= LINGER_S
-        elif files.try_lock(self._users, fcntl.LOCK_SH):
+        elif files.try_lock(fcntl.LOCK_SH, self._users[1]):
             self._used_at = host.now()
         else:  # the last user has closed, and waits
             self._is_over = True
         if not self._is_over:
-            fcntl.flock(self._users, fcntl.LOCK_UN)
+            files.try_lock(fcntl.LOCK_UN, *self._users)
         return not self._is_over
 
     def _limit_log(self) -> None:
@@ -213,15 +251,15 @@ def _end(process: "subprocess.Popen[bytes]") -> None:
         process.kill()
 
 
-def _write_identities(directory: Path) -> None:
-    """Write the files for access control. Secrets stay, unless they are damaged or exposed."""
+def _identities(directory: Path) -> dict[str, str]:
+    """Return the files for access control. Secrets stay, unless they are damaged or exposed."""
     token = _kept_secret(directory / files.TOKEN, TOKEN_PREFIX)
-    _kept_secret(directory / files.SECRET, "")
+    secret = _kept_secret(directory / files.SECRET, "")
     text = (
         f'[peer]\nsecret_file = "{files.SECRET}"\n\n[[token]]\nid = "local"\n'
         f'sha256 = "{digest_of(token).hex()}"\nscopes = ["read", "write", "admin"]\n'
     )
-    os.close(files.write_private(directory / files.IDENTITIES, text))
+    return {files.TOKEN: f"{token}\n", files.SECRET: f"{secret}\n", files.IDENTITIES: text}
 
 
 def _kept_secret(path: Path, prefix: str) -> str:
@@ -230,9 +268,7 @@ def _kept_secret(path: Path, prefix: str) -> str:
         is_whole = re.fullmatch(f"{prefix}[0-9a-f]{{{2 * _SECRET_BYTES}}}", secret)
         if is_whole and not path.stat().st_mode & 0o077:
             return secret
-    secret = prefix + host.entropy(_SECRET_BYTES).hex()
-    os.close(files.write_private(path, secret + "\n"))
-    return secret
+    return prefix + host.entropy(_SECRET_BYTES).hex()
 
 
 def _tell(starter: IO[bytes], why: str, *, is_usage: bool) -> None:
@@ -240,37 +276,31 @@ def _tell(starter: IO[bytes], why: str, *, is_usage: bool) -> None:
         starter.write(json.dumps({"why": why, "is_usage": is_usage}).encode())
 
 
-def _part_from_user() -> None:
-    """Keep nothing of a web server: neither its listening sockets nor its way with signals."""
-    os.closerange(3, max(int(each.name) for each in Path("/dev/fd").iterdir()) + 1)
-    for number in (signal.SIGCHLD, signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, signal.SIG_DFL)
-    signal.pthread_sigmask(signal.SIG_SETMASK, ())
-    os.umask(0o077)
-
-
 def main(directory: Path, options: dict[str, list[str]], release: str) -> None:
     """Start a keeper unless there is one, and wait until its node serves."""
-    _part_from_user()
+    part_from_user()
     user = os.getppid()
     starter: IO[bytes] = sys.stdout.buffer
     try:
-        node_lock = files.open_lock(directory / files.NODE_LOCK)
-        while not files.try_lock(node_lock, fcntl.LOCK_EX):
+        files.check(directory)
+        (directory / files.JOURNAL).mkdir(exist_ok=True)
+        sync_directory(directory)
+        locks = [files.open_lock(directory / name) for name in (files.JOURNAL, files.NODE_LOCK)]
+        while not files.try_lock(fcntl.LOCK_EX, *locks):
             if files.read_address(directory)[1] or os.getppid() != user:
                 return
             time.sleep(files.POLL_S)
         reading, writing = os.pipe()
         if os.fork():
-            os.close(writing)
-            os.close(node_lock)
+            for each in (writing, *locks):
+                os.close(each)
             with os.fdopen(reading, "rb") as report:
                 starter.write(report.read())
             return
         os.setsid()
         os.close(reading)
         starter = os.fdopen(writing, "wb", buffering=0)
-        Keeper(directory, options, release, node_lock, starter).run()
+        Keeper(directory, options, release, locks, starter).run()
     except (OSError, ConfigError) as error:
         if starter.closed:
             raise  # into the log

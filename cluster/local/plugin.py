@@ -1,7 +1,8 @@
 """Fixtures for the tests of other projects: each test gets nodes of its own, in threads.
 
-Pytest loads this module in every run of an environment that has the package. So it imports nothing
-more before a fixture is used, and all its fixtures begin with `hypercache`.
+Pytest loads this file in every run of an environment that has the package, and a project may have a
+`cluster` of its own. So it is installed as `pytest_hypercache_cluster`, imports nothing of ours
+before a fixture is used, and all its fixtures begin with `hypercache`.
 """
 
 import sys
@@ -13,9 +14,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pytest
 
-from cluster import local
-
 if TYPE_CHECKING:
+    from cluster import local
     from cluster.client.blocking import Cache
 
 PARTITIONS: Final = 256
@@ -32,7 +32,7 @@ class _PlainImports:
     takes seconds, even in a project that uses only the client.
     """
 
-    _root: Final = Path(__file__).parents[2]
+    _root: Final = Path(__file__).parents[__name__.count(".")]
     _folders: Final = (f"{_root}/actors/", f"{_root}/chaos/", f"{_root}/cluster/")
 
     def find_spec(self, name: str, path: Sequence[str] | None, *_: object) -> ModuleSpec | None:
@@ -57,6 +57,8 @@ def hypercache_options() -> dict[str, Any]:
 @pytest.fixture
 def hypercache_node(hypercache_options: dict[str, Any]) -> Iterator["local.ThreadNode"]:
     """An empty HyperCache node for this test, which can `stop` and `start` it."""
+    from cluster import local  # noqa: PLC0415 - see above
+
     with local.node(**_usual() | hypercache_options) as node:
         yield node
 
@@ -88,6 +90,8 @@ def hypercache_redis_url(hypercache_node: "local.ThreadNode") -> str:
 @pytest.fixture
 def hypercache_cluster(hypercache_options: dict[str, Any]) -> Iterator["local.ThreadCluster"]:
     """An empty HyperCache cluster of three `nodes`, with `drop`, `delay` and `partition`."""
+    from cluster import local  # noqa: PLC0415 - see above
+
     with local.nodes(3, **_usual() | {"chaos": True} | hypercache_options) as cluster:
         yield cluster
 

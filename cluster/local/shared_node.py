@@ -1,7 +1,8 @@
 """One node process for all programs that name a directory, as such a program sees it.
 
 This side has no thread, and holds no lock but that of a user. So a program may fork at any moment,
-or be patched by gevent. `keeper` runs the node, and `directory` explains the files.
+or be patched by gevent. `keeper` runs the node, `standby` replaces a keeper that has ended, and
+`directory` explains the files.
 """
 
 import fcntl
@@ -12,6 +13,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, Final, Self
 
@@ -19,6 +21,7 @@ from cluster.client.drivers import host
 from cluster.client.methods.error_log import warn
 from cluster.errors import ConfigError, NodeFailed
 from cluster.local import directory as files
+from cluster.local import standby
 from cluster.local.flags import redis_url, texts_of
 from cluster.parsing.option_table import release
 from cluster.process.starting import node_environment
@@ -41,8 +44,10 @@ class SharedNode:
     def __init__(self, directory: Path, options: dict[str, list[str]]) -> None:
         self.directory: Final = directory
         self._options: Final = options
-        self._held: Final[list[int]] = []
-        """Descriptors that hold the lock of a user: one, unless threads began together."""
+        self._locks: Final = directory, directory / files.USERS_LOCK
+        self._held: Final[list[tuple[int, os.stat_result]]] = []
+        """Descriptors that hold these locks, and the pipe to the standby; each with its file."""
+        self._has_standby = False
         self._blocks: Final[list[None]] = []
         """An item for each open `with` block; threads can count in a list without a lock."""
         self._is_compared = False
@@ -96,12 +101,7 @@ class SharedNode:
         Raises:
             NodeFailed: the node did not end in time.
         """
-        path, was_user = self.directory / files.USERS_LOCK, False
-        while self._held:
-            if files.is_at(descriptor := self._held.pop(), path):
-                os.close(descriptor)  # without unlocking: forked processes share this lock
-                was_user = True
-        if was_user:
+        if self._release():
             self._end_if_unused()
 
     def __enter__(self) -> Self:
@@ -123,10 +123,12 @@ class SharedNode:
         try:
             self._become_user(deadline)
             while not (found := files.read_address(self.directory))[1]:
-                self._start_keeper(deadline)
+                self._run(self._keeper(self._options), deadline - host.now())
+            if not self._has_standby:
+                self._start_standby(found[0]["options"])
         except BaseException as error:
-            while self._held and not was_user:  # else it would keep the node of others running
-                os.close(self._held.pop())
+            if not was_user:  # else it would keep the node of others running
+                self._release()
             if isinstance(error, OSError):
                 raise self._unusable(error) from None
             raise
@@ -134,35 +136,65 @@ class SharedNode:
         addresses: dict[str, str] = found[0]["addresses"]
         return addresses
 
-    def _become_user(self, deadline: float) -> None:
-        path = self.directory / files.USERS_LOCK
-        # The directory may have been deleted, and a daemon closes all its descriptors.
-        if any(files.is_at(each, path) for each in self._held):
-            return
-        files.prepare(self.directory)
-        descriptor = files.open_lock(path)
-        try:
-            self._wait(lambda: files.try_lock(descriptor, fcntl.LOCK_SH), deadline, "start")
-        except BaseException:
-            os.close(descriptor)
-            raise
-        self._held.append(descriptor)
+    def _holds(self, path: Path) -> bool:
+        return any(files.is_at(each, path) for each, _ in self._held)
 
-    def _start_keeper(self, deadline: float) -> None:
-        """Run `keeper`, which returns when a node has begun to serve."""
-        arguments = [str(self.directory), json.dumps(self._options), release()]
+    def _become_user(self, deadline: float) -> None:
+        # The directory may have been deleted, and a daemon closes all its descriptors.
+        if all(map(self._holds, self._locks)):
+            return
+        with suppress(FileExistsError):
+            self.directory.mkdir(0o700, parents=True)
+        files.check(self.directory)
+        self._has_standby &= self._holds(self.directory)
+        with ExitStack() as unless_locked:
+            locks = _opened(unless_locked, *self._locks)
+            self._wait(lambda: files.try_lock(fcntl.LOCK_SH, *locks), deadline, "start")
+            self._held.extend([(each, os.fstat(each)) for each in locks])
+            unless_locked.pop_all()
+
+    def _release(self) -> bool:
+        """Close all descriptors that are still this object's; returns whether it was a user."""
+        was_user, self._has_standby = self._holds(self.directory), False
+        while self._held:
+            descriptor, file = self._held.pop()
+            with suppress(OSError):  # a daemon has closed it
+                if os.path.samestat(os.fstat(descriptor), file):
+                    os.close(descriptor)  # without unlocking: forked processes share the lock
+        return was_user
+
+    def _keeper(self, options: dict[str, list[str]]) -> list[str]:
+        arguments = [str(self.directory), json.dumps(options), release()]
+        return [_python(), "-P", "-m", "cluster.local.keeper", *arguments]
+
+    def _start_standby(self, running: dict[str, list[str]]) -> None:
+        """Start `standby`. Its node will have the ports of the running one, which others use."""
+        ports = {name: running[name] for name in ("bind", "http", "resp") if name in running}
+        script = [_python(), "-PS", standby.__file__, str(self.directory / files.NODE_LOCK)]
+        reading, writing = os.pipe()
+        self._held.append((writing, os.fstat(writing)))
+        try:
+            self._run([*script, *self._keeper(self._options | ports)], START_TIMEOUT_S, reading)
+        except (NodeFailed, OSError) as error:  # the node serves all the same
+            warn(f"this process will not start the node again if it ends: {error}")
+        finally:
+            os.close(reading)
+        self._has_standby = True
+
+    def _run(self, command: list[str], timeout_s: float, stdin: int = subprocess.DEVNULL) -> None:
+        """Run `keeper`, which returns when a node has begun to serve, or `standby`."""
         # No pipe, not even the one that `close_fds` brings: if another thread forked meanwhile,
         # its child would keep that open.
         with tempfile.TemporaryFile(dir=self.directory, prefix=".") as output:
             try:
                 code = subprocess.call(  # noqa: S603 - the options of this program
-                    [_python(), "-P", "-m", "cluster.local.keeper", *arguments],
-                    stdin=subprocess.DEVNULL,
+                    command,
+                    stdin=stdin,
                     stdout=output,
                     stderr=output,
                     env=node_environment(),
                     close_fds=False,
-                    timeout=deadline - host.now(),
+                    timeout=timeout_s,
                 )
             except subprocess.TimeoutExpired:
                 raise self._late("start") from None
@@ -190,19 +222,15 @@ class SharedNode:
             )
 
     def _end_if_unused(self) -> None:
-        users = files.open_lock(self.directory / files.USERS_LOCK)
-        node = files.open_lock(self.directory / files.NODE_LOCK)
-        try:
+        with ExitStack() as stack:
+            *users, node = _opened(stack, *self._locks, self.directory / files.NODE_LOCK)
+            stack.callback(files.try_lock, fcntl.LOCK_UN, node, *users)  # for a fork meanwhile
             for _ in range(_LOOKS):
-                if files.try_lock(users, fcntl.LOCK_EX):
+                if files.try_lock(fcntl.LOCK_EX, *users):
                     deadline = host.now() + END_TIMEOUT_S
-                    self._wait(lambda: files.try_lock(node, fcntl.LOCK_EX), deadline, "end")
+                    self._wait(lambda: files.try_lock(fcntl.LOCK_EX, node), deadline, "end")
                     return
                 time.sleep(files.POLL_S)
-        finally:
-            for descriptor in (node, users):
-                fcntl.flock(descriptor, fcntl.LOCK_UN)  # also for a process forked meanwhile
-                os.close(descriptor)
 
     def _wait(self, is_done: Callable[[], bool], deadline: float, what: str) -> None:
         while not is_done():
@@ -236,6 +264,14 @@ def shared(directory: str | os.PathLike[str], **options: object) -> SharedNode:
         if each in texts:
             raise ConfigError(f"{each}: a shared node has that in its directory; leave it out")
     return SharedNode(Path(directory).expanduser().absolute(), texts)
+
+
+def _opened(stack: ExitStack, *paths: Path) -> list[int]:
+    descriptors = list[int]()
+    for path in paths:
+        descriptors.append(files.open_lock(path))
+        stack.callback(os.close, descriptors[-1])
+    return descriptors
 
 
 def _python() -> str:

@@ -1,6 +1,7 @@
 """What a program needs to start nodes, and to start them again at the same address."""
 
 import os
+import pkgutil
 import socket
 import sys
 from collections.abc import Mapping
@@ -38,4 +39,6 @@ def node_environment() -> Mapping[str, str]:
     kept.pop(SOCKET_VARIABLE, None)
     root = str(Path(__file__).parents[2])
     paths = [root, *filter(None, [kept.get("PYTHONPATH")])]
+    if any(each.name in sys.stdlib_module_names for each in pkgutil.iter_modules([root])):
+        paths.insert(0, str(Path(os.__file__).parent))  # or an old backport would hide its module
     return kept | {"PYTHONPATH": os.pathsep.join(paths), "PYTHONUNBUFFERED": "1"}

@@ -6,22 +6,26 @@ nodes answer, the old value is deleted at once; if not, a thread deletes it as s
 value that was written since is not deleted.
 """
 
+import copy
+import os
 import threading
 from collections.abc import Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from math import inf
 from typing import Any, Final
 
 from cluster.client._interruption import is_of_signal_handler
 from cluster.client.adapters.objects import Objects
 from cluster.client.blocking import Cache
+from cluster.client.drivers import host
 from cluster.client.drivers.on_threads import ThreadsDriver
 from cluster.client.methods.calls import cluster_time_s
 from cluster.client.methods.error_log import warn
 from cluster.client.methods.retry_pauses import PASSING
 from cluster.client.values import Duration, seconds_of
-from cluster.errors import BatchError, ClusterError, InvalidValue
+from cluster.errors import BatchError, ClusterError, ConfigError, InvalidValue, NodeFailed
 
 OLD_VALUES_MAX: Final = 10_000
 """Most old values that are remembered; beyond that the oldest is forgotten."""
@@ -31,6 +35,9 @@ KEPT_S: Final = 3600.0
 
 PAUSE_S: Final = 0.5
 """Seconds between two attempts to delete old values."""
+
+LEFT_MIN_S: Final = 0.001
+"""The timeout of a step whose call has no time left; clients refuse 0."""
 
 OWN_S: Final = 0.5
 """Seconds by which a value's stamp may be older than an unanswered write and still be from that
@@ -64,21 +71,44 @@ class FrameworkStore:
 
     Args:
         client: the client to use; any number of threads may share it, and it may be connected
-            before a fork.
-        timeout: how long `delete` may take.
+            before a fork. Or the error of all calls, until `use` brings a client.
+        timeout: for all steps of a call together.
     """
 
-    def __init__(self, client: Cache, timeout: Duration) -> None:
-        self.client: Final = client
-        self._timeout_s = seconds_of(timeout)
-        self._driver: ThreadsDriver | None = None
-        """The driver of the process that notes old values; it changes after a fork."""
+    def __init__(self, client: Cache | ClusterError, timeout: Duration) -> None:
+        self._client = client
+        self._timeout_s: Final = seconds_of(timeout)
+        self._begun_at: Final = ContextVar[float]("begun_at")
+        self._process = 0
+        """The process that has noted old values."""
         self._old: dict[str, float] = {}
         """Keys that may hold an old value, with the time of the failed write or delete on the
         client's clock.
         """
         self._is_removing = threading.Lock()
         """Held by the thread that deletes old values."""
+
+    @property
+    def client(self) -> Cache:
+        """The client; raises why there is none."""
+        if isinstance(client := self._client, ClusterError):
+            raise copy.copy(client)  # else its traceback would grow with each call
+        return client
+
+    def use(self, client: Cache | ClusterError) -> None:
+        """Replace the client, or the reason why there is none."""
+        self._client = client
+        self._start_removing()
+
+    def begin_call(self) -> None:
+        """Let the timeout of this thread's next steps begin."""
+        self._begun_at.set(host.now())
+
+    @property
+    def left_s(self) -> float:
+        """The timeout for the next step of a call."""
+        now = host.now()
+        return max(LEFT_MIN_S, self._timeout_s - (now - self._begun_at.get(now)))
 
     # ---------------------------------------------------------------- reading
 
@@ -87,7 +117,7 @@ class FrameworkStore:
         if key in self._old:
             self._remove_old(key)
         try:
-            return self.client.get(key, default)
+            return self.client.get(key, default, timeout=self.left_s)
         except InvalidValue as error:
             warn("a stored value cannot be decoded, and counts as missing", error)
             return default
@@ -98,7 +128,7 @@ class FrameworkStore:
         for key in self._noted(keys):
             self._remove_old(key)
         try:
-            return self.client.get_many(keys)
+            return self.client.get_many(keys, timeout=self.left_s)
         except BatchError as error:
             others = [each for each in error.errors.values() if not isinstance(each, InvalidValue)]
             if others:
@@ -111,29 +141,28 @@ class FrameworkStore:
     def set(self, key: str, stored: Any, ttl: float | None) -> None:
         """Store a value."""
         with self._removing_old_if_it_fails([key], -OWN_S):
-            self.client.set(key, stored, ttl)
+            self.client.set(key, stored, ttl, timeout=self.left_s)
 
     def set_many(self, items: Mapping[str, Any], ttl: float | None) -> None:
         """Store several values in one batch."""
         with self._removing_old_if_it_fails(items, -OWN_S):
-            self.client.set_many(items, ttl)
+            self.client.set_many(items, ttl, timeout=self.left_s)
 
     def delete(self, key: str) -> bool:
         """Delete a key; returns whether it existed or may have existed."""
-        timeout_s = self._timeout_s / 2
         with self._removing_old_if_it_fails([key], APART_S):
             try:  # asks the nodes, not the near cache
-                was_there = self.client.get_entry(key, timeout=timeout_s) is not None
+                was_there = self.client.get_entry(key, timeout=self.left_s / 2) is not None
             except ClusterError:
                 was_there = True
-            self.client.delete(key, timeout=timeout_s)
+            self.client.delete(key, timeout=self.left_s)
         return was_there
 
     def delete_many(self, keys: Iterable[str]) -> None:
         """Delete several keys in one batch."""
         keys = list(keys)
         with self._removing_old_if_it_fails(keys, APART_S):
-            self.client.delete_many(keys)
+            self.client.delete_many(keys, timeout=self.left_s)
 
     # ---------------------------------------------------------------- old values
 
@@ -146,13 +175,12 @@ class FrameworkStore:
             margin_s: values written up to this many seconds after the block began count as old; a
                 negative number means before it began.
         """
-        driver = self.client._driver  # noqa: SLF001 - its clock and its threads
-        begun_at = driver.now()
+        begun_at = host.now()
         try:
             yield
         except ClusterError as error:
             failed = error.errors if isinstance(error, BatchError) else dict.fromkeys(keys, error)
-            self._remember_old(driver, failed, begun_at + margin_s)
+            self._remember_old(failed, begun_at + margin_s)
             raise
         self._forget(keys, begun_at + APART_S)
 
@@ -169,30 +197,30 @@ class FrameworkStore:
     def _noted(self, keys: Iterable[str]) -> AbstractSet[str]:
         return self._old.keys() & keys if self._old else set()
 
-    def _remember_old(
-        self, driver: ThreadsDriver, failed: Mapping[str, ClusterError], at: float
-    ) -> None:
+    def _remember_old(self, failed: Mapping[str, ClusterError], at: float) -> None:
         """Remember keys whose write or delete has failed, to delete their old values.
 
         Args:
-            driver: of the client, which runs the deletes.
             failed: the errors by key.
-            at: values written until this time, on the driver's clock, count as old.
+            at: values written until this time, on the client's clock, count as old.
         """
-        if driver is not self._driver:  # after a fork: the parent removes its own old values
-            self._driver, self._old, self._is_removing = driver, {}, threading.Lock()
+        if self._process != os.getpid():  # after a fork: the parent removes its own old values
+            self._process, self._old, self._is_removing = os.getpid(), {}, threading.Lock()
         self._old |= dict.fromkeys(failed, at)
         refused = [key for key, error in failed.items() if not isinstance(error, PASSING)]
         if refused:  # nodes answer, but refuse the values
             with suppress(ClusterError):
-                self.client.delete_many(refused)
+                self.client.delete_many(refused, timeout=self.left_s)
                 self._forget(refused, at)
         while len(self._old) > OLD_VALUES_MAX:
             self._give_up(next(iter(self._old)))
-        self._start_removing(driver)
+        self._start_removing()
 
-    def _start_removing(self, driver: ThreadsDriver) -> None:
+    def _start_removing(self) -> None:
+        if isinstance(client := self._client, ClusterError):
+            return
         if self._old and self._is_removing.acquire(blocking=False):
+            driver = client._driver  # noqa: SLF001 - its clock and its threads
             try:
                 driver.start_soon(self._remove_all, driver)
             except RuntimeError:  # no more threads can be started: the next failure tries again
@@ -213,13 +241,14 @@ class FrameworkStore:
                     break
         self._is_removing.release()
         if not driver.is_closed:  # another old value may have been noted just now
-            self._start_removing(driver)
+            self._start_removing()
 
     def _try_to_remove(self, key: str) -> bool:
         """Delete a key's old value; returns whether that succeeded, or can never succeed."""
+        self.begin_call()
         try:
             self._remove_old(key)
-        except PASSING:
+        except (*PASSING, ConfigError, NodeFailed):
             return False
         except ClusterError:  # such as Forbidden
             self._give_up(key)
@@ -232,14 +261,14 @@ class FrameworkStore:
             return
         client, driver = self.client, self.client._driver  # noqa: SLF001 - as above
         try:
-            entry = client.get_entry(key)
+            entry = client.get_entry(key, timeout=self.left_s)
         except InvalidValue:
-            client.delete(key)
+            client.delete(key, timeout=self.left_s)
         else:
             # The answer has just brought the current time of the nodes.
             past_s = driver.now() - at
             if entry and entry.stamp.wall_ms / 1000 < cluster_time_s(driver) - past_s:
-                client.delete(key, expected=entry.stamp)
+                client.delete(key, expected=entry.stamp, timeout=self.left_s)
         self._old.pop(key, None)
 
     def _give_up(self, key: str) -> None:

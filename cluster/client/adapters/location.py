@@ -1,10 +1,8 @@
 """Where the cache of a framework is: at addresses, or at a node of `cluster.local.shared`."""
 
-import copy
 import os
 import re
 import threading
-import time
 from collections.abc import Iterable, Mapping, Sequence
 from math import inf
 from typing import Any, Final, Protocol, runtime_checkable
@@ -13,12 +11,12 @@ from cluster.client import blocking
 from cluster.client.adapters.framework_store import FrameworkStore
 from cluster.client.drivers import host
 from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT
-from cluster.errors import ClusterError, ConfigError
+from cluster.errors import ClusterError, ConfigError, Timeout
 
 CHECK_EVERY_S: Final = 1.0
 """Seconds for which a shared node counts as running, or as failed, without a new look."""
 
-_POLL_S: Final = 0.02
+_STARTING: Final = "the shared node is still starting; its start() waits for that"
 
 
 @runtime_checkable
@@ -54,31 +52,33 @@ class Location:
     def __init__(self, nodes: Sequence[str | Startable], options: Mapping[str, Any]) -> None:
         self._options: Final = options
         self._checked_until = -inf
-        self._checkers: Final[dict[int, int]] = {}
-        """The thread that looks at the node, by process. A lock would stay held after a fork."""
+        self._checks: Final[dict[int, threading.Event]] = {}
+        """The end of the look at the node that is under way, by process: a fork has no thread."""
         self._reached_by = ("", "")
-        self._failure: ClusterError | None = None
         self._shared: Final = next((each for each in nodes if isinstance(each, Startable)), None)
-        if self._shared is None:
-            self._store = self._connect(nodes)
-        elif len(nodes) > 1 or options.get("token") is not None:
+        if self._shared is not None and (len(nodes) > 1 or options.get("token") is not None):
             raise ConfigError("a shared node is the whole location, and has a token of its own")
+        self._client = self._connect(nodes) if self._shared is None else Timeout(_STARTING)
+        self._store: Final = FrameworkStore(self._client, options.get("timeout", TIMEOUT_S_DEFAULT))
+        self._mistake = ""
 
-    @property
-    def store(self) -> FrameworkStore:
-        """The store; raises the error of a shared node that does not start."""
-        while self._shared is not None and host.now() >= self._checked_until:
-            process, thread = os.getpid(), threading.get_ident()
-            try:
-                if self._checkers.setdefault(process, thread) == thread:
+    def begin_call(self) -> FrameworkStore:
+        """Return the store. The wait for a shared node counts for the timeout of the call.
+
+        Raises:
+            ConfigError: its directory or an option cannot be used.
+        """
+        self._store.begin_call()
+        if self._shared is not None and host.now() >= self._checked_until:
+            done = self._checks.setdefault(os.getpid(), new := threading.Event())
+            if done is new:
+                try:  # in a thread, so that a start continues when the call has given up
+                    threading.Thread(target=self._check, args=[self._shared], daemon=True).start()
+                except RuntimeError:  # no thread starts while the program exits
                     self._check(self._shared)
-                    break
-            finally:
-                if self._checkers.get(process) == thread:
-                    del self._checkers[process]
-            time.sleep(_POLL_S)
-        if (failure := self._failure) is not None:
-            raise copy.copy(failure)  # else its traceback would grow with each call
+            done.wait(self._store.left_s)
+        if self._mistake:
+            raise ConfigError(self._mistake)
         return self._store
 
     def _check(self, shared: Startable) -> None:
@@ -87,13 +87,17 @@ class Location:
             address, token = reached_by = node.address, node.token
             if reached_by != self._reached_by:
                 # Values are unpickled: whoever else gets this port must not pass for the node.
-                self._store = self._connect([address], token=token, mutual_auth=True)
-                self._reached_by = reached_by
-            self._failure = None
+                self._client = self._connect([address], token=token, mutual_auth=True)
+            self._reached_by, self._mistake = reached_by, ""
+            self._store.use(self._client)
+        except (ConfigError, TypeError) as error:  # the second: `connect` has no such option
+            self._mistake = str(error)
         except ClusterError as error:
-            self._failure = error
-        self._checked_until = host.now() + CHECK_EVERY_S
+            self._mistake = ""
+            self._store.use(error)
+        finally:
+            self._checked_until = host.now() + CHECK_EVERY_S
+            self._checks.pop(os.getpid()).set()
 
-    def _connect(self, nodes: Sequence[Any], **access: Any) -> FrameworkStore:
-        client = blocking.connect(*nodes, required=False, **{**self._options, **access})
-        return FrameworkStore(client, self._options.get("timeout", TIMEOUT_S_DEFAULT))
+    def _connect(self, nodes: Sequence[Any], **access: Any) -> blocking.Cache:
+        return blocking.connect(*nodes, required=False, **{**self._options, **access})

@@ -38,7 +38,7 @@ def pids(directory):
 def has_ended(directory):
     """Whether neither keeper nor node is left."""
     with (directory / files.NODE_LOCK).open("a") as lock:
-        return files.try_lock(lock.fileno(), fcntl.LOCK_EX)
+        return files.try_lock(fcntl.LOCK_EX, lock.fileno())
 
 
 def end_what_is_left(directory):
