@@ -61,6 +61,7 @@ class ExportPart:
         records: one for each key, as clients see them.
         database: the ordered database that the pieces belong to.
         pieces: of its keys.
+        incomplete: an ordered database of which keys could not be read; otherwise 0.
         cursor: at the end of a page of keys, where the next one begins; otherwise empty.
         total: how many keys the file has, in the last frame; otherwise None.
         end: offset in the file after the frame.
@@ -72,6 +73,7 @@ class ExportPart:
     records: list[bytes] = attrs.field(factory=list)
     database: int = 0
     pieces: list[KeyPiece] = attrs.field(factory=list)
+    incomplete: int = 0
     cursor: str = ""
     total: int | None = None
     end: int = 0
@@ -84,6 +86,7 @@ _FIELDS: Final = {
     "records": list,
     "database": int,
     "pieces": list,
+    "incomplete": int,
     "cursor": str,
     "total": int,
 }
