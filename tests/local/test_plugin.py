@@ -1,6 +1,7 @@
 """The fixtures that other projects get, in a pytest of their own."""
 
 import os
+import shutil
 import subprocess
 import sys
 import tomllib
@@ -13,7 +14,7 @@ from tests.process.kit.raw import PATIENCE_S
 pytestmark = pytest.mark.process
 
 ROOT = Path(__file__).parents[2]
-PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 
 TESTS = """
 import sys
@@ -24,7 +25,23 @@ import pytest
 
 def test_nothing_is_loaded_before_a_fixture_is_used():
     ours = [name for name in sys.modules if name.split(".")[0] in ("cluster", "trio", "attrs")]
-    assert sorted(ours) == ["cluster", "cluster.local", "cluster.local.plugin"]
+    assert ours == []
+
+
+@pytest.mark.parametrize("tool", ["freezegun.freeze_time", "time_machine.travel"])
+def test_nodes_keep_the_true_time(tool, request):
+    import pkgutil, time, redis
+
+    freeze, now = pkgutil.resolve_name(tool), time.time()
+    with freeze("2024-01-01", tick=False):
+        url = request.getfixturevalue("hypercache_redis_url").removesuffix("0") + "16"
+        cache = request.getfixturevalue("hypercache")
+        cache.set("short", 1, ttl=0.01)
+        cache.set("long", 1, ttl=3600)
+    with freeze("2100-01-01", tick=False), redis.from_url(url, socket_timeout=60) as queue:
+        assert queue.blpop("jobs", 0.1) is None
+        assert cache.get_many(["short", "long"]) == {"long": 1}
+        assert now - 1 < queue.time()[0] < now + 3600
 
 
 @pytest.mark.parametrize("turn", range(2))
@@ -59,17 +76,34 @@ def test_no_node_is_left_and_no_module_of_the_package_was_rewritten():
 """
 
 
-def test_a_project_has_the_fixtures_and_pays_only_if_it_uses_them(tmp_path):
+def run_pytest(project, site):
+    """Run the tests of a project, with the files of the wheel in a directory of their own."""
+    wheel = PROJECT["tool"]["hatch"]["build"]["targets"]["wheel"]
+    for source, name in wheel["force-include"].items():
+        shutil.copy(ROOT / source, site / name)
+    for name in wheel["packages"]:
+        (site / name).symlink_to(ROOT / name)
+    (project / "pytest.ini").write_text("[pytest]\nfilterwarnings = error\n")
+    plugin = PROJECT["project"]["entry-points"]["pytest11"]["hypercache"]
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", plugin],
+        env={**os.environ, "PYTHONPATH": os.pathsep.join([str(site), *sys.path]),
+             "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
+        cwd=project, capture_output=True, text=True, timeout=PATIENCE_S, check=False,
+    )  # fmt: skip
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def test_a_project_has_the_fixtures_and_pays_only_if_it_uses_them(tmp_path, tmp_path_factory):
     (tmp_path / "test_project.py").write_text(TESTS)
     # As pytest does for a distribution that is installed with a plugin.
     marking = "import pytest; pytest.register_assert_rewrite('cluster.assembly')"
     (tmp_path / "conftest.py").write_text(marking)
-    (tmp_path / "pytest.ini").write_text("[pytest]\nfilterwarnings = error\n")
-    plugin = PROJECT["entry-points"]["pytest11"]["hypercache"]
-    done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", plugin],
-        env={**os.environ, "PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
-        cwd=tmp_path, capture_output=True, text=True, timeout=PATIENCE_S, check=False,
-    )  # fmt: skip
-    assert "6 passed" in done.stdout, done.stdout + done.stderr
-    assert done.returncode == 0
+    assert "8 passed" in run_pytest(tmp_path, tmp_path_factory.mktemp("site"))
+
+
+def test_a_project_may_have_a_cluster_of_its_own(tmp_path, tmp_path_factory):
+    (tmp_path / "cluster.py").write_text("K = 3")
+    (tmp_path / "test_it.py").write_text("import cluster\ndef test_it(): assert cluster.K == 3")
+    assert "1 passed" in run_pytest(tmp_path, tmp_path_factory.mktemp("site"))

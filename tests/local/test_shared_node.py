@@ -6,6 +6,9 @@ import shutil
 import signal
 import socket
 import stat
+import subprocess
+import sys
+import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -14,10 +17,11 @@ import redis
 from cluster.client import blocking, flask
 from cluster.client.adapters import location
 from cluster.core.journal.frames import PREFIX
-from cluster.errors import ConfigError, NodeFailed, Unauthorized
+from cluster.errors import ConfigError, NodeFailed, Timeout, Unauthorized
 from cluster.local import directory as files
 from cluster.local import shared, shared_node
 from cluster.net.addresses import parse_address
+from cluster.process import starting
 from tests.local.kit.watching import has_ended, once_back, pids, until
 from tests.process.kit.raw import PATIENCE_S
 
@@ -109,12 +113,16 @@ def test_users_share_one_node_that_ends_with_the_last_and_keeps_its_records(
         each.close()
     assert has_ended(directory)
 
-    # Its files are stale now, its port is taken, and its token was exposed.
+    # Its files are stale now, its port is taken, and its group was given all rights.
     exposed = (directory / files.TOKEN).read_text().strip()
-    (directory / files.TOKEN).chmod(0o644)
+    for name in (files.USERS_LOCK, files.IDENTITIES):
+        (directory / name).unlink()
+    for each in (directory, *directory.rglob("*")):
+        each.chmod(each.stat().st_mode | stat.S_IRWXG)
     with socket.create_server(parse_address(address)), first, connect(first) as cache:
         assert cache.get("n") == 2
         assert first.token != exposed
+    assert not any(each.stat().st_mode & 0o077 for each in (directory, *directory.rglob("*")))
     assert has_ended(directory)
 
 
@@ -131,10 +139,18 @@ def test_a_node_comes_back_after_each_kind_of_crash(directory, monkeypatch):
         os.kill(pids(directory)["node"], signal.SIGKILL)  # its keeper starts another
         assert once_back(cache.get, "k") == "kept"
 
-        os.kill(until(lambda: pids(directory))["keeper"], signal.SIGKILL)
-        until(lambda: has_ended(directory))  # no node is left without a keeper
+        running, url = until(lambda: pids(directory)), node.url
+        cleaned = [each for each in directory.iterdir() if each.is_file() and each.suffix != ".log"]
+        for each in cleaned:
+            each.unlink()
+        until(lambda: all(each.exists() for each in cleaned))
+        shared(directory, fsync_interval=0).start().close()  # this is not the last user
+        assert pids(directory) == running
+
+        os.kill(running["keeper"], signal.SIGKILL)  # the standby of this user starts another
+        until(lambda: pids(directory) not in ({}, running))
+        assert (once_back(cache.get, "k"), node.url) == ("kept", url)
         assert once_back(framework.get, "n") == 1
-        assert once_back(cache.get, "k") == "kept"  # at the same address
 
         before = pids(directory)
         shutil.rmtree(directory)
@@ -142,6 +158,31 @@ def test_a_node_comes_back_after_each_kind_of_crash(directory, monkeypatch):
         assert pids(directory) != before
         framework._client.close()
     assert has_ended(directory)
+
+
+@pytest.mark.process
+def test_a_call_does_not_wait_for_a_slow_start_and_its_delete_follows(directory):
+    with shared(directory) as node, connect(node) as cache:
+        cache.set("flask_cache_session", "ada")
+        slow, loaded = shared(directory), threading.Event()
+        slow.start = lambda: loaded.wait(PATIENCE_S) and node
+        framework = flask.Cache(slow, timeout=0.05)
+        with pytest.raises(Timeout, match="still starting"):
+            framework.delete("session")
+        store = framework._location._store
+        store._timeout_s = PATIENCE_S
+        store._old["flask_cache_session"] += PATIENCE_S  # a busy client's clock may lag
+        loaded.set()
+        until(lambda: cache.get("flask_cache_session") is None)
+        framework._client.close()
+
+
+def test_a_backport_beside_the_package_does_not_hide_the_standard_library(tmp_path, monkeypatch):
+    (tmp_path / "enum.py").write_text("raise ImportError('for Python 2')")
+    monkeypatch.setattr(starting, "__file__", str(tmp_path / "cluster/process/starting.py"))
+    subprocess.run(
+        [sys.executable, "-c", "import enum"], env=starting.node_environment(), check=True
+    )
 
 
 @pytest.mark.process

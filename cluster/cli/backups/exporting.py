@@ -48,12 +48,14 @@ class Place:
         keys: number of keys that are written.
         cursor: where the next page begins; None: all keys are written.
         listed: keys of the last page. Nodes may list some of them again.
+        incomplete: ordered databases that could not be read.
     """
 
     end: int = 0
     keys: int = 0
     cursor: str | None = ""
     listed: set[bytes] = attrs.field(factory=set)
+    incomplete: list[int] = attrs.field(factory=list)
 
 
 def place_in(data: Stored, prefix: bytes) -> Place:
@@ -65,7 +67,7 @@ def place_in(data: Stored, prefix: bytes) -> Place:
     """
     check_start(data)
     place, keys, is_begun = Place(), 0, False
-    listed = set[bytes]()
+    listed, incomplete = set[bytes](), list[int]()
     for part in parts_of(data):
         if isinstance(part, Damage):
             break
@@ -73,8 +75,9 @@ def place_in(data: Stored, prefix: bytes) -> Place:
             raise ConfigError("export: --resume needs the --prefix that it was begun with")
         keys += len(part.keys) + sum(each.is_last for each in part.pieces)
         listed.update(part.keys)
+        incomplete += filter(None, [part.incomplete])
         if part.cursor:  # before the first one it begins again, with new commits of databases
-            place = Place(part.end, keys, part.cursor, listed)
+            place = Place(part.end, keys, part.cursor, listed, incomplete)
             listed = set()
         is_begun = True
     return place
@@ -105,7 +108,7 @@ class Exporter:
         self._control: Final = control
         self._listing: Final = KeyListing(control, OwnerPoll(), prefix)
         self._store: Final = store
-        self._put: Final = writer.put
+        self._writer: Final = writer
         self._prefix: Final = prefix
         self._keys_read = KEYS_FIRST
         self.place: Final = place
@@ -130,17 +133,18 @@ class Exporter:
             next_page = await self._copy_and_list(page, retry)
             show(page.partitions, page.partitions - page.partition, "")
             page = next_page
-        self._put(total=place.keys)
+        self._writer.put(total=place.keys)
 
     async def _begin(self, retry: Retry) -> None:
         """Write the first frame, and the keys of the ordered databases."""
         wall_ms = int(self._shell.wall_s() * 1000)
-        async with aclosing(ordered_parts(self._control, self._prefix, retry)) as parts:
+        parts = ordered_parts(self._control, self._prefix, retry, self._shell.output.remark)
+        async with aclosing(parts):
             part = await anext(parts, None)
-            self._put(wall_ms=wall_ms, prefix=self._prefix, has_ordered=part is not None)
+            self._writer.put(wall_ms=wall_ms, prefix=self._prefix, has_ordered=part is not None)
             while part is not None:
-                self._put(database=part.database, pieces=part.pieces)
-                self.place.keys += sum(each.is_last for each in part.pieces)
+                self.place.keys += self._writer.put_part(part)
+                self.place.incomplete += filter(None, [part.incomplete])
                 part = await anext(parts, None)
 
     async def _list(self, cursor: str) -> ListedPage:
@@ -178,7 +182,7 @@ class Exporter:
             new = new[await retry(partial(self._copy_some, new)) :]
         place.cursor, place.listed = page.after, set(page.keys)
         if page.after is not None:
-            self._put(cursor=page.after)
+            self._writer.put(cursor=page.after)
 
     async def _copy_some(self, keys: list[bytes]) -> int:
         """Read and write the first of these keys; returns how many. After an error, try fewer."""
@@ -191,7 +195,7 @@ class Exporter:
         size = sum(map(len, records.values()))
         self._keys_read = max(1, min(LISTED_KEYS_MAX, PART_BYTES * count // max(1, size)))
         if records:
-            self._put(keys=list(records), records=list(records.values()))
+            self._writer.put(keys=list(records), records=list(records.values()))
             self.place.keys += len(records)
         return count
 

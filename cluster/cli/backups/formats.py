@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from cluster.cli.backups.json_lines import line_of, line_of_piece
-from cluster.services.journal.exports import START, START_ORDERED, frame_of
+from cluster.services.journal.exports import START, START_ORDERED, ExportPart, frame_of
 from cluster.services.journal.unpacking import GZIP
 
 BINARY: Final = "hc"
@@ -34,6 +34,12 @@ class ExportWriter:
         self._is_lines: Final = kind.startswith(LINES)
         self._gzip: Final = zlib.compressobj(wbits=GZIP) if kind.endswith(".gz") else None
         self._end = end
+
+    def put_part(self, part: ExportPart) -> int:
+        """Write the contents of a part; returns how many keys that completes."""
+        names = "keys", "records", "database", "pieces", "incomplete"
+        self.put(**{name: value for name in names if (value := getattr(part, name))})
+        return len(part.keys) + sum(each.is_last for each in part.pieces)
 
     def put(self, *, has_ordered: bool = False, **fields: Any) -> None:
         """Write some fields of `ExportPart`; `total` ends the file.

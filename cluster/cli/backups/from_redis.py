@@ -1,35 +1,38 @@
 """Copies the keys of a running Redis into a cluster, page by page, with commands that only read.
 
 Keys are stored as the Redis port stores them. The size of a value is asked for before the value, so
-that Redis is not made to send what the nodes cannot hold.
+that Redis is not made to send what the nodes cannot hold. Each value is read by one command, so that
+a queue in use neither loses nor doubles a task between two pages.
 """
 
 import re
-from collections.abc import Sequence
 from typing import Any, Final
 
 from cluster.cli.backups.importing import Importer, record_of
 from cluster.cli.backups.redis_link import TOO_LARGE, Command, RedisSource, SourceRefusal
+from cluster.cli.backups.redis_values import body_from, piece_from
 from cluster.cli.backups.retrying import Retry
 from cluster.cli.terminal.progress import Show
 from cluster.cli.terminal.quoting import quoted_key
 from cluster.core.key_limits import LISTED_KEYS_MAX
+from cluster.core.ordered.names import DATABASES as ORDERED
 from cluster.core.redis.cell import MEMBERS_MAX
-from cluster.core.redis.packed import Hash, Set, SortedSet, body_of_collection
-from cluster.core.storage.record import BYTES
 from cluster.core.values import KEY_BYTES_MAX, WALL_MS_MAX
 from cluster.errors import ConfigError, Forbidden, Unauthorized, Unavailable
-from cluster.gateway.redis.keyspace import DATABASES, database_of, prefix_of
+from cluster.gateway.redis.keyspace import database_of, prefix_of
 from cluster.services.journal.exports import PART_BYTES, ExportPart
 
-_TYPES: Final[dict[bytes, tuple[bytes, bytes, Command]]] = {
-    b"string": (b"STRLEN", b"GET", ()),
-    b"list": (b"LLEN", b"LRANGE", (b"0", b"-1")),
-    b"hash": (b"HLEN", b"HGETALL", ()),
-    b"set": (b"SCARD", b"SMEMBERS", ()),
-    b"zset": (b"ZCARD", b"ZRANGE", (b"0", b"-1", b"WITHSCORES")),
+_TYPES: Final = {
+    b"string": (b"STRLEN", b"GET key"),
+    b"list": (b"LLEN", b"LRANGE key 0 -1"),
+    b"hash": (b"HLEN", b"HGETALL key"),
+    b"set": (b"SCARD", b"SMEMBERS key"),
+    b"zset": (b"ZCARD", b"ZRANGE key 0 -1 WITHSCORES"),
+    b"stream": (b"XLEN", b"XINFO STREAM key FULL COUNT 0"),
 }
-"""The commands that give the size and the value of each type, and arguments after the key."""
+"""The commands that give the size and the value of each type."""
+_OF_QUEUES: Final = (b"_kombu.binding.", b"rq:queue", b"dramatiq:", b"huey.redis.", b"bull:")
+_NEEDS_ORDER: Final = "needs an ordered database: import with --database 16"
 MEMBER_BYTES: Final = 1024
 """Guessed size of a member, by which the values are divided that Redis has to hold ready."""
 SCORE_BYTES_MAX: Final = 32
@@ -49,7 +52,8 @@ class RedisCopy:
         retry: repeats a step while the cluster does not answer.
 
     Attributes:
-        is_shard: whether the server is one node of a Redis Cluster.
+        advice: lines for the end.
+        is_stale: whether the server is a replica without a link to its master.
     """
 
     def __init__(self, link: RedisSource, importer: Importer, show: Show, retry: Retry) -> None:
@@ -57,21 +61,28 @@ class RedisCopy:
         self._importer: Final = importer
         self._show: Final = show
         self._retry: Final = retry
-        self._database = 0
+        self._database = self._target = 0
         self._may_fields_expire = True
-        self.is_shard = False
+        self._has_expiretime = self.is_stale = False
+        self.advice: Final = set[str]()
 
-    async def run(self, only: int | None) -> None:
-        """Copy one database, or all.
+    async def run(self, only: int | None, target: int | None) -> None:
+        """Copy one database, or all; into a target, or each into that of its own number.
 
         Raises:
             ClusterError: Redis or the cluster does not answer, or refuses.
         """
         sizes = await self._sizes(only)
+        if target is not None and len(sizes) > 1:
+            used = ", ".join(f"/{each}" for each in sizes)
+            raise ConfigError(f"import: --database needs one source: add to the URL one of {used}")
+        (answer,) = await self._link.ask([(b"PEXPIRETIME", b"")])
+        self._has_expiretime = isinstance(answer, int)
         total, seen = sum(sizes.values()), 0
         for database, size in sizes.items():
-            if database >= DATABASES:
-                why = f"only databases 0 to {DATABASES - 1} are copied"
+            self._target = database if target is None else target
+            if self._target > ORDERED[-1]:
+                why = f"nodes have databases 0 to {ORDERED[-1]}; name one with --database"
                 self._importer.leave_out(f"database {database} with {size} keys", why, size)
                 continue
             _required(await self._select(database), "SELECT")
@@ -85,12 +96,18 @@ class RedisCopy:
 
     async def _sizes(self, only: int | None) -> dict[int, int]:
         """Return the number of keys in each database that has some."""
-        sections = [(b"INFO", name) for name in (b"server", b"cluster", b"keyspace")]
+        sections = [
+            (b"INFO", name) for name in (b"server", b"cluster", b"replication", b"keyspace")
+        ]
         answers = await self._link.ask(sections)
         info = b"".join(each for each in answers if isinstance(each, bytes))
         if b"_mode:sentinel" in info:
             raise ConfigError("import: this is a sentinel; name the address of its master")
-        self.is_shard = b"cluster_enabled:1" in info
+        if b"cluster_enabled:1" in info:
+            self.advice.add("a node of a Redis Cluster has only its own keys: import each master")
+        if b"master_link_status:down" in info:
+            self.is_stale = True
+            self.advice.add("this replica has no link to its master: keys may be old or missing")
         if b"# Keyspace" in info:
             expiring = re.search(rb"(subexpiry|keys_with_volatile_items)=[1-9]", info)
             self._may_fields_expire = expiring is not None
@@ -119,12 +136,15 @@ class RedisCopy:
 
     def _is_wanted(self, key: bytes) -> bool:
         """Whether a key is to be copied; one whose name does not fit is reported."""
-        name = prefix_of(self._database) + key
+        name = prefix_of(self._target) + key
         if not name.startswith(self._importer.prefix):
             return False
-        if not 0 < len(name) <= KEY_BYTES_MAX:
-            self._leave_out(key, f"a key has 1 to {KEY_BYTES_MAX} bytes, not {len(name)}")
-        elif database_of(name) != self._database:
+        is_ordered = self._target in ORDERED
+        if not is_ordered and key.startswith(_OF_QUEUES):
+            self.advice.add(f"the task queue in database {self._database} {_NEEDS_ORDER}")
+        if (size := len(key if is_ordered else name)) > KEY_BYTES_MAX or not name:
+            self._leave_out(key, f"a key has 1 to {KEY_BYTES_MAX} bytes, not {size}")
+        elif not is_ordered and database_of(name) != self._target:
             self._leave_out(key, "nodes keep such names for other databases and for scripts")
         else:
             return True
@@ -162,8 +182,8 @@ class RedisCopy:
             return size.text
         if kind == b"string":
             return TOO_LARGE.text if size > self._importer.value_max else ""
-        if size > MEMBERS_MAX:
-            return f"a {kind.decode()} has at most {MEMBERS_MAX} members here, not {size}"
+        if self._target not in ORDERED and (size > MEMBERS_MAX or kind == b"stream"):
+            return f"a {kind.decode()} of {size} members {_NEEDS_ORDER}"
         if kind == b"hash" and self._may_fields_expire:
             (names,) = await self._link.ask([(b"HKEYS", key)])
             if isinstance(names, list) and names:
@@ -177,44 +197,47 @@ class RedisCopy:
         """Read and store the values of keys with these types."""
         importer, commands = self._importer, list[Command]()
         for key, kind in kinds.items():
-            _, read, arguments = _TYPES[kind]
-            commands += ((read, key, *arguments), (b"PTTL", key))
-        wall_ms = importer.wall_ms()
+            commands.append([key if x == b"key" else x for x in _TYPES[kind][1].split()])
+            commands += (
+                [(b"PEXPIRETIME", key)] if self._has_expiretime else [(b"PTTL", key), [b"TIME"]]
+            )
+        wall_ms, is_ordered = importer.wall_ms(), self._target in ORDERED
+        record_max = importer.value_max + MEMBERS_MAX * SCORE_BYTES_MAX
         await self._link.send(commands)
-        part, size = ExportPart(), 0
+        part, size = ExportPart(database=self._target), 0
         for key, kind in kinds.items():
-            value = await self._link.answer(importer.value_max + MEMBERS_MAX * SCORE_BYTES_MAX)
-            left_ms = await self._link.answer()
-            if refusal := next((x for x in (value, left_ms) if isinstance(x, SourceRefusal)), None):
+            value = await (self._link.answer() if is_ordered else self._link.answer(record_max))
+            end_ms = await self._expiry(wall_ms)
+            if value is TOO_LARGE and kind != b"string":
+                why = "cannot be read at once" if is_ordered else _NEEDS_ORDER
+                self._leave_out(key, f"so large a {kind.decode()} {why}")
+            elif refusal := next((x for x in (value, end_ms) if type(x) is SourceRefusal), None):
                 self._leave_out(key, refusal.text)
-            elif value in (None, []) or left_ms == _ABSENT:
+            elif value in (None, []) or end_ms == _ABSENT:
                 importer.done.expired += 1
+            elif is_ordered:
+                part.pieces.append(piece_from(key, kind, value, max(0, end_ms)))
+                size += part.pieces[-1].weight
             else:
-                expiry_ms = min(wall_ms + left_ms, WALL_MS_MAX) if left_ms >= 0 else 0
-                part.keys.append(prefix_of(self._database) + key)
-                part.records.append(record_of(_body_of(kind, value), expiry_ms))
+                part.keys.append(prefix_of(self._target) + key)
+                part.records.append(record_of(body_from(kind, value), max(0, end_ms)))
                 size += len(part.records[-1])
             if size >= PART_BYTES:
                 await importer.write(part, self._retry)
-                part, size = ExportPart(), 0
+                part, size = ExportPart(database=self._target), 0
         await importer.write(part, self._retry)
+
+    async def _expiry(self, asked_ms: int) -> Any:
+        """Read the answers about a key's expiry; returns what PEXPIRETIME of Redis 7 would."""
+        end_ms, since_ms = await self._link.answer(), 0
+        if not self._has_expiretime:
+            now = await self._link.answer()
+            since_ms = int(now[0]) * 1000 + int(now[1]) // 1000 if type(now) is list else asked_ms
+        is_time = isinstance(end_ms, int) and end_ms >= 0
+        return min(since_ms + end_ms, WALL_MS_MAX) if is_time else end_ms
 
     def _leave_out(self, key: bytes, why: str) -> None:
         self._importer.leave_out(f"{quoted_key(key[:200])} of database {self._database}", why)
-
-
-def _body_of(kind: bytes, value: Any) -> bytes:
-    """Return the value that an answer holds, as nodes store it."""
-    if kind == b"string":
-        return bytes((BYTES,)) + bytes(value)
-    if kind == b"list":
-        return body_of_collection(value)
-    if kind == b"set":
-        return body_of_collection(Set(dict.fromkeys(value)))
-    seconds: Sequence[bytes] = value[1::2]
-    if kind == b"hash":
-        return body_of_collection(Hash(zip(value[::2], seconds, strict=True)))
-    return body_of_collection(SortedSet(zip(value[::2], map(float, seconds), strict=True)))
 
 
 def _required(answer: Any, command: str) -> Any:

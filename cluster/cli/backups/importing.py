@@ -8,14 +8,14 @@ that the nodes refuse is reported, and the import continues. Keys of ordered dat
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable
-from functools import partial
+from collections.abc import Iterable
 from typing import Any, Final
 
 import attrs
 import trio
 
 from cluster.cli.backups.ordered_import import PieceSender
+from cluster.cli.backups.ordered_keys import lacking_databases
 from cluster.cli.backups.retrying import Retry
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.progress import Show
@@ -23,18 +23,15 @@ from cluster.cli.terminal.quoting import quoted_key
 from cluster.client.control.key_listing import Control
 from cluster.client.drivers.base import Driver
 from cluster.client.machine.operation import AtomicOperation, BatchOperation, WriteOperation
-from cluster.client.values import has_stamp
 from cluster.core.journal.frames import Damage
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.ordered.pieces import name_of
-from cluster.core.redis.calls import body_of_calls
 from cluster.core.replication.admission import TTL_MS_MAX
+from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES
-from cluster.core.storage.record import body_of, expiry_of, is_visible, make, value_of
-from cluster.core.values import VALUE_BYTES_MAX, Level, Stamp
+from cluster.core.values import VALUE_BYTES_MAX, Level
 from cluster.errors import (
     ClusterError,
-    Forbidden,
     InvalidKey,
     InvalidValue,
     LevelConflict,
@@ -53,7 +50,7 @@ OF_ONE_KEY: Final = (InvalidKey, InvalidValue, LevelConflict, WrongValue)
 
 def record_of(body: bytes, expiry_ms: int) -> bytes:
     """Return a record to import; its stamp means nothing, since each write gets a new one."""
-    return make(bytes(STAMP_BYTES), body, expiry_ms)
+    return rec.make(bytes(STAMP_BYTES), body, expiry_ms)
 
 
 @attrs.define
@@ -68,6 +65,7 @@ class Imported:
         refused: keys that the nodes have refused for another reason.
         left_out: bad lines, and keys of Redis that nodes cannot hold.
         damaged: places of the file that are unreadable.
+        incomplete: ordered databases that the export could not read.
         total: keys that the file had when it was written; None: its end is missing.
         read: keys that were read from the file.
         end: offset in the file after which nothing is imported yet.
@@ -80,6 +78,7 @@ class Imported:
     refused: int = 0
     left_out: int = 0
     damaged: int = 0
+    incomplete: list[int] = attrs.field(factory=list)
     total: int | None = None
     read: int = 0
     end: int = 0
@@ -101,7 +100,7 @@ class Imported:
         if self.damaged:
             some = f"{self.total - self.read} of {self.total}" if from_start else "some"
             return f"the file is damaged: {some} keys are missing"
-        return ""
+        return lacking_databases(self.incomplete)
 
 
 class Importer:
@@ -132,8 +131,8 @@ class Importer:
         self._named = 0
         self._records: Final[dict[bytes, bytes]] = {}
         """The records of the current part that are not stored yet."""
-        self._cut_short: Final[dict[bytes, tuple[Stamp, int]]] = {}
-        """Stamp and true expiry of stored values that live longer than a write can say."""
+        self._is_exact = True
+        """Whether the nodes take a `FIXED_EXPIRY`, as far as is known."""
         self.done: Final = Imported()
         self._pieces: Final = PieceSender(
             control,
@@ -168,11 +167,10 @@ class Importer:
             if isinstance(part, Damage):
                 done.damaged += 1
                 continue
-            if part.keys:
-                await self.write(part, retry)
-                done.read += len(part.keys)
-            if part.pieces:
-                await self._write_pieces(part, retry)
+            await self.write(part, retry)
+            done.read += len(part.keys) + sum(each.is_last for each in part.pieces)
+            if part.incomplete:
+                done.incomplete.append(part.incomplete)
             if part.total is not None:
                 done.total = part.total
             if not self._pieces.is_within_key:
@@ -180,17 +178,12 @@ class Importer:
             show(size, size - part.end, "")
         self._pieces.end_key()
 
-    async def _write_pieces(self, part: ExportPart, retry: Retry) -> None:
-        wanted = [x for x in part.pieces if name_of(part.database, x.key).startswith(self.prefix)]
-        await self._pieces.send(part.database, wanted, self.wall_ms(), self.value_max, retry)
-        self.done.read += sum(each.is_last for each in part.pieces)
-
     def _count(self, field: str, keys: int) -> None:
         setattr(self.done, field, getattr(self.done, field) + keys)
 
     def _refuse(self, field: str, key: bytes, why: str) -> None:
         self._count(field, 1)
-        self._name(key, why)
+        self._report(f"{quoted_key(key)} is not restored: {why}")
 
     async def write(self, part: ExportPart, retry: Retry) -> None:
         """Store the keys of one part that are wanted, fit and have not expired."""
@@ -198,117 +191,82 @@ class Importer:
         for key, record in zip(part.keys, part.records, strict=True):
             if not key.startswith(self.prefix):
                 continue
-            if not is_visible(record, wall_ms):
+            if not rec.is_visible(record, wall_ms):
                 self.done.expired += 1
-            elif (size := len(value_of(record))) > value_max:
-                self.done.too_large += 1
-                self._name(key, f"a value has {size} bytes, the limit is {value_max} (--value-max)")
+            elif (size := len(rec.value_of(record))) > value_max:
+                why = f"a value has {size} bytes, the limit is {value_max} (--value-max)"
+                self._refuse("too_large", key, why)
             else:
                 self._records[key] = record
-        await retry(self._store)
-        await retry(self._prolong)
+        while self._records:
+            await retry(self._store)
+        wanted = [x for x in part.pieces if name_of(part.database, x.key).startswith(self.prefix)]
+        await self._pieces.send(part.database, wanted, wall_ms, value_max, retry)
 
     async def _store(self) -> None:
-        """Write the records that are not stored yet, grouped by expiry."""
+        """Write the records that are not stored yet, grouped by expiry.
+
+        Raises:
+            ClusterError: the first error that concerns not only its key.
+        """
         by_expiry: dict[int, list[bytes]] = defaultdict(list)
         for key, record in self._records.items():
-            by_expiry[expiry_of(record)].append(key)
-        await self._run((partial(self._writing, *each) for each in by_expiry.items()), self._stored)
+            by_expiry[rec.expiry_of(record)].append(key)
+        errors: list[ClusterError] = []
+        limit = trio.CapacityLimiter(WRITES_AT_ONCE)
 
-    def _writing(self, expiry_ms: int, keys: list[bytes], deadline: float) -> BatchOperation:
+        async def store(expiry_ms: int, keys: list[bytes]) -> None:
+            async with limit:
+                operation = self._writing(expiry_ms, keys)
+                await self._driver.run(operation)
+            refusal = f"ms, not {rec.FIXED_EXPIRY + expiry_ms}"  # in the words of release 0.2.0
+            for key, outcome in zip(keys, operation.outcomes, strict=True):
+                if isinstance(outcome, InvalidValue) and refusal in str(outcome):
+                    self._give_up_exactness()
+                elif not self._stored(key, outcome):
+                    errors.append(outcome)
+
+        async with trio.open_nursery() as nursery:
+            for each in by_expiry.items():
+                nursery.start_soon(store, *each)
+        if errors:
+            raise errors[0]
+
+    def _give_up_exactness(self) -> None:
+        if self._is_exact:
+            self._is_exact = False
+            self._shell.output.remark(
+                "a node runs an earlier release: keys expire some ms late, and within 100 years"
+            )
+
+    def _writing(self, expiry_ms: int, keys: list[bytes]) -> BatchOperation:
         """Return the operation that stores keys with the same expiry (0: never)."""
-        bodies = [body_of(self._records[key]) for key in keys]
-        ttl_ms = min(max(1, expiry_ms - self.wall_ms()), TTL_MS_MAX) if expiry_ms else 0
+        bodies = [rec.body_of(self._records[key]) for key in keys]
+        deadline = self._driver.deadline(self._shell.options.timeout_s)
+        left_ms = min(max(1, expiry_ms - self.wall_ms()), TTL_MS_MAX)
+        ttl_ms = expiry_ms and (rec.FIXED_EXPIRY + expiry_ms if self._is_exact else left_ms)
         if self._skip_existing:
             kind = AtomicKind.ADD
             return AtomicOperation(Level.LINEARIZABLE, deadline, keys, kind, bodies, ttl_ms=ttl_ms)
         return WriteOperation(Level.QUORUM, deadline, keys, bodies, ttl_ms)
 
-    def _stored(self, operation: Any, key: bytes, outcome: Any) -> bool:
+    def _stored(self, key: bytes, outcome: Any) -> bool:
         """Count the outcome of a write; False if it is an error that concerns other keys too."""
         if isinstance(outcome, ValueTooLarge):
-            self.done.too_large += 1
-            self._name(key, str(outcome))
+            self._refuse("too_large", key, str(outcome))
         elif isinstance(outcome, OF_ONE_KEY):
-            self.done.refused += 1
-            self._name(key, str(outcome))
+            self._refuse("refused", key, str(outcome))
         elif isinstance(outcome, ClusterError):
             return False
-        elif stamp := outcome[0] if self._skip_existing else outcome:
-            self.done.written += 1
-            if operation.ttl_ms == TTL_MS_MAX:
-                self._cut_short[key] = stamp, expiry_of(self._records[key])
         else:
-            self.done.existing += 1
+            self._count("existing" if self._skip_existing and not outcome[0] else "written", 1)
         del self._records[key]
         return True
-
-    async def _prolong(self) -> None:
-        """Give values their true expiry, unless other clients have replaced them meanwhile.
-
-        Only commands of Redis can set an expiry beyond `TTL_MS_MAX`.
-        """
-
-        def prolonging(deadline: float) -> BatchOperation:
-            keys, ends = list(self._cut_short), self._cut_short.values()
-            calls = ([(b"pexpireat", b"%d" % expiry_ms)] for _, expiry_ms in ends)
-            bodies = [body_of_calls(each, VALUE_BYTES_MAX) for each in calls]
-            conditions = [has_stamp(stamp) for stamp, _ in ends]
-            kind = AtomicKind.COMMAND
-            return AtomicOperation(Level.LINEARIZABLE, deadline, keys, kind, bodies, conditions)
-
-        await self._run([prolonging] if self._cut_short else (), self._prolonged)
-
-    def _prolonged(self, _operation: Any, key: bytes, outcome: Any) -> bool:
-        """Count the outcome of a change of expiry; returns as `_stored`."""
-        if isinstance(outcome, (*OF_ONE_KEY, Forbidden)):  # this also needs the scope `read`
-            self.done.written -= 1
-            self.done.refused += 1
-            self._name(key, f"it is stored, but expires in 100 years already: {outcome}")
-        elif isinstance(outcome, ClusterError):
-            return False
-        del self._cut_short[key]
-        return True
-
-    async def _run(
-        self,
-        makers: Iterable[Callable[[float], BatchOperation]],
-        settle: Callable[[BatchOperation, bytes, Any], bool],
-    ) -> None:
-        """Run operations concurrently.
-
-        Args:
-            makers: each makes an operation from its deadline, when it is its turn.
-            settle: called with the outcome of each key; returns whether the key is finished.
-
-        Raises:
-            ClusterError: the first error of a key that is not finished.
-        """
-        errors: list[ClusterError] = []
-        limit = trio.CapacityLimiter(WRITES_AT_ONCE)
-
-        async def run(maker: Callable[[float], BatchOperation]) -> None:
-            async with limit:
-                operation = maker(self._driver.deadline(self._shell.options.timeout_s))
-                await self._driver.run(operation)
-            for key, outcome in zip(operation.keys, operation.outcomes, strict=True):
-                if not settle(operation, key, outcome):
-                    errors.append(outcome)
-
-        async with trio.open_nursery() as nursery:
-            for maker in makers:
-                nursery.start_soon(run, maker)
-        if errors:
-            raise errors[0]
 
     def leave_out(self, what: str, why: str, count: int = 1) -> None:
         """Count and report something of the source that cannot be stored."""
         self.done.left_out += count
         self._report(f"{what} is left out: {why}")
-
-    def _name(self, key: bytes, why: str) -> None:
-        """Report a key that is not restored."""
-        self._report(f"{quoted_key(key)} is not restored: {why}")
 
     def _report(self, line: str) -> None:
         self._named += 1

@@ -1,6 +1,6 @@
 """Reads the keys of the ordered databases for an export, each database as of one commit."""
 
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
 from functools import partial
 from itertools import groupby
 from typing import Any, Final
@@ -9,9 +9,9 @@ from cluster.cli.asking import bytes_argument
 from cluster.cli.backups.retrying import Retry
 from cluster.client.control.key_listing import Control
 from cluster.core.messages.operations import FailureDetail
-from cluster.core.ordered.pieces import name_of, piece_in
+from cluster.core.ordered.pieces import KeyPiece, name_of, piece_in
 from cluster.diagnosis.answers import ALIVE
-from cluster.errors import InvalidValue, Unavailable
+from cluster.errors import InternalError, InvalidValue, Unavailable
 from cluster.services.journal.exports import ExportPart
 
 TIMEOUT_S: Final = 30.0
@@ -19,27 +19,52 @@ TIMEOUT_S: Final = 30.0
 
 
 async def ordered_parts(
-    control: Control, prefix: bytes, retry: Retry
+    control: Control, prefix: bytes, retry: Retry, tell: Callable[[str], Any]
 ) -> AsyncGenerator[ExportPart, None]:
-    """Yield the keys whose names have a prefix: whole ones together, others piece by piece.
+    """Yield the keys whose names have a prefix. A damaged database is told of, and `incomplete`.
 
     Raises:
-        ClusterError: a database cannot be read, or the node that knows its commit has stopped.
+        ClusterError: the nodes do not answer, or the one that knows the commit has stopped.
     """
     found = await retry(partial(ask_databases, control))
     ask = partial(control, "ordered_export", timeout=TIMEOUT_S)
-    for database in [] if found is None else [each["database"] for each in found["databases"]]:
-        own = name_of(database, b"")
-        if not (own.startswith(prefix) or prefix.startswith(own)):
+    for row in [] if found is None else found["databases"]:
+        if not may_have(database := row["database"], prefix):
             continue
+        damage = row["error"] if row.get("is_damaged") else ""
         wanted = {"node": found["node"], "database": database, **bytes_argument("prefix", prefix)}
         page = {"export": "", "cursor": ""}
-        while page["cursor"] is not None:
+        while page["cursor"] is not None and not damage:
             place = {"export": page["export"], "cursor": page["cursor"]}
-            page = await retry(partial(ask, **wanted, **place))
-            for is_whole, same in groupby(map(piece_in, page["pieces"]), lambda x: x.is_whole):
-                for pieces in [[*same]] if is_whole else [[each] for each in same]:
-                    yield ExportPart(database=database, pieces=pieces)
+            try:
+                page = await retry(partial(ask, **wanted, **place))
+            except InternalError as error:
+                damage = str(error)
+                break
+            for part in piece_parts(database, map(piece_in, page["pieces"])):
+                yield part
+        if damage:
+            tell(damage)
+            yield ExportPart(incomplete=database)
+
+
+def may_have(database: int, prefix: bytes) -> bool:
+    """Whether names of keys in a database can have a prefix."""
+    own = name_of(database, b"")
+    return own.startswith(prefix) or prefix.startswith(own)
+
+
+def piece_parts(database: int, pieces: Iterable[KeyPiece]) -> Iterator[ExportPart]:
+    """Yield whole keys together, and others piece by piece."""
+    for is_whole, same in groupby(pieces, lambda each: each.is_whole):
+        for some in [[*same]] if is_whole else [[each] for each in same]:
+            yield ExportPart(database=database, pieces=some)
+
+
+def lacking_databases(incomplete: Iterable[int]) -> str:
+    """Return the line about databases that could not be read; empty if there are none."""
+    names = ", ".join(map(str, incomplete))
+    return names and f"ordered database {names} could not be read whole: keys are missing"
 
 
 async def ask_databases(control: Control) -> Any:

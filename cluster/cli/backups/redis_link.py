@@ -7,7 +7,7 @@ too large while that arrives.
 import os
 import re
 import ssl
-from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from typing import Any, Final, TypeAlias
 from urllib.parse import parse_qsl, unquote, urlsplit
@@ -25,10 +25,10 @@ SILENCE_S: Final = 30.0
 """How long the server may say nothing while it owes an answer."""
 LINE_BYTES_MAX: Final = 64 << 10
 PIECE_BYTES: Final = 256 << 10
-ANSWER_BYTES_MAX: Final = 64 << 20
-"""Limit of answers that hold no value."""
-DEPTH_MAX: Final = 2
-"""Lists within each other, as in the answer to SCAN."""
+ANSWER_BYTES_MAX: Final = 1 << 30
+"""Limit of any answer, and so of a key for an ordered database."""
+DEPTH_MAX: Final = 7
+"""Lists within each other, as in the answer to XINFO STREAM FULL."""
 
 _SCHEMES: Final = {"redis": False, "rediss": True, "valkey": False, "valkeys": True}
 _URL: Final = re.compile(r"([A-Za-z][A-Za-z0-9+]*)://")
@@ -55,6 +55,7 @@ class RedisUrl:
     user: str
     password: str = attrs.field(repr=False)
     tls: TlsFiles | None
+    query: Mapping[str, str] = attrs.field(repr=False)
 
 
 def is_url(text: str) -> bool:
@@ -93,7 +94,31 @@ def parse_url(text: str) -> RedisUrl:
     if tls.paths and not _SCHEMES[scheme]:
         raise ConfigError("import: certificates need TLS: begin the URL with rediss://")
     user = user or query.get("username", "")
-    return RedisUrl(address, database, user, password, tls if _SCHEMES[scheme] else None)
+    return RedisUrl(address, database, user, password, tls if _SCHEMES[scheme] else None, query)
+
+
+def tls_context(files: TlsFiles, query: Mapping[str, str]) -> ssl.SSLContext:
+    """Return the context that redis-py makes of a URL's parameters; raises `ConfigError`."""
+    password = query.get("ssl_password")
+    context = dialling_context(TlsFiles(ca=files.ca) if password else files, "ssl_ca_certs")
+    needs = query.get("ssl_cert_reqs", "required").upper().removeprefix("CERT_")  # as Celery's
+    if needs not in {"NONE", "OPTIONAL", "REQUIRED"}:
+        raise ConfigError("import: ssl_cert_reqs is none, optional or required")
+    is_off = query.get("ssl_check_hostname", "").upper() in {"0", "F", "FALSE", "N", "NO"}
+    context.check_hostname = needs != "NONE" and not is_off
+    context.verify_mode = ssl.VerifyMode[f"CERT_{needs}"]
+    try:
+        if password and files.cert:
+            context.load_cert_chain(files.cert, files.key or None, password)
+        if query.keys() & {"ssl_ca_path", "ssl_ca_data"}:
+            context.load_verify_locations(None, query.get("ssl_ca_path"), query.get("ssl_ca_data"))
+        if "ssl_ciphers" in query:
+            context.set_ciphers(query["ssl_ciphers"])
+        if "ssl_min_version" in query:
+            context.minimum_version = ssl.TLSVersion(int(query["ssl_min_version"]))
+    except (OSError, ValueError, TypeError) as error:
+        raise ConfigError(f"import: an ssl_ parameter of the URL cannot be used: {error}") from None
+    return context
 
 
 class RedisSource:
@@ -195,6 +220,8 @@ def _failures(address: str) -> Iterator[None]:
         hint = ""
         if isinstance(cause, ssl.SSLCertVerificationError):
             hint = "; name its certificate authority by ?ssl_ca_certs=FILE in the URL"
+            if "mismatch" in str(cause):
+                hint = "; use the name in its certificate, or ssl_check_hostname=false in the URL"
         elif isinstance(cause, ConnectionResetError):
             hint = "; if it speaks TLS, use rediss://"
         raise Unavailable(f"Redis at {address}: {cause}{hint}") from error
@@ -208,7 +235,7 @@ async def linked(url: RedisUrl) -> AsyncIterator[RedisSource]:
         Unavailable: it cannot be reached.
         Unauthorized: it wants another password.
     """
-    context = None if url.tls is None else dialling_context(url.tls, "ssl_ca_certs")
+    context = None if url.tls is None else tls_context(url.tls, url.query)
     host = host_of(url.address)
     with _failures(url.address):
         stream: trio.abc.Stream = await trio.open_tcp_stream(host, port_of(url.address))

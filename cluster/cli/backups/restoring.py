@@ -1,17 +1,25 @@
 """Gathers the keys for `hypercache restore` from the journals that nodes have set aside."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from itertools import groupby
 from pathlib import Path
 
 import attrs
 
 from cluster.cli.backups.exporting import is_lock
 from cluster.cli.backups.formats import ExportWriter
+from cluster.cli.backups.ordered_keys import may_have, piece_parts
 from cluster.cli.terminal.quoting import harmless
 from cluster.core.key_limits import LISTED_KEYS_MAX
+from cluster.core.ordered.head import head_of
 from cluster.core.ordered.names import DATABASES, page_prefix, register_key
+from cluster.core.ordered.packing import SIZE_BYTES, UnpackError
+from cluster.core.ordered.pieces import name_of, weight_max
+from cluster.core.ordered.snapshots import Snapshot
+from cluster.core.ordered.tree import PageCache
 from cluster.core.reserved_keys import PREFIX
-from cluster.core.storage.record import is_tombstone, is_visible
+from cluster.core.storage.record import is_tombstone, is_visible, value_of
 from cluster.diagnosis.answers import time_text
 from cluster.errors import ConfigError
 from cluster.services.journal.exports import PART_BYTES, ExportPart
@@ -28,7 +36,7 @@ class SetAsideRecords:
         prefix: with which all keys begin.
         records: the newest record of each key that is neither deleted nor a lock.
         locks: number of locks that were left out.
-        ordered: the ordered databases that were left out.
+        ordered: the keys of ordered databases.
     """
 
     journals: Sequence[SetAsideJournal]
@@ -36,7 +44,7 @@ class SetAsideRecords:
     prefix: bytes
     records: dict[bytes, bytes]
     locks: int
-    ordered: Sequence[int] = ()
+    ordered: Sequence[ExportPart]
 
     def lines(self) -> Iterator[str]:
         """Yield a line for each journal, which says from when it is."""
@@ -51,16 +59,16 @@ class SetAsideRecords:
     def export(self, writer: ExportWriter, wall_ms: int) -> dict[str, int]:
         """Write the values that have not expired by now as an export; returns the counts."""
         until_ms = max(each.until_ms for each in self.journals)
-        writer.put(wall_ms=until_ms, prefix=self.prefix)
-        total = 0
-        for part in parts_with(x for x in self.records.items() if is_visible(x[1], wall_ms)):
-            writer.put(keys=part.keys, records=part.records)
-            total += len(part.keys)
+        writer.put(wall_ms=until_ms, prefix=self.prefix, has_ordered=bool(self.ordered))
+        visible = [each for each in self.records.items() if is_visible(each[1], wall_ms)]
+        total = sum(map(writer.put_part, (*self.ordered, *parts_with(visible))))
         writer.put(total=total)
-        return {"keys": total, "expired": len(self.records) - total}
+        return {"keys": total, "expired": len(self.records) - len(visible)}
 
 
-async def read_set_aside(directories: Sequence[str], prefix: bytes) -> SetAsideRecords:
+async def read_set_aside(
+    directories: Sequence[str], prefix: bytes, wall_ms: int
+) -> SetAsideRecords:
     """Read all journals that are set aside in these directories.
 
     Raises:
@@ -88,16 +96,41 @@ async def read_set_aside(directories: Sequence[str], prefix: bytes) -> SetAsideR
         )
     locks = [key for key, record in newest.items() if is_lock(key, record)]
     unwanted = [k for k, each in newest.items() if is_tombstone(each) or not k.startswith(prefix)]
-    reserved = [key for key in newest if key.startswith(PREFIX)]
-    ordered = [
-        each
-        for each in DATABASES
-        if any(key.startswith((register_key(each), page_prefix(each))) for key in reserved)
-    ]
+    reserved = {key: record for key, record in newest.items() if key.startswith(PREFIX)}
+    values = {key: value_of(each) for key, each in reserved.items() if is_visible(each, wall_ms)}
+    wanted = [each for each in DATABASES if may_have(each, prefix)]
+    ordered = [part for each in wanted for part in _ordered_parts(each, values, prefix, wall_ms)]
     for key in {*locks, *unwanted, *reserved}:
         del newest[key]
     left_out = sum(key.startswith(prefix) for key in locks)
     return SetAsideRecords(journals, "".join(clusters), prefix, newest, left_out, ordered)
+
+
+def _ordered_parts(
+    database: int, values: Mapping[bytes, bytes], prefix: bytes, wall_ms: int
+) -> Iterator[ExportPart]:
+    """Yield the keys of a database as of its newest commit, up to the first page that is lost."""
+    cache, front, cursor = PageCache(), page_prefix(database), b""
+    keys = sorted(key for key in values if key.startswith(front))
+    for page_id, parts in groupby(keys, lambda key: key[len(front) : -SIZE_BYTES]):
+        with suppress(UnpackError):  # it lacks a part, and so counts as lost
+            cache.load(page_id, b"".join(values[key] for key in parts))
+    head = values.get(register_key(database), b"")
+
+    def is_wanted(key: bytes) -> bool:
+        return name_of(database, key).startswith(prefix)
+
+    with suppress(UnpackError):  # a head of a later release is reported below, too
+        snapshot = Snapshot(cache, head_of(head), wall_ms)
+        while head or not keys:
+            try:
+                next(snapshot.pieces(cursor, is_wanted, weight_max(PART_BYTES)))
+                break  # it asks for a page
+            except StopIteration as stop:
+                yield from piece_parts(database, stop.value.pieces)
+                if (cursor := stop.value.cursor) is None:
+                    return
+    yield ExportPart(incomplete=database)
 
 
 def parts_with(records: Iterable[tuple[bytes, bytes]]) -> Iterator[ExportPart]:

@@ -24,6 +24,7 @@ from cluster.cli.backups.formats import BINARY, FORMATS, LINES, ExportWriter, fo
 from cluster.cli.backups.from_redis import RedisCopy
 from cluster.cli.backups.importing import Importer
 from cluster.cli.backups.json_lines import is_json_lines, parts_in
+from cluster.cli.backups.ordered_keys import lacking_databases
 from cluster.cli.backups.redis_link import is_url, linked, parse_url
 from cluster.cli.backups.restoring import SetAsideRecords, parts_with, read_set_aside
 from cluster.cli.backups.retrying import retrying
@@ -34,6 +35,7 @@ from cluster.cli.terminal.output import write
 from cluster.cli.terminal.progress import Show, shown_progress
 from cluster.cli.terminal.quoting import unquoted
 from cluster.core.journal.frames import Stored
+from cluster.core.ordered.names import DATABASES
 from cluster.core.values import CoreError
 from cluster.errors import ClusterError, ConfigError, Unavailable
 from cluster.gateway.own_client import ClientStore
@@ -72,13 +74,6 @@ def add_commands(commands: Commands) -> None:
     export.add_argument(
         "--resume", action="store_true", help=f"continue the FILE{PARTIAL} of an interrupted export"
     )
-    export.add_argument(
-        "--prefix",
-        type=unquoted,
-        metavar="TEXT",
-        default=b"",
-        help="only keys that begin with this text",
-    )
 
     load = commands.add(
         "import",
@@ -99,11 +94,10 @@ def add_commands(commands: Commands) -> None:
         help="keep the present values; keys that were deleted since the export still come back",
     )
     load.add_argument(
-        "--prefix",
-        type=unquoted,
-        metavar="TEXT",
-        default=b"",
-        help="only keys that begin with this text",
+        "--database",
+        type=checked(between(whole, "0", str(DATABASES[-1]))),
+        metavar="N",
+        help="store the keys of one database of Redis in this one; task queues need 16 to 31",
     )
     load.add_argument(
         "--from-byte",
@@ -132,13 +126,9 @@ def add_commands(commands: Commands) -> None:
         metavar="FILE",
         help="write the keys into a new export instead, and leave the cluster alone",
     )
-    restore.add_argument(
-        "--prefix",
-        type=unquoted,
-        metavar="TEXT",
-        default=b"",
-        help="only keys that begin with this text",
-    )
+    for each in (export, load, restore):
+        text = "only keys that begin with this text"
+        each.add_argument("--prefix", type=unquoted, metavar="TEXT", default=b"", help=text)
 
 
 # ------------------------------------------------------------------ export
@@ -151,8 +141,8 @@ async def _export(shell: Shell, arguments: argparse.Namespace) -> int:
             raise ConfigError("export: --force and --resume need a FILE, not standard output")
         if shell.output.for_people and kind != LINES:
             raise ConfigError("export: a terminal cannot show this; name a FILE, or use a pipe")
-        await _write_keys(shell, arguments, shell.output.data, kind, Place())
-        return DONE
+        await _write_keys(shell, arguments, shell.output.data, kind, place := Place())
+        return _lacks(shell, lacking_databases(place.incomplete), "exported")
     if arguments.resume and kind != BINARY:
         raise ConfigError(f"export: --resume needs --format {BINARY}; begin a {kind} file again")
     with _written(_new_file(arguments.file, replace=arguments.force)) as (file, partly):
@@ -168,7 +158,7 @@ async def _export(shell: Shell, arguments: argparse.Namespace) -> int:
                 partly.unlink()
             raise
     _tell(shell, {"keys": place.keys, "locks_left_out": exporter.leases})
-    return DONE
+    return _lacks(shell, lacking_databases(place.incomplete), "exported")
 
 
 @contextmanager
@@ -249,6 +239,8 @@ async def _write_keys(
 async def _import(shell: Shell, arguments: argparse.Namespace) -> int:
     if is_url(arguments.file):
         return await _import_redis(shell, arguments)
+    if arguments.database is not None:
+        raise ConfigError("import: --database needs a redis:// URL; a file names its databases")
     try:
         with _read(shell, arguments.file) as (data, is_lines):
             return await _import_file(shell, arguments, data, is_lines=is_lines)
@@ -277,9 +269,7 @@ async def _import_file(
     if ended is not None:
         return _stopped(shell, importer, ended, f"continue with --from-byte {importer.done.end}")
     code = _imported(shell, importer)
-    if lacking := importer.done.lacks(from_start=begin == first):
-        shell.output.remark(f"{lacking}; everything else is imported")
-    return NOT_FOUND if lacking else code
+    return _lacks(shell, importer.done.lacks(from_start=begin == first), "imported") or code
 
 
 async def _import_redis(shell: Shell, arguments: argparse.Namespace) -> int:
@@ -290,15 +280,15 @@ async def _import_redis(shell: Shell, arguments: argparse.Namespace) -> int:
         importer = _importer(shell, cache, arguments)
         with _progress(shell, "import") as show:
             copy = RedisCopy(link, importer, show, retrying(shell.output.remark))
-            ended = await _until_interrupted(partial(copy.run, url.database))
+            ended = await _until_interrupted(partial(copy.run, url.database, arguments.database))
     if isinstance(ended, ClusterError) and not importer.done.written:
         raise ended
     if ended is not None:
         return _stopped(shell, importer, ended, "run it again for the rest")
     code = _imported(shell, importer)
-    if copy.is_shard:
-        shell.output.remark("a node of a Redis Cluster has only its own keys: import each master")
-    return code
+    for line in sorted(copy.advice):
+        shell.output.remark(line)
+    return NOT_FOUND if copy.is_stale else code
 
 
 def _importer(shell: Shell, cache: Any, arguments: argparse.Namespace) -> Importer:
@@ -395,26 +385,23 @@ async def _restore(shell: Shell, arguments: argparse.Namespace) -> int:
     name = arguments.to_file
     if name is not None and (name == STREAM or await trio.Path(name).exists()):
         raise ConfigError(f"restore: --to-file needs the name of a new file, not {name}")
-    found = await read_set_aside(arguments.directories, arguments.prefix)
+    wall_ms = int(shell.wall_s() * 1000)
+    found = await read_set_aside(arguments.directories, arguments.prefix, wall_ms)
     if not shell.output.as_json:
         for line in found.lines():
             shell.output.line(line)
-    if found.ordered:
-        shell.output.remark(
-            f"ordered database {', '.join(map(str, found.ordered))}: left out, since old tasks "
-            "would run again; it comes back only from a file of hypercache export"
-        )
     if name is None:
         counts = await _add_missing(shell, found)
     else:
         with _written(Path(name)) as (file, _):
             file.truncate()
             writer = ExportWriter(partial(write, file), format_of(name))
-            counts = found.export(writer, int(shell.wall_s() * 1000))
+            counts = found.export(writer, wall_ms)
     counts["locks_left_out"] = found.locks
     _tell(shell, counts, journals=[attrs.asdict(each) for each in found.journals])
     is_whole = all(each.is_whole for each in found.journals)
-    return (
+    lacking = lacking_databases(each.incomplete for each in found.ordered if each.incomplete)
+    return _lacks(shell, lacking, "restored") or (
         DONE if is_whole and not (counts.get("too_large") or counts.get("refused")) else NOT_FOUND
     )
 
@@ -429,13 +416,11 @@ async def _add_missing(shell: Shell, found: SetAsideRecords) -> dict[str, int]:
         )
     async with _connected(shell) as cache:
         importer = Importer(shell, cache._driver, cache.control, skip_existing=True)  # noqa: SLF001 - as in `_store`
-        left, retry = len(found.records), retrying(shell.output.remark)
+        parts = [*parts_with(found.records.items()), *found.ordered]
+        numbered = (attrs.evolve(part, end=at) for at, part in enumerate(parts, 1))
         try:
             with _progress(shell, "restore") as show:
-                for part in parts_with(found.records.items()):
-                    await importer.write(part, retry)
-                    left -= len(part.keys)
-                    show(len(found.records), left, "")
+                await importer.run(numbered, len(parts), show, retrying(shell.output.remark))
         except ClusterError:
             shell.output.remark(
                 f"{importer.done.written} keys were added; run it again for the rest"
@@ -444,6 +429,8 @@ async def _add_missing(shell: Shell, found: SetAsideRecords) -> dict[str, int]:
         finally:
             if importer.done.written:
                 shell.output.remark("keys that were deleted since these records may have come back")
+                if found.ordered:
+                    shell.output.remark("tasks that were done since then may run again")
     return importer.done.counts()
 
 
@@ -473,6 +460,13 @@ def _progress(shell: Shell, what: str) -> Iterator[Show]:
         return
     with shown_progress(shell.output, what) as show:
         yield show
+
+
+def _lacks(shell: Shell, lacking: str, done: str) -> int:
+    """Say what is missing, if anything, and return the exit code."""
+    if lacking:
+        shell.output.remark(f"{lacking}; everything else is {done}")
+    return NOT_FOUND if lacking else DONE
 
 
 def _tell(shell: Shell, counts: dict[str, int], **details: Any) -> None:

@@ -23,6 +23,7 @@ from cluster.client.machine.operation import AtomicOperation, ReadOperation
 from cluster.core.identity.proofs import digest_of
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.redis.calls import answers_in, body_of_calls
+from cluster.core.replication import admission
 from cluster.core.storage.record import body_of, expiry_of, make
 from cluster.core.values import WALL_MS_MAX
 from cluster.errors import Timeout
@@ -394,6 +395,24 @@ async def test_all_that_nodes_can_hold_is_restored(tmp_path, options):
         assert await bodies(other, *keys[:2], part=expiry_of) == [9_999_999_999_000, WALL_MS_MAX]
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("is_old", [False, True])
+@pytest.mark.parametrize("options", [[], ["--skip-existing"]])
+@virtual()
+async def test_expiry_is_exact_unless_nodes_are_older(monkeypatch, options, is_old):
+    if is_old:
+        monkeypatch.setattr(admission, "_FIXED_EXPIRIES", ())
+    ends = {b"k%d" % number: 3_000_000_000_000 + number for number in range(50)}
+    parts = ({"keys": [key], "records": [make(b"\1" * 16, b"\1v", ends[key])]} for key in ends)
+    async with memory_cluster(3) as cluster:
+        for node in ("n1", "n2", "n3"):
+            cluster.network.faults.delay("shell", node, 0.02, 0.02)
+        ran = await run(cluster, "import", "-", *options, stdin=export_of(*parts, {"total": 50}))
+        assert (ran.code, ran.out, ran.err.count("earlier release")) == (0, b"50 written\n", is_old)
+        found = await bodies(cluster, *ends, part=expiry_of)
+    assert found == pytest.approx([*ends.values()], abs=100 * is_old)
+
+
 @virtual()
 async def test_invalid_items_of_a_file_do_not_end_an_import():
     good = record_of(b"v")
@@ -413,6 +432,7 @@ async def test_invalid_items_of_a_file_do_not_end_an_import():
 @virtual()
 async def test_keys_that_nodes_refuse_are_named_and_all_others_stored(monkeypatch):
     monkeypatch.setattr(importing, "NAMED_MAX", 2)
+    monkeypatch.setattr(admission, "_FIXED_EXPIRIES", ())
     monkeypatch.setattr(importing, "TTL_MS_MAX", WALL_MS_MAX)  # more than nodes accept
     far = make(b"\1" * 16, b"\1v", WALL_MS_MAX)
     data = export_of(

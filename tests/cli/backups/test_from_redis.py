@@ -1,14 +1,17 @@
 """`hypercache import redis://...`, from a fake server."""
 
+import ssl
+
 import hiredis
 import pytest
 import trio
 import trio.testing
 
 from actors.testing import virtual
-from cluster.cli.backups.redis_link import TOO_LARGE, RedisSource, parse_url
+from cluster.cli.backups.redis_link import TOO_LARGE, RedisSource, parse_url, tls_context
 from cluster.errors import ConfigError, Unavailable
 from tests.cli.backups.test_backup import execute, run
+from tests.cli.backups.test_ordered import FAR_MS, SMALL, call
 from tests.cli.kit.fake_shell import World
 from tests.cluster.kit.memory_cluster import memory_cluster
 
@@ -47,9 +50,10 @@ class Redis:
         there = trio.testing.MemorySendStream(send_all_hook=serve)
         return trio.StapledStream(there, back)
 
-    def answer(self, name, first=b"", *_):
+    def answer(self, name, first=b"", *more):
         if name in self.answers:
             return self.answers[name]
+        first = more[0] if name == "XINFO" else first
         kind, value, left_ms = self.keys.get(first, (b"none", None, -2))
         if name == "INFO":
             lines = (
@@ -58,15 +62,16 @@ class Redis:
             return b"# Keyspace\r\n" + b"".join(lines) if first == b"keyspace" else b""
         if name == "SELECT":
             self.keys = self.databases.get(int(first), {})
-            return b"OK" if int(first) < 20 else "ERR DB index is out of range"
+            return b"OK" if int(first) < 40 else "ERR DB index is out of range"
         if name == "SCAN":
             end = int(first) + 3
             return [b"%d" % end if end < len(self.keys) else b"0", [*self.keys][end - 3 : end]]
         size = len(value or ()) // (2 if kind in {b"hash", b"zset"} else 1)
         return {
-            **dict.fromkeys(("STRLEN", "LLEN", "HLEN", "SCARD", "ZCARD"), size),
+            **dict.fromkeys(("STRLEN", "LLEN", "HLEN", "SCARD", "ZCARD", "XLEN"), size),
             **dict.fromkeys(("GET", "LRANGE", "HGETALL", "SMEMBERS", "ZRANGE", "HKEYS"), value),
             "TYPE": kind, "PTTL": left_ms, "DBSIZE": len(self.keys), "AUTH": b"OK",
+            "XINFO": value, "PEXPIRETIME": "ERR unknown command", "TIME": "NOPERM no",
             "HPTTL": [5 if first == b"fading" else -1],
         }[name]  # fmt: skip
 
@@ -92,14 +97,14 @@ async def test_all_databases_and_types_are_copied_and_the_rest_is_named(monkeypa
         b"zset": (b"zset", [b"a", b"-inf", b"b", b"1.5"], -1),
     }
     redis = Redis(
-        monkeypatch, {0: first, 2: {b"k": (b"string", b"", -1)}, 17: {b"k": text}}, **answers
+        monkeypatch, {0: first, 2: {b"k": (b"string", b"", -1)}, 32: {b"k": text}}, **answers
     )
     async with memory_cluster(3, value_max_bytes=4096) as cluster, cluster.client() as cache:
         ran = await run(cluster, "import", URL)
         assert (ran.code, ran.out) == (1, b"6 written, 1 expired, 7 left out\n")
         for name in ("stream", "huge", "long", "fading", "redis-db2:k"):
             assert f": {name} of database 0 is left out: " in ran.err
-        assert "database 17 with 1 keys is left out" in ran.err
+        assert "database 32 with 1 keys is left out" in ran.err
         assert [b"GET", b"long"] not in redis.asked
         assert [b"SMEMBERS", b"huge"] not in redis.asked
         assert await cache.get_many(["list", "hash", "set", "zset", "redis-db2:k"]) == {
@@ -124,6 +129,7 @@ async def test_all_databases_and_types_are_copied_and_the_rest_is_named(monkeypa
         (dict.fromkeys(("INFO", "SELECT"), "NOPERM no"), 4, "end the URL with /0"),
         ({"INFO": b"redis_mode:sentinel"}, 2, "its master"),
         ({"INFO": b"cluster_enabled:1"}, 0, "import each master"),
+        ({"INFO": b"master_link_status:down"}, 1, "replica has no link"),
         ({"SCAN": "LOADING wait"}, 3, "LOADING"),
         ({"GET": "WRONGTYPE changed"}, 1, "k of database 0 is left out"),
     ],
@@ -135,6 +141,58 @@ async def test_what_redis_refuses_is_told_in_one_line(monkeypatch, answers, code
     assert (ran.code, ran.err.count("\n")) == (code, 1)
     assert text in ran.err
     assert "sesame" not in ran.err
+
+
+CONSUMER = [b"name", b"ada", b"seen-time", 7, b"pending", [[b"1-1", 5, 2]]]
+GROUP = [b"name", b"g", b"last-delivered-id", b"1-1", b"consumers", [CONSUMER]]
+ENTRIES = [[b"1-1", [b"f", b"a"]], [b"2-1", [b"f", b"b"]]]
+STREAM = [b"length", 2, b"last-generated-id", b"3-1", b"entries", ENTRIES, b"groups", [GROUP]]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "answers", [{"PEXPIRETIME": FAR_MS}, {"TIME": [b"%d" % (FAR_MS // 1000 - 1), b"995000"]}]
+)
+@virtual()
+async def test_a_queue_moves_into_an_ordered_database(monkeypatch, answers):
+    monkeypatch.setattr("cluster.cli.backups.from_redis.MEMBERS_MAX", 100)
+    keys = {
+        b"celery": (b"list", [b"%d" % number for number in range(400)], 5),
+        b"_kombu.binding.celery": (b"set", [b"m"], -1),
+        b"unacked": (b"hash", [b"f", b"v"], -1),
+        b"due": (b"zset", [b"a", b"1.5"], -1),
+        b"log": (b"stream", STREAM, -1),
+    }
+    Redis(monkeypatch, {0: keys, 17: {b"": (b"string", b"v", -1)}}, **answers)
+    async with memory_cluster(1, **SMALL) as cluster:
+        ran = await run(cluster, "import", URL)
+        assert (ran.out, ran.err.count("--database 16")) == (b"4 written, 2 left out\n", 3)
+        assert await call(cluster, ["get", ""], database=17) == [b"v"]
+        ran = await run(cluster, "import", URL, "--database", "16")
+        assert (ran.code, "/0, /17" in ran.err) == (2, True)
+        ran = await run(cluster, "import", f"{URL}/0", "--database", "16")
+        assert (ran.code, ran.out, ran.err) == (0, b"5 written\n", "")
+        looks = {
+            "rpop celery": b"399", "llen celery": 399, "pexpiretime celery": FAR_MS,
+            "hget unacked f": b"v", "zscore due a": b"1.5", "xack log g 1-1 2-1": 1,
+            "xreadgroup group g ada streams log >": encoded([[b"log", ENTRIES[1:]]]),
+            "xadd log 3-* f c": b"3-2",
+        }  # fmt: skip
+        assert await call(cluster, *map(str.split, looks)) == [*looks.values()]
+
+
+def test_the_url_says_how_a_certificate_is_checked():
+    def checks(query):
+        url = parse_url(f"rediss://old?{query}")
+        context = tls_context(url.tls, url.query)
+        return context.verify_mode, context.check_hostname
+
+    assert checks("") == (ssl.CERT_REQUIRED, True)
+    assert checks("ssl_check_hostname=False") == (ssl.CERT_REQUIRED, False)
+    assert checks("ssl_cert_reqs=CERT_NONE") == (ssl.CERT_NONE, False)
+    for wrong in ("ssl_cert_reqs=no", "ssl_ca_data=x"):
+        with pytest.raises(ConfigError):
+            checks(wrong)
 
 
 class Trickle:

@@ -319,4 +319,10 @@ async def test_status_doctor_and_info_count_keys_and_name_lost_pages():
         assert (ran.code, b"database 16: lost pages" in ran.out) == (1, True)
         findings = (await cluster.ask("n2", "overview"))["findings"]
         assert findings[0]["headline"] == "Ordered database 16 has lost data"
-        assert "has lost pages" in (await run(cluster, "export", "-")).err
+        for lost in (pages[:1], pages):
+            await ReservedSession(cluster, "n1").write(lost, b"", ttl_ms=1)
+            ran = await run(cluster, "export", "-")
+            assert (ran.code, "has lost pages" in ran.err) == (1, True)
+            ran = await run(cluster, "import", "-", "--prefix", "redis-db17:", stdin=ran.out)
+            assert (ran.code, ran.out) == (1, b"1 written\n")
+            assert "ordered database 16 could not be read whole" in ran.err

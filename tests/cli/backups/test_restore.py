@@ -9,6 +9,7 @@ from actors.testing import virtual
 from cluster.cli.backups import restoring
 from cluster.core.journal.frames import START, framed
 from cluster.core.journal.replay import Moment, SegmentHead
+from cluster.core.ordered.head import Head
 from cluster.core.ordered.names import page_prefix, register_key
 from cluster.core.storage.record import make, tombstone, value_of
 from cluster.core.storage.unsaved import Portion
@@ -16,6 +17,8 @@ from cluster.core.values import COUNTER_BITS
 from cluster.services.journal.contents import packed, packed_head
 from cluster.services.journal.exports import parts_of
 from cluster.services.journal.files import old_ending
+from tests.cli.backups.test_backup import run
+from tests.cli.backups.test_ordered import EVERY_KIND, LOOKS, call
 from tests.cli.kit.fake_shell import World
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.kit.memory_cluster import empty_cluster, memory_cluster
@@ -168,9 +171,33 @@ async def test_mistakes(tmp_path, monkeypatch, arguments, told):
     assert told in ran.err
 
 
-async def test_ordered_databases_are_left_out_and_named(tmp_path):
+async def test_an_ordered_database_without_its_head_or_pages_is_named(tmp_path):
     keys = [register_key(16), page_prefix(20) + b"1", b"a"]
-    set_aside(tmp_path / "n1", [ANEW, Portion(keys=keys, records=[value(1, "v")] * 3)])
+    head = make(stamp_at(1), b"\1" + Head("n1", root=bytes(16)).written())
+    set_aside(tmp_path / "n1", [ANEW, Portion(keys=keys, records=[head, *[value(1, "v")] * 2])])
     ran, found = await looked_at(tmp_path, tmp_path / "n1")
-    assert found == {"a": "v"}
-    assert "ordered database 16, 20: left out" in ran.err
+    assert (ran.code, found) == (1, {"a": "v"})
+    assert "ordered database 16, 20 could not be read whole" in ran.err
+
+
+@pytest.mark.slow
+@virtual()
+async def test_ordered_databases_come_back(tmp_path):
+    async with empty_cluster() as cluster:
+        await start(cluster)
+        await call(cluster, *EVERY_KIND)
+        await call(cluster, ["mset", "kept", "old", "lost", "old"], database=17)
+        await trio.sleep(2)
+        for number, _ in await cluster.disks["n1"].sizes():
+            file = tmp_path / f"journal-{number:010}.{old_ending(7)}"
+            file.write_bytes(await cluster.disks["n1"].read(number))
+        before = await call(cluster, *LOOKS)
+    async with memory_cluster(1) as cluster:
+        await call(cluster, ["set", "kept", "new"], database=17)
+        ran = await run(cluster, "restore", tmp_path)
+        assert (ran.code, "may run again" in ran.err) == (0, True)
+        assert await call(cluster, *LOOKS) == before
+        assert await call(cluster, ["get", "kept"], ["del", "lost"], database=17) == [b"new", 1]
+        file = tmp_path / "look.hc"
+        await run(cluster, "restore", tmp_path, "--to-file", file, "--prefix", "redis-db17:l")
+        assert (await run(cluster, "import", file)).out == b"1 written\n"

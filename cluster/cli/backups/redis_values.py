@@ -1,0 +1,58 @@
+"""From the answers of Redis to the values of nodes: bodies of records, and pieces."""
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from cluster.core.ordered.pieces import KeyPiece, Member
+from cluster.core.redis.packed import Hash, Set, SortedSet, body_of_collection
+from cluster.core.storage.record import BYTES
+
+
+def body_from(kind: bytes, value: Any) -> bytes:
+    """Return the value of a key for databases 0 to 15."""
+    if kind == b"string":
+        return bytes((BYTES,)) + bytes(value)
+    if kind == b"list":
+        return body_of_collection(value)
+    if kind == b"set":
+        return body_of_collection(Set(dict.fromkeys(value)))
+    if kind == b"hash":
+        return body_of_collection(Hash(_pairs(value)))
+    return body_of_collection(SortedSet((name, float(score)) for name, score in _pairs(value)))
+
+
+def piece_from(key: bytes, kind: bytes, value: Any, expiry_ms: int) -> KeyPiece:
+    """Return a whole key for an ordered database."""
+    members, last_id = list[Member](), b""
+    if kind == b"stream":
+        stream = dict(_pairs(value))
+        last_id = stream[b"last-generated-id"]
+        members += ([entry_id, *words] for entry_id, words in stream[b"entries"])
+        if stream[b"groups"] or last_id == b"0-0":
+            members += ([b"%d" % x if type(x) is int else x for x in row] for row in _notes(stream))
+    elif kind in {b"hash", b"zset"}:
+        members += (pair[::-1] if kind == b"zset" else pair for pair in _pairs(value))
+    else:
+        members += zip([value] if kind == b"string" else value)
+    return KeyPiece(key, kind.decode(), members, len(members), 0, expiry_ms, last_id)
+
+
+def _notes(stream: dict[bytes, Any]) -> Iterator[Sequence[Any]]:
+    """Yield the `stream_notes` in an answer to XINFO STREAM FULL; Redis 6 lacks some fields."""
+    removed = stream.get(b"entries-added", stream[b"length"]) - stream[b"length"]
+    deleted_id = stream.get(b"max-deleted-entry-id", b"0-0")
+    yield b"stream", stream[b"last-generated-id"], removed, deleted_id
+    consumers = list[tuple[bytes, dict[bytes, Any]]]()
+    for group in (dict(_pairs(each)) for each in stream[b"groups"]):
+        read = group.get(b"entries-read")
+        yield b"group", group[b"name"], group[b"last-delivered-id"], -1 if read is None else read
+        consumers += ((group[b"name"], dict(_pairs(each))) for each in group[b"consumers"])
+    for name, each in consumers:
+        seen_ms = each[b"seen-time"]
+        yield b"consumer", name, each[b"name"], seen_ms, each.get(b"active-time", seen_ms)
+    for name, each in consumers:
+        yield from ((b"pending", name, each[b"name"], *entry) for entry in each[b"pending"])
+
+
+def _pairs(items: Sequence[Any]) -> Iterator[tuple[bytes, Any]]:
+    return zip(items[::2], items[1::2], strict=True)
