@@ -8,7 +8,7 @@ Its arguments are the path of `node.lock` and the keeper's command. It ends with
 which the user and its forks hold open. It runs as a script and imports little, to stay small.
 """
 
-# ruff: noqa: PTH - pathlib imports much
+# ruff: noqa: PTH112, PTH120, PTH123, PTH208 - pathlib imports much
 
 import fcntl
 import os

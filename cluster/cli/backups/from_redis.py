@@ -1,8 +1,8 @@
 """Copies the keys of a running Redis into a cluster, page by page, with commands that only read.
 
 Keys are stored as the Redis port stores them. The size of a value is asked for before the value, so
-that Redis is not made to send what the nodes cannot hold. Each value is read by one command, so that
-a queue in use neither loses nor doubles a task between two pages.
+that Redis is not made to send what the nodes cannot hold. Each value is read by one command, so
+that a queue in use neither loses nor doubles a task between two pages.
 """
 
 import re
