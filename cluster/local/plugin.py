@@ -6,7 +6,9 @@ before a fixture is used, and all its fixtures begin with `hypercache`.
 """
 
 import sys
+import warnings
 from collections.abc import Iterator, Sequence
+from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder
 from importlib.util import find_spec
 from pathlib import Path
@@ -57,9 +59,7 @@ def hypercache_options() -> dict[str, Any]:
 @pytest.fixture
 def hypercache_node(hypercache_options: dict[str, Any]) -> Iterator["local.ThreadNode"]:
     """An empty HyperCache node for this test, which can `stop` and `start` it."""
-    from cluster import local  # noqa: PLC0415 - see above
-
-    with local.node(**_usual() | hypercache_options) as node:
+    with _local().node(**_usual() | hypercache_options) as node:
         yield node
 
 
@@ -90,10 +90,15 @@ def hypercache_redis_url(hypercache_node: "local.ThreadNode") -> str:
 @pytest.fixture
 def hypercache_cluster(hypercache_options: dict[str, Any]) -> Iterator["local.ThreadCluster"]:
     """An empty HyperCache cluster of three `nodes`, with `drop`, `delay` and `partition`."""
-    from cluster import local  # noqa: PLC0415 - see above
-
-    with local.nodes(3, **_usual() | {"chaos": True} | hypercache_options) as cluster:
+    with _local().nodes(3, **_usual() | {"chaos": True} | hypercache_options) as cluster:
         yield cluster
+
+
+def _local() -> Any:
+    with warnings.catch_warnings():  # msgpack notices the classes of freezegun
+        warnings.filterwarnings("ignore", r"datetime\.\w+ size changed", RuntimeWarning)
+        import_module("msgpack")
+    return import_module("cluster.local")
 
 
 def _usual() -> dict[str, Any]:
