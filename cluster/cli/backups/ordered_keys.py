@@ -33,7 +33,7 @@ async def ordered_parts(
             continue
         damage = row["error"] if row.get("is_damaged") else ""
         wanted = {"node": found["node"], "database": database, **bytes_argument("prefix", prefix)}
-        page = {"export": "", "cursor": ""}
+        page: dict[str, Any] = {"export": "", "cursor": ""}
         while page["cursor"] is not None and not damage:
             place = {"export": page["export"], "cursor": page["cursor"]}
             try:
