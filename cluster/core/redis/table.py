@@ -12,6 +12,7 @@ connected to.
 import enum
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
+from operator import itemgetter
 from typing import Final, TypeAlias
 
 import attrs
@@ -196,6 +197,7 @@ def _streams(words: Sequence[bytes]) -> Sequence[bytes]:
 
 _AFTER_1: Final = partial(_counted, 1)
 _AFTER_2: Final = partial(_counted, 2)
+_SECOND: Final[KeyFinder] = itemgetter(slice(2, 3))
 _GROWS: Final = "write denyoom"
 _WAITS: Final = "write blocking"
 _MOVES: Final = "write denyoom blocking"
@@ -341,13 +343,13 @@ _ALL: Final = (
     _ordered("xdel", -3, "stream", 1, "removes entries", _ENDS),
     _ordered("xtrim", -4, "stream", 1, "removes the oldest entries", "write"),
     _ordered("xread", -4, "stream", _streams, "newer entries; may wait", "readonly blocking"),
-    attrs.evolve(_ordered("xgroup", -2, "stream", 2, "manages consumer groups", "write"), first=2),
+    _ordered("xgroup", -2, "stream", _SECOND, "manages consumer groups", "write"),
     _ordered("xreadgroup", -7, "stream", _streams, "entries for a consumer; may wait", _WAITS),
     _ordered("xack", -4, "stream", 1, "acknowledges delivered entries", _ENDS),
     _ordered("xpending", -3, "stream", 1, "those that are not acknowledged", "readonly"),
     _ordered("xclaim", -6, "stream", 1, "gives these to another consumer", _ENDS),
     _ordered("xautoclaim", -6, "stream", 1, "the same for all that have waited long", _ENDS),
-    attrs.evolve(_ordered("xinfo", -2, "stream", 2, "describes a stream", "readonly"), first=2),
+    _ordered("xinfo", -2, "stream", _SECOND, "describes a stream and its groups", "readonly"),
     _other("scan", -2, "generic", "some keys, page by page", "readonly"),
     _other("keys", 2, "generic", "all keys that match a pattern", "readonly"),
     _other("randomkey", 1, "generic", "one of the keys", "readonly"),
