@@ -1,9 +1,11 @@
-"""RQ with one queue."""
+"""RQ with one queue. A busy worker quits at any error of its connection, unless that repeats."""
 
 import time
 from datetime import timedelta
 
+import redis.retry
 import tasks
+from redis.backoff import ConstantBackoff
 from rq import Queue, Retry, SimpleWorker, Worker
 from rq.scheduler import RQScheduler
 from tasks import COUNT, GROUP, TEXT, backlog, do
@@ -13,7 +15,8 @@ queue = Queue(connection=client)
 
 
 def work():
-    Worker([queue], connection=client).work(logging_level="WARNING")
+    patient = tasks.connect(retry=redis.retry.Retry(ConstantBackoff(1), 120))
+    Worker([queue.name], connection=patient).work(logging_level="WARNING")
 
 
 def burst():

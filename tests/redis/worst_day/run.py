@@ -36,7 +36,7 @@ SIZES = ("purge", "schedule", "dead_worker", "groups")
 TROUBLES = ("lost_majority", "cut_off", "rolling_restart", "full_memory")
 OUTAGE_S = 15
 """Longer than the timeouts of clients and nodes."""
-BUSY_TASKS = 50
+BUSY_TASKS = 16
 SMALL_MEMORY = 8 << 20
 FILLING_BYTES = 50_000
 
@@ -167,7 +167,7 @@ class DayEvent:
         try:
             self.run(f"day.{event}()") if event in SIZES else self.strike(event)
         except (AssertionError, subprocess.TimeoutExpired) as error:
-            output = (self.folder / "output").read_text(errors="replace")[-3000:]
+            output = (self.folder / "output").read_text(errors="replace")[-8000:]
             sys.stderr.write(f"{output}\n{self.library} {event} at {self.server.name}: {error}\n")
             return "FAILED"
         return f"{time.monotonic() - began:.1f} s"

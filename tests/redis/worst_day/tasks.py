@@ -27,12 +27,12 @@ def text_of(size_bytes):
 TEXT = text_of(int(os.environ["TASK_BYTES"]))
 
 
-def connect():
+def connect(**options):
     if not HAS_SENTINELS:
-        return redis.from_url(URL, socket_timeout=TIMEOUT_S)
+        return redis.from_url(URL, socket_timeout=TIMEOUT_S, **options)
     nodes = [(each.hostname, each.port) for each in map(urlsplit, URLS)]
     sentinels = redis.Sentinel(nodes, sentinel_kwargs=SENTINEL_OPTIONS, socket_timeout=TIMEOUT_S)
-    return sentinels.master_for("mymaster", db=16)
+    return sentinels.master_for("mymaster", db=16, **options)
 
 
 def note(file, number):
@@ -54,7 +54,7 @@ def do(number, text):
     """The task. In trouble it takes some time, so that the worker is struck while it is busy."""
     BEGUN.touch()
     wait_until(lambda: not GATE.exists())
-    time.sleep(0.1 * SENT.exists())
+    time.sleep(0.5 * SENT.exists())
     note(DONE, number)
     return number
 
