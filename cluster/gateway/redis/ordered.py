@@ -77,7 +77,7 @@ FLUSH_OTHERS: Final = "flush others"
 """The name of the handler for the rest of FLUSHALL, once the client's own database is flushed."""
 SEND_AGAIN: Final = "LOADING "
 """Begins the errors after which redis-py connects again. Other errors end workers."""
-_REPEATABLE: Final = frozenset(b"del expire hdel hset sadd srem zadd zrem".split())
+_REPEATABLE: Final = frozenset(b"del expire hdel hset sadd srem xack zadd zrem".split())
 _MESSAGES_LOST: Final = "ERR it was executed, but messages may be lost"
 _RESTARTED: Final = "the actor `ordered` has restarted: it may or may not have taken effect"
 _WHOLE_READS: Final = frozenset(

@@ -148,6 +148,8 @@ class OrderedActor(Behaviour[Any]):
         self._links: Final[dict[str, Ref[Any]]] = {}
         self._earlier: Final[dict[str, None]] = {}
         """Reachable nodes that would take the data of the databases for ordinary keys."""
+        self._without_groups: Final = set[str]()
+        """Reachable nodes of 0.2.0. They may lead at any moment, so no consumer group is made."""
         self._counts: Final = OrderedCounts()
         self._session_id = 0
         """0 until the databases are used for the first time."""
@@ -281,8 +283,10 @@ class OrderedActor(Behaviour[Any]):
                 self._run(each, _PortReply(each.chain, self._ended))
 
     def _run(self, run: RunTransaction, reply: Reply[Any] | _PortReply) -> None:
-        if self._earlier:
-            why = f"{min(self._earlier)} runs an earlier release, upgrade all nodes first"
+        names = (words[0].lower() for words in run.transaction.commands)
+        if self._earlier or (self._without_groups and b"xgroup" in names):
+            node = min(self._earlier or self._without_groups)
+            why = f"{node} runs an earlier release, upgrade all nodes first"
             reply.fail(Unavailable(f"ordered database {run.database}: {why}: nothing was done"))
         else:
             self._submit(run, reply, reply.send)
@@ -377,6 +381,7 @@ class OrderedActor(Behaviour[Any]):
     def _on_up(self, ctx: Context[Any], up: PeerUp) -> None:
         if until := self._wary_until.get(up.node_id):  # it has left no broken connection behind
             self._wary_until[up.node_id] = min(until, ctx.now())
+        (self._without_groups.discard if up.tag_max else self._without_groups.add)(up.node_id)
         if up.has_ordered:
             self._earlier.pop(up.node_id, None)
             self._links[up.node_id] = up.link
@@ -387,6 +392,7 @@ class OrderedActor(Behaviour[Any]):
     def _on_down(self, ctx: Context[Any], node: str, *, has_left: bool = False) -> None:
         self._links.pop(node, None)
         self._earlier.pop(node, None)
+        self._without_groups.discard(node)
         now = self._node.environment.now()
         for each in [key for key, until in self._wary_until.items() if until < now]:
             del self._wary_until[each]
