@@ -109,6 +109,7 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
         if any(step.method == CHANGE for step in plan.steps):
             await _end_changes(world)
         await world.settle(timeout=SETTLE_S, idle_s=IDLE_S if ALONE.isdisjoint(plan.kinds) else 0.0)
+        await world.demand_one_leader()
 
     return Scenario("swarm", play)
 
