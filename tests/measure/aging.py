@@ -1,12 +1,12 @@
 """Measures how an ordered database ages, on three nodes with disks.
 
     python tests/measure/aging.py celery [--minutes 30] [--rate 5] [--rest 10]
-    python tests/measure/aging.py disk [--results 40000] [--writes 12000]
+    python tests/measure/aging.py disk [--results 40000] [--writes 8000]
 
 `celery` sends tasks at a steady rate; a node is killed for the middle third of the time. Then the
 worker ends, and memory, journal and idle CPU have to return to where they were.
 
-`disk` stores results of 400 bytes, and replaces them one at a time. It prints what each of these
+`disk` stores results of 400 bytes, and adds more, one at a time. It prints what each of these
 writes, and each read, adds to a journal, including what the journal saves again.
 
 Both exit with 1 if a bound is missed.
@@ -130,7 +130,8 @@ async def tasks(cluster, given):
 
 
 async def disk(cluster, given):
-    rng, client = random.Random(1), redis.Redis.from_url(f"redis://{cluster.nodes[0].resp}/16")
+    rng, url = random.Random(1), f"redis://{cluster.nodes[0].resp}/16"
+    client = redis.Redis.from_url(url, socket_timeout=TIMEOUT_S)
     keys = [f"celery-task-meta-{uuid.UUID(bytes=rng.randbytes(16))}" for _ in range(given.results)]
 
     def store(to, key):
@@ -148,7 +149,7 @@ async def disk(cluster, given):
         for key in keys[at : at + 5_000]:
             store(pipeline, key)
         await trio.to_thread.run_sync(pipeline.execute)
-    write = await written_by(min(given.writes, len(keys)), lambda key: store(client, key))
+    write = await written_by(min(given.writes, len(keys)), lambda key: store(client, key.upper()))
     read = await written_by(min(READS, len(keys)), client.get)
     say(f"a write: {write:,.0f} bytes; a read: {read:.0f}, as an idle journal writes meanwhile")
     return ["a write"] * (write > WRITTEN_BYTES_MAX)
@@ -170,7 +171,7 @@ if __name__ == "__main__":
     parser.add_argument("--rate", type=int, default=5, help="tasks a second")
     parser.add_argument("--rest", type=float, default=10, help="most minutes to wait afterwards")
     parser.add_argument("--results", type=int, default=40_000)
-    parser.add_argument("--writes", type=int, default=12_000)
+    parser.add_argument("--writes", type=int, default=8_000)
     parser.add_argument("--worker", help=argparse.SUPPRESS)
     given = parser.parse_args()
     if given.worker:

@@ -5,6 +5,7 @@ from functools import partial
 from math import inf
 from typing import Final, TypeVar
 
+from cluster.core.ordered.commands.layout import MEMBER
 from cluster.core.ordered.flows import Flow, Flows
 from cluster.core.ordered.head import Head
 from cluster.core.ordered.leading.backups import KeptPages
@@ -21,6 +22,8 @@ RETRY_S: Final = 1.0
 """The same if the owners are full, and the pause after a checkpoint has failed."""
 CHECKPOINT_STEPS: Final = 1_000
 """A longer tail takes several checkpoints, so that none holds up the node."""
+MEMBER_PAGES: Final = 4
+"""Pages of members are so many times as large as those of keys, which change one row at a time."""
 LOADED_KEYS: Final = 64
 """Keys whose pages a checkpoint loads at a time."""
 CACHES_MAX: Final = 8
@@ -170,15 +173,14 @@ class Checkpoints(LoadedTree):
             changes = yield from self._loaded_among(root, all_changes)
             if len(changes) < tail_rows:
                 self._changed_at = -inf
-            new = TreeRewrite(
-                self._cache, root, changes, self._flows.limits.page_bytes, self._names.new_id
-            )
+            new = TreeRewrite(self._cache, root, changes, self._page_bytes, self._names.new_id)
             self._writing = [*new.written]
-            self._space.is_full = not (yield from store.has_room())
+            self._space.note_room((yield from store.has_room()), rows.tail_bytes)
             yield from store.save(new.written)
             if rows.clears == clears:
                 rows.saved(new.root, changes)
                 self._replaced += new.replaced
+                self._space.reserve_bytes -= new.growth_bytes
                 self._forget(new.replaced)
                 self._writing, self.damage = (), ""
                 self._flows.counts.checkpoints += 1
@@ -193,6 +195,9 @@ class Checkpoints(LoadedTree):
             unpublished, self._writing = self._writing, ()
             self._forget(unpublished)
             self._space.add_pages(unpublished)
+
+    def _page_bytes(self, key: bytes) -> int:
+        return self._flows.limits.page_bytes * (MEMBER_PAGES if key.startswith(MEMBER) else 1)
 
     def _loaded_among(
         self, root: PageId, changes: dict[bytes, bytes | None]

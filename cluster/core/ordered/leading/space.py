@@ -20,6 +20,8 @@ REMOVE_AFTER_S: Final = 1.0
 register is a little behind still has a whole database if all others lose their memory."""
 UNUSED_MAX: Final = 1_000_000
 """Most keys that wait to be removed; further ones are left to a sweep."""
+UNUSED_FEW: Final = 1_000
+"""While more wait, upkeep that can wait replaces no further pages."""
 SWEEP_SOON_S: Final = 10.0
 ROOM_S: Final = 1.0
 """How often the leader of a full database looks for room."""
@@ -33,6 +35,7 @@ class DatabaseSpace:
 
     Attributes:
         is_full: whether the owners had no room when they were last asked.
+        reserve_bytes: by how much workers may still let the tree grow then.
         listed: the keys of all pages, while they wait for the leader; else None.
     """
 
@@ -43,6 +46,7 @@ class DatabaseSpace:
         self._sweep_at = inf
         self._is_leading = False
         self.is_full = False
+        self.reserve_bytes = 0
         self.listed: Sequence[bytes] | None = None
         for flow in (self._remove(), self._list(), self._look_for_room()):
             flows.start(flow)
@@ -55,6 +59,17 @@ class DatabaseSpace:
     def end(self) -> None:
         """It leads no longer."""
         self._is_leading = False
+
+    @property
+    def has_few_unused(self) -> bool:
+        """See `UNUSED_FEW`."""
+        return len(self._unused) < UNUSED_FEW
+
+    def note_room(self, has_room: bool, tail_bytes: int) -> None:
+        """Take the answer of the owners. A tail from before they were full takes no reserve."""
+        most = self._flows.limits.reserve_bytes + tail_bytes
+        self.reserve_bytes = min(self.reserve_bytes, most) if self.is_full else most
+        self.is_full = not has_room
 
     def sweep_soon(self, within_s: float = SWEEP_SOON_S) -> None:
         """Note that there may be unused pages that nobody knows of."""
