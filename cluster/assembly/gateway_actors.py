@@ -9,7 +9,7 @@ import attrs
 
 from actors import ChildSpec, MailboxSpec, SupervisorSpec
 from cluster.assembly.membership_actors import is_first
-from cluster.assembly.ordered_actor import ordered_spec
+from cluster.assembly.ordered_actor import lua_refusals, ordered_spec
 from cluster.assembly.wiring import Wiring, resp_advertised
 from cluster.client.drivers.limits import SESSION_ID_BITS
 from cluster.core.owners.known_boots import BootRows, KnownBoots
@@ -29,6 +29,7 @@ from cluster.gateway.redis.actor import RedisActor
 from cluster.gateway.redis.command_log import CommandLog
 from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.keyspace import Keyspace
+from cluster.gateway.redis.lua.bridge import ScriptLimits
 from cluster.gateway.redis.ordered import OrderedAccess
 from cluster.gateway.redis.port import RespPort
 from cluster.gateway.redis.publisher import Publisher
@@ -181,7 +182,8 @@ def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort, channels: Chann
         local.own.expect()
     places = ClientSlots(config.node_id, gateway.budget.resp, wiring.access_control.usages)
     publisher = Publisher(wiring.node, channels, store)
-    scripts = Scripts(store, rng, config.script_steps_max)
+    lua = ScriptLimits(config.script_steps_max, on_no_lua=lua_refusals(wiring))
+    scripts = Scripts(store, rng, lua)
     services = Services(
         store=store,
         keyspace=Keyspace(

@@ -22,8 +22,23 @@ from cluster.services.messages.peers import GetMembers
 from cluster.services.node_context import NodeContext
 from cluster.services.ordered.actor import OrderedActor
 
+RESERVE_SHARE: Final = 20
+"""Workers may use this part of `--memory-max` beyond it."""
 MESSAGES_MAX: Final = 16_384
 """Transactions, and parts of messages of peers, that may wait in its mailbox."""
+
+
+def lua_refusals(wiring: Wiring) -> Callable[[], None]:
+    """Return a function that counts and logs a script which this node cannot run."""
+    refused = wiring.registry.counter(
+        "hypercache_dist_scripts_without_lua_total", "Scripts refused for lack of the extra `lua`."
+    ).labels()
+
+    def note() -> None:
+        refused.value += 1
+        wiring.node.log("error", "a script was refused: it needs the extra `lua`: pip install lupa")
+
+    return note
 
 
 def ordered_spec(
@@ -34,12 +49,12 @@ def ordered_spec(
     limits = OrderedLimits(
         value_max=config.value_max_bytes,
         timeout_s=config.request_timeout_s,
+        reserve_bytes=config.memory_max_bytes // RESERVE_SHARE or config.value_max_bytes,
         steps_max=config.ordered_steps_max,
         bytes_max=max(config.ordered_bytes_max, 4 * config.value_max_bytes),
     )
-    lua = ScriptLimits(
-        limits.steps_max, "--ordered-steps-max", limits.bytes_max, "--ordered-bytes-max"
-    )
+    most = limits.steps_max, "--ordered-steps-max", limits.bytes_max, "--ordered-bytes-max"
+    lua = ScriptLimits(*most, lua_refusals(wiring))
 
     def run_lua(
         source: bytes,

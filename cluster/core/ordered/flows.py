@@ -68,9 +68,10 @@ class OrderedLimits:
     Attributes:
         value_max: most bytes of a value, also of the register and of a part of a page.
         timeout_s: for each request to the store.
-        page_bytes: about the most bytes of a page.
+        page_bytes: about the most bytes of a page of keys.
         checkpoint_bytes: a tail of this size is written into pages, beside further commits.
         tail_bytes_max: a commit with a larger tail waits for that.
+        reserve_bytes: by how much all but pushes may let a database grow whose owners are full.
         cache_bytes: memory for the pages that the leader of a database keeps loaded.
         steps_max: most work of a transaction; see `rows`.
         slice_steps: the work of a long one between two pauses.
@@ -82,9 +83,10 @@ class OrderedLimits:
 
     value_max: int
     timeout_s: float
-    page_bytes: int = 8 * 1024
-    checkpoint_bytes: int = 16 * 1024
+    page_bytes: int = 2 * 1024
+    checkpoint_bytes: int = 8 * 1024
     tail_bytes_max: int = 256 * 1024
+    reserve_bytes: int = 0
     cache_bytes: int = 32 << 20
     steps_max: int = 10_000_000
     slice_steps: int = 1_000

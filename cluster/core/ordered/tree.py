@@ -201,13 +201,14 @@ class TreeRewrite:
         cache: has the pages of the old tree, and gets the new ones.
         root: of the old tree.
         changes: the new value of each key; None deletes it.
-        page_bytes: about the most bytes of a page, unless a row has more.
+        page_bytes: about the most bytes of a page near a key, unless a row has more.
         new_id: returns an unused id for a page of so many bytes.
 
     Attributes:
         root: of the new tree.
         written: its new pages, as they are stored.
         replaced: the pages that only the old tree has.
+        growth_bytes: how much larger the new one is.
 
     Raises:
         MissingPagesError: nothing was done.
@@ -218,7 +219,7 @@ class TreeRewrite:
         cache: PageCache,
         root: PageId,
         changes: Mapping[bytes, bytes | None],
-        page_bytes: int,
+        page_bytes: Callable[[bytes], int],
         new_id: Callable[[int], PageId],
     ) -> None:
         self._cache: Final = cache
@@ -227,13 +228,19 @@ class TreeRewrite:
         self._new_id: Final = new_id
         self.written: Final[dict[PageId, bytes]] = {}
         self.replaced: Final[list[PageId]] = []
+        self.growth_bytes = 0
         keys = sorted(changes)
         cache.require(root, keys)
         height = 0 if root == EMPTY else cache.page(root).height
         rows = self._changed(root, keys)
         while rows and (len(rows) > 1 or not height):
             rows, height = self._paged(rows, height), height + 1
-        self.root: Final = rows[0][1] if rows else EMPTY
+        root = rows[0][1] if rows else EMPTY
+        while root in self.written and (top := cache.page(root)).height and len(top.keys) == 1:
+            self.growth_bytes -= len(self.written.pop(root))
+            cache.drop(root)
+            root = top.values[0]
+        self.root: Final = root
 
     def _changed(self, page_id: PageId, keys: Sequence[bytes]) -> list[Row]:
         """The rows of a page after the changes of these keys."""
@@ -241,6 +248,7 @@ class TreeRewrite:
             return self._changed_leaf({}, keys)
         page = self._cache.page(page_id)
         self.replaced.append(page_id)
+        self.growth_bytes -= page.memory_bytes - ROW_MEMORY_BYTES * len(page.keys)
         before = [*zip(page.keys, page.values, strict=True)]
         if not page.height:
             return self._changed_leaf(dict(before), keys)
@@ -267,12 +275,13 @@ class TreeRewrite:
         if not rows:
             return []
         ends = [*accumulate(len(key) + len(value) + 2 * SIZE_BYTES for key, value in rows)]
-        each_bytes = ends[-1] // -(-ends[-1] // self._page_bytes) + 1
+        page_bytes = self._page_bytes(rows[bisect_left(ends, ends[-1] // 2)][0])
+        each_bytes = ends[-1] // -(-ends[-1] // page_bytes) + 1
         least = 2 if height else 1  # so that each level has fewer pages than the one below
         cuts = [0]
         while cuts[-1] < len(rows):
             begin = ends[cuts[-1] - 1] if cuts[-1] else 0
-            is_last = ends[-1] - begin <= self._page_bytes
+            is_last = ends[-1] - begin <= page_bytes
             end = len(rows) if is_last else bisect_right(ends, begin + each_bytes)
             cuts.append(max(end, cuts[-1] + least))
         return [self._write(rows[begin:end], height) for begin, end in pairwise(cuts)]
@@ -282,6 +291,7 @@ class TreeRewrite:
         data = bytes((height,)) + packed(keys + values)
         page_id = self._new_id(len(data))
         self.written[page_id] = data
+        self.growth_bytes += len(data)
         self._cache.add(page_id, data, keys, values)
         return keys[0], page_id
 

@@ -335,7 +335,8 @@ async def _script(services: Services, client: RespClient, arguments: Sequence[by
     word, *rest = arguments
     what = word.lower().decode("latin-1")
     if what == "load" and len(rest) == 1:
-        if problem := run_script(rest[0], (), (), list, services.value_max, only_compiles=True):
+        given = rest[0], (), (), list, services.value_max
+        if problem := run_script(*given, only_compiles=True, limits=services.scripts.limits):
             return problem
         name = services.scripts.load(rest[0])
         if client.principal is not None and client.principal.may((Scope.WRITE,)):

@@ -69,9 +69,9 @@ class Scripts:
     """The scripts that one node knows; `rng` gives them their random numbers."""
 
     def __init__(
-        self, store: RecordStore, rng: random.Random, steps_max: int = ON_ONE_KEY.steps
+        self, store: RecordStore, rng: random.Random, limits: ScriptLimits = ON_ONE_KEY
     ) -> None:
-        self._limits: Final = ScriptLimits(steps_max)
+        self.limits: Final = limits
         self._store: Final = store
         self._rng: Final = rng
         self._known: Final[OrderedDict[str, bytes]] = OrderedDict()
@@ -136,7 +136,7 @@ class Scripts:
         else:
             self._time_us = cell.wall_ms * 1000 + self._rng.randrange(_FIRST_US_MAX)
         seed = self._rng.getrandbits(_SEED_BITS)
-        return ScriptRun(script, cell, self._time_us, seed, self._limits)
+        return ScriptRun(script, cell, self._time_us, seed, self.limits)
 
 
 class ScriptRun:

@@ -32,7 +32,9 @@ class Stored:
             return b"%d" % next(self.ids)
 
         return self.loading(
-            lambda: TreeRewrite(self.cache, self.rows.root, changes, self.page_bytes, new_id)
+            lambda: TreeRewrite(
+                self.cache, self.rows.root, changes, lambda _: self.page_bytes, new_id
+            )
         )
 
     def finish(self, rewrite, changes):

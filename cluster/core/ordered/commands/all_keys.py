@@ -59,7 +59,7 @@ def _randomkey(keys: KeyRows, _: Sequence[bytes]) -> Answer:
 def _dbsize(keys: KeyRows, _: Sequence[bytes]) -> Answer:
     if keys.prefixes:
         return len(_all(keys))
-    keys.expire(EXPIRED_AT_ONCE)
+    keys.expire(keys.due(EXPIRED_AT_ONCE))
     return layout.counter(keys.rows, layout.KEY_COUNT)
 
 

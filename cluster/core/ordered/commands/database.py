@@ -24,6 +24,11 @@ from cluster.core.redis.cell import CommandError
 from cluster.core.redis.hashes import pairs_of
 from cluster.core.redis.table import Join, RedisCommand
 
+KEY_ROWS: Final = 3
+"""The least rows that are written for a new key that expires."""
+DUE_MAX: Final = 10_000
+"""So many expired keys are deleted in the order of their rows, so that neighbours share pages."""
+
 
 def _mget(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     cells = map(keys.cell, arguments)
@@ -128,10 +133,14 @@ class Database:
         kind = _POPPED.get((group, cell.type_name()))
         return 0 if kind is None else len(cell.collection(kind))
 
-    def upkeep(self, rows_max: int) -> bool:
-        """Delete this many expired keys and rows of garbage; returns whether more may be due."""
-        rows = self._rows
-        left = rows_max - self._keys.expire(rows_max)
+    def upkeep(self, rows_max: int, due: list[bytes]) -> bool:
+        """Delete so many rows of expired keys, and of garbage; returns whether more is due.
+
+        The caller keeps `due` from one step to the next.
+        """
+        rows, left, count = self._rows, rows_max, -(-rows_max // KEY_ROWS)
+        due += [] if due else sorted(self._keys.due(DUE_MAX))
+        self._keys.expire(due[:count])
         for key, _ in list(islice(layout.below(rows, layout.GARBAGE), left)):
             members = layout.below(rows, layout.MEMBER + key[len(layout.GARBAGE) :])
             left -= layout.delete_all(rows, islice(members, left))
@@ -139,7 +148,8 @@ class Database:
                 break
             rows.delete(key)
             left -= 1
-        return not left
+        del due[:count]
+        return bool(due) or any(layout.below(rows, layout.GARBAGE))
 
     def next_expiry_ms(self) -> int:
         """When the next key expires; 0 if none does."""

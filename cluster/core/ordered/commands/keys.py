@@ -96,14 +96,15 @@ class KeyRows:
         found = takewhile(lambda name: name.startswith(prefix), rows.names.irange(prefix))
         return filter(None, rows.get_many(KEY + layout.digest_of(name) for name in found))
 
-    def expire(self, count: int) -> int:
-        """Delete up to this many keys that have expired; returns how many."""
+    def due(self, count: int) -> list[bytes]:
+        """The digests of up to this many keys that have expired."""
         due = self.rows.scan(EXPIRY, EXPIRY + number_bytes(self.wall_ms + 1))
-        digests = [key[-layout.DIGEST_BYTES :] for key, _ in islice(due, count)]
-        for row in self.rows.get_many(KEY + digest for digest in digests):
-            assert row is not None, "the index has only keys"
+        return [key[-layout.DIGEST_BYTES :] for key, _ in islice(due, count)]
+
+    def expire(self, digests: Sequence[bytes]) -> None:
+        """Delete those of some keys that have expired."""
+        for row in filter(None, self.rows.get_many(KEY + digest for digest in digests)):
             self.cell_in(row)
-        return len(digests)
 
     def _unless_expired(self, cell: "RowCell") -> "RowCell":
         """Delete a key whose time has come, so that no slower clock brings it back."""

@@ -8,7 +8,7 @@ from cluster.core.identity.identity import ALL_SCOPES, Identity, shown
 from cluster.core.ordered.commands.database import Database, runs
 from cluster.core.ordered.flows import Flows
 from cluster.core.ordered.rows import STEP_BYTES, Rows, TooManyRowsError
-from cluster.core.ordered.transactions import Transaction, Words, command_of
+from cluster.core.ordered.transactions import Transaction, TransactionKind, Words, command_of
 from cluster.core.redis.answers import Answer, Problem, pieces
 from cluster.core.redis.calls import command_in_script, keyless_in_script
 from cluster.core.redis.cell import CommandError, keys_of_script
@@ -25,6 +25,15 @@ PIECE_STEPS: Final = 200
 """The work of writing a full piece of an answer."""
 
 _SEED_BITS: Final = 48
+_MOVES: Final = frozenset(("lmove", "blmove", "rpoplpush", "brpoplpush"))
+_PUSHES: Final = frozenset(("lpush", "rpush", "lpushx", "rpushx", "linsert"))
+_TAKES: Final = _MOVES | {"lpop", "rpop", "lrem", "zpopmin", "zpopmax", "zrem", "srem"}
+"""A transaction that pushes is a producer's, unless it has taken something by one of these."""
+
+
+def needs_memory(command: RedisCommand) -> bool:
+    """Whether a full database refuses a command. Moves go on, since workers take tasks by them."""
+    return "denyoom" in command.flags and command.name not in _MOVES
 
 
 class LimitMetError(TooManyRowsError):
@@ -48,6 +57,7 @@ class TransactionCalls:
         database: knows which keys have changed.
         messages: that scripts have published: channels and messages in turn.
         answer_bytes: of all answers and messages so far.
+        uses_reserve: whether producers are refused; the caller sets it.
     """
 
     def __init__(
@@ -73,6 +83,7 @@ class TransactionCalls:
         self.database: Final = Database(rows, flows.wall_ms, flows.limits.value_max, seed, seen)
         self.messages: Final[list[bytes]] = []
         self.answer_bytes = 0
+        self.uses_reserve = self._may_push = False
 
     def written(self, answer: Answer) -> bytes:
         """An answer as the client gets it."""
@@ -103,6 +114,8 @@ class TransactionCalls:
             return Problem(f"ERR wrong number of arguments for '{command.name}' command")
         if command.name == "publish":  # among scripts; its answer is the place of its message
             return self._publish(*words[1:]) or len(self.messages) // 2 - 1
+        if self.uses_reserve and self._transaction.kind is TransactionKind.PIPELINE:
+            self._may_push, is_full = False, command.name in _PUSHES
         if command.name not in SCRIPTS:
             return self._call_on_keys(command, words, is_full=is_full)
         try:
@@ -115,6 +128,7 @@ class TransactionCalls:
         writes, mark = command.is_write, self._rows.mark() if is_full else -1
         if (flags := flags_of(words[1], may_write=writes)) is not None:
             writes, mark = "no-writes" not in flags, -1
+            self._may_push |= "allow-oom" in flags
             if is_full and writes and "allow-oom" not in flags:
                 self._flows.counts.refused_full += 1
                 return FULL
@@ -127,10 +141,15 @@ class TransactionCalls:
             self._own and all(key.startswith(self._own) for key in command.keys_of(words))
         ):
             return self._forbidden()
-        if is_full and "denyoom" in command.flags:
+        if is_full and needs_memory(command):
             self._flows.counts.refused_full += 1
             return FULL
-        return self.database.call(command, words)
+        if self.uses_reserve and command.name in _PUSHES and not self._may_push:
+            self._flows.counts.refused_full += 1
+            raise LimitMetError(FULL)
+        mark, answer = self._rows.mark(), self.database.call(command, words)
+        self._may_push |= command.name in _TAKES and self._rows.mark() > mark
+        return answer
 
     def _forbidden(self) -> Problem:
         prefixes = shown(self._transaction.key_prefixes)

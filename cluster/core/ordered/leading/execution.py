@@ -14,7 +14,7 @@ from cluster.core.ordered.commands.blocking import group_of, wait_of
 from cluster.core.ordered.commands.database import Database
 from cluster.core.ordered.flows import Flows
 from cluster.core.ordered.leading import redelivery, tasks
-from cluster.core.ordered.leading.calls import FULL, LimitMetError, TransactionCalls
+from cluster.core.ordered.leading.calls import FULL, LimitMetError, TransactionCalls, needs_memory
 from cluster.core.ordered.leading.foresight import missing_pages
 from cluster.core.ordered.leading.waiters import STREAM, Waiters
 from cluster.core.ordered.rows import Rows, TooManyRowsError
@@ -43,7 +43,10 @@ SHARE_BYTES: Final = 1 << 20
 SHARE_S: Final = 0.1
 """Once a pipeline or a batch has used so many rows or so much time, or has answers of so many
 bytes, its rest waits for the next commit."""
-UPKEEP_ROWS: Final = 1_000
+UPKEEP_ROWS: Final = 300
+UPKEEP_ROWS_MAX: Final = 3_000
+"""A step of upkeep deletes as many rows as clients have written since the last one, so that it
+keeps up with them. It deletes `UPKEEP_ROWS` more if the database has time for that."""
 UPKEEP_BYTES: Final = 16 << 20
 SLICES_AT_ONCE: Final = 3
 """A transaction with more work than so many slices runs in slices."""
@@ -75,13 +78,18 @@ class Executor:
         """By the hash of a key that is unchanged since WATCH: its token, and whether it exists."""
         self._tokens: Final = count(flows.rng.getrandbits(63) << 64)
         self._time_us = 0
+        self._due: Final[list[bytes]] = []
+        self._rows_written = 0
         self.rows_used = 0.0
         self.has_changed = False
 
-    def run(self, node: NodeId, transaction: Transaction, *, is_full: bool) -> TransactionOutcome:
+    def run(
+        self, node: NodeId, transaction: Transaction, *, is_full: bool, has_reserve: bool = False
+    ) -> TransactionOutcome:
         """Execute a transaction of a node."""
         rows, limits = self._rows, self._flows.limits
         calls = TransactionCalls(self._flows, self._database, rows, transaction, self._next_time_us)
+        calls.uses_reserve, is_full = is_full and has_reserve, is_full and not has_reserve
         if transaction.kind in POPS:
             run = partial(self._pop, node)
         elif transaction.kind is TransactionKind.WATCH:
@@ -125,6 +133,7 @@ class Executor:
         except CoreError:
             rows.undo(0)
             raise
+        self._rows_written += rows.mark()
         self.has_changed |= rows.keep()
         if rows.clears != clears:
             self.waiters.changed(key for key, _ in self.waiters.counts())
@@ -157,13 +166,15 @@ class Executor:
         if transaction.watched and not self._is_unchanged(transaction.watched, calls.database):
             return TransactionOutcome(Ending.CHANGED)
         commands = filter(None, map(command_of, transaction.commands))
-        if is_full and any("denyoom" in each.flags for each in commands):
+        tag = tasks.recorded_by(transaction)
+        is_full = is_full and not (tag and redelivery.is_held(self._rows, tag))  # it only moves
+        if is_full and any(map(needs_memory, commands)):
             self._flows.counts.refused_full += 1
             return TransactionOutcome(Ending.REFUSED, [encoded(FULL)])
         answers = [
             calls.written(calls.call(words, is_full=is_full)) for words in transaction.commands
         ]
-        if (tag := tasks.recorded_by(transaction)) and answers[1].startswith(b":"):
+        if tag and answers[1].startswith(b":"):
             self._rows.allow(self._rows.steps_left, inf)  # large tasks must not make a record fail
             redelivery.note_record(self._rows, calls.database, tag)
         return TransactionOutcome(Ending.DONE, answers, calls.messages)
@@ -279,29 +290,31 @@ class Executor:
 
         return self._whole(database, partial(self.waiters.wake, length, self._flows.now))
 
-    def upkeep(self) -> int:
+    def upkeep(self, *, has_time: bool) -> int:
         """Remove what has expired, and undo late pops. Returns when more is due; 0: never."""
         database, wall_ms = self._own_view(), self._flows.wall_ms
+        rows_max = min(self._rows_written + has_time * UPKEEP_ROWS, UPKEEP_ROWS_MAX)
 
         def change() -> tuple[int, int]:
             put_back, late_ms = redelivery.put_back(self._rows, database, wall_ms)
-            expiry_ms = wall_ms if self._clean(database) else database.next_expiry_ms()
+            expiry_ms = wall_ms if self._clean(database, rows_max) else database.next_expiry_ms()
             return put_back, min(filter(None, (late_ms, expiry_ms)), default=0)
 
         put_back, due_ms = self._whole(database, change)
         self._flows.counts.redelivered += put_back
+        self._rows_written = 0
         return due_ms
 
-    def _clean(self, database: Database) -> bool:
+    def _clean(self, database: Database, rows_max: int) -> bool:
         """Take a step of upkeep, a smaller one if rows are large. Returns whether more is due."""
-        rows, mark, rows_max = self._rows, self._rows.mark(), UPKEEP_ROWS
+        rows, mark = self._rows, self._rows.mark()
         while True:
             rows.allow(inf, UPKEEP_BYTES if rows_max > 1 else inf)
             try:
-                return database.upkeep(rows_max)
+                return database.upkeep(rows_max, self._due)
             except TooManyRowsError:
                 rows.undo(mark)
-                rows_max //= 10
+                rows_max = rows_max // 10 or 1
             finally:
                 rows.allow(inf, inf)
 

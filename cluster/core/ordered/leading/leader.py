@@ -45,7 +45,7 @@ from cluster.core.values import NODE_ID_CHARS_MAX, NodeId, Stamp
 
 UPKEEP_S: Final = 1.0
 """How soon after a change the leader looks for expired keys and deleted collections."""
-UPKEEP_PAUSE_S: Final = 0.01
+UPKEEP_PAUSE_S: Final = 0.02
 """The pause between two steps of that, while more is due."""
 UPKEEP_MAX_S: Final = 60.0
 """The longest wait for an expiry, since the wall clock may be set meanwhile."""
@@ -348,7 +348,8 @@ class _Term:
             return TransactionOutcome(Ending.DONE, self._tree.kept.keep(transaction))
         if self._tree.damage and transaction.may_write and not _flushes(transaction):
             return _refused(self._tree.damage)
-        run = partial(self.executor.run, node, transaction, is_full=self._space.is_full)
+        room = {"is_full": self._space.is_full, "has_reserve": self._space.reserve_bytes > 0}
+        run = partial(self.executor.run, node, transaction, **room)
         outcome = yield from in_slices(self._flows, self._tree, run)
         if self._rows.clears != self._clears:
             self._clears, self.damage, self._suspicion = self._rows.clears, "", ""
@@ -389,8 +390,10 @@ class _Term:
 
     def _upkeep(self) -> Flow[None]:
         flows = self._flows
+        has_time = self._space.has_few_unused and not self._tree.is_running
+        has_time = has_time and self._rows.tail_bytes <= flows.limits.checkpoint_bytes
         try:
-            due_ms = yield from self._tree.loading(self.executor.upkeep)
+            due_ms = yield from self._tree.loading(partial(self.executor.upkeep, has_time=has_time))
         except StoreFailedError as error:
             self._note(error, "expired keys cannot be removed now")
             self._upkeep_at = flows.now + UPKEEP_MAX_S / 10

@@ -58,6 +58,8 @@ class ScriptLimits:
     steps_option: str = "--script-steps-max"
     memory_bytes: int = 16 << 20
     memory_option: str = "--value-max"
+    on_no_lua: Callable[[], None] = lambda: None
+    """Called if the run is refused, since the extra is missing."""
 
     @property
     def too_slow(self) -> str:

@@ -87,6 +87,7 @@ def run_script(
     except CommandError as error:
         return error.problem
     except ImportError:
+        limits.on_no_lua()
         return Problem("ERR scripts need the extra `lua` at this node: pip install lupa")
     if limits.memory_bytes < MEMORY_VALUES * value_max:
         limits = attrs.evolve(limits, memory_bytes=MEMORY_VALUES * value_max)

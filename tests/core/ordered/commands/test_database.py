@@ -31,7 +31,7 @@ def comparable(name, answer):
 def assert_nothing_is_left(store):
     for key in store("KEYS *"):
         assert store("DEL", key) == 1
-    while store.view().upkeep(1):
+    while store.view().upkeep(1, []):
         pass
     assert store.dump().keys() <= {layout.LAST_ID}
 
@@ -156,10 +156,10 @@ def test_upkeep_removes_expired_keys_and_garbage_in_steps():
     store("PEXPIRE big 5")
     store("SET later v PX 9")
     assert store.view().next_expiry_ms() == store.wall_ms + 5
-    assert not store.view().upkeep(10)
+    assert not store.view().upkeep(10, [])
     store.wall_ms += 5
     view, steps = store.view(), 1
-    while view.upkeep(10):
+    while view.upkeep(10, []):
         steps += 1
     assert (steps, [*view.changed], view.next_expiry_ms()) == (11, [b"big"], store.wall_ms + 4)
     store("PERSIST later")

@@ -236,7 +236,7 @@ async def test_a_checkpoint_loads_no_more_than_the_cache_allows(monkeypatch):
         assert await ask(link, "DEL", *keys) == len(keys)
         await trio.sleep(20)
         assert max(sizes) < 600_000
-        assert len(await pages_at(cluster, "n1")) == 1
+        assert len(await pages_at(cluster, "n1")) <= 2  # a leaf, and perhaps its parent
 
 
 @asynccontextmanager
@@ -316,9 +316,9 @@ async def test_a_database_that_unused_pages_fill_gets_room_again():
         assert await ReservedSession(cluster, "n1").write(keys, bytes(10_000)) is None
         await ask(link, "SET", "large", "x" * 20_000)  # its checkpoint asks for room
         await trio.sleep(1)
-        assert (await say(link, "INCR n")).text.startswith("OOM")
+        assert (await say(link, "RPUSH q a")).text.startswith("OOM")
         await trio.sleep(10)
-        assert await say(link, "INCR n") == 1
+        assert await say(link, "RPUSH q a") == 1
 
 
 def roles(cluster):

@@ -57,9 +57,11 @@ async def test_a_task_comes_back_until_its_slow_worker_records_it(pop):
 async def test_a_task_comes_back_if_its_record_is_refused_and_its_worker_goes_on(pop):
     async with ordered(1, memory_max_bytes=100_000, value_max_bytes=4096) as (_, connect):
         worker, other = await taken(await connect("n1"), pop), await connect("n1")
-        while type(await say(other, f"RPUSH ballast {'b' * 4000}")) is int:  # noqa: ASYNC110
+        for key in range(40):
+            await say(other, f"SET {key} {'b' * 4000}")
             await trio.sleep(0.05)
-        assert "OOM" in (await say(worker if pop == "RPOP q" else other, *RECORD)).text
+        with patch("cluster.core.ordered.leading.redelivery.is_held", return_value=False):  # 0.2.0
+            assert "OOM" in (await say(worker if pop == "RPOP q" else other, *RECORD)).text
         assert await say(worker, pop) is None
         assert await returned(other) == 1
 
