@@ -105,7 +105,7 @@ async def test_reads_in_a_loop_do_not_pass_all_rows(read):
 @pytest.mark.parametrize("delete", ["'del', 'a1'", "'flushdb'"])
 @virtual()
 async def test_keys_finds_a_key_whose_delete_was_undone(delete):
-    async with ordered(1, ordered_steps_max=5000) as (_, connect):
+    async with ordered(1, ordered_steps_max=3000) as (_, connect):
         link = await connect("n1")
         await ask(link, "MSET", "a1", 1, *range(300))
         fill = "for i = 1, 100 do redis.call('set', 'a0' .. i, 1) end"
