@@ -48,6 +48,7 @@ from cluster.gateway.redis.keyspace import prefix_of
 from cluster.gateway.redis.ordered import OrderedCommands
 from cluster.gateway.redis.parsing import Parsed, RequestParser, TooLarge, bytes_max, exceeds
 from cluster.gateway.redis.port import SendingStream
+from cluster.gateway.redis.publisher import NO_MAJORITY
 from cluster.gateway.redis.records.store import problem_of
 from cluster.gateway.redis.transactions.commands import (
     HANDLED_AT_ONCE,
@@ -64,6 +65,9 @@ PATTERN_BYTES: Final = 32 * 1024
 """What subscriptions count beside their names. Each message is compared with all patterns."""
 WORDS_MAX: Final = 10_000
 """Most words of a question about the server."""
+POPS_FIRST_S: Final = 15.0
+"""Without a majority, subscribers of ordered databases are closed so much later. A worker of Celery
+5.7 that has tasks exits if it loses its subscription first, and then its pop fails."""
 
 SLOW: Final = "it took its answers slowly, and others needed the room"
 SAID: Final = "said"
@@ -466,6 +470,8 @@ class RespConnection:
                     return "it may no longer hear its channels"
                 self._say_messages()
                 await self._send_out()
+        if self._listener.why_cut_off == NO_MAJORITY and self.ordered.is_selected:
+            await trio.sleep(POPS_FIRST_S)
         return self._listener.why_cut_off
 
     def _say_messages(self) -> None:

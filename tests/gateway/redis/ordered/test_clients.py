@@ -158,6 +158,21 @@ async def test_sentinels_spread_hosts_and_a_node_that_is_cut_off_sends_its_clien
             await say(stranded, "PING")
 
 
+@pytest.mark.slow
+@virtual()
+async def test_without_a_majority_a_pop_fails_before_the_subscription_of_its_worker():
+    async with ordered() as (cluster, connect):
+        worker, listener = await connect("n1"), await connect("n1")
+        await say(listener, "LLEN q", "SUBSCRIBE news")
+        cluster.kill("n2")
+        cluster.kill("n3")
+        for line in ("HDEL unacked a", "BRPOP q 1"):
+            assert (await say(worker, line)).text.startswith("LOADING")
+        assert await say(listener, "PING") == ["pong", ""]
+        with trio.fail_after(30), pytest.raises(ConnectionLost):
+            await listener.receive()
+
+
 @pytest.mark.parametrize(
     ("host", "named"), [("10.0.0.7", "cache"), ("[::]", "cache"), ("10.1.0.7", "10.1.0.7")]
 )
