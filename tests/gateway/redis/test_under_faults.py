@@ -53,8 +53,8 @@ async def test_a_node_without_a_quorum_is_no_master():
 @virtual()
 async def test_a_refused_watch_lets_nothing_run():
     async with ports(1) as (_, connect):
-        too_many = "WATCH " + " ".join(map(str, range(10_000)))
-        assert await say(await connect("n1"), too_many, "MULTI", "SET 0 v", "EXEC") is None
+        too_large = "WATCH 0 " + "k" * (2 << 20)
+        assert await say(await connect("n1"), too_large, "MULTI", "SET 0 v", "EXEC") is None
 
 
 @virtual()
