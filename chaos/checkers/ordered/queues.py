@@ -11,7 +11,7 @@ While the cluster is healthy, these hold as well:
 * A client that has closed its connection takes no element that is pushed `LEAVE_S` later.
 
 A pop that `--resp-redeliver` may undo lets its element come again, out of order, unless it was
-confirmed in time. In a queue with such pops, only the first rule holds, and that of `not_put_back`.
+confirmed in time. In a queue with such pops, order holds for first deliveries; see `not_put_back`.
 Once a worker has recorded a task, no later pop returns it.
 """
 
@@ -111,19 +111,19 @@ class _Queue:
     def contradictions(self) -> Iterator[Violation]:
         """Yield violations. Each check assumes that those before it have found none."""
         yield from self._wrong_elements()
-        if any(map(self._may_be_undone, self._pops)):
-            return
+        may_return = any(map(self._may_be_undone, self._pops))
+        firsts = {_element(pop): pop for pop in self._pops[::-1] if pop.is_ok}
         missing = []
         for push, proof in self._deadlines():
             element = _element(push)
-            taker = self._takers.get(element)
-            if taker is None:
+            taker = firsts.get(element)
+            if taker is None or (may_return and taker.invoke_s > proof.complete_s):
                 missing.append((push, proof))
             elif taker.invoke_s > proof.complete_s:
                 text = f"{proof.name} passed over {element}, which {taker.name} popped later"
                 yield contradiction(QUEUES, text, push, *self._with_push(proof), taker)
         yield from self._lost(missing)
-        yield from self._sleepers()
+        yield from () if may_return else self._sleepers()
 
     def _may_be_undone(self, pop: RecordedTransaction) -> bool:
         return pop.confirmed_s >= pop.invoke_s + self._confirm_s

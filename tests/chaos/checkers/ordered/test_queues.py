@@ -71,6 +71,13 @@ def test_an_element_comes_again_only_after_a_pop_that_was_not_confirmed(pops, cl
     assert bool(check(history("0 1 ok q<a", *pops), clocks_s=clocks_s)) is is_wrong
 
 
+def test_first_deliveries_keep_their_order_though_pops_may_be_undone():
+    pushes, pops = ("0 1 ok q<a", "2 3 ok q<b"), ("6 7 ok q>b redelivers", "20 21 ok q>a")
+    assert check(history(*pushes, *pops))
+    for first in ("4 5 ok q>a redelivers", "4 5 unknown q>? redelivers"):
+        assert not check(history(*pushes, first, *pops))
+
+
 def test_an_element_has_to_come_back_if_the_node_of_its_pop_could_not_confirm_it():
     lines = "0 1 ok q<a", "2 3 unknown q>? redelivers"
     assert not_put_back(history(*lines), [(5.0, "n1")])
