@@ -151,7 +151,7 @@ async def disk(cluster, given):
         await trio.to_thread.run_sync(pipeline.execute)
     write = await written_by(min(given.writes, len(keys)), lambda key: store(client, key.upper()))
     read = await written_by(min(READS, len(keys)), client.get)
-    say(f"a write: {write:,.0f} bytes; a read: {read:.0f}, as an idle journal writes meanwhile")
+    say(f"a write: {write:,.0f} bytes; a read: {read:.0f}, with all upkeep of that time")
     return ["a write"] * (write > WRITTEN_BYTES_MAX)
 
 
