@@ -87,12 +87,14 @@ class ListedPage:
         """Return the place of a key in a listing of one prefix."""
         return 0, partition_of(key, partition_shift(self.partitions)), key
 
-    def counts(self, end: Place = END) -> Counter[bytes]:
-        """Count the owners that list each key up to `after` and `end`, for a single prefix."""
-        counts, end = Counter[bytes](), min(end, place_of(self.after))
-        for keys in self.lists:
-            counts.update(keys[: bisect_right(keys, end, key=self.place)])
-        return counts
+    def counts(self) -> Counter[bytes]:
+        """Count the owners that list each key up to `after`, in a listing of one prefix."""
+        return Counter(chain(*self.up_to(END)))
+
+    def up_to(self, end: Place) -> list[Sequence[bytes]]:
+        """The lists without the keys behind `after` or `end`, in a listing of one prefix."""
+        end = min(end, place_of(self.after))
+        return [keys[: bisect_right(keys, end, key=self.place)] for keys in self.lists]
 
 
 class KeyListing:
@@ -202,10 +204,9 @@ def _is_covered(ring: Any, answers: Mapping[str, Any]) -> bool:
 
 def _counting_keys(ring: Any, answer: Mapping[str, Any]) -> list[bytes]:
     """Return the keys of an answer, without those of copies that do not vote."""
-    keys = [
-        key.encode() if type(key) is str else key if type(key) is bytes else bytes_of(key)
-        for key in answer["keys"]
-    ]
+    keys: list[Any] = answer["keys"]
+    if (types := set(map(type, keys))) != {bytes}:  # bytes are a node's own
+        keys = [*map(str.encode, keys)] if types == {str} else [*map(bytes_of, keys)]
     if answer.get("epoch") != ring["epoch"] or not (answer["recovering"] or ring.get("change")):
         return keys
     votes, shift = int(answer["voting"], 16), partition_shift(partitions_of(ring))

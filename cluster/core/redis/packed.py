@@ -15,7 +15,7 @@ empty collection does not exist: its key is deleted. `interface` explains their 
 
 import random
 from collections.abc import Iterable, Mapping, Sequence
-from itertools import islice
+from contextlib import suppress
 from types import NoneType
 from typing import Any, Final, TypeAlias, TypeVar
 
@@ -124,16 +124,7 @@ Collection: TypeAlias = list[bytes] | Hash | Set | SortedSet
 TYPE_NAMES: Final[Mapping[type, str]] = {List: "list", Hash: "hash", Set: "set", SortedSet: "zset"}
 """The answers to TYPE."""
 
-_BY_VALUES: Final[Mapping[type, type[Hash | Set | SortedSet]]] = {
-    bytes: Hash, NoneType: Set, float: SortedSet,
-}  # fmt: skip
-_LONG: Final = {0xDC: 2, 0xDD: 4, 0xDE: 2, 0xDF: 4}
-"""Sizes of the lengths that follow these bytes: of lists, then dicts."""
-_MAPS: Final = (0xDE, 0xDF)
-_SMALL: Final = range(0x80, 0xA0)
-"""First bytes of dicts and lists of up to `_SMALL_MAX` items."""
-_SMALL_LISTS: Final = 0x90
-_SMALL_MAX: Final = 15
+_BY_VALUES: Final[Mapping[type, type[Collection]]] = {bytes: Hash, NoneType: Set, float: SortedSet}
 _HEAD: Final = bytes((MSGPACK,))
 
 
@@ -147,22 +138,26 @@ def collection_of(body: bytes) -> Collection:
     Raises:
         NoCollectionError: the value is none.
     """
-    count, is_map, at = _head_in(body)
-    # Nested lists are refused: msgpack would allocate whatever lengths they announce.
-    reader = msgpack.Unpacker(max_buffer_size=len(body), max_array_len=0, max_map_len=0)
-    reader.feed(memoryview(body)[at:])
-    wanted = 2 * count if is_map else count
+    data, finished = memoryview(body)[1:], list[Any]()
+
+    def only(found: Any, *_: bytes) -> Any:
+        if finished:
+            raise NoCollectionError("it is nested")  # the rest could take long
+        finished.append(found)
+        return found
+
+    if not items_in(body):
+        raise NoCollectionError("it is empty")
     try:
-        items: list[Any] = [*islice(reader, wanted)]
-    except ValueError:
-        raise NoCollectionError("it holds other values than Redis does") from None
-    if not count or len(items) < wanted or at + reader.tell() != len(body):
-        raise NoCollectionError("it is empty, or has another length than it says")
-    names, values = (items[::2], items[1::2]) if is_map else (items, [None])
-    kind, *others = set(map(type, values))
-    if others or kind not in _BY_VALUES or set(map(type, names)) != {bytes}:
+        _reader(data).skip()  # else msgpack would allocate whatever lengths are announced
+        found = msgpack.unpackb(data, list_hook=only, object_hook=only, ext_hook=only)
+    except (ValueError, msgpack.OutOfData):
+        raise NoCollectionError("it is damaged, or has other values than Redis does") from None
+    types = set(map(type, found.values())) if type(found) is dict else None
+    kind = _BY_VALUES.get(types.pop()) if types else List
+    if kind is None or types or set(map(type, found)) != {bytes}:
         raise NoCollectionError("it holds other values than Redis does")
-    return _BY_VALUES[kind](zip(names, values, strict=True)) if is_map else List(names)
+    return kind(found)
 
 
 def items_in(body: bytes) -> int:
@@ -171,20 +166,17 @@ def items_in(body: bytes) -> int:
     Raises:
         NoCollectionError: the value is neither.
     """
-    return _head_in(body)[0]
+    if body[0] == MSGPACK:
+        for read in (msgpack.Unpacker.read_map_header, msgpack.Unpacker.read_array_header):
+            with suppress(ValueError, msgpack.OutOfData):
+                return read(_reader(memoryview(body)[1:6]))
+    raise NoCollectionError("it is neither a list nor a dict")
 
 
-def _head_in(body: bytes) -> tuple[int, bool, int]:
-    """How many items a list or dict has, whether it is a dict, and where the items begin."""
-    if body[0] != MSGPACK or len(body) <= 1:
-        raise NoCollectionError("it is a text")
-    kind = body[1]
-    if kind in _SMALL:
-        return kind & _SMALL_MAX, kind < _SMALL_LISTS, 2
-    size = _LONG.get(kind)
-    if size is None:
-        raise NoCollectionError("it is neither a list nor a dict")
-    return int.from_bytes(body[2 : 2 + size], "big"), kind in _MAPS, 2 + size
+def _reader(data: memoryview) -> msgpack.Unpacker:
+    reader = msgpack.Unpacker(read_size=len(data))
+    reader.feed(data)
+    return reader
 
 
 def body_of_collection(collection: Collection) -> bytes:

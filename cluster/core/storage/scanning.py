@@ -88,7 +88,10 @@ def scan(
             held = records.values() if len(keys) == len(records) else map(records.__getitem__, keys)
             keys = _visible(keys, held, wall_ms)
         looked += len(records) + 2 * len(keys)
-        found += sorted(without_reserved(keys, prefix))[: limit - len(found)]
+        keys.sort()
+        found += (without_reserved(keys, prefix) if keys and keys[-1] >= PREFIX else keys)[
+            : limit - len(found)
+        ]
         if len(found) == limit:
             return ScanPage(found, f"{number:x}.{found[-1].hex()}")
     return ScanPage(found, "")

@@ -5,19 +5,16 @@ clients of the cluster use; the keys of the others are hidden there, as are thos
 
 The cursor of SCAN is the number of the next partition, so its pages have whole partitions of those
 of `key_listing`.
-
-FLUSHDB deletes the keys that this node stores first, since these need no listing by others. In a
-small cluster that leaves hardly any.
 """
 
 import base64
 import random
 import re
-from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from collections import Counter, deque
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
 from contextlib import aclosing
 from functools import partial
-from itertools import filterfalse
+from itertools import chain, filterfalse
 from typing import Any, Final, TypeAlias, TypeVar
 
 import attrs
@@ -33,7 +30,7 @@ from cluster.core.redis.patterns import fixed_prefix, glob
 from cluster.core.reserved_keys import PREFIX, SCRIPT_PREFIX
 from cluster.core.storage import record as rec
 from cluster.errors import ClusterError
-from cluster.gateway.control.record_topics import FIRST_CURSOR, KEYS_ASKS_MAX, state_of
+from cluster.gateway.control.record_topics import KEYS_ASKS_MAX, state_of
 from cluster.gateway.own_client import ClientStore
 from cluster.gateway.redis.records.local_requests import LocalCall
 from cluster.gateway.redis.records.store import RecordStore
@@ -48,10 +45,8 @@ FIXED_BYTES_MAX: Final = 256
 """Owners look for so much of the fixed beginning of a pattern, but never for reserved keys."""
 MATCHED_AT_ONCE: Final = 200
 """Keys that are compared with a pattern before other tasks run."""
-DELETED_AT_ONCE: Final = 250
 DELETES_MAX: Final = 4
-"""Most keys in a request of FLUSHDB, about 1 ms of work for each owner, and most such requests that
-are under way."""
+"""Most requests of FLUSHDB that are under way, each with `LISTED_AT_ONCE` keys."""
 LISTED_AT_ONCE: Final = 500
 """Keys of a list that are handled before other tasks run."""
 
@@ -90,6 +85,7 @@ class ScanResult:
     after: int
 
 
+Chosen: TypeAlias = Callable[[Sequence[bytes]], Sequence[bytes]]
 ScanOwn: TypeAlias = Callable[[ScanKeys], Awaitable[RecordPage]]
 """Scans the records that this node stores. Raises `ClusterError`."""
 
@@ -114,13 +110,12 @@ class StoredKeys:
         self._poll: Final = OwnerPoll(first=node_id)
 
     async def _page(
-        self,
-        prefix: bytes,
-        chosen: Callable[[Sequence[bytes]], Sequence[bytes]],
-        start: int,
-        count: int,
+        self, prefix: bytes, chosen: Chosen, start: int, count: int, *, is_exact: bool = True
     ) -> ScanResult:
-        """Return a page of the keys with a prefix that `chosen` selects; they keep the prefix."""
+        """Return a page of the keys with a prefix that `chosen` selects; they keep the prefix.
+
+        To delete keys or pages, those that few owners list are wanted, too (not `is_exact`).
+        """
         if not 0 <= start < self._partitions:
             return ScanResult([], 0)
         listing = KeyListing(self._ask, self._poll, prefix)
@@ -132,10 +127,14 @@ class StoredKeys:
         sure, unsure, after = list[bytes](), list[bytes](), pages[-1].partition
         for page in pages:
             await trio.lowlevel.checkpoint()
-            counts, needed = page.counts((0, after, b"")), page.witnesses
-            sure += chosen([key for key, owners in counts.items() if owners >= needed])
-            unsure += chosen([key for key, owners in counts.items() if owners < needed])
-        if not prefix.startswith(PREFIX):  # a sweep also wants pages that only one owner has
+            lists, needed = page.up_to((0, after, b"")), page.witnesses
+            if needed <= len(lists) == lists.count(lists[0]):
+                sure += chosen(lists[0])
+            else:
+                counts = Counter(chain(*lists)).items()
+                sure += chosen([key for key, owners in counts if owners >= needed])
+                unsure += chosen([key for key, owners in counts if owners < needed])
+        if is_exact:
             unsure = await self._existing(unsure)
         return ScanResult(sure + unsure, after % self._partitions)
 
@@ -161,7 +160,7 @@ class StoredKeys:
 
     def stored(self, prefix: bytes = b"") -> AsyncGenerator[list[bytes], None]:
         """All keys of the cluster with a prefix, whatever their database, page by page."""
-        return _all_pages(partial(self._page, prefix, list))
+        return _all_pages(partial(self._page, prefix, list, is_exact=not prefix.startswith(PREFIX)))
 
 
 class Keyspace(StoredKeys):
@@ -198,7 +197,7 @@ class Keyspace(StoredKeys):
         prefix = prefix_of(database)
         fixed = prefix + fixed_prefix(pattern[:FIXED_BYTES_MAX]).partition(PREFIX[:1])[0]
         page = await self._page(fixed, lambda keys: _seen(keys, prefix, identity), start, count)
-        return ScanResult([key.removeprefix(prefix) for key in page.keys], page.after)
+        return ScanResult([key[len(prefix) :] for key in page.keys], page.after) if prefix else page
 
     def pages(
         self, database: int, identity: Identity, start: int = 0, pattern: bytes = b"*"
@@ -231,39 +230,26 @@ class Keyspace(StoredKeys):
     async def flush(self, database: int | None, identity: Identity) -> None:
         """Delete the keys of a database, or of all, that an identity may use."""
         prefix = prefix_of(database or 0)
+
+        def chosen(keys: Sequence[bytes]) -> Sequence[bytes]:
+            is_all = database is None
+            return [*filterfalse(_SCRIPT.match, keys)] if is_all else _seen(keys, prefix, identity)
+
         for each in identity.within(prefix):
-            await self._delete_all(
-                [*filterfalse(_SCRIPT.match, keys)]
-                if database is None
-                else _seen(keys, prefix, identity)
-                async for keys in self._own_pages(each)
-            )
-        for number in range(DATABASES) if database is None else (database,):
-            pages = self.pages(number, identity)
-            own = prefix_of(number)
-            await self._delete_all([own + key for key in keys] async for keys in pages)
+            await self._delete_all(each, chosen)
 
     async def flush_scripts(self) -> None:
         """Delete the scripts that are stored in the cluster."""
-        pages = self.stored(SCRIPT_PREFIX)
-        await self._delete_all([*filter(_SCRIPT.match, keys)] async for keys in pages)
+        await self._delete_all(SCRIPT_PREFIX, lambda keys: [*filter(_SCRIPT.match, keys)])
 
-    async def _own_pages(self, prefix: bytes) -> AsyncGenerator[list[bytes], None]:
-        """All keys with a prefix that this node stores, page by page."""
-        cursor = FIRST_CURSOR
-        while cursor:
-            page = await self._scan_own(ScanKeys(cursor, LONG_PAGE_KEYS_MAX, prefix))
-            cursor = page.cursor
-            yield page.keys
-
-    async def _delete_all(self, pages: AsyncIterator[Sequence[bytes]]) -> None:
+    async def _delete_all(self, prefix: bytes, chosen: Chosen) -> None:
         """Delete keys; the next ones are looked up while the owners work on those before."""
         under_way = deque[LocalCall]()
-        async for keys in pages:
-            for at in range(0, len(keys), DELETED_AT_ONCE):
+        async for keys in _all_pages(partial(self._page, prefix, chosen, is_exact=False)):
+            for some in slices(keys):
                 if len(under_way) == DELETES_MAX:
                     await self._deleted(under_way.popleft())
-                under_way.append(self._store.begin_delete(keys[at : at + DELETED_AT_ONCE]))
+                under_way.append(self._store.begin_delete(some))
         while under_way:
             await self._deleted(under_way.popleft())
 
@@ -295,7 +281,7 @@ def slices(keys: Sequence[T]) -> Iterator[Sequence[T]]:
 
 def _seen(keys: Sequence[bytes], prefix: bytes, identity: Identity) -> Sequence[bytes]:
     """Those of these keys that belong to the database with this prefix, and to an identity."""
-    if not prefix:
+    if not prefix and _OTHER in b"".join(keys):
         is_other = _OTHERS.match
         keys = [key for key in keys if not (key.startswith(_OTHER) and is_other(key))]
     if identity.key_prefixes:

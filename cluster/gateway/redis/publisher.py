@@ -4,9 +4,10 @@ The rules are those of `control.channels`, which receives the messages.
 """
 
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import accumulate, islice, takewhile
 from math import inf
 from operator import add
 from typing import Any, Final, TypeAlias
@@ -17,7 +18,6 @@ import trio
 from actors import Ref
 from cluster.core.messages.channels import Published
 from cluster.core.messages.operations import FailureDetail
-from cluster.core.telemetry.calls import Step
 from cluster.core.values import quorum
 from cluster.errors import ClusterError, Effect, InvalidValue, Timeout, Unavailable
 from cluster.gateway.control.channels import (
@@ -52,7 +52,6 @@ MESSAGE_BYTES: Final = 256
 """Each message counts as so many more, which limits their number."""
 
 NOT_BEGUN: Final = "a message needs a majority of the nodes: nothing was done"
-UNCONFIRMED: Final = "too few nodes took the message: it may or may not have taken effect"
 NO_MAJORITY: Final = "this node reaches too few others to get all messages of channels"
 
 Pairs: TypeAlias = Sequence[Sequence[bytes]]
@@ -60,55 +59,43 @@ Pairs: TypeAlias = Sequence[Sequence[bytes]]
 
 
 @attrs.define(eq=False)
-class Publication:
+class _Publishing:
     """The messages of one caller, which fit a batch.
 
     Attributes:
-        on_done: called once, when the outcomes are known.
-        began_at: on the clock of the node.
         owners: the members of the ring at that time.
         missing: how many more of these have to confirm them.
-        waiting: the nodes that have not answered.
+        waiting: the nodes that have not answered; in the end, the last ones.
         rows: see `Published.rows`.
-        size_bytes: see `BATCH_BYTES`.
-        outcomes: how many times each was heard, as far as that is known, or its `ClusterError`.
-        steps: its waits, for traces.
+        heard: how many times each message was, as far as that is known.
     """
 
-    on_done: "Callable[[Publication], object]"
     began_at: float
     owners: set[str]
     missing: int
     waiting: set[str]
     rows: list[tuple[int, int, bytes, bytes]]
     size_bytes: int
-    outcomes: list[Any] = attrs.field(factory=list)
-    steps: list[Step] = attrs.field(factory=list)
+    heard: list[int]
+    done: trio.Event = attrs.field(factory=trio.Event)
 
 
 @attrs.define(eq=False)
 class _Peer:
     """The publications that wait for another node, and those of the batch that is on its way."""
 
-    queued: dict[Publication, None] = attrs.field(factory=dict)
-    sent: list[Publication] = attrs.field(factory=list)
+    queued: dict[_Publishing, None] = attrs.field(factory=dict)
+    sent: list[_Publishing] = attrs.field(factory=list)
     resend_at: float = inf
 
 
-def batches_of(pairs: Pairs) -> list[Pairs]:
-    """Divide messages into runs that each fit a batch."""
-    batches, size_bytes = list[Any](), inf
-    for pair in pairs:
-        size_bytes += _size_of(pair)
-        if size_bytes > BATCH_BYTES:
-            batches.append([])
-            size_bytes = _size_of(pair)
-        batches[-1].append(pair)
-    return batches
+def _fitting(sizes: Iterable[int]) -> int:
+    """How many of the first items with these sizes fit a batch; one at least."""
+    return len([*takewhile(lambda total: total <= BATCH_BYTES, accumulate(sizes))]) or 1
 
 
 def _size_of(pair: Sequence[bytes]) -> int:
-    return MESSAGE_BYTES + len(pair[0]) + len(pair[1])
+    return MESSAGE_BYTES + sum(map(len, pair))
 
 
 class Publisher:
@@ -127,7 +114,7 @@ class Publisher:
         self.channels: Final = channels
         self._store: Final = store
         self._origin: Final = f"{node.node_id}/{node.boot}"
-        self._under_way: Final[dict[Publication, None]] = {}
+        self._under_way: Final[dict[_Publishing, None]] = {}
         self._has_work = trio.Event()
         self._peers: Final = defaultdict[str, _Peer](_Peer)
         self._up: dict[str, PeerUp] = {}
@@ -166,60 +153,56 @@ class Publisher:
 
     async def publish(self, channel: bytes, message: bytes) -> int:
         """Publish a message; returns or raises its outcome."""
-        (outcome,) = await self.publish_all([(channel, message)])
-        if isinstance(outcome, ClusterError):
-            raise outcome
-        return outcome
+        return (await self._publish([(channel, message)]))[0]
 
     async def publish_all(self, pairs: Pairs) -> list[int | ClusterError]:
-        """Publish messages in their order, up to the first batch that fails; see `begin`."""
+        """Publish messages in their order, up to the first batch that fails."""
         outcomes = list[int | ClusterError]()
-        for some in batches_of(pairs):
-            done = trio.Event()
-            own = self.begin(some, lambda _: done.set())  # noqa: B023 - awaited in this turn
-            await done.wait()
-            add_steps(own.steps)
-            outcomes += own.outcomes
-            if own.missing > 0:
-                return outcomes + [Unavailable(NOT_BEGUN)] * (len(pairs) - len(outcomes))
+        while some := pairs[len(outcomes) : len(outcomes) + BATCH_BYTES // MESSAGE_BYTES]:
+            count = _fitting(map(_size_of, some))
+            try:
+                outcomes += await self._publish(some[:count])
+            except ClusterError as error:
+                outcomes += [error] * count
+                outcomes += [Unavailable(NOT_BEGUN)] * (len(pairs) - len(outcomes))
         return outcomes
 
-    def begin(self, pairs: Pairs, on_done: Callable[[Publication], object]) -> Publication:
-        """Begin to publish messages that fit one batch; `on_done` may be called at once.
+    async def _publish(self, pairs: Pairs) -> list[int]:
+        """Publish messages that fit a batch; returns how many times each was heard.
 
-        They fail as `Unavailable` if too few nodes can be reached, and as `Timeout` if too few have
-        answered.
+        Raises:
+            Unavailable: too few nodes can be reached; nothing was done.
+            Timeout: too few nodes have answered.
         """
+        if len(self._up.keys() & self._owners) < self._needed:
+            raise Unavailable(NOT_BEGUN)
         first, at_ms = self.channels.number_of(self._origin) + 1, self._node.environment.wall_ms()
         rows = [(number, at_ms, name, data) for number, (name, data) in enumerate(pairs, first)]
-        now, size_bytes = trio.current_time(), sum(map(_size_of, pairs))
-        own = Publication(on_done, now, self._owners, self._needed, {*self._up}, rows, size_bytes)
-        if len(own.waiting & self._owners) < own.missing:
-            own.outcomes = [Unavailable(NOT_BEGUN)] * len(rows)
-            on_done(own)
-            return own
-        own.outcomes = [self.channels.deliver_in_order(self._origin, *row) for row in rows]
+        heard = [self.channels.deliver_in_order(self._origin, *row) for row in rows]
+        if not self._up:
+            await trio.lowlevel.checkpoint()
+            return heard
+        since, size_bytes = trio.current_time(), sum(map(_size_of, pairs))
+        own = _Publishing(since, self._owners, self._needed, {*self._up}, rows, size_bytes, heard)
         self._under_way[own] = None
         self._has_work.set()
         for node in self._up:
             self._peers[node].queued[own] = None
             self._send_next(node)
-        if not self._up:
-            self._end(own)
-        return own
+        await own.done.wait()
+        now, slowest = trio.current_time(), ", ".join(sorted(own.waiting))
+        add_steps([(now, "wait", f"the answer of {slowest}", "", 0, now - since)])
+        if own.missing > 0:
+            raise Timeout("too few nodes took the message: it may or may not have taken effect")
+        return own.heard
 
     def _send_next(self, node: str) -> None:
-        peer, size_bytes = self._peers[node], 0
-        if peer.sent or not peer.queued:
-            return
-        for own in peer.queued:
-            size_bytes += own.size_bytes
-            if peer.sent and size_bytes > BATCH_BYTES:
-                break
-            peer.sent.append(own)
-        for own in peer.sent:
-            del peer.queued[own]
-        self._send(node, peer)
+        peer = self._peers[node]
+        if peer.queued and not peer.sent:
+            peer.sent = [*islice(peer.queued, _fitting(own.size_bytes for own in peer.queued))]
+            for own in peer.sent:
+                del peer.queued[own]
+            self._send(node, peer)
 
     def _send(self, node: str, peer: _Peer) -> None:
         peer.resend_at = trio.current_time() + RESEND_S
@@ -263,11 +246,12 @@ class Publisher:
         for own in sent:
             more = [next(counts, 0) for _ in own.rows]
             if own in self._under_way:
-                own.outcomes = [*map(add, own.outcomes, more)]
+                own.heard = [*map(add, own.heard, more)]
                 own.missing -= bool(heard) and node in own.owners
                 if len(own.waiting) == 1:
                     self._end(own)
-                own.waiting.remove(node)
+                else:
+                    own.waiting.remove(node)
 
     def _tick(self, now: float) -> None:
         """End the waits for slow nodes, and send batches again that may have been lost."""
@@ -282,15 +266,11 @@ class Publisher:
                 self._resent.add()
                 self._send(node, peer)
 
-    def _end(self, own: Publication) -> None:
+    def _end(self, own: _Publishing) -> None:
         del self._under_way[own]
-        now = trio.current_time()
-        for node in sorted(own.waiting):
+        for node in own.waiting:
             self._peers[node].queued.pop(own, None)
-            own.steps.append((now, "wait", f"the answer of {node}", "", 0, now - own.began_at))
-        if own.missing > 0:
-            own.outcomes = [Timeout(UNCONFIRMED)] * len(own.rows)
-        own.on_done(own)
+        own.done.set()
 
     async def survey(
         self, pattern: bytes | None = None, names: Sequence[bytes] = ()
