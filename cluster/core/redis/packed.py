@@ -169,7 +169,7 @@ def items_in(body: bytes) -> int:
     if body[0] == MSGPACK:
         for read in (msgpack.Unpacker.read_map_header, msgpack.Unpacker.read_array_header):
             with suppress(ValueError, msgpack.OutOfData):
-                return read(_reader(memoryview(body)[1:6]))
+                return int(read(_reader(memoryview(body)[1:6])))
     raise NoCollectionError("it is neither a list nor a dict")
 
 

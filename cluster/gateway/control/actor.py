@@ -6,7 +6,7 @@ import trio
 
 from actors import Behaviour, Context, Reply
 from cluster.gateway.control.api import AbandonTopic, AnswerTopic, ControlApi
-from cluster.gateway.control.channels import ChannelsHeard
+from cluster.services.messages.peers import ChannelsHeard
 
 
 class ControlActor(Behaviour[Any]):

@@ -23,7 +23,6 @@ from cluster.errors import ClusterError, Effect, InvalidValue, Timeout, Unavaila
 from cluster.gateway.control.channels import (
     PUBLISH_S,
     Channels,
-    ChannelsHeard,
     Subscriptions,
     from_base64,
     to_base64,
@@ -32,6 +31,7 @@ from cluster.gateway.redis.command_log import RUNNING, add_steps
 from cluster.gateway.redis.records.store import RecordStore
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import (
+    ChannelsHeard,
     MembersChanged,
     PeerUp,
 )

@@ -67,7 +67,6 @@ from cluster.errors import Forbidden, ProtocolError, Unauthorized
 from cluster.gateway.access.access_control import AccessControl, Principal
 from cluster.gateway.access.low_priority import LowPriorityQueue
 from cluster.gateway.access.permissions import REQUESTS
-from cluster.gateway.control.channels import ChannelsHeard
 from cluster.gateway.websocket.call_reports import CallReports
 from cluster.gateway.websocket.client_writer import SendRing
 from cluster.gateway.websocket.request_samples import RequestSamples
@@ -79,7 +78,7 @@ from cluster.services.messages.followers import OVER, Followed
 from cluster.services.messages.front_door import CloseSlowClient, Replies
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.ordered import OrderedHeard
-from cluster.services.messages.peers import MembersHeard
+from cluster.services.messages.peers import ChannelsHeard, MembersHeard
 from cluster.services.messages.rebalancer import TransferHeard
 from cluster.services.messages.replicator import ClientBatch, PeerBatch, PeerMessage
 from cluster.services.messages.ring_keeper import RingAsked, RingHeard, VoteHeard

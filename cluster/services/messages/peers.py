@@ -6,6 +6,7 @@ import attrs
 
 from actors import Ref, Request
 from cluster.core.membership.peer_directory import MemberEntry
+from cluster.core.messages.channels import Published, PublishedReply
 from cluster.wire.client_messages import FrameHeader
 
 STATE_ALIVE: Final = "alive"
@@ -59,6 +60,16 @@ class MembersHeard:
     sender: str
     header: FrameHeader
     members: list[MemberEntry]
+
+
+@attrs.define
+class ChannelsHeard:
+    """A peer has sent published messages, or confirmed some; `link` leads back, if one does."""
+
+    sender: str
+    boot: int
+    message: Published | PublishedReply
+    link: Ref[Any] | None
 
 
 @attrs.frozen

@@ -19,7 +19,7 @@ NO_REPAIR = {"no_hints": True, "no_anti_entropy": True}
 @pytest.fixture
 def short_pages(monkeypatch):
     page = KeyListing.page
-    monkeypatch.setattr(KeyListing, "page", lambda *given, **more: page(*given, 7, **more))
+    monkeypatch.setattr(KeyListing, "page", lambda *given, **more: page(*given[:2], 7, **more))
 
 
 async def listed(cache, *arguments, **options):
