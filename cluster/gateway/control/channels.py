@@ -24,7 +24,6 @@ from typing import Any, Final
 import attrs
 import trio
 
-from actors import Ref
 from cluster.core.messages.channels import Published, PublishedReply
 from cluster.core.redis.answers import Push, encoded
 from cluster.core.redis.cell import CommandError
@@ -32,6 +31,7 @@ from cluster.core.redis.patterns import glob
 from cluster.errors import InvalidValue
 from cluster.gateway.arguments import Arguments
 from cluster.services.messages.link import Outgoing
+from cluster.services.messages.peers import ChannelsHeard
 from cluster.wire.client_messages import FrameHeader
 
 WAITING_BYTES_MAX: Final = 32 << 20
@@ -45,16 +45,6 @@ as many, so that it reports none that others have forgotten."""
 TOO_SLOW: Final = "it read the messages of its channels too slowly"
 MISSED: Final = "this node has missed messages of channels"
 OVERTAKEN: Final = "a message of channels has reached this node after a later one"
-
-
-@attrs.define
-class ChannelsHeard:
-    """A peer has sent published messages, or confirmed some; `link` leads back, if one does."""
-
-    sender: str
-    boot: int
-    message: Published | PublishedReply
-    link: Ref[Any] | None
 
 
 class ChannelListener:

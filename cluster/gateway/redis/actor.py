@@ -22,7 +22,6 @@ from cluster.core.telemetry.metrics import Registry
 from cluster.gateway.access.access_control import Principal
 from cluster.gateway.access.client_slots import ClientSlots
 from cluster.gateway.control.api import AnswerTopic
-from cluster.gateway.control.channels import ChannelsHeard
 from cluster.gateway.own_client import OwnDriver
 from cluster.gateway.redis.client import RespClient
 from cluster.gateway.redis.command_log import RUNNING
@@ -52,7 +51,7 @@ from cluster.services.messages.front_door import (
     Replies,
 )
 from cluster.services.messages.ordered import TransactionsEnded
-from cluster.services.messages.peers import MembersChanged
+from cluster.services.messages.peers import ChannelsHeard, MembersChanged
 from cluster.services.messages.replicator import GetSlowRequests
 
 OPENING_S: Final = 5.0

@@ -117,13 +117,12 @@ async def test_a_node_outside_the_ring_serves_subscribers_and_is_a_master():
 
 
 @virtual()
-async def test_a_message_that_was_never_sent_is_answered_as_such():
-    """Seed 760050 of the swarm: the error did not say whether it was published."""
+async def test_a_message_does_not_wait_for_the_list_of_members():
     async with ports() as (cluster, connect):
         cluster["n1"].node.system.suspend("peers")
         answer = await say(await connect("n1"), "PUBLISH ch x")
         cluster["n1"].node.system.resume("peers")
-        assert answer.text.startswith("CLUSTERDOWN")
+        assert answer == 0
 
 
 @virtual()
