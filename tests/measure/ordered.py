@@ -217,10 +217,20 @@ async def tasks(bench):
     for workers in bench.given.workers:
         with (
             real_redis(bench.given.redis) as real,
+            real_redis(bench.given.redis) as syncing,
             celery_load(f"redis://{real}/0", workers) as at_redis,
+            celery_load(f"redis://{syncing}/0", workers) as at_syncing,
             celery_load(f"redis://{bench.nodes[0].resp}/16", workers) as at_leader,
         ):
-            loads = {"Redis": at_redis, "ordered": at_leader}
+            async with connect_redis([syncing]) as client:
+                await client.ask(
+                    {0: [("CONFIG", "SET", "appendonly", "yes", "appendfsync", "always")]}
+                )
+            loads = {
+                "Redis": at_redis,
+                "Redis, appendfsync always": at_syncing,
+                "ordered": at_leader,
+            }
             await bench.compare(f"Celery with results, workers: {workers}", loads)
 
 
