@@ -176,7 +176,9 @@ class DayEvent:
 async def at_nodes(given, library, event):
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder:
         options = ["--resp", "127.0.0.1:0", "--chaos", "--data-dir", f"{folder}/{{node}}"]
-        options += ["--memory-max", str(SMALL_MEMORY)] * (event == "full_memory")
+        options += ["--memory-max", f"{SMALL_MEMORY}B", "--value-max", "256KiB"] * (
+            event == "full_memory"
+        )
         options += ["--resp-redeliver", "all"] * (library == "huey")
         async with launch_cluster(3, options=[*options, *given.node_options.split()]) as cluster:
             day = DayEvent(given, library, Nodes(cluster.nodes), Path(folder))

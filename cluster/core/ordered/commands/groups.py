@@ -21,7 +21,7 @@ from cluster.core.ordered.commands.stream_notes import (
 from cluster.core.ordered.commands.streams import StreamRead, bound_in, read_in, told
 from cluster.core.redis.answers import NO_LIST, OK, Answer, MapOfPairs
 from cluster.core.redis.cell import SYNTAX, CommandError, integer, integer_from
-from cluster.core.redis.syntax import help_of, subcommand_in, wrong_options
+from cluster.core.redis.syntax import help_of, misuse_of, wrong_options
 from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN
 
 CLAIMED: Final = 100
@@ -52,9 +52,9 @@ def group_at(
 
 
 def _xgroup(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    if text := help_of("xgroup", arguments):
+    if text := help_of("xgroup", arguments) or misuse_of("xgroup", arguments):
         return text
-    action = subcommand_in("xgroup", arguments)
+    action = arguments[0].lower().decode()
     if action == "restore":
         return _restore(keys, arguments[1], arguments[2:])
     (_, key, name, *rest), (creates, read) = arguments, _group_options(action, arguments)

@@ -12,7 +12,7 @@ from cluster.core.ordered.commands.streams import bound_in, told
 from cluster.core.redis.answers import NO_LIST, Answer
 from cluster.core.redis.cell import SYNTAX, CommandError, integer
 from cluster.core.redis.lists import NO_KEY
-from cluster.core.redis.syntax import help_of, subcommand_in, wrong_options
+from cluster.core.redis.syntax import help_of, misuse_of, wrong_options
 
 LISTED: Final = 10
 """The default COUNT of XINFO STREAM FULL."""
@@ -48,9 +48,9 @@ def _summary(stream: RowStream, group: bytes) -> Answer:
 
 
 def _xinfo(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    if text := help_of("xinfo", arguments):
+    if text := help_of("xinfo", arguments) or misuse_of("xinfo", arguments):
         return text
-    subject = subcommand_in("xinfo", arguments)
+    subject = arguments[0].lower().decode()
     stream = keys.cell(arguments[1]).collection(RowStream)
     if not stream.exists:
         raise CommandError(NO_KEY)

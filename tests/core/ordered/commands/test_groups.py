@@ -56,7 +56,7 @@ def test_groups_follow_their_stream_and_leave_no_rows(count):
     assert store("XINFO STREAM z FULL") == before
     assert store("XINFO GROUPS x") == []
     store("DEL x z")
-    assert not store.view().upkeep(1000)
+    assert not store.view().upkeep(1000, [])
     assert [*store.dump()] == [b"i"]
 
 

@@ -56,6 +56,15 @@ async def test_no_group_is_made_while_a_node_may_lead_that_knows_none(monkeypatc
 
 
 @virtual()
+async def test_a_wrong_subcommand_discards_its_transaction():
+    async with ordered(1) as (_, connect):
+        link = await connect("n1")
+        refused = await say(link, "MULTI", "XADD s 1 f v", "XGROUP DESTROY s", "EXEC")
+        assert (refused.text[:9], await say(link, "XLEN s")) == ("EXECABORT", 0)
+        assert "XINFO GROUPS key" in await say(link, "XINFO HELP")
+
+
+@virtual()
 async def test_a_consumer_that_has_left_passes_its_turn_on():
     async with ordered() as (_, connect):
         gone, second = await consumers(connect, ["n2", "n3"])
