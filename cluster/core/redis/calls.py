@@ -30,6 +30,7 @@ from cluster.core.redis.answers import (
 )
 from cluster.core.redis.cell import TOO_LARGE, TOO_LONG, TOO_MANY, CommandError, KeyCell
 from cluster.core.redis.packed import Collection, Hash, NoCollectionError, SortedSet, collection_of
+from cluster.core.redis.syntax import misuse_of
 from cluster.core.redis.table import COMMANDS, FUNCTIONS, RedisCommand
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES
@@ -309,7 +310,7 @@ def command_in_script(words: Sequence[bytes], *, writes: bool) -> RedisCommand |
     command = COMMANDS.get(words[0].lower().decode("latin-1"))
     if command is None:
         return Problem("ERR Unknown Redis command called from script")
-    if not command.takes(len(words)):
+    if not command.takes(len(words)) or misuse_of(command.name, words, 1):
         return Problem("ERR Wrong number of args calling Redis command from script")
     if (command.is_write or command.name == "publish") and not writes:
         return Problem("ERR Write commands are not allowed from read-only scripts.")

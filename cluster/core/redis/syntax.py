@@ -228,15 +228,16 @@ def wrong_subcommand(name: str, word: bytes, known: Collection[str]) -> Problem:
     return Problem(f"ERR unknown subcommand '{text}'. Try {name.upper()} HELP.")
 
 
-def subcommand_in(name: str, arguments: Sequence[bytes]) -> str:
-    """The subcommand in small letters; raises `CommandError` if the number of words is wrong."""
+def misuse_of(name: str, words: Sequence[bytes], at: int = 0) -> Problem | None:
+    """The error if the subcommand of XGROUP or XINFO, at a position, is unknown or does not fit."""
+    if name not in ("xgroup", "xinfo") or help_of(name, arguments := words[at:]):
+        return None
     choices = {each.split()[0].lower(): each for each in SYNTAX[name][0][1:-1].split(" | ")}
     chosen = arguments[0].lower().decode("latin-1")
     needed, _, options = choices.get(chosen, "").partition("[")
     spare = len(arguments) - len(needed.split())
-    if spare < 0 or (spare and not options):
-        raise cell.CommandError(wrong_subcommand(name, arguments[0], (*choices, "help")))
-    return chosen
+    fits = spare >= 0 if options else not spare
+    return None if fits else wrong_subcommand(name, arguments[0], (*choices, "help"))
 
 
 def wrong_options(name: str, word: bytes) -> cell.CommandError:

@@ -17,7 +17,7 @@ import trio
 from cluster.core.identity.identity import shown
 from cluster.core.redis.answers import OK, RESP2, Answer, Problem, bytes_in, encoded, pieces
 from cluster.core.redis.cell import CommandError
-from cluster.core.redis.syntax import help_of
+from cluster.core.redis.syntax import help_of, misuse_of
 from cluster.core.redis.table import (
     COMMANDS,
     NEEDS_ORDER,
@@ -576,7 +576,7 @@ class RespConnection:
             )
         if command.needs_order and not self.ordered.is_selected:
             return Problem(NEEDS_ORDER.format(command.name))
-        return self._lack_of_rights(principal, command, words)
+        return misuse_of(command.name, words, 1) or self._lack_of_rights(principal, command, words)
 
     def _lack_of_rights(
         self, principal: Principal, command: RedisCommand, words: Sequence[bytes]
