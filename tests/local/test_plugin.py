@@ -76,7 +76,7 @@ def test_no_node_is_left_and_no_module_of_the_package_was_rewritten():
 """
 
 
-def run_pytest(project, site):
+def run_pytest(project, site, code=0):
     """Run the tests of a project, with the files of the wheel in a directory of their own."""
     wheel = PROJECT["tool"]["hatch"]["build"]["targets"]["wheel"]
     for source, name in wheel["force-include"].items():
@@ -91,7 +91,7 @@ def run_pytest(project, site):
              "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
         cwd=project, capture_output=True, text=True, timeout=PATIENCE_S, check=False,
     )  # fmt: skip
-    assert done.returncode == 0, done.stdout + done.stderr
+    assert done.returncode == code, done.stdout + done.stderr
     return done.stdout
 
 
@@ -103,7 +103,12 @@ def test_a_project_has_the_fixtures_and_pays_only_if_it_uses_them(tmp_path, tmp_
     assert "8 passed" in run_pytest(tmp_path, tmp_path_factory.mktemp("site"))
 
 
-def test_a_project_may_have_a_cluster_of_its_own(tmp_path, tmp_path_factory):
-    (tmp_path / "cluster.py").write_text("K = 3")
-    (tmp_path / "test_it.py").write_text("import cluster\ndef test_it(): assert cluster.K == 3")
-    assert "1 passed" in run_pytest(tmp_path, tmp_path_factory.mktemp("site"))
+@pytest.mark.parametrize("name", ["cluster", "actors"])
+def test_a_project_may_have_our_names_until_it_uses_a_fixture(name, tmp_path, tmp_path_factory):
+    (tmp_path / f"{name}.py").write_text("K = 3")
+    (tmp_path / "test_it.py").write_text(
+        f"import {name}\ndef test_own(): assert {name}.K == 3\ndef test_ours(hypercache): pass"
+    )
+    said = run_pytest(tmp_path, tmp_path_factory.mktemp("site"), code=1)
+    assert "1 passed, 1 error" in said
+    assert f"{name}.py hides HyperCache's package" in said

@@ -1,0 +1,109 @@
+"""Fixtures for the tests of other projects: each test gets nodes of its own, in threads.
+
+Pytest loads this file in every run of an environment that has the package, and a project may have a
+`cluster` of its own. So it is installed as `pytest_hypercache_cluster`, imports nothing of ours
+before a fixture is used, and all its fixtures begin with `hypercache`.
+"""
+
+import sys
+import warnings
+from collections.abc import Iterator, Sequence
+from importlib import import_module
+from importlib.machinery import ModuleSpec, PathFinder
+from importlib.util import find_spec
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import pytest
+
+if TYPE_CHECKING:
+    from cluster import local
+    from cluster.client.blocking import Cache
+
+PARTITIONS: Final = 256
+"""The fewest that a node allows. Each one adds to the time of its start."""
+
+TIMEOUT_S: Final = 30.0
+"""For each call of the client: a busy machine must not fail a test."""
+
+
+class _PlainImports:
+    """Finds the modules of this distribution before pytest's own finder does.
+
+    Pytest rewrites the assertions in all modules of a distribution that has a plugin. For ours that
+    takes seconds, even in a project that uses only the client.
+    """
+
+    _root: Final = Path(__file__).parents[__name__.count(".")]
+    _folders: Final = (f"{_root}/actors/", f"{_root}/chaos/", f"{_root}/cluster/")
+
+    def find_spec(self, name: str, path: Sequence[str] | None, *_: object) -> ModuleSpec | None:
+        if path and any(f"{each}/".startswith(self._folders) for each in path):
+            return PathFinder.find_spec(name, path)
+        return None
+
+
+def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    """Keep our modules as they are, before a `conftest.py` imports any."""
+    finder = _PlainImports()
+    sys.meta_path.insert(0, finder)
+    early_config.add_cleanup(lambda: sys.meta_path.remove(finder))
+
+
+@pytest.fixture
+def hypercache_options() -> dict[str, Any]:
+    """Arguments of `cluster.local.node` for the nodes of a test; override this to give some."""
+    return {}
+
+
+@pytest.fixture
+def hypercache_node(hypercache_options: dict[str, Any]) -> Iterator["local.ThreadNode"]:
+    """An empty HyperCache node for this test, which can `stop` and `start` it."""
+    with _local().node(**_usual() | hypercache_options) as node:
+        yield node
+
+
+@pytest.fixture
+def hypercache(hypercache_node: "local.ThreadNode") -> Iterator["Cache"]:
+    """A blocking client of an empty HyperCache store: that of `hypercache_node`."""
+    from cluster.client.blocking import connect  # noqa: PLC0415 - see above
+
+    with connect(hypercache_node.address, timeout=TIMEOUT_S) as cache:
+        yield cache
+
+
+@pytest.fixture
+def hypercache_address(hypercache_node: "local.ThreadNode") -> str:
+    """The address of `hypercache_node`, for `connect` of any client."""
+    return hypercache_node.address
+
+
+@pytest.fixture
+def hypercache_redis_url(hypercache_node: "local.ThreadNode") -> str:
+    """The URL of `hypercache_node` for clients of Redis; needs the extra `redis`."""
+    from cluster.gateway.redis.parsing import check_parser  # noqa: PLC0415 - see above
+
+    check_parser()
+    return hypercache_node.redis_url
+
+
+@pytest.fixture
+def hypercache_cluster(hypercache_options: dict[str, Any]) -> Iterator["local.ThreadCluster"]:
+    """An empty HyperCache cluster of three `nodes`, with `drop`, `delay` and `partition`."""
+    with _local().nodes(3, **_usual() | {"chaos": True} | hypercache_options) as cluster:
+        yield cluster
+
+
+def _local() -> Any:
+    for name, inner in (("cluster", "local/in_thread.py"), ("actors", "testing")):
+        origin = getattr(find_spec(name), "origin", None)
+        if origin and not (Path(origin).parent / inner).exists():
+            pytest.fail(f"{origin} hides HyperCache's package {name!r}: rename it", pytrace=False)
+    with warnings.catch_warnings():  # msgpack notices the classes of freezegun
+        warnings.filterwarnings("ignore", r"datetime\.\w+ size changed", RuntimeWarning)
+        import_module("msgpack")
+    return import_module("cluster.local")
+
+
+def _usual() -> dict[str, Any]:
+    return {"virtual_nodes": PARTITIONS, "resp": find_spec("hiredis") is not None}
