@@ -159,13 +159,16 @@ class Cache(BaseCache):
 
         If the default is callable, its result is used.
         """
-        value = self.get(key, _ABSENT, version)
+        store = self._store
+        with store.within(store.left_s):
+            value, left_s = self.get(key, _ABSENT, version), store.left_s
         if value is not _ABSENT:
             return value
         made = default() if callable(default) else default
-        if self._bearing(lambda: self.add(key, made, timeout, version), instead=True):
-            return made
-        return self.get(key, made, version)  # another caller was faster
+        with store.within(left_s):  # the time that `default` took does not count
+            if self._bearing(lambda: self.add(key, made, timeout, version), instead=True):
+                return made
+            return self.get(key, made, version)  # another caller was faster
 
     # ---------------------------------------------------------------- several
 

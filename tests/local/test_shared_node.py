@@ -9,13 +9,15 @@ import stat
 import subprocess
 import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 
 import pytest
 import redis
 
-from cluster.client import blocking, flask
-from cluster.client.adapters import location
+from cluster.client import blocking, django, flask
+from cluster.client.adapters import framework_store, location
 from cluster.core.journal.frames import PREFIX
 from cluster.errors import ConfigError, NodeFailed, Timeout, Unauthorized
 from cluster.local import directory as files
@@ -175,6 +177,39 @@ def test_a_call_does_not_wait_for_a_slow_start_and_its_delete_follows(directory)
         loaded.set()
         until(lambda: cache.get("flask_cache_session") is None)
         framework._client.close()
+
+
+def with_client(monkeypatch, directory, start, **methods):
+    """Return a shared node that runs no process, and whose client has these methods."""
+    node = shared(directory)
+    node.start = lambda: start() or SimpleNamespace(address="here", token="")
+    monkeypatch.setattr(blocking, "connect", lambda *_, **__: SimpleNamespace(**methods))
+    return node
+
+
+def test_without_a_timeout_the_first_call_waits_for_the_start(directory, monkeypatch):
+    monkeypatch.setattr(location, "TIMEOUT_S_DEFAULT", 0.001)
+    node = with_client(monkeypatch, directory, lambda: time.sleep(0.1), get=lambda *_, **__: 7)
+    assert flask.Cache(node).get("k") == 7
+
+
+def test_the_steps_of_get_or_set_share_a_timeout_and_the_default_is_free(directory, monkeypatch):
+    spent, given = [], []
+    monkeypatch.setattr(framework_store, "host", SimpleNamespace(now=lambda: sum(spent)))
+
+    def get(_key, default, timeout):
+        given.append(timeout)
+        spent.append(10)
+        return default
+
+    def add(key, *_, timeout):
+        return get(key, None, timeout)
+
+    node = with_client(monkeypatch, directory, lambda: None, get=get, add=add)
+    cache = django.Cache(node, {"OPTIONS": {"timeout": 100}})
+    assert cache.get_or_set("k", lambda: cache.get("other", "made")) == "made"
+    cache.get("k")
+    assert given == [100, 100, 90, 80, 100]
 
 
 def test_a_backport_beside_the_package_does_not_hide_the_standard_library(tmp_path, monkeypatch):

@@ -79,6 +79,7 @@ class FrameworkStore:
         self._client = client
         self._timeout_s: Final = seconds_of(timeout)
         self._begun_at: Final = ContextVar[float]("begun_at")
+        self._is_joined: Final = ContextVar("is_joined", default=False)
         self._process = 0
         """The process that has noted old values."""
         self._old: dict[str, float] = {}
@@ -102,7 +103,18 @@ class FrameworkStore:
 
     def begin_call(self) -> None:
         """Let the timeout of this thread's next steps begin."""
-        self._begun_at.set(host.now())
+        if not self._is_joined.get():
+            self._begun_at.set(host.now())
+
+    @contextmanager
+    def within(self, left_s: float) -> Iterator[None]:
+        """Give all calls of a block this time together."""
+        self._begun_at.set(host.now() + left_s - self._timeout_s)
+        before = self._is_joined.set(True)
+        try:
+            yield
+        finally:
+            self._is_joined.reset(before)
 
     @property
     def left_s(self) -> float:
@@ -245,7 +257,7 @@ class FrameworkStore:
 
     def _try_to_remove(self, key: str) -> bool:
         """Delete a key's old value; returns whether that succeeded, or can never succeed."""
-        self.begin_call()
+        self._begun_at.set(host.now())
         try:
             self._remove_old(key)
         except (*PASSING, ConfigError, NodeFailed):

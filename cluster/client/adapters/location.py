@@ -65,6 +65,9 @@ class Location:
     def begin_call(self) -> FrameworkStore:
         """Return the store. The wait for a shared node counts for the timeout of the call.
 
+        Without the option `timeout`, the first start may take its time: else a script would fail
+        whenever it is the only user, and end before the node has loaded its records.
+
         Raises:
             ConfigError: its directory or an option cannot be used.
         """
@@ -76,6 +79,9 @@ class Location:
                     threading.Thread(target=self._check, args=[self._shared], daemon=True).start()
                 except RuntimeError:  # no thread starts while the program exits
                     self._check(self._shared)
+            if self._checked_until == -inf and "timeout" not in self._options:
+                done.wait()  # `start` has a deadline
+                self._store.begin_call()
             done.wait(self._store.left_s)
         if self._mistake:
             raise ConfigError(self._mistake)
