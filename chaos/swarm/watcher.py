@@ -1,6 +1,7 @@
 """A client that watches a key of the near caches' load, through both phases of a plan."""
 
 import logging
+from contextlib import suppress
 from math import inf
 from typing import Final
 
@@ -15,6 +16,8 @@ from cluster.client import Entry
 from cluster.errors import ClusterError
 
 KEY: Final = "near1"
+STEADY_KEY: Final = "watched"
+"""Written once. For `KEY`, some expiry or unanswered delete explains nearly any absence."""
 EVERY_S: Final = 1.0
 LOOK_EVERY_S: Final = 0.25
 _QUIET: Final = logging.NullHandler()
@@ -32,10 +35,12 @@ class KeyWatcher:
 
     async def _run(self, name: str) -> None:
         with self.scope:
-            async with self._world.client(name=name, timeout_s=1.0, patience_s=inf) as client:
-                states = client.cache.watch(KEY, every=EVERY_S)
-                while True:
-                    self._shown.append(_state(await client.next_state(KEY, states)))
+            connecting = self._world.client(name=name, timeout_s=1.0, patience_s=inf)
+            async with connecting as client, trio.open_nursery() as nursery:
+                nursery.start_soon(_watch, client, KEY, self._shown)
+                with suppress(ClusterError):  # the history has the outcome
+                    await client.set(STEADY_KEY, "steady", level="QUORUM")
+                await _watch(client, STEADY_KEY, [])
 
     async def judge(self, client: Client) -> None:
         """Report a violation unless the watch soon shows what another client reads."""
@@ -50,6 +55,12 @@ class KeyWatcher:
                 world.found(found)
                 return
             await world.sleep(LOOK_EVERY_S)
+
+
+async def _watch(client: Client, key: str, shown: list[str]) -> None:
+    states = client.cache.watch(key, every=EVERY_S)
+    while True:
+        shown.append(_state(await client.next_state(key, states)))
 
 
 def _state(entry: Entry | None) -> str:

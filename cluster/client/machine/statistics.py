@@ -109,6 +109,7 @@ class Statistics:
         direct: operations that were started on the direct path: the client asked the owners itself.
         unreported_calls: slow or failed calls that no node was told about, as there were too many.
         handed_over: how often a coordinator had to continue one of these.
+        failed_watch_reads: reads of `watch` that have failed, and were repeated.
     """
 
     in_flight: int
@@ -128,6 +129,7 @@ class Statistics:
     direct: int = 0
     unreported_calls: int = 0
     handed_over: int = 0
+    failed_watch_reads: int = 0
 
 
 def of_link(link: "ClientLink") -> LinkStatistics:

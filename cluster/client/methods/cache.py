@@ -17,6 +17,7 @@ from cluster.client.machine.operation import ControlOperation, ReadOperation
 from cluster.client.machine.statistics import Statistics
 from cluster.client.methods.atomic import AtomicCache
 from cluster.client.methods.calls import one_call, single
+from cluster.client.methods.error_log import warn
 from cluster.client.methods.lease import Lease
 from cluster.client.methods.load_request import Loading
 from cluster.client.methods.loads import Loads
@@ -30,6 +31,7 @@ from cluster.client.values import (
     encode_key,
     seconds_of,
 )
+from cluster.errors import ClusterError
 
 if TYPE_CHECKING:
     from cluster.client.drivers.base import Driver
@@ -68,6 +70,7 @@ class Cache(AtomicCache):
         self, driver: "Driver", settings: "CacheSettings", near: "NearCache | None"
     ) -> None:
         super().__init__(driver, settings, near)
+        self._failed_watch_reads = 0
         new_lease = partial(self._lease, ttl_s=LOADING_TTL_S)
         self._loads = Loads(
             self,
@@ -190,9 +193,13 @@ class Cache(AtomicCache):
             await self._run(operation, "watch")
             return operation
 
+        def failed(error: ClusterError) -> None:
+            self._failed_watch_reads += 1
+            warn("watch: a read has failed, and is repeated", error)
+
         encoded = self._key(key)
         times = check_timeout(every, "every"), inf if timeout is None else check_timeout(timeout)
-        return KeyWatch(self._driver, self._near, encoded, read, self._entry_of, *times)
+        return KeyWatch(self._driver, self._near, encoded, read, self._entry_of, failed, *times)
 
     # ---------------------------------------------------------------- all keys with a prefix
 
@@ -299,4 +306,5 @@ class Cache(AtomicCache):
         """Return the client's counters and the state of every connection."""
         loads = attrs.evolve(self._loads.statistics)
         near = None if self._near is None else self._near.statistics()
-        return attrs.evolve(self._driver.statistics(), loads=loads, near=near)
+        found, failed = self._driver.statistics(), self._failed_watch_reads
+        return attrs.evolve(found, loads=loads, near=near, failed_watch_reads=failed)

@@ -15,12 +15,11 @@ from cluster.client.entry import Entry
 from cluster.client.machine.near_feed import Feed, WatchedKey
 from cluster.client.machine.operation import ReadOperation
 from cluster.client.methods.calls import cluster_time_s, single
-from cluster.client.methods.error_log import warn
 from cluster.client.methods.retry_pauses import PASSING
 from cluster.client.near.near_cache import NearCache
 from cluster.client.values import expires_at, has_value
 from cluster.core.storage import record as rec
-from cluster.errors import Timeout
+from cluster.errors import ClusterError, Timeout
 
 PAUSE_S: Final = 0.025
 """Least seconds between two reads, and how often a thread looks for invalidations."""
@@ -36,6 +35,7 @@ class KeyWatch(AsyncIterator[Entry | None]):
     _read: Callable[[float], Awaitable[ReadOperation]]
     """Reads the key, until a deadline at the latest."""
     _entry_of: Callable[[ReadOperation], Entry | None]
+    _on_failure: Callable[[ClusterError], None]
     _every_s: float
     _timeout_s: float
     _watched: WatchedKey | None = None
@@ -63,7 +63,7 @@ class KeyWatch(AsyncIterator[Entry | None]):
                 if driver.is_closed:
                     raise StopAsyncIteration from None
                 if driver.now() < deadline:
-                    warn("watch: a read has failed, and is repeated", error)
+                    self._on_failure(error)
                 self._plan(is_behind=True)
                 continue
             # An owner may tell of a write before a majority has it.

@@ -12,6 +12,7 @@ from unittest.mock import patch
 import attrs
 
 from cluster.client.machine.near_feed import Feed
+from cluster.client.methods import watching
 from cluster.client.methods.watching import KeyWatch
 from cluster.client.near.near_cache import NearCache
 from cluster.client.near.store import Asked, NearStore
@@ -68,3 +69,12 @@ def watches_that_go_back() -> AbstractContextManager[Any]:
         return next(filter(None, states)) if len(states) == 10 else states[-1]
 
     return patch.object(KeyWatch, "__anext__", step)
+
+
+def watches_that_take_failure_for_absence() -> AbstractContextManager[Any]:
+    """A watch shows None when a read has failed."""
+
+    def single(outcomes: list[Any]) -> Any:
+        return None if isinstance(outcomes[0], Exception) else outcomes[0]
+
+    return patch.object(watching, "single", single)

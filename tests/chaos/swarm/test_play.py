@@ -2,15 +2,16 @@ import attrs
 import pytest
 
 from chaos.history.result import Verdict
-from chaos.history.violation import CONVERGENCE, LIVENESS
+from chaos.history.violation import CONVERGENCE, LIVENESS, REGULAR_READS
 from chaos.simulated.world import SimulatedWorld
 from chaos.swarm.draw import draw
 from chaos.swarm.judge import judge, play_plan
 from chaos.swarm.kinds import chosen_kinds
 from chaos.swarm.plan import DEMAND_S, GRACE_S, SAFETY_S, Load, Outcast, PlanSelection, PlanStep
+from chaos.swarm.watcher import STEADY_KEY
 from chaos.swarm.work import Task, work
 from cluster.errors import Unavailable
-from tests.chaos.planted import bugs
+from tests.chaos.planted import bugs, near_bugs
 
 pytestmark = pytest.mark.swarm
 
@@ -159,3 +160,13 @@ def test_sites_misbehave_and_are_counted_and_nothing_is_broken_by_it():
     assert result.counters["site link_closes_after_frame"] > 5
     assert result.counters["requests_repeated"] > 0
     assert not result.failed
+
+
+def test_a_watch_must_not_show_a_failed_read_as_an_absent_key():
+    steps = (step(1, 2.0, "pause", "n1", for_s=4.0), step(2, 2.0, "pause", "n2", for_s=4.0))
+    loads = (Load(number=1, options={"clients": 1, "rate": 5, "near_s": 1.0}),)
+    plan = attrs.evolve(QUIET_PLAN, loads=loads, steps=steps)
+    assert not judge(play_plan(plan)).failures
+    with near_bugs.watches_that_take_failure_for_absence():
+        violations = play_plan(plan).run.violations
+    assert (REGULAR_READS, STEADY_KEY) in {(each.property, each.key) for each in violations}

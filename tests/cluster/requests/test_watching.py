@@ -82,9 +82,11 @@ async def test_without_invalidations_it_reads_again_and_waits_through_an_outage(
             await cache.set("k", 1)
             assert await shown(states, 2.1) == 1
             await cache.set("k", 2)
+            assert cache.statistics().failed_watch_reads == 0
             faults = cluster.network.faults.partition("c", [cluster["n1"].host])
             with pytest.raises(Timeout, match="no new state"):
                 await shown(states, 5.01)
+            assert cache.statistics().failed_watch_reads > 0
             for fault in faults:
                 fault.stop()
             assert await shown(states, 5) == 2
