@@ -114,10 +114,14 @@ def write_private(path: Path, text: str) -> int:
     beside = path.with_name(f".{path.name}.new")
     beside.unlink(missing_ok=True)
     descriptor = os.open(beside, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
-    os.lockf(descriptor, os.F_TLOCK, 0)  # unlike `flock`, others can test it without taking it
-    with open(descriptor, "w", encoding="utf-8", closefd=False) as file:
-        file.write(text)
-    beside.replace(path)
+    try:
+        os.lockf(descriptor, os.F_TLOCK, 0)  # unlike `flock`, others can test it without taking it
+        with open(descriptor, "w", encoding="utf-8", closefd=False) as file:
+            file.write(text)
+        beside.replace(path)
+    except OSError:  # on a full disk, the keeper tries again and again
+        os.close(descriptor)
+        raise
     return descriptor
 
 

@@ -11,6 +11,7 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -72,6 +73,14 @@ def test_the_files_of_a_release_with_other_rules_are_refused(directory):
     directory.mkdir(0o700)
     (directory / files.ADDRESS).write_text(json.dumps({"layout": 2, "release": "9.0"}))
     assert "belongs to release 9.0" in refusal(ConfigError, shared(directory))
+
+
+def test_a_file_that_cannot_be_written_does_not_stay_open(directory):
+    (directory / "taken").mkdir(parents=True)
+    with pytest.raises(IsADirectoryError):
+        files.write_private(directory / "taken", "text")
+    descriptors = [int(each.name) for each in Path("/dev/fd").iterdir()]
+    assert not any(files.is_at(each, directory / ".taken.new") for each in descriptors)
 
 
 def test_only_the_last_block_of_one_object_closes_it(directory, monkeypatch):
