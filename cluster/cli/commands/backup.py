@@ -145,7 +145,15 @@ async def _export(shell: Shell, arguments: argparse.Namespace) -> int:
         return _lacks(shell, lacking_databases(place.incomplete), "exported")
     if arguments.resume and kind != BINARY:
         raise ConfigError(f"export: --resume needs --format {BINARY}; begin a {kind} file again")
-    with _written(_new_file(arguments.file, replace=arguments.force)) as (file, partly):
+    path = _new_file(arguments.file, replace=arguments.force)
+
+    def target() -> Path:
+        if not (place.incomplete and path.exists()):
+            return path
+        shell.output.remark(f"{path} may have the lost keys, and stays; see {path}.incomplete")
+        return Path(f"{path}.incomplete")
+
+    with _written(path, target) as (file, partly):
         place = _place(file, arguments) if arguments.resume else Place()
         file.truncate(place.end)
         file.seek(place.end)
@@ -162,14 +170,14 @@ async def _export(shell: Shell, arguments: argparse.Namespace) -> int:
 
 
 @contextmanager
-def _written(path: Path) -> Iterator[tuple[IO[bytes], Path]]:
-    """Give a partial file and its path; after the block, it is on the disk under its true name."""
+def _written(path: Path, target: Callable[[], Path]) -> Iterator[tuple[IO[bytes], Path]]:
+    """Give a partial file and its path; after the block, it is on the disk as `target()`."""
     partly = path.with_name(path.name + PARTIAL)
     try:
         with _locked(partly) as file:
             yield file, partly
             sync_file(file.fileno())
-            partly.replace(path)
+            partly.replace(target())
     except OSError as error:
         raise Unavailable(f"{partly} cannot be written: {error.strerror}") from error
     try:
@@ -393,7 +401,7 @@ async def _restore(shell: Shell, arguments: argparse.Namespace) -> int:
     if name is None:
         counts = await _add_missing(shell, found)
     else:
-        with _written(Path(name)) as (file, _):
+        with _written(Path(name), lambda: Path(name)) as (file, _):
             file.truncate()
             writer = ExportWriter(partial(write, file), format_of(name))
             counts = found.export(writer, wall_ms)

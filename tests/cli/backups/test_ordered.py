@@ -296,7 +296,7 @@ async def test_no_file_writes_a_page_or_a_register():
 
 @pytest.mark.slow
 @virtual()
-async def test_status_doctor_and_info_count_keys_and_name_lost_pages():
+async def test_status_doctor_and_info_count_keys_and_name_lost_pages(tmp_path):
     async with with_queue(3, resp="0.0.0.0:6379") as cluster:
         await call(cluster, ["set", "a", 1, "ex", 1000])
         await call(cluster, ["set", "a", 1], database=17)
@@ -326,3 +326,8 @@ async def test_status_doctor_and_info_count_keys_and_name_lost_pages():
             ran = await run(cluster, "import", "-", "--prefix", "redis-db17:", stdin=ran.out)
             assert (ran.code, ran.out) == (1, b"1 written\n")
             assert "ordered database 16 could not be read whole" in ran.err
+        (backup := tmp_path / "nightly.hc").write_text("the last whole one")
+        ran = await run(cluster, "export", "--force", str(backup))
+        assert (ran.code, backup.read_text()) == (1, "the last whole one")
+        ran = await run(cluster, "import", f"{backup}.incomplete", "--prefix", "redis-db17:")
+        assert ran.out == b"1 written\n"
