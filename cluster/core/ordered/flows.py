@@ -32,7 +32,8 @@ LATE_S: Final = 1.0
 WAIT_MIN_S: Final = 0.001
 """Shorter waits are not traced."""
 PAUSE_S: Final = 0.0005
-"""The time that the rest of the node gets between two slices of long work."""
+PAUSE_SHARE: Final = 0.25
+"""After a slice of long work, other work gets that time, and this share of the slice's."""
 
 
 @attrs.frozen
@@ -291,7 +292,7 @@ class Flows:
 
     def pause(self) -> Flow[None]:
         """Let the node do other work."""
-        return self.sleep(self.busy_s + PAUSE_S)
+        return self.sleep(self.busy_s * (1 + PAUSE_SHARE) + PAUSE_S)
 
     def sleep(self, seconds: float) -> Flow[None]:
         """Wait, whatever happens."""
