@@ -319,7 +319,6 @@ class RedisActor(Behaviour[Any]):
                 client,
                 pipeline,
                 lambda: nursery.start_soon(self._pass_on, client, connection, stream),
-                pipeline.is_open,
             )
             connection.call.session = self._port.session_of(stream.remote)
             RUNNING.set(connection.call)

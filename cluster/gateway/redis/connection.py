@@ -47,7 +47,7 @@ from cluster.gateway.redis.handlers import HANDLERS, TEXT_CHARS_MAX, Services, w
 from cluster.gateway.redis.keyspace import prefix_of
 from cluster.gateway.redis.ordered import OrderedCommands
 from cluster.gateway.redis.parsing import Parsed, RequestParser, TooLarge, bytes_max, exceeds
-from cluster.gateway.redis.port import SendingStream
+from cluster.gateway.redis.pipelines import PipelineStream
 from cluster.gateway.redis.publisher import NO_MAJORITY
 from cluster.gateway.redis.records.store import problem_of
 from cluster.gateway.redis.transactions.commands import (
@@ -91,7 +91,6 @@ class RespConnection:
         client: its protocol, database and identity.
         stream: takes the answers.
         start: runs `pass_on`; called when the client listens to its first channel.
-        is_open: returns whether the client has not closed the connection.
 
     Attributes:
         reader: how its batches read.
@@ -104,9 +103,8 @@ class RespConnection:
         services: Services,
         transactions: Transactions,
         client: RespClient,
-        stream: SendingStream,
+        stream: PipelineStream,
         start: Callable[[], object],
-        is_open: Callable[[], bool],
     ) -> None:
         self._services: Final = services
         self._client: Final = client
@@ -114,6 +112,10 @@ class RespConnection:
         self._start: Callable[[], object] | None = start
         self._out: list[bytes] = []
         self._out_bytes = 0
+        self._is_followed = False
+        """Whether more had arrived when the last answers were sent: the pipeline goes on."""
+        self._is_unconfirmed = False
+        """Whether answers to `SUBSCRIBING` wait among the messages."""
         self._log: Final = services.reports.log
         self.call: Final = RunningCall(client)
         self.parser: Final = RequestParser(services.value_max, services.request_max)
@@ -121,7 +123,9 @@ class RespConnection:
         self._batch = self._new_batch()
         self._messages: list[Sequence[bytes]] = []
         """Those of a run of PUBLISH; they come before the commands of the batch."""
-        self.ordered: Final = OrderedCommands(services.ordered, self.call, is_open, self._refusal)
+        self.ordered: Final = OrderedCommands(
+            services.ordered, self.call, stream.is_open, self._refusal
+        )
         self._transaction: Final = TransactionCommands(
             services, transactions, client, self.ordered, self._refusal, self._handle
         )
@@ -173,8 +177,9 @@ class RespConnection:
             await self.take(requests)
         await self._flush(answers_follow=False)
         self.reader.begun = None
-        self.ordered.end_pipeline()
         await self._send_out()
+        if not (self.parser.unfinished_bytes or (self._is_followed and self._stream.held_bytes)):
+            self.ordered.end_pipeline()
         has_failed = self.call.outcome in ("timeout", "unavailable")
         self._log.end(self.call)
         if has_failed and await self._services.reports.is_master_no_longer():
@@ -335,10 +340,12 @@ class RespConnection:
             answers_follow or self._messages or self.ordered.waiting or len(self._batch)
         ):
             self._say_messages()  # the answers to SUBSCRIBE are among them
+            if self._is_unconfirmed:  # the client would take the next answers for those
+                raise trio.BrokenResourceError("answers were dropped with its messages")
         if self._messages:
             messages, self._messages = self._messages, []
-            for each in await self._services.publisher.publish_all(messages):
-                self._say(problem_of(each) if isinstance(each, ClusterError) else each)
+            for each in await self.ordered.publish(messages):
+                self._say(each)
         while self.ordered.waiting:
             await self._tell_written(await self.ordered.run_waiting())
         if len(self._batch):
@@ -448,6 +455,7 @@ class RespConnection:
             if _ERROR in out:
                 self.call.note_errors(self._out)
             self._out, self._out_bytes = [], 0
+            self._is_followed = self.ordered.is_selected and self._stream.has_more()
             await self.send(out)
             if len(out) >= SENT_AT_BYTES:  # copying it has taken a while
                 await trio.lowlevel.checkpoint()
@@ -477,6 +485,7 @@ class RespConnection:
     def _say_messages(self) -> None:
         """Add the messages that wait to the output, behind the answers that were made before."""
         if self._may_listen() and (data := self._listener.take()):
+            self._is_unconfirmed = False
             self._out.append(data)
             self._out_bytes += len(data)
 
@@ -516,17 +525,21 @@ class RespConnection:
         if not leaves:
             await self._services.publisher.prepare_to_listen()
         if not names:
-            listener.tell(word, None, len(listener))
+            self._confirm(word, None)
         try:
             for number, name in enumerate(names, 1):
                 self._listen(name, is_pattern=is_pattern, leaves=leaves)
-                listener.tell(word, name, len(listener))
+                self._confirm(word, name)
                 if not number % HANDLED_AT_ONCE:
                     await trio.lowlevel.checkpoint()
         except CommandError as error:
             self._say_messages()
             return error.problem
         return SAID
+
+    def _confirm(self, word: bytes, name: bytes | None) -> None:
+        self._is_unconfirmed = True
+        self._listener.tell(word, name, len(self._listener))
 
     def _listen(self, name: bytes, *, is_pattern: bool, leaves: bool) -> None:
         services, listener, before = self._services, self._listener, len(self._listener)

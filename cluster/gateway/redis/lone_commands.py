@@ -329,7 +329,7 @@ class LoneCommands:
         parsed, ordered = served.parsed, served.ordered
         if self._served.get(served.stream) is not served or parsed is None or ordered is None:
             return  # its task was cancelled
-        if not (answers := ordered.end_lone(call)):
+        if not (answers := ordered.end_lone(call, is_followed=served.pipeline.has_more())):
             self._give_back(served, Leftover(parsed))
             return
         self._services.reports.commands += len(parsed.commands)

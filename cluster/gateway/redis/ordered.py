@@ -50,7 +50,7 @@ from cluster.errors import ClusterError, Draining, Overloaded, Timeout, Unavaila
 from cluster.gateway.redis.batches import LARGE_BYTES
 from cluster.gateway.redis.command_log import RunningCall, add_steps
 from cluster.gateway.redis.keyspace import prefix_of
-from cluster.gateway.redis.publisher import Publisher
+from cluster.gateway.redis.publisher import Pairs, Publisher
 from cluster.gateway.redis.records.store import problem_of
 from cluster.gateway.redis.scripts import Scripts
 from cluster.services.asking import ask
@@ -77,6 +77,7 @@ FLUSH_OTHERS: Final = "flush others"
 """The name of the handler for the rest of FLUSHALL, once the client's own database is flushed."""
 SEND_AGAIN: Final = "LOADING "
 """Begins the errors after which redis-py connects again. Other errors end workers."""
+_AFTER_FAILURE: Final = Problem(f"{SEND_AGAIN}an earlier command has failed: nothing was done")
 _REPEATABLE: Final = frozenset(b"del expire hdel hset sadd srem xack zadd zrem".split())
 _MESSAGES_LOST: Final = "ERR it was executed, but messages may be lost"
 _RESTARTED: Final = "the actor `ordered` has restarted: it may or may not have taken effect"
@@ -260,7 +261,7 @@ class OrderedCommands:
             self._popped = None
 
     def end_pipeline(self) -> None:
-        """Note that all commands that have arrived together are answered."""
+        """Note that all commands that have arrived are answered."""
         self._has_written = self._is_sent_again = False
 
     def close(self) -> None:
@@ -293,7 +294,7 @@ class OrderedCommands:
         """
         access, call, self.begun = self._access, self.begun, None
         if self._is_sent_again:
-            raise CommandError(f"{SEND_AGAIN}an earlier command has failed: nothing was done")
+            raise CommandError(_AFTER_FAILURE)
         if call is None:
             try:
                 call, is_done = access.begin(make(*arguments, **more)), trio.Event()
@@ -379,12 +380,12 @@ class OrderedCommands:
         slot = request.database, own.protocol, own.key_prefixes, own.ticket, command.is_write
         return self._access.begin(request, slot)
 
-    def end_lone(self, call: OrderedCall) -> list[bytes]:
+    def end_lone(self, call: OrderedCall, *, is_followed: bool) -> list[bytes]:
         """The answers to such a call; none if it is left to the connection as `begun`."""
         outcome = call.outcome
         is_done = isinstance(outcome, TransactionOutcome) and outcome.ending in _SUCCEEDED
         answers = [*outcome.answers] if is_done else []  # type: ignore[union-attr]
-        if not 0 < sum(map(len, answers)) < LARGE_BYTES:
+        if is_followed or not 0 < sum(map(len, answers)) < LARGE_BYTES:
             self.begun = call
             return []
         self._running.steps += self._note(call)
@@ -400,6 +401,14 @@ class OrderedCommands:
         self._waiting_bytes += sum(map(len, words))
         is_large = self._waiting_bytes >= PIPELINE_BYTES_MAX
         return is_large or len(self.waiting) >= PIPELINE_COMMANDS_MAX
+
+    async def publish(self, messages: Pairs) -> list[Answer]:
+        """Answer a run of PUBLISH, in any database. Like a write, it must not be repeated."""
+        if self._is_sent_again:
+            return [_AFTER_FAILURE] * len(messages)
+        self._has_written = True
+        counts = await self._access.publisher.publish_all(messages)
+        return [problem_of(each) if isinstance(each, ClusterError) else each for each in counts]
 
     async def run_waiting(self) -> list[bytes]:
         """Execute the first commands that wait; returns their answers, which may be none yet."""
@@ -552,12 +561,18 @@ def _joined(requests: Sequence[RunTransaction]) -> RunTransaction:
 
 
 def _may_be_repeated(transaction: Transaction, error: ClusterError) -> bool:
-    """Whether nothing was done, or it is a pop, or a second execution would store the same."""
+    """Whether nothing was done, or it is a pop, or a second execution would store the same.
+
+    A write that goes with a read would not: redis-py runs the function around a WATCH again, which
+    then sees its own write, and a second LRANGE before a DEL finds nothing.
+    """
     if not isinstance(error, Timeout):
         return isinstance(error, Unavailable | Overloaded)
-    return transaction.kind is TransactionKind.POP or all(
+    if transaction.kind is TransactionKind.POP or not transaction.may_write:
+        return True
+    return not transaction.watched and all(
         kind_of(command.word, words, 3) is REPLACE
         or (command.word in _REPEATABLE and b"incr" not in map(bytes.lower, words[2:6]))
         for words in transaction.commands
-        if (command := command_of(words)) and command.is_write
+        if (command := command_of(words))
     )

@@ -164,6 +164,12 @@ class PipelineStream:
             self._error = error
         return self._error is None and self._ahead is not None and not self._ahead[1].is_set()
 
+    def has_more(self) -> bool:
+        """Whether bytes have arrived that nobody has taken yet."""
+        if not (self._chunks or self._is_receiving):
+            self.is_open()  # it takes them from the socket
+        return bool(self._chunks)
+
     @property
     def is_idle(self) -> bool:
         """Whether nothing is received ahead, so that another task may read the stream."""

@@ -20,8 +20,8 @@ UNTAKEN_S: Final = 60.0
 """A connection ends if the client accepts no bytes of its answers for this long."""
 
 
-class SendingStream(Protocol):
-    """The sending half of a connection; see `TcpStream`."""
+class RespStream(Protocol):
+    """The connection of one client; see `TcpStream`."""
 
     @property
     def has_unsent(self) -> bool: ...  # noqa: D102
@@ -29,10 +29,6 @@ class SendingStream(Protocol):
     def send_now(self, data: bytes, /) -> bool: ...  # noqa: D102
 
     async def send_all(self, data: bytes, /) -> None: ...  # noqa: D102
-
-
-class RespStream(SendingStream, Protocol):
-    """The connection of one client; see `TcpStream`."""
 
     @property
     def remote(self) -> str: ...  # noqa: D102
