@@ -194,7 +194,7 @@ async def test_an_element_comes_back_if_its_node_dies_before_its_client_goes_on(
 
 @virtual()
 async def test_a_client_that_goes_on_keeps_its_element_though_another_transaction_has_failed():
-    async with ordered(1, resp_redeliver="all") as (_, connect):
+    async with ordered(1, resp_redeliver="all", ordered_bytes_max=16 << 20) as (_, connect):
         worker, other = await connect("n1"), await connect("n1")
         await ask(other, "SET", "large", "x" * 1_000_000)
         assert await say(worker, "RPUSH q a", "BLPOP q 1") == ["q", "a"]
