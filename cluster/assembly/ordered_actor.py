@@ -33,10 +33,11 @@ def lua_refusals(wiring: Wiring) -> Callable[[], None]:
     refused = wiring.registry.counter(
         "hypercache_dist_scripts_without_lua_total", "Scripts refused for lack of the extra `lua`."
     ).labels()
+    log = wiring.node.log
 
     def note() -> None:
         refused.value += 1
-        wiring.node.log("error", "a script was refused: it needs the extra `lua`: pip install lupa")
+        log("error", "a script was refused: it needs the extra `lua`: pip install lupa")
 
     return note
 

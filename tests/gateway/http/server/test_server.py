@@ -674,7 +674,8 @@ async def test_others_have_their_turn_between_the_requests_of_one_connection():
             await stream.send_all(client.data_to_send())
             await served.wait_for(lambda: len(turns) == 100)
         nursery.cancel_scope.cancel()
-    assert len(set(turns)) >= 100 / goaway.FRAMES_AT_ONCE
+    # trio shuffles its tasks: the other may be first in one pass, and last in the next.
+    assert max(map(turns.count, turns)) <= 2 * goaway.FRAMES_AT_ONCE
 
 
 async def test_a_head_of_countless_fields_by_http_2_ends_the_connection():

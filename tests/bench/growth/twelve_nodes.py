@@ -1,6 +1,6 @@
 """Compares writes from asyncio with 12 nodes and with 3, for keys that exist and for new ones.
 
-    python tests/measure/twelve_nodes.py [slices]
+    python tests/bench/growth/twelve_nodes.py [slices]
 
 prints CPU time of all nodes and their received frames for a key: medians of alternating slices.
 """
