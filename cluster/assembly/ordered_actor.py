@@ -33,7 +33,7 @@ def lua_refusals(wiring: Wiring) -> Callable[[], None]:
     refused = wiring.registry.counter(
         "hypercache_dist_scripts_without_lua_total", "Scripts refused for lack of the extra `lua`."
     ).labels()
-    log = wiring.node.log
+    log = wiring.say
 
     def note() -> None:
         refused.value += 1
