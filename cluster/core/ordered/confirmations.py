@@ -39,6 +39,8 @@ class PopConfirmations:
         self._tags: Final[dict[int, int]] = {}
         """Of the pops that their connections may still confirm; see `tasks`."""
         self._confirmed: list[int] = []
+        self._late: list[int] = []
+        """Pops whose commit has used up much of their time. They are renewed at once."""
         self._due_at = inf
 
     @property
@@ -46,12 +48,15 @@ class PopConfirmations:
         """When a batch has to leave for them."""
         return self._due_at if self._delivered or self._confirmed else inf
 
-    def delivered(self, ticket: int, tag: int, *, is_unrecorded: bool) -> None:
+    def delivered(self, ticket: int, tag: int, asked_at: float, *, is_unrecorded: bool) -> None:
         """Note that the element of a pop is sent to its client."""
         now, self._tags[ticket] = self._flows.now, tag
         record_until = now + RECORD_S if tag and not is_unrecorded else now
         self._delivered[ticket] = _DeliveredPop(tag, now + CONFIRM_S, record_until, is_unrecorded)
         self._due_at = min(self._due_at, now + CONFIRM_S)
+        if now >= asked_at + CONFIRM_S:
+            self._late.append(ticket)
+            self._due_at = now
 
     def claim(self, tag: int) -> int:
         """Let only the success of a record confirm its pop. Returns that ticket; 0: unknown."""
@@ -98,7 +103,7 @@ class PopConfirmations:
     def take(self) -> tuple[list[int], list[int], list[int]]:
         """Return tickets for a batch: confirmed by clients, by time, and those that need more."""
         now, delivered = self._flows.now, self._delivered
-        aged, renewed = list[int](), list[int]()
+        aged, renewed = list[int](), [each for each in self._late if each in delivered]
         for ticket in [*takewhile(lambda each: delivered[each].due_at <= now, delivered)]:
             pop = delivered.pop(ticket)
             if not pop.is_closed and (self._is_wary(pop) or now < pop.record_until):
@@ -107,7 +112,7 @@ class PopConfirmations:
             elif not self._is_wary(pop):
                 aged.append(ticket)
         self._due_at = next((pop.due_at for pop in delivered.values()), inf)
-        confirmed, self._confirmed = self._confirmed, []
+        confirmed, self._confirmed, self._late = self._confirmed, [], []
         return confirmed, aged, renewed
 
     def repeat(self, confirmed: list[int]) -> None:

@@ -57,6 +57,8 @@ _CLASSES: Final[Mapping[int, Any]] = {tag: each for each, tag in _TAGS.items()}
 _IGNORED: Final = packed_numbers((_WAKE,))
 _NUMBERED_BYTES: Final = 16
 """Tag and number of a batch, which the contexts of its spans follow."""
+_ALONE: Final = packed_numbers((1,))
+"""Follows these if the batch `is_alone`."""
 
 
 def batch_of(part: OrderedPart) -> int:
@@ -79,6 +81,7 @@ def parts_of(database: int, message: OrderedMessage) -> list[OrderedPart]:
 def _items_of(message: OrderedMessage) -> list[bytes]:
     if isinstance(message, TransactionBatch):
         first = packed_numbers((_BATCH, message.number)) + b"".join(message.traces)
+        first += _ALONE if message.is_alone else b""
         tickets = map(packed_numbers, (message.left, message.confirmed, message.renewed))
         return [first, *tickets, *map(_written_transaction, message.transactions)]
     if isinstance(message, BatchCommitted):
@@ -100,7 +103,9 @@ def _message_in(items: list[bytes], *, is_relayed: bool = False) -> OrderedMessa
         transactions = [*map(_transaction_in, items[3:])]
         ends = range(_NUMBERED_BYTES + CONTEXT_BYTES, len(first) + 1, CONTEXT_BYTES)
         traces = tuple([first[end - CONTEXT_BYTES : end] for end in ends])
-        return TransactionBatch(numbers[0], transactions, left, confirmed, renewed, traces)
+        batch = TransactionBatch(numbers[0], transactions, left, confirmed, renewed, traces)
+        batch.is_alone = first[_NUMBERED_BYTES + len(traces) * CONTEXT_BYTES :] == _ALONE
+        return batch
     if tag == _COMMITTED:
         return BatchCommitted(numbers[0], [*map(outcome_in, items)], numbers[1])
     if tag == _RELAYED and not is_relayed:

@@ -225,14 +225,15 @@ class DatabaseSender:
         elif pending.confirms and outcome.ending is Ending.DONE:
             self.confirmations.confirm(pending.confirms)
         elif transaction.redelivers_tasks and outcome.answers and pending.is_there():
-            self._note_pop(transaction, outcome)
+            self._note_pop(transaction, outcome, pending.queued_at)
         pending.end(outcome)
 
-    def _note_pop(self, pop: Transaction, outcome: TransactionOutcome) -> None:
+    def _note_pop(self, pop: Transaction, outcome: TransactionOutcome, asked_at: float) -> None:
         push = redelivery.undoing(pop.commands[0], outcome.answers[0])
         if outcome.ending is Ending.HELD:
-            tag = tasks.tag_of(push)
-            self.confirmations.delivered(pop.ticket, tag, is_unrecorded=outcome.is_unrecorded)
+            self.confirmations.delivered(
+                pop.ticket, tasks.tag_of(push), asked_at, is_unrecorded=outcome.is_unrecorded
+            )
         elif push and pop.kind in POPS and len(push[-1]) > 1:  # locks signal by a single byte
             self._flows.counts.unprotected_pops += 1
 
@@ -427,22 +428,22 @@ class DatabaseSender:
 
     def _send_batch(self) -> Flow[None]:
         flows, (sent, size_bytes) = self._flows, self._take_from_queue()
+        is_alone = self._answer is not None and self._answer.last == self._number
         # The clock only makes it unlikely that a number is too low for the leader.
         by_clock = flows.wall_ms << _COUNTER_BITS | flows.rng.getrandbits(_COUNTER_BITS - 1)
         self._number, self._answer = max(self._number + 1, by_clock), None
         transactions = [each.transaction for each in sent]
         confirmed, aged, renewed = self.confirmations.take()
         batch = TransactionBatch(self._number, transactions, self._left, confirmed + aged, renewed)
-        self._left, self._must_send = [], False
+        self._left, self._must_send, batch.is_alone = [], False, is_alone
         self._sent.extend(sent)
         batch.traces = tuple([each.trace for each in sent if each.trace])
         self._chains, self._awaited = [x.chain for x in sent if x.chain], "the commit before"
         answer = yield from self._exchange(batch, size_bytes / RESEND_BYTES_S)
         if answer is None or len(answer.outcomes) != len(sent):
-            # Ticket 0 is a change. Once the next batch is committed, this one can never be.
-            self.confirmations.repeat([*confirmed, 0] if sent and 0 not in confirmed else confirmed)
+            self.confirmations.repeat(confirmed)
             self._give_up(self._sent, Ending.UNKNOWN, inf)
-            self._must_send |= bool(sent)
+            self._must_send |= bool(sent)  # once the next batch is committed, this one cannot be
             self.check_soon()
             return
         self._pauses.reset()

@@ -147,6 +147,8 @@ class TransactionBatch:
         confirmed: the tickets of pops whose clients have their elements.
         renewed: those of pops of which that is not known yet.
         traces: the contexts of the spans of its transactions, as far as they have any.
+        is_alone: whether no earlier batch of the node can still take effect. Otherwise this one is
+            committed even if it only reads, which sees to that. 0.2.0 never says so.
     """
 
     number: int
@@ -155,6 +157,7 @@ class TransactionBatch:
     confirmed: Sequence[int] = ()
     renewed: Sequence[int] = ()
     traces: Sequence[bytes] = ()
+    is_alone: bool = False
 
 
 @attrs.define

@@ -7,6 +7,7 @@ appends to a log and sets a key to its length, so the final log gives the one tr
 
 import random
 from itertools import count
+from math import inf
 
 import pytest
 
@@ -23,11 +24,12 @@ from cluster.core.ordered.tree import MissingPagesError, PageCache
 from cluster.core.paxos.atomic import Act, AtomicStep, execute_steps
 from cluster.core.redis.answers import decoded
 from cluster.core.storage import record as rec
+from cluster.services.ordered.turns import in_turns
 
 NODES = ("n1", "n2", "n3")
 LIMITS = OrderedLimits(
     value_max=2000, timeout_s=1.0, page_bytes=150, checkpoint_bytes=200, tail_bytes_max=600,
-    cache_bytes=30_000, sweep_s=3.0, hand_over_commits=3,
+    cache_bytes=30_000, sweep_s=3.0, hand_over_commits=3, slice_steps=3,
 )  # fmt: skip
 WALL_MS = 1_700_000_000_000
 
@@ -42,9 +44,12 @@ class World:
             self.restart(name)
 
     def restart(self, name):
+        if name in self.nodes:
+            self.nodes[name].flows.close()
         rng = random.Random(self.rng.random())
         self.nodes[name] = OrderedDatabases(Flows(name, LIMITS, rng, None, NODES, self.counts))
         self.nodes[name].flows.owners_of = lambda _: self.rng.sample(NODES, 2)
+        self.nodes[name].flows.in_turns = in_turns
 
     def later(self, function, *arguments):
         is_late = self.is_hostile and self.rng.random() < 0.02
@@ -121,7 +126,7 @@ class World:
             event[2](*event[3])
 
     def submit(self, name, *commands):
-        entry, node = {"commands": commands, "began": self.now}, self.nodes[name]
+        entry, node = {"commands": commands, "began": self.now, "node": name}, self.nodes[name]
         self.history.append(entry)
 
         def end(outcome):
@@ -177,6 +182,8 @@ def check(world, log):
         assert value == states[length - is_write].get(each["commands"][1][1])
         earlier = [other["answers"][0] for other in done if other["ended"] < each["began"]]
         assert length - is_write >= max(earlier, default=0)
+        later = [writes[token] for token in log[length:] if writes[token]["node"] == each["node"]]
+        assert all(x.get("ended", inf) >= each["began"] for x in later), "a write came after a look"
     return len(done)
 
 
@@ -206,7 +213,7 @@ def play(seed):
 def test_transactions_have_one_order_and_no_page_stays_unused():
     results = [play(seed) for seed in range(8)]
     assert sum(done for done, _ in results) > 8 * 60
-    for name in ("repeats", "takeovers", "pages_loaded", "pages_removed"):
+    for name in ("repeats", "takeovers", "pages_loaded", "pages_removed", "slices"):
         assert sum(getattr(counts, name) for _, counts in results) > 12, name
 
 

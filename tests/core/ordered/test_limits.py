@@ -9,7 +9,7 @@ from tests.core.ordered import test_hostile_store as hostile
 
 
 def world_with(monkeypatch, **limits):
-    monkeypatch.setattr(hostile, "LIMITS", attrs.evolve(hostile.LIMITS, **limits))
+    monkeypatch.setattr(hostile, "LIMITS", attrs.evolve(hostile.LIMITS, slice_steps=1000, **limits))
     world = hostile.World(1)
     world.is_hostile = False
     return world

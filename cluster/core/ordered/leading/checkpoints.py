@@ -143,7 +143,6 @@ class Checkpoints(LoadedTree):
                 yield inf
             else:
                 yield from self._checkpoint()
-                self.trim()
 
     def run(self, tail_bytes: int) -> Flow[None]:
         """Make a checkpoint whenever the tail has so many bytes, or is old."""
@@ -195,6 +194,7 @@ class Checkpoints(LoadedTree):
             unpublished, self._writing = self._writing, ()
             self._forget(unpublished)
             self._space.add_pages(unpublished)
+            self.trim()
 
     def _page_bytes(self, key: bytes) -> int:
         return self._flows.limits.page_bytes * (MEMBER_PAGES if key.startswith(MEMBER) else 1)

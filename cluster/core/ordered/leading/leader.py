@@ -3,7 +3,7 @@
 It executes all batches that wait, replaces the register if nobody else has written it since, and
 only then answers. If they have changed nothing, it reads the register instead, and checks that
 nobody else has written it. So all that a client learns comes from an unbroken chain of commits, and
-it does no harm if several nodes believe that they lead.
+it does no harm if several nodes believe that they lead. See also `TransactionBatch.is_alone`.
 
 The number of each node's last batch is committed with it, and so are the answers of its writes. So
 any later leader answers that batch again without executing it again.
@@ -240,7 +240,7 @@ class _Term:
         self.damage = ""
         self._suspicion = ""
         """A page was missing. It is lost if the next commit shows that this node still leads."""
-        self._clears = 0
+        self._clears, self._must_commit = 0, False
         space.begin()
         tail_bytes = min(flows.limits.checkpoint_bytes, self._tail_bytes_max() // 2)
         self._checkpoints: Final = flows.start(self._tree.run(tail_bytes))
@@ -279,6 +279,7 @@ class _Term:
             return (yield from self._repeat(node, batch))
         if batch.number <= self.last_of(node):
             return [_ANSWERS_GONE] * len(batch.transactions)
+        self._must_commit |= not batch.is_alone
         room_bytes = self._flows.limits.value_max - _HEAD_BYTES
         for forgotten in self._head.note(node, batch.number, room_bytes):
             self._rows.delete(_ANSWERS + forgotten.encode())
@@ -317,8 +318,8 @@ class _Term:
             stored = dict(enumerate(items)) if int.from_bytes(number) == batch.number else {}
         reads = [each for each, write in zip(batch.transactions, writes, strict=True) if not write]
         read = iter((yield from self._run_all(node, reads)))
-        return [
-            (outcome_in(stored[at]) if stored else _ANSWERS_GONE) if write else next(read)
+        return [  # a leader stores no answer to a command that it does not know
+            (outcome_in(stored[at]) if stored.get(at) else _ANSWERS_GONE) if write else next(read)
             for at, write in enumerate(writes)
         ]
 
@@ -374,10 +375,10 @@ class _Term:
         suspicion, self._suspicion = self._suspicion or self._tree.damage, ""
         kept, began_ms = self._tree.kept, flows.wall_ms
         is_new = head.root != self._rows.root or head.keep_until_ms < kept.until_ms
-        if has_changed or is_new or kept.due_at <= flows.now:
+        if has_changed or is_new or self._must_commit or kept.due_at <= flows.now:
             unused += self._tree.take_replaced()
             head.root, head.tail = self._rows.root, self._rows.tail()
-            head.keep_until_ms = kept.until_ms
+            head.keep_until_ms, self._must_commit = kept.until_ms, False
             self._stamp = yield from self._store.commit(self._stamp, head)
             flows.counts.commits += 1
         elif has_answers or unused or suspicion:

@@ -1,0 +1,118 @@
+"""Batches that arrive late, come again, or share a commit with a long transaction."""
+
+import attrs
+import pytest
+
+from cluster.core.ordered import flows, transactions
+from cluster.core.ordered.leading.checkpoints import CACHES_MAX
+from cluster.core.ordered.parts import parts_of
+from cluster.core.ordered.sender import PendingTransaction
+from cluster.core.ordered.transactions import Ending, Transaction, TransactionBatch, TransactionKind
+from cluster.core.ordered.tree import PageCache
+from tests.core.ordered import test_hostile_store as hostile
+
+GET, INCR = [b"get", b"n"], [b"incr", b"n"]
+
+
+def calm():
+    """A world in which n1 leads, and nothing fails by itself."""
+    world = hostile.World(0)
+    world.is_hostile = False
+    for name, node in world.nodes.items():
+        node.flows.owners_of = lambda _: ()
+        answers_to(world, name, GET)
+    return world
+
+
+def answers_to(world, name, *commands):
+    entry = world.submit(name, *commands)
+    world.run_for(0.5)
+    return entry["answers"]
+
+
+def send_as_0_2_0(world, leader, number, *commands):
+    (part,) = parts_of(16, TransactionBatch(1 << 62 | number, [Transaction([x]) for x in commands]))
+    world.deliver("n2", leader, part)
+    world.run_for(0.5)
+
+
+def let_n3_lead(world):
+    world.at(world.nodes["n3"], lambda: world.nodes["n3"].sender(16).lead_instead("n1"))
+    world.run_for(0.5)
+    assert world.counts.takeovers == 2
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_write_that_its_node_has_read_as_absent_stays_so(monkeypatch, restarts):
+    world, held = calm(), []
+    with monkeypatch.context() as patched:
+        patched.setattr(world, "deliver", lambda *message: held.append(message[2]))
+        world.submit("n2", INCR)
+        world.run_for(0.1)
+    if restarts:
+        world.restart("n2")
+    else:
+        world.still_until["n2"] = world.now + 5
+        world.run_for(5)
+    assert answers_to(world, "n2", GET) == [None]
+    let_n3_lead(world)
+    world.deliver("n2", "n3", *held)
+    assert answers_to(world, "n3", GET) == [None]
+
+
+def test_the_same_holds_for_a_node_of_0_2_0():
+    world = calm()
+    send_as_0_2_0(world, "n1", 2, GET)
+    let_n3_lead(world)
+    send_as_0_2_0(world, "n3", 1, INCR)
+    assert answers_to(world, "n3", GET) == [None]
+
+
+def test_a_batch_is_repeated_with_a_write_that_the_last_leader_did_not_know(monkeypatch):
+    world, commands = calm(), ([b"xack", b"s", b"g", b"1"], INCR)
+    with monkeypatch.context() as patched:
+        patched.delitem(transactions._BY_WORD, b"xack")
+        send_as_0_2_0(world, "n1", 1, *commands)
+    let_n3_lead(world)
+    send_as_0_2_0(world, "n3", 1, *commands)
+    assert world.counts.repeats == 1
+    assert answers_to(world, "n3", GET) == [b"1"]
+
+
+def test_a_pop_is_not_undone_because_its_commit_was_long(monkeypatch):
+    monkeypatch.setattr(hostile, "LIMITS", attrs.evolve(hostile.LIMITS, slice_steps=20))
+    monkeypatch.setattr(flows, "PAUSE_S", 1.0)
+    world, ended = calm(), []
+    answers_to(world, "n2", [b"rpush", b"q", b"task"])
+    pop = Transaction(
+        [[b"blpop", b"q", b"0"]], TransactionKind.POP, ticket=1, redelivers=True,
+        redelivers_tasks=True,
+    )  # fmt: skip
+    node, both = world.nodes["n2"], (pop, Transaction([GET] * 250))
+    pending = [PendingTransaction(each, lambda x: ended.append(x.ending)) for each in both]
+    world.at(node, lambda: [*map(node.sender(16).submit, pending)])
+    world.run_for(10)
+    assert not ended
+    world.run_for(40)
+    assert ended == [Ending.HELD, Ending.DONE]
+    assert answers_to(world, "n2", [b"llen", b"q"]) == [0]
+
+
+def test_a_commit_that_waits_for_many_checkpoints_keeps_few_pages(monkeypatch):
+    def add(cache, *page, real=PageCache.add):
+        real(cache, *page)
+        sizes.append(cache.memory_bytes)
+
+    limits = attrs.evolve(hostile.LIMITS, slice_steps=100, cache_bytes=40_000, page_bytes=1000)
+    monkeypatch.setattr(hostile, "LIMITS", limits)
+    monkeypatch.setattr(PageCache, "add", add)
+    world, sizes = calm(), []
+    answers_to(world, "n1", [b"rpush", b"a", b"x"], [b"rpush", b"b", *[b"x"] * 1000])
+    world.run_for(2)
+    let_n3_lead(world)
+    world.submit("n2", INCR)  # the next two wait together, and the last one has to load a page
+    push = world.submit("n2", [b"rpush", b"a", *[b"x"] * 4000])
+    world.submit("n2", [b"lindex", b"b", b"500"])
+    world.run_for(10)
+    assert push["answers"] == [4001]
+    assert max(sizes) < CACHES_MAX * limits.cache_bytes
