@@ -26,7 +26,8 @@ async def test_reads_write_nothing():
 
     async with ordered(data_dir="disk") as (cluster, connect):
         links = [await connect(node) for node in cluster.names]
-        await say(links[0], "SET key " + "x" * 5000)
+        for link in links:  # the first batch of a node is always committed
+            await say(link, "SET key " + "x" * 5000)
         await trio.sleep(1)
         before = written()
         for link in links * 5:

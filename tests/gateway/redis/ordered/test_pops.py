@@ -106,6 +106,7 @@ async def test_a_client_that_has_left_gets_no_element(node):
         assert "blocked_clients:1" in await say(await connect(node), "INFO clients")
         await gone.send(["PING"])
         await gone.close()
+        await trio.sleep(0.001)  # or the push may arrive before the close
         await say(pusher, "RPUSH q a b")
         with trio.fail_after(0.05):
             assert await next_one.receive() == ["q", "a"]
