@@ -96,7 +96,7 @@ def note_in(words: Sequence[bytes]) -> Any:
     if kind is None or len(words) != 1 + len(attrs.fields(kind)):
         raise CommandError(SYNTAX)
     values: list[Any] = [
-        word if field.type is bytes else (id_in if field.name.endswith("_id") else integer)(word)
+        word if field.type is bytes else (id_in if field.name.endswith("id") else integer)(word)
         for field, word in zip(attrs.fields(kind), words[1:], strict=True)
     ]
     return kind(*values)
@@ -105,7 +105,7 @@ def note_in(words: Sequence[bytes]) -> Any:
 def words_of(note: Note) -> list[bytes]:
     """Write a note."""
     return [_WORDS[type(note)]] + [
-        each if isinstance(each, bytes) else id_text(each) if name.endswith("_id") else b"%d" % each
+        each if isinstance(each, bytes) else id_text(each) if name.endswith("id") else b"%d" % each
         for name, each in attrs.asdict(note, recurse=False).items()
     ]
 
