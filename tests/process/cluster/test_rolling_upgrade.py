@@ -139,8 +139,9 @@ class QueueUser(steady_user.SteadyUser):
             self.client.eval(ONE_TURN, 2, "done", "waiting", turn, f"{turn:1000}")
             self._turn = turn + 1
 
-    def assert_all_tasks_are_there_once(self, client):
-        tasks = client.lrange("done", 0, -1) + client.lrange("waiting", 0, -1)
+    def assert_all_tasks_are_there_once(self, node):
+        with redis_at(node, QUEUE_DATABASE) as client:
+            tasks = client.lrange("done", 0, -1) + client.lrange("waiting", 0, -1)
         assert list(map(int, tasks)) == list(range(self._turn))
 
 
@@ -265,8 +266,7 @@ async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_
         await assert_all_replicas_answer_with(cluster, expected)
         assert not list(tmp_path.glob("*-data/*.old")), "a node has set its records aside"
         if release == LAST_RELEASE:
-            with redis_at(first, QUEUE_DATABASE) as client:
-                users.queue.assert_all_tasks_are_there_once(client)
+            users.queue.assert_all_tasks_are_there_once(first)
 
         with redis_at(first) as client:
             assert client.delete("saved") == 1
