@@ -39,8 +39,9 @@ def schedule():
     backlog(lambda *task: do.send_with_options(args=task, delay=86_400_000))
     worker = dramatiq.Worker(broker)
     worker.start()
-    left = max(0, COUNT - worker.delay_prefetch)
-    wait_until(lambda: client.llen("dramatiq:default.DQ") <= left)
+    # Messages that it has fetched but not yet looked at would stay in its set of acknowledgements.
+    held = worker.consumers["default.DQ"].delay_queue
+    wait_until(lambda: held.qsize() >= min(COUNT, worker.delay_prefetch))
     worker.stop()
     assert client.llen("dramatiq:default.DQ") == COUNT
 
