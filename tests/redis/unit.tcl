@@ -24,6 +24,8 @@ set ::allowtags {}
 set ::denytags {needs:debug needs:config-maxmemory needs:repl slow cluster:only}
 # The first three send ten thousands of commands one by one, the others need DUMP and ZRANGESTORE.
 set ::skiptests {/fuzz {/(?i)stress} {/issue #4906} {/sanitize dump} {ZRANGESTORE RESP3}}
+# A key of 50,000 bytes, and commands of two connections whose order is left to chance.
+lappend ::skiptests {/very long nested loops} {/does not affect WATCH while still blocked}
 set ::test_server_fd none
 set ::missing {[Uu]nknown (Redis )?command|unknown subcommand|needs an ordered database|options of a node are set}
 
@@ -71,18 +73,20 @@ if {$is_ordered} {
     # Scripts: a node ends a long one itself, and has limits of size and depth.
     lappend ::skiptests {/^Timedout } {/timedout script} {/cmsgpack pack/unpack smoke} \
         {/return recursive object} {/unpack with massive}
-    # They have no _G, loadstring, settings of cjson, first line with flags, or SELECT. They may change
+    # They lack loadstring, settings of cjson and SELECT; _G and flags differ in details. They may change
     # the libraries, since each run has its own.
     lappend ::skiptests {/Return _G} {/^Try trick} {/Binary code loading} {/JSON smoke} \
         {/(?i)shebang} {/SELECT inside Lua}
     # INFO has no statistics of scripts, errors, commands, changes and awaited keys.
     lappend ::skiptests {/FLUSH ASYNC} {/redis.error_reply API} {/commandstats} {/increase dirty} \
         {/^XGROUP DESTROY should unblock} {/has clients blocked on list}
+    # BLOCK is ignored in scripts, as in transactions; programs for 0.2.0 may rely on that.
+    lappend ::skiptests {/Scripts can't run XREAD}
     # Streams are trimmed exactly, also with ~.
     lappend ::skiptests {/^XADD with (LIMIT|MAXLEN option and the '~')} \
         {/^XTRIM with (LIMIT|~|MAXLEN option basic)}
-    # COPY to another database, a key of 50,000 bytes, and a timeout in hexadecimal.
-    lappend ::skiptests {/^COPY .*for string} {/very long nested loops} {/timeout value out of range}
+    # COPY to another database, and a timeout in hexadecimal.
+    lappend ::skiptests {/^COPY .*for string} {/timeout value out of range}
 
     # The tests use database 9 and its neighbours, which become 16 and the other ordered ones.
     rename ::redis::__dispatch__ ::redis::dispatch_of_test
