@@ -7,6 +7,7 @@ killed, the task is reported as lost, and another worker takes its place. A task
 when a worker is free, so that a result can influence the next task.
 """
 
+import faulthandler
 import math
 import multiprocessing
 import os
@@ -163,6 +164,7 @@ class Pool(Generic[TaskT, DoneT]):
 def _serve(pipe: "Connection[Any, Any]", work: Callable[[Any], Any]) -> None:
     """Run tasks until the other end closes the pipe; Ctrl-C is handled by the parent."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
+    faulthandler.register(signal.SIGXCPU, chain=True)  # shows where a task went on and on
     while True:
         try:
             task, limit_s = pipe.recv()
