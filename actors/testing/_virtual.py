@@ -162,7 +162,6 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
 
     def deadline_to_sleep_time(self, deadline: float) -> float:
         """Fire a timer or move the time, since no task can run; never sleep."""
-        self._passes = 0
         while self._heap and self._heap[0][2].fn is None:
             heapq.heappop(self._heap)
         due = self._heap[0][0] if self._heap else math.inf
@@ -177,13 +176,14 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
         else:
             self.jumps += 1
             self._idle = 0
-            self._now = max(self._now, when)
+            if when > self._now:
+                self._now, self._passes = when, 0
             if due <= deadline:
                 self._fire(heapq.heappop(self._heap)[2])
         return 0.0
 
     def before_io_wait(self, timeout: float) -> None:  # noqa: ARG002  # trio's signature
-        """Count the passes of trio's loop without idleness, to detect tasks that never wait."""
+        """Count the passes of trio's loop at one time, to detect tasks or timers that spin."""
         self._passes += 1
         if self._passes == SPIN_PASSES:
             what = f"no rest at {self._now:.6f} s in {SPIN_PASSES} passes of the loop"

@@ -13,8 +13,8 @@ from chaos.swarm.kinds import DEFAULT_KINDS
 from chaos.swarm.plan import PlanSelection
 from chaos.swarm.shrink import TIME_MAX_S, Shrinker
 
-PLAY_LIMIT_S: Final = 120.0
-"""Seconds of processor time for a run. It takes a few; ten times slower would still be in time."""
+PLAY_LIMIT_S: Final = 600.0
+"""Seconds of processor time for a run. The longest take a tenth of that on a slow machine."""
 
 
 @attrs.frozen(kw_only=True)

@@ -174,6 +174,16 @@ def test_tasks_that_spin_are_found(monkeypatch):
         run_virtual(main)
 
 
+def test_a_timer_that_is_always_due_spins_too(monkeypatch):
+    async def main():
+        while True:
+            await trio.lowlevel.current_clock().alarm().wait(1.0)
+
+    monkeypatch.setattr("actors.testing._virtual.SPIN_PASSES", 100)
+    with pytest.raises(Spinning, match="no rest at 1"):
+        run_virtual(main)
+
+
 def test_an_exception_of_a_timer_ends_the_run():
     async def main():
         def bad():
