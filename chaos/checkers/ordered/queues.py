@@ -60,13 +60,18 @@ def not_put_back(
     A pop with an unknown outcome explains no missing element if it may be undone, and its node has
     answered with an error, or has crashed before it could confirm it. The same holds for a pop
     whose client has dropped its task, since it could not record it, unless that is in `recorded`.
+    The record may have failed at any node, if the queue's earlier tasks were recorded. Otherwise
+    the node of the pop cannot tell the worker from one that records nothing.
     """
 
     def is_undone(pop: RecordedTransaction) -> bool:
-        has_crashed = any(n == pop.node and 0 <= at - pop.invoke_s < SERVING_S for at, n in crashes)
         last = pop.receipt or pop
+        has_crashed = any(
+            n == last.node and 0 <= at - pop.invoke_s < SERVING_S for at, n in crashes
+        )
         is_refused = last.error.startswith(("ERR ", "CLUSTERDOWN ", "LOADING ", "EXECABORT "))
-        return pop.confirmed_s > 0 and last.node == pop.node and (has_crashed or is_refused)
+        is_known = last.node == pop.node or _follows_records(pop, pops)
+        return pop.confirmed_s > 0 and is_known and (has_crashed or is_refused)
 
     found = []
     for some in _by_key(transactions):
@@ -81,6 +86,16 @@ def not_put_back(
             text = f"too many elements were not put back: {', '.join(map(_element, missing))}"
             found.append(contradiction(QUEUES, text, *missing, *undone))
     return found
+
+
+def _follows_records(pop: RecordedTransaction, pops: Sequence[RecordedTransaction]) -> bool:
+    """Whether tasks were popped before this one, and all were recorded before it began."""
+    records = [
+        each.receipt
+        for each in pops
+        if each is not pop and each.confirmed_s > 0 and each.invoke_s < pop.complete_s
+    ]
+    return bool(records) and all(x and x.is_ok and x.complete_s < pop.invoke_s for x in records)
 
 
 def _by_key(transactions: Sequence[RecordedTransaction]) -> list[list[RecordedTransaction]]:

@@ -243,15 +243,20 @@ async def sleep_on(client: OrderedClient, queue: str) -> None:
 
 
 async def work_slowly(client: OrderedClient, stopping: trio.Event) -> None:
-    """Let faults strike between pop and record. A queue for each task leaves no excuse for loss."""
+    """Let faults strike between pop and record. Queues of two tasks leave no excuse for loss.
+
+    The second task is recorded at any node, as behind a load balancer.
+    """
     while not stopping.is_set():
-        task = client.new_element()
-        queue, wait_s = f"{TASKS}-{task}", client.rng.choice(WAITS_S)
+        queue, wait_s = f"{TASKS}-{client.new_element()}", client.rng.choice(WAITS_S)
         await trio.sleep(SLEEP_AGAIN_S)
         with suppress(ClusterError):  # it could not connect
             await client.connect()
-            if (await client.send(Sending([client.keys.push(queue, task)], PLAIN))).is_ok:
-                await client.consume(queue, wait_s, client.link.node, SLOW_WORKER_S)
+            for node, slow_s in (client.link.node, client.rng.choice(THINK_S)), ("", SLOW_WORKER_S):
+                await client.connect()
+                push = client.keys.push(queue, client.new_element())
+                if (await client.send(Sending([push], PLAIN))).is_ok:
+                    await client.consume(queue, wait_s, node, slow_s)
 
 
 async def fill(client: OrderedClient, element_bytes: int, stopping: trio.Event) -> None:

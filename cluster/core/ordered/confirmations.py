@@ -1,4 +1,9 @@
-"""Decides when the clients of one node have the elements of their pops; see `redelivery`."""
+"""Decides when the clients of one node have the elements of their pops; see `redelivery`.
+
+A worker drops a task that it cannot record, and it may have tried that at any node. So if a list's
+tasks are usually recorded, a pop without a record needs a **check**: after the client has gone on
+or left, every node of the ring has to say that it has failed no record.
+"""
 
 from collections.abc import Container
 from itertools import takewhile
@@ -8,6 +13,8 @@ from typing import Final
 import attrs
 
 from cluster.core.ordered.flows import Flows
+from cluster.core.ordered.transactions import CheckRecords, LastTask, RecordsChecked, RecordsFailed
+from cluster.core.values import NodeId
 
 CONFIRM_S: Final = 4.0
 """A client has its element if it sends another command. It also has if this node serves all its
@@ -16,43 +23,54 @@ WARY_S: Final = 120.0
 """That does not hold for this time after another node was lost. A client may still try to record
 the element at that node, and then drop it and close its connections."""
 RECORD_S: Final = 120.0
-"""Nor does it hold for this time while a client is connected that is expected to record a task."""
+"""Nor does it hold for this time while a client is connected that is expected to record a task.
+For as long, a node that has failed a record answers no check."""
+CHECK_EVERY_S: Final = 1.0
 
 
 @attrs.define
 class _DeliveredPop:
-    """A pop that counts as confirmed at `due_at`, unless it needs more time."""
+    """A pop that counts as confirmed at `due_at`, unless it needs more time.
+
+    `ended_at` is when its client has gone on or left, and `check` the number of the next check.
+    """
 
     tag: int
     due_at: float
     record_until: float
-    is_unrecorded: bool
-    is_closed: bool = False
+    last_task: LastTask
+    ended_at: float = inf
+    check: int = 0
 
 
 class PopConfirmations:
     """The tickets of pops that the leader undoes, unless a batch confirms them."""
 
-    def __init__(self, flows: Flows) -> None:
+    def __init__(self, flows: Flows, database: int) -> None:
         self._flows: Final = flows
+        self._database: Final = database
         self._delivered: Final[dict[int, _DeliveredPop]] = {}
-        self._tags: Final[dict[int, int]] = {}
-        """Of the pops that their connections may still confirm; see `tasks`."""
+        self._open: Final[dict[int, _DeliveredPop]] = {}
+        """The pops that their connections may still confirm."""
         self._confirmed: list[int] = []
         self._late: list[int] = []
         """Pops whose commit has used up much of their time. They are renewed at once."""
-        self._due_at = inf
+        self._due_at = self._check_at = inf
+        self._failed_at, self._check = -inf, flows.wall_ms
+        self._checked: Final[dict[NodeId, int]] = {}
+        """The last check that each node has answered."""
 
     @property
     def due_at(self) -> float:
         """When a batch has to leave for them."""
         return self._due_at if self._delivered or self._confirmed else inf
 
-    def delivered(self, ticket: int, tag: int, asked_at: float, *, is_unrecorded: bool) -> None:
+    def delivered(self, ticket: int, tag: int, asked_at: float, last_task: LastTask) -> None:
         """Note that the element of a pop is sent to its client."""
-        now, self._tags[ticket] = self._flows.now, tag
-        record_until = now + RECORD_S if tag and not is_unrecorded else now
-        self._delivered[ticket] = _DeliveredPop(tag, now + CONFIRM_S, record_until, is_unrecorded)
+        now, last_task = self._flows.now, last_task if tag else LastTask.UNKNOWN
+        record_until = now + RECORD_S if tag and last_task is not LastTask.UNRECORDED else now
+        pop = _DeliveredPop(tag, now + CONFIRM_S, record_until, last_task)
+        self._delivered[ticket] = self._open[ticket] = pop
         self._due_at = min(self._due_at, now + CONFIRM_S)
         if now >= asked_at + CONFIRM_S:
             self._late.append(ticket)
@@ -60,20 +78,23 @@ class PopConfirmations:
 
     def claim(self, tag: int) -> int:
         """Let only the success of a record confirm its pop. Returns that ticket; 0: unknown."""
-        return self.doubt([tag])[0] if [*self._tags.values()].count(tag) == 1 else 0
+        return self.doubt([tag])[0] if sum(x.tag == tag for x in self._open.values()) == 1 else 0
 
     def doubt(self, tags: Container[int]) -> list[int]:
         """Confirm no pop of these tasks, nor of their copies. Returns the tickets."""
-        tickets = [ticket for ticket, tag in self._tags.items() if tag in tags]
+        tickets = [ticket for ticket, pop in self._open.items() if pop.tag in tags]
         closed = [ticket for ticket, pop in self._delivered.items() if pop.tag in tags]
         for ticket in tickets + closed:
-            self._tags.pop(ticket, None)
+            self._open.pop(ticket, None)
             self._delivered.pop(ticket, None)
         return tickets
 
     def moves_on(self, ticket: int) -> None:
         """Note that the client of a pop has sent another command on that connection."""
-        if self._tags.pop(ticket, None) is not None:
+        pop = self._open.pop(ticket, None)
+        if pop and pop.last_task is LastTask.RECORDED:
+            self._end(pop)
+        elif pop:
             self.confirm(ticket)
 
     def confirm(self, ticket: int) -> None:
@@ -85,9 +106,15 @@ class PopConfirmations:
 
     def abandon(self, ticket: int) -> None:
         """Note that the client of a pop has closed its connection without another command."""
-        self._tags.pop(ticket, None)
-        if pop := self._delivered.get(ticket):
-            pop.is_closed = True
+        if pop := self._open.pop(ticket, None):
+            self._end(pop)
+
+    def _end(self, pop: _DeliveredPop) -> None:
+        pop.ended_at = self._flows.now
+        if pop.last_task is LastTask.RECORDED:
+            pop.check = self._check + 1
+            self._check_at = min(self._check_at, self._flows.now + CHECK_EVERY_S)
+            self._flows.nudge()
 
     def doubt_all(self) -> None:
         """Note that clients may be unable to record what they have popped."""
@@ -96,7 +123,7 @@ class PopConfirmations:
     def drain(self) -> None:
         """Note that this node stops."""
         pops = self._delivered.items()
-        self._confirmed += [key for key, pop in pops if pop.is_closed and not self._is_wary(pop)]
+        self._confirmed += [key for key, pop in pops if pop.ended_at < inf and self._is_safe(pop)]
         self.doubt_all()
         self._due_at = self._flows.now
 
@@ -106,11 +133,14 @@ class PopConfirmations:
         aged, renewed = list[int](), [each for each in self._late if each in delivered]
         for ticket in [*takewhile(lambda each: delivered[each].due_at <= now, delivered)]:
             pop = delivered.pop(ticket)
-            if not pop.is_closed and (self._is_wary(pop) or now < pop.record_until):
+            awaits_record = pop.ended_at == inf and (self._is_wary(pop) or now < pop.record_until)
+            if pop.ended_at == inf and not awaits_record:
+                self._end(pop)
+            if not awaits_record and self._is_safe(pop):
+                aged.append(ticket)
+            elif awaits_record or (pop.check and now < pop.ended_at + 2 * CHECK_EVERY_S):
                 pop.due_at, delivered[ticket] = now + CONFIRM_S, pop
                 renewed.append(ticket)
-            elif not self._is_wary(pop):
-                aged.append(ticket)
         self._due_at = next((pop.due_at for pop in delivered.values()), inf)
         confirmed, self._confirmed, self._late = self._confirmed, [], []
         return confirmed, aged, renewed
@@ -121,4 +151,40 @@ class PopConfirmations:
 
     def _is_wary(self, pop: _DeliveredPop) -> bool:
         until = max(self._flows.wary_until.values(), default=-inf)
-        return pop.due_at - CONFIRM_S < until and not pop.is_unrecorded
+        return pop.due_at - CONFIRM_S < until and pop.last_task is not LastTask.UNRECORDED
+
+    def _is_safe(self, pop: _DeliveredPop) -> bool:
+        return not self._is_wary(pop) and not (pop.check and self._unheard(pop.check))
+
+    # ------------------------------------------------------------------ records at other nodes
+
+    def record_failed(self, tag: int) -> None:
+        """Note that a client could not record a task, which it may have popped at any node."""
+        self._failed_at = self._flows.now
+        self.doubt([tag])
+        for node in self._flows.reachable:
+            self._flows.send(node, self._database, RecordsFailed([tag]))
+
+    def check(self) -> float:
+        """Ask the nodes whose answers pops wait for, if that is due. Returns when it is next."""
+        if self._check_at <= self._flows.now:
+            nodes = self._unheard(max((x.check for x in self._delivered.values()), default=0))
+            self._check += 1
+            self._check_at = self._flows.now + CHECK_EVERY_S if nodes else inf
+            for node in nodes:
+                self._flows.send(node, self._database, CheckRecords(self._check))
+        return self._check_at
+
+    def answer_check(self, node: NodeId, number: int, tags: list[int]) -> None:
+        """Take a check, given the tags of the records that are under way here."""
+        if self._failed_at + RECORD_S <= self._flows.now:
+            self._flows.send(node, self._database, RecordsChecked([number, *tags]))
+
+    def on_checked(self, node: NodeId, number: int = 0, *tags: int) -> None:
+        """Take an answer. The pops of these tasks are left to their records."""
+        if self._checked.get(node, 0) < number <= self._check:
+            self._checked[node] = number
+            self.doubt({pop.tag for pop in self._delivered.values() if pop.check} & {*tags})
+
+    def _unheard(self, check: int) -> list[NodeId]:
+        return [node for node in self._flows.members() if self._checked.get(node, 0) < check]

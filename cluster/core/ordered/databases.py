@@ -17,6 +17,7 @@ from cluster.core.ordered.storing import (
     used_databases,
 )
 from cluster.core.ordered.transactions import (
+    CheckRecords,
     LeaderProbe,
     LeaderProbed,
     LeadInstead,
@@ -126,8 +127,8 @@ class OrderedDatabases:
             has_room = flows.limits.value_max >= message.value_max
             if flows.may_lead and has_room and flows.has_lua >= message.has_lua:
                 self.sender(database).lead_instead(node)
-        elif sender:
-            sender.on_message(node, message, relay)
+        elif sender or isinstance(message, CheckRecords):
+            self.sender(database).on_message(node, message, relay)
 
     def on_down(self, node: NodeId) -> None:
         """Note that a node cannot be reached."""

@@ -138,6 +138,7 @@ class Flows:
         wary_until: by lost node, until when clients may fail to record tasks there; the same.
         in_turns: runs a function as a generator; None: long transactions run at once.
         owners_of: returns the owners of a key; none while they change, or are unknown.
+        members: returns the other nodes of the ring, reachable or not.
         may_lead: whether this node takes over without a client of its own; the caller sets it.
         has_lua: whether it can run scripts; the same.
         hand_over_at: by database, when this node may ask another to lead again.
@@ -173,6 +174,7 @@ class Flows:
         self.wary_until: dict[NodeId, float] = {}
         self.in_turns: Callable[[Callable[..., None]], Generator[Any, None, None]] | None = None
         self.owners_of: Callable[[bytes], Sequence[NodeId]] = lambda _: ()
+        self.members: Callable[[], Collection[NodeId]] = lambda: reachable
         self.may_lead = self.has_lua = True
         self.hand_over_at: Final[dict[int, float]] = {}
         self.failed_at, self.disk_s = -inf, 0.0

@@ -24,12 +24,15 @@ from cluster.core.ordered.transactions import (
     PLACES_OF_A_LEADER,
     BatchCommitted,
     BatchUnderWay,
+    CheckRecords,
     Ending,
+    LastTask,
     LeaderProbe,
     LeaderProbed,
     LeadInstead,
     NotLeading,
     OrderedMessage,
+    RecordsChecked,
     RecordsFailed,
     Relayed,
     TookOver,
@@ -49,10 +52,10 @@ PARTS_MAX: Final = 1 << 15
 _BATCH, _COMMITTED, _UNDER_WAY, _WAKE, _RELAYED = 1, 2, 3, 5, 8
 _TAGS: Final[Mapping[type, int]] = {
     BatchUnderWay: _UNDER_WAY, NotLeading: 4, WakePops: _WAKE, TookOver: 6, LeadInstead: 7,
-    LeaderProbe: 9, LeaderProbed: 10, RecordsFailed: 11,
+    LeaderProbe: 9, LeaderProbed: 10, RecordsFailed: 11, CheckRecords: 12, RecordsChecked: 13,
 }  # fmt: skip
 """The messages whose fields are numbers or, for `_LISTS`, one list of numbers."""
-_LISTS: Final = WakePops, LeaderProbe, RecordsFailed
+_LISTS: Final = WakePops, LeaderProbe, RecordsFailed, RecordsChecked
 _CLASSES: Final[Mapping[int, Any]] = {tag: each for each, tag in _TAGS.items()}
 _IGNORED: Final = packed_numbers((_WAKE,))
 _NUMBERED_BYTES: Final = 16
@@ -147,7 +150,8 @@ def _transaction_in(data: bytes) -> Transaction:
 
 def written_outcome(outcome: TransactionOutcome) -> bytes:
     """Write an outcome, for a message or to be stored."""
-    numbers = packed_numbers((outcome.ending, len(outcome.answers), *[1] * outcome.is_unrecorded))
+    more = [outcome.last_task] if outcome.last_task else []
+    numbers = packed_numbers((outcome.ending, len(outcome.answers), *more))
     return packed([numbers, *outcome.answers, *outcome.messages])
 
 
@@ -155,7 +159,9 @@ def outcome_in(data: bytes) -> TransactionOutcome:
     """Read what `written_outcome` has written."""
     numbers, *items = unpacked(data)
     ending, count, *more = unpacked_numbers(numbers)
-    return TransactionOutcome(Ending(ending), items[:count], items[count:], any(more[:1]))
+    return TransactionOutcome(
+        Ending(ending), items[:count], items[count:], *map(LastTask, more[:1])
+    )
 
 
 class PartJoiner:

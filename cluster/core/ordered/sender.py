@@ -24,11 +24,13 @@ from cluster.core.ordered.transactions import (
     POPS,
     BatchCommitted,
     BatchUnderWay,
+    CheckRecords,
     Ending,
     LeaderProbe,
     LeaderProbed,
     NotLeading,
     OrderedMessage,
+    RecordsChecked,
     RecordsFailed,
     Relayed,
     TookOver,
@@ -153,7 +155,7 @@ class DatabaseSender:
         """Of the transactions under way."""
         self._awaited = ""
         """What the queue waits for."""
-        self.confirmations: Final = PopConfirmations(flows)
+        self.confirmations: Final = PopConfirmations(flows, database)
         self._renew_at = self._timeout_at = self._check_at = inf
         flows.start(self._send_all())
         flows.start(self._keep_times())
@@ -172,12 +174,6 @@ class DatabaseSender:
         elif tag := tasks.recorded_by(pending.transaction):
             pending.confirms = self.confirmations.claim(tag)
         self._enqueue(pending)
-
-    def record_failed(self, tag: int) -> None:
-        """Note that a client could not record a task, which it may have popped at any node."""
-        self.confirmations.doubt([tag])
-        for node in self._flows.reachable:
-            self._flows.send(node, self._database, RecordsFailed([tag]))
 
     def drain(self) -> None:
         """Note that this node stops."""
@@ -221,7 +217,7 @@ class DatabaseSender:
         if outcome.ending in _FAILED:
             self.confirmations.doubt_all()
             if tag := tasks.recorded_by(transaction):
-                self.record_failed(tag)
+                self.confirmations.record_failed(tag)
         elif pending.confirms and outcome.ending is Ending.DONE:
             self.confirmations.confirm(pending.confirms)
         elif transaction.redelivers_tasks and outcome.answers and pending.is_there():
@@ -232,7 +228,7 @@ class DatabaseSender:
         push = redelivery.undoing(pop.commands[0], outcome.answers[0])
         if outcome.ending is Ending.HELD:
             self.confirmations.delivered(
-                pop.ticket, tasks.tag_of(push), asked_at, is_unrecorded=outcome.is_unrecorded
+                pop.ticket, tasks.tag_of(push), asked_at, outcome.last_task
             )
         elif push and pop.kind in POPS and len(push[-1]) > 1:  # locks signal by a single byte
             self._flows.counts.unprotected_pops += 1
@@ -249,7 +245,8 @@ class DatabaseSender:
                 flows.nudge()
             sent_until = self._give_up(self._sent, Ending.UNKNOWN, 0.0)
             queued_until = self._give_up(self._queue, Ending.UNAVAILABLE, LATE_START_S)
-            yield min(sent_until, queued_until, self._renew_at, self._timeout_at, self._check_at)
+            times = self._renew_at, self._timeout_at, self._check_at, self.confirmations.check()
+            yield min(sent_until, queued_until, *times)
 
     def _give_up(self, waiting: deque[PendingTransaction], ending: Ending, early_s: float) -> float:
         """End the transactions whose time is over; returns when that of the next one is."""
@@ -296,8 +293,8 @@ class DatabaseSender:
                 if message.is_reached:  # the quickest way is taken
                     self.relays[node], self._probed, self._ways = relay, "", []
                 self._flows.nudge()
-        elif isinstance(message, RecordsFailed):
-            self.confirmations.doubt(message.tags)
+        elif isinstance(message, RecordsFailed | CheckRecords | RecordsChecked):
+            self._on_records(node, message)
         elif isinstance(message, WakePops):
             for pending in filter(None, map(self._pops.get, message.tickets)):
                 self._wake(pending)
@@ -307,6 +304,17 @@ class DatabaseSender:
                 self._trace("answer", "ok", node)
                 self._answer = message
                 self._flows.nudge()
+
+    def _on_records(
+        self, node: NodeId, message: RecordsFailed | CheckRecords | RecordsChecked
+    ) -> None:
+        if isinstance(message, RecordsFailed):
+            self.confirmations.doubt(message.tags)
+        elif isinstance(message, CheckRecords):
+            tags = (tasks.recorded_by(each.transaction) for each in (*self._sent, *self._queue))
+            self.confirmations.answer_check(node, message.number, [*filter(None, tags)])
+        else:
+            self.confirmations.on_checked(node, *message.numbers)
 
     def _on_change(self, node: NodeId, message: NotLeading | TookOver) -> None:
         if isinstance(message, TookOver):

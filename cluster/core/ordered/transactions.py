@@ -116,6 +116,14 @@ class Ending(enum.IntEnum):
 _SUCCEEDED: Final = frozenset((Ending.DONE, Ending.HELD))
 
 
+class LastTask(enum.IntEnum):
+    """Whether the last task from a list was recorded by its worker; see `leading.tasks`."""
+
+    UNKNOWN = 0
+    UNRECORDED = 1
+    RECORDED = 2
+
+
 @attrs.define
 class TransactionOutcome:
     """The outcome of a transaction.
@@ -124,13 +132,13 @@ class TransactionOutcome:
         ending: how it has ended.
         answers: one for each executed command, written in RESP.
         messages: that scripts have published: a channel, its message, the next channel and so on.
-        is_unrecorded: for `Ending.HELD`: whether the last task from that list was never recorded.
+        last_task: for `Ending.HELD`: what has become of the last task from that list.
     """
 
     ending: Ending
     answers: Sequence[bytes] = ()
     messages: Sequence[bytes] = ()
-    is_unrecorded: bool = False
+    last_task: LastTask = LastTask.UNKNOWN
 
 
 # --------------------------------------------------------------------------- between nodes
@@ -227,6 +235,20 @@ class RecordsFailed:
 
 
 @attrs.frozen
+class CheckRecords:
+    """Asks a node whether its clients could record their tasks. If not, it does not answer."""
+
+    number: int
+
+
+@attrs.frozen
+class RecordsChecked:
+    """The answer: the number of the question, and then the tags of records that are under way."""
+
+    numbers: Sequence[int]
+
+
+@attrs.frozen
 class Relayed:
     """A message that travels through a third node."""
 
@@ -246,5 +268,7 @@ OrderedMessage: TypeAlias = (
     | LeaderProbe
     | LeaderProbed
     | RecordsFailed
+    | CheckRecords
+    | RecordsChecked
     | Relayed
 )

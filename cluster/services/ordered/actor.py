@@ -168,7 +168,9 @@ class OrderedActor(Behaviour[Any]):
             Replies: self._on_replies,
             OrderedHeard: self._on_heard,
             AbandonPop: lambda _, pop: self._confirmations(pop.database).abandon(pop.ticket),
-            RecordFailed: lambda _, task: self._core.sender(task.database).record_failed(task.tag),
+            RecordFailed: lambda _, task: self._confirmations(task.database).record_failed(
+                task.tag
+            ),
             ReadHead: self._on_read_head,
             ReadPages: self._on_read_pages,
             ListDatabases: lambda ctx, _: self._read(ctx.take_reply(), used_databases(self._flows)),
@@ -196,6 +198,7 @@ class OrderedActor(Behaviour[Any]):
         flows = Flows(self._node.node_id, limits, rng, self._run_script, self._links, self._counts)
         flows.now, flows.wall_ms = environment.now(), environment.wall_ms()
         flows.clock, flows.owners_of = environment.now, self._owners_of
+        flows.members = self._members
         flows.wary_until, flows.has_lua = self._wary_until, self._has_lua
         flows.record, flows.session = self._record, self._session_id
         flows.emit_commit, flows.in_turns = self._emit_commit, in_turns
@@ -259,6 +262,10 @@ class OrderedActor(Behaviour[Any]):
 
     def _owners_of(self, key: bytes) -> Sequence[str]:
         return () if self._view is None or self._view.is_changing else self._view.owners_of(key)
+
+    def _members(self) -> list[str]:
+        ring = (each.id for each in self._view.members) if self._view else ()
+        return [each for each in dict.fromkeys([*ring, *self._links]) if each != self._node.node_id]
 
     async def stopping(self, ctx: Context[Any]) -> None:
         """Let the replicator forget this session."""

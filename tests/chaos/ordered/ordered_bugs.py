@@ -9,6 +9,7 @@ from chaos.world import ordered
 from cluster.core.eviction import victims
 from cluster.core.ordered import sender
 from cluster.core.ordered.commands import combinations
+from cluster.core.ordered.confirmations import PopConfirmations
 from cluster.core.ordered.head import Head
 from cluster.core.ordered.leading import backups, leader, redelivery, space
 from cluster.core.ordered.leading.checkpoints import Checkpoints
@@ -96,6 +97,10 @@ def stores_leave_out_a_member():
 
 def nothing_is_put_back():
     return patch.object(redelivery, "hold", lambda *_: None)
+
+
+def records_are_not_checked():
+    return patch.object(PopConfirmations, "_unheard", lambda *_: [])
 
 
 def confirmations_are_ignored():

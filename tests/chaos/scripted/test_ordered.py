@@ -172,6 +172,22 @@ async def test_a_popped_task_is_confirmed_by_the_next_command(world):
         await one.pop(TASKS)
 
 
+@shows_in_order({bugs.records_are_not_checked: QUEUES})
+async def test_a_record_fails_at_a_node_that_nobody_hears_and_its_worker_goes_on(world):
+    async with clients(world) as (one, other):
+        await push(one, TASKS)
+        await one.consume(TASKS, 1, "n2")
+        await push(one, TASKS)
+        pop = await one.pop(TASKS, 1)
+        lost = [lose(world, each, "n2") for each in ("OrderedPart", "RegisterPrepare")]
+        with during(*lost):
+            await other.acknowledge(pop)
+        assert not pop.receipt.is_ok
+        await one.link.close()
+        await world.sleep(PUT_BACK_S)
+    await world.settle(**NO_IDLING)
+
+
 @shows_in_order({bugs.records_confirm_nothing: QUEUES})
 async def test_a_task_is_acknowledged_at_another_node_and_the_node_of_its_pop_crashes(world):
     async with clients(world) as (one, other):

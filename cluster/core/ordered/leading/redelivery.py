@@ -9,7 +9,7 @@ from typing import Any, Final
 from cluster.core.ordered.commands.database import Database
 from cluster.core.ordered.packing import packed, packed_numbers, unpacked, unpacked_numbers
 from cluster.core.ordered.rows import Rows
-from cluster.core.ordered.transactions import Words
+from cluster.core.ordered.transactions import LastTask, Words
 from cluster.core.redis.answers import decoded
 from cluster.core.redis.table import COMMANDS
 from cluster.core.values import NodeId, hash_of
@@ -35,9 +35,9 @@ _TASKS: Final = b"\0k"
 This row outlives a confirmation, so that `put_back` learns of tasks that were never recorded."""
 _RETURNED: Final = b"/"
 """Begins the name of the rows of a task that was put back. Their command only looks for it."""
-_UNRECORDED: Final = b"\0u"
-_UNRECORDED_MAX: Final = 4096
-"""The rows of lists whose last task was never recorded, and how many there may be."""
+_MARKS: Final = {LastTask.UNRECORDED: b"\0u", LastTask.RECORDED: b"\0r"}
+_MARKS_MAX: Final = 4096
+"""The rows that tell the last task of each list, and how many there may be of either kind."""
 
 
 def undoing(pop: Words, answer: bytes) -> list[bytes]:
@@ -58,9 +58,10 @@ def hold(rows: Rows, ticket: tuple[NodeId, int], push: list[bytes], tag: int, wa
         rows.put(_TASKS + _name_of(ticket), packed_numbers((tag, hash_of(push[1]), 0)))
 
 
-def is_unrecorded(rows: Rows, queue: int) -> bool:
-    """Whether the last task from the list with this hash was never recorded."""
-    return rows.get(_row_of(queue)) == queue.to_bytes(8)
+def last_task(rows: Rows, queue: int) -> LastTask:
+    """What has become of the last task from the list with this hash."""
+    marks = (each for each in _MARKS if rows.get(_row_of(queue, each)) == queue.to_bytes(8))
+    return next(marks, LastTask.UNKNOWN)
 
 
 def is_held(rows: Rows, tag: int) -> bool:
@@ -77,11 +78,10 @@ def note_record(rows: Rows, database: Database, tag: int) -> None:
     found = [each for each in _tasks(rows) if each[1] == tag and rows.get(_TIMES + each[0])]
     found = [each for each in found if not each[0].startswith(_RETURNED)] or found
     for name, _, queue, records in found:
-        if is_unrecorded(rows, queue):
-            rows.delete(_row_of(queue))
         if min(each[3] for each in found) + 1 < len(found):
             rows.put(_TASKS + name, packed_numbers((tag, queue, records + 1)))
             continue
+        _mark(rows, queue, LastTask.RECORDED)
         if name.startswith(_RETURNED):
             _, key, task, *_ = search = unpacked(rows.get(_ELEMENTS + name) or b"")
             if isinstance(database.call(COMMANDS["lpos"], search), int):
@@ -108,7 +108,7 @@ def put_back(rows: Rows, database: Database, wall_ms: int) -> tuple[int, int]:
         if not rows.get(_TIMES + name):
             rows.delete(_TASKS + name)
             if not records:
-                rows.put(_row_of(queue), queue.to_bytes(8))
+                _mark(rows, queue, LastTask.UNRECORDED)
     count = sum(_undo(rows, database, key.removeprefix(_TIMES), wall_ms) for _, key in late)
     return count, min((each[0] for each in times if each not in late), default=0)
 
@@ -135,8 +135,15 @@ def _tasks(rows: Rows) -> list[tuple[Any, ...]]:
     return [(key.removeprefix(_TASKS), *unpacked_numbers(task)) for key, task in found]
 
 
-def _row_of(queue: int) -> bytes:
-    return _UNRECORDED + (queue % _UNRECORDED_MAX).to_bytes(2)
+def _mark(rows: Rows, queue: int, mark: LastTask) -> None:
+    if (before := last_task(rows, queue)) is not mark:
+        rows.put(_row_of(queue, mark), queue.to_bytes(8))
+        if before:
+            rows.delete(_row_of(queue, before))
+
+
+def _row_of(queue: int, mark: LastTask) -> bytes:
+    return _MARKS[mark] + (queue % _MARKS_MAX).to_bytes(2)
 
 
 def _name_of(ticket: tuple[NodeId, int]) -> bytes:

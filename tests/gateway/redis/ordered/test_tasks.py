@@ -8,9 +8,11 @@ import trio
 
 from actors import Ref
 from actors.testing import virtual
+from cluster.core.ordered import confirmations
 from cluster.core.ordered.leading.execution import Executor
 from cluster.core.ordered.leading.tasks import tag_of
 from cluster.core.ordered.storing import StoreFailedError
+from cluster.core.ordered.transactions import WakePops
 from tests.gateway.redis.ordered.kit import counted, ordered
 from tests.gateway.redis.ports import say
 
@@ -91,6 +93,27 @@ async def test_a_task_comes_back_wherever_its_record_fails(case, closes):
             assert "pages" in (await say(other, *RECORD)).text
         await (worker.close() if closes else say(worker, POPS[0]))
         assert await returned(other) == 1
+
+
+@pytest.mark.parametrize("closes", [False, True])
+@pytest.mark.parametrize("fault", ["none", "lost notice", "dead", "long away"])
+@virtual()
+async def test_a_task_without_its_usual_record_comes_back_unless_all_nodes_are_well(fault, closes):
+    async with ordered() as (cluster, connect):
+        worker, other = await taken(await connect("n1")), await connect("n2")
+        await say(other, *RECORD)
+        if fault in ("dead", "long away"):
+            cluster.kill("n2")
+        await trio.sleep(confirmations.WARY_S + 10 if fault == "long away" else 1)
+        await taken(worker)
+        if fault == "lost notice":
+            with (
+                patch.object(Executor, "run", side_effect=StoreFailedError("no pages")),
+                patch.object(confirmations, "RecordsFailed", WakePops),
+            ):
+                assert "pages" in (await say(other, *RECORD)).text
+        await (worker.close() if closes else say(worker, POPS[0]))
+        assert await returned(await connect("n3")) == (fault != "none")
 
 
 @pytest.mark.parametrize(("records", "left"), [(1, 1), (2, 0)])
