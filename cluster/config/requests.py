@@ -55,7 +55,7 @@ class RequestOptions:
     instructions of Lua. The value of the node that leads the database counts."""
 
     ordered_bytes_max: int = size(
-        "ordered-bytes-max", "1MiB", "1GiB", "256MiB", "most bytes of an ordered transaction"
+        "ordered-bytes-max", "1MiB", "1GiB", "512MiB", "most bytes of an ordered transaction"
     )
     """For its writes, its answers, the reads of one command, and the memory of Lua, each."""
 

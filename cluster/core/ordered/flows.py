@@ -91,7 +91,7 @@ class OrderedLimits:
     cache_bytes: int = 32 << 20
     steps_max: int = 10_000_000
     slice_steps: int = 1_000
-    bytes_max: int = 256 << 20
+    bytes_max: int = 512 << 20
     sweep_s: float = 3600.0
     hand_over_commits: int = 100
 
