@@ -21,6 +21,8 @@ app.conf.update(
     result_backend_always_retry=True,
     redis_socket_timeout=tasks.TIMEOUT_S,
     task_acks_late=True,
+    broker_use_ssl=tasks.TRUST,
+    redis_backend_use_ssl=tasks.TRUST,
 )
 do = app.task(tasks.do)
 

@@ -1,6 +1,6 @@
 """Plays the worst day of each task queue at three nodes with disks, and at a real Redis.
 
-    python tests/redis/worst_day/run.py [celery purge ...] [--tasks 100000] [--redis PATH]
+    python tests/redis/worst_day/run.py [celery purge ...] [--tasks 100000] [--tls] [--redis PATH]
 
 Names choose libraries and events. It prints the seconds of each event, or FAILED; only failures at
 the nodes count for the exit code. The packages are those of `../programs`.
@@ -13,6 +13,7 @@ lie where its library keeps interrupted tasks. Clients use the nodes as sentinel
 import argparse
 import json
 import signal
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -28,6 +29,7 @@ import redis  # noqa: E402
 import trio  # noqa: E402
 
 from cluster.launch import launch_cluster  # noqa: E402
+from cluster.launch.certificate import make_certificate  # noqa: E402
 from tests.redis.differential import free_port, redis_process  # noqa: E402
 from tests.redis.programs.run import install, running  # noqa: E402
 
@@ -46,13 +48,14 @@ class Nodes:
 
     name = "nodes"
 
-    def __init__(self, nodes):
-        self.nodes = nodes
+    def __init__(self, nodes, ca):
+        self.nodes, self.ca = nodes, ca
         self.urls = [f"redis://{node.resp}/16" for node in nodes]
 
     def by_clients(self):
         def clients(node):
-            with redis.from_url(f"redis://{node.resp}") as client:
+            address = node.resp.split(":")
+            with redis.Redis(*address, ssl=bool(self.ca), ssl_ca_certs=self.ca) as client:
                 return client.info("clients")["connected_clients"]
 
         return sorted(self.nodes, key=clients)
@@ -85,8 +88,9 @@ class Nodes:
 
     def order(self, **fault):
         for node in self.nodes:
-            url = f"http://{node.http}/dist/faults"
-            urllib.request.urlopen(url, json.dumps(fault).encode(), 60).close()
+            url = f"{'https' if self.ca else 'http'}://{node.http}/dist/faults"
+            trust = ssl.create_default_context(cafile=self.ca) if self.ca else None
+            urllib.request.urlopen(url, json.dumps(fault).encode(), 60, context=trust).close()
 
     @contextmanager
     def rolling_restart(self):
@@ -98,7 +102,7 @@ class Nodes:
 class OneRedis:
     """The nearest troubles of a single Redis: it crashes, stands still, or is restarted."""
 
-    name = "Redis"
+    name, ca = "Redis", ""
 
     def __init__(self, stack, program, options):
         port = free_port()
@@ -136,8 +140,12 @@ class DayEvent:
 
     def start(self, call):
         code = f"import tasks, day_of_{self.library} as day; {call}"
-        sizes = {"TASKS": self.given.tasks, "TASK_BYTES": self.given.task_bytes}
-        return running(self.given.python, code, self.server.urls, self.folder, HERE, **sizes)
+        values = {
+            "TASKS": self.given.tasks,
+            "TASK_BYTES": self.given.task_bytes,
+            "CA": self.server.ca,
+        }
+        return running(self.given.python, code, self.server.urls, self.folder, HERE, **values)
 
     def run(self, call):
         with self.start(call) as process:
@@ -180,8 +188,13 @@ async def at_nodes(given, library, event):
             event == "full_memory"
         )
         options += ["--resp-redeliver", "all"] * (library == "huey")
+        ca = ""
+        if given.tls:
+            files = await make_certificate(Path(folder))
+            ca = files.ca
+            options += ["--tls-cert", files.cert, "--tls-key", files.key, "--tls-ca", ca]
         async with launch_cluster(3, options=[*options, *given.node_options.split()]) as cluster:
-            day = DayEvent(given, library, Nodes(cluster.nodes), Path(folder))
+            day = DayEvent(given, library, Nodes(cluster.nodes, ca), Path(folder))
             return await trio.to_thread.run_sync(day.play, event)
 
 
@@ -200,6 +213,7 @@ def main():
     parser.add_argument("--tasks", type=int, default=1000, help="of a backlog; groups have a tenth")
     parser.add_argument("--task-bytes", type=int, default=10, help="of the argument of each")
     parser.add_argument("--patience", type=float, help="seconds for an event; default: by --tasks")
+    parser.add_argument("--tls", action="store_true", help="at the nodes; needs openssl")
     parser.add_argument("--redis", metavar="PATH", help="of a redis-server")
     parser.add_argument("--python", metavar="PATH", help="one that has the packages already")
     parser.add_argument("--node-options", default="", help="further ones, as one text")

@@ -14,7 +14,9 @@ from given import URL, URLS, start
 COUNT = int(os.environ["TASKS"])
 GROUP = max(1, COUNT // 10)
 HAS_SENTINELS = len(URLS) > 1
-SENTINEL_OPTIONS = {"socket_timeout": 2, "retry": None}
+TRUST = {"ssl_ca_certs": os.environ["CA"], "ssl_cert_reqs": "required"} if os.environ["CA"] else {}
+TLS = TRUST and {"ssl": True, **TRUST}
+SENTINEL_OPTIONS = {"socket_timeout": 2, "retry": None, **TLS}
 SENT, DONE, BEGUN, GATE = map(Path, ("sent", "done", "begun", "gate"))
 TIMEOUT_S = 10 if GATE.exists() or SENT.exists() else 600
 """In trouble, clients have to leave a silent node. A script on a large backlog takes longer."""
@@ -32,7 +34,7 @@ def connect(**options):
         return redis.from_url(URL, socket_timeout=TIMEOUT_S, **options)
     nodes = [(each.hostname, each.port) for each in map(urlsplit, URLS)]
     sentinels = redis.Sentinel(nodes, sentinel_kwargs=SENTINEL_OPTIONS, socket_timeout=TIMEOUT_S)
-    return sentinels.master_for("mymaster", db=16, **options)
+    return sentinels.master_for("mymaster", db=16, **TLS, **options)
 
 
 def note(file, number):
