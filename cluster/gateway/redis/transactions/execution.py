@@ -70,7 +70,8 @@ TRANSACTIONS_TOTAL: Final = "hypercache_dist_resp_transactions_total"
 IN_PART: Final = "ERR the transaction was executed in part, so that some keys are written: "
 PAUSE_FIRST_S: Final = 0.002
 PAUSE_MAX_S: Final = 0.1
-"""Pauses after others have changed the key of a script."""
+"""Pauses after others have changed the key of a script. The first is for each script that shares
+the attempt, since the rival probably has as many to run."""
 TOGETHER_MAX: Final = 32
 """Most scripts that share one read and one write of their key."""
 
@@ -359,7 +360,8 @@ class Execution:
 
     async def _write(self, steps: Sequence[TransactionStep]) -> None:
         """Write steps at the same time; local ones run again while others change their keys."""
-        delays = RetryDelays(PAUSE_FIRST_S, PAUSE_MAX_S, self._shared.rng)
+        first_s = PAUSE_FIRST_S * max([1, *(len(step.scripts) for step in steps)])
+        delays = RetryDelays(min(first_s, PAUSE_MAX_S), PAUSE_MAX_S, self._shared.rng)
         until = trio.current_time() + self._services.store.timeout_s
         while overtaken := await self._attempt(steps):
             if trio.current_time() > until:
