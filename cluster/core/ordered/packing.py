@@ -37,9 +37,10 @@ def unpacked(data: bytes, at: int = 0) -> list[bytes]:
 
 def packed_numbers(numbers: Iterable[int]) -> bytes:
     """Write numbers of 64 bits without a sign."""
-    return b"".join([number.to_bytes(8) for number in numbers])
+    listed = [*numbers]
+    return struct.pack(f">{len(listed)}Q", *listed)
 
 
 def unpacked_numbers(data: bytes) -> list[int]:
     """Read what `packed_numbers` has written."""
-    return [int.from_bytes(data[at : at + 8]) for at in range(0, len(data), 8)]
+    return [*struct.unpack_from(f">{len(data) // 8}Q", data)]

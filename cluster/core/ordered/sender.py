@@ -69,6 +69,8 @@ PAUSE_MAX_S: Final = 0.5
 """Random pauses before it looks for a leader again, so that nodes do not displace each other."""
 RENEW_S: Final = 1.0
 """How often the leader is told which pops sleep, since a message or the leader may be lost."""
+LOOKS_MAX: Final = 50
+"""Each time, the sockets of so many pops are looked at; of all, if one of those has closed."""
 TIMEOUTS_S: Final = 0.02
 """Timeouts of pops are checked at most this often."""
 
@@ -151,6 +153,7 @@ class DatabaseSender:
         self._pops: Final[dict[int, PendingTransaction]] = {}
         """By ticket, the oldest first."""
         self._left: list[int] = []
+        self._next_look = 0
         self._chains: list[int] = []
         """Of the transactions under way."""
         self._awaited = ""
@@ -264,9 +267,13 @@ class DatabaseSender:
     def _renew(self) -> None:
         """Probe the leader, and test by a batch that it still leads. 0.2.0 answers no probes."""
         self._renew_at = inf
-        for pending in self._pops.values():
-            if self._probed or not pending.is_there():
-                self._wake(pending)
+        pops = [*self._pops.values()]
+        first = self._next_look if self._next_look < len(pops) else 0
+        self._next_look = first + LOOKS_MAX
+        if self._probed or not all(each.is_there() for each in pops[first : self._next_look]):
+            for pending in pops:
+                if self._probed or not pending.is_there():
+                    self._wake(pending)
         if self._target is not None:
             self._probe(self._target, tries_relays=False)
         self._must_send |= bool(self._pops)
