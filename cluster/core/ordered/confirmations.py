@@ -13,7 +13,12 @@ from typing import Final
 import attrs
 
 from cluster.core.ordered.flows import Flows
-from cluster.core.ordered.transactions import CheckRecords, LastTask, RecordsChecked, RecordsFailed
+from cluster.core.ordered.transactions import (
+    CheckRecords,
+    RecordsChecked,
+    RecordsFailed,
+    TaskRecords,
+)
 from cluster.core.values import NodeId
 
 CONFIRM_S: Final = 4.0
@@ -36,9 +41,10 @@ class _DeliveredPop:
     """
 
     tag: int
+    delivered_at: float
     due_at: float
     record_until: float
-    last_task: LastTask
+    usual: TaskRecords
     ended_at: float = inf
     check: int = 0
 
@@ -65,11 +71,11 @@ class PopConfirmations:
         """When a batch has to leave for them."""
         return self._due_at if self._delivered or self._confirmed else inf
 
-    def delivered(self, ticket: int, tag: int, asked_at: float, last_task: LastTask) -> None:
+    def delivered(self, ticket: int, tag: int, asked_at: float, usual: TaskRecords) -> None:
         """Note that the element of a pop is sent to its client."""
-        now, last_task = self._flows.now, last_task if tag else LastTask.UNKNOWN
-        record_until = now + RECORD_S if tag and last_task is not LastTask.UNRECORDED else now
-        pop = _DeliveredPop(tag, now + CONFIRM_S, record_until, last_task)
+        now, usual = self._flows.now, usual if tag else TaskRecords.UNKNOWN
+        record_until = now + RECORD_S if tag and usual is not TaskRecords.UNRECORDED else now
+        pop = _DeliveredPop(tag, now, now + CONFIRM_S, record_until, usual)
         self._delivered[ticket] = self._open[ticket] = pop
         self._due_at = min(self._due_at, now + CONFIRM_S)
         if now >= asked_at + CONFIRM_S:
@@ -92,7 +98,7 @@ class PopConfirmations:
     def moves_on(self, ticket: int) -> None:
         """Note that the client of a pop has sent another command on that connection."""
         pop = self._open.pop(ticket, None)
-        if pop and pop.last_task is LastTask.RECORDED:
+        if pop and pop.usual is TaskRecords.RECORDED:
             self._end(pop)
         elif pop:
             self.confirm(ticket)
@@ -111,21 +117,22 @@ class PopConfirmations:
 
     def _end(self, pop: _DeliveredPop) -> None:
         pop.ended_at = self._flows.now
-        if pop.last_task is LastTask.RECORDED:
+        if pop.usual is TaskRecords.RECORDED:
             pop.check = self._check + 1
             self._check_at = min(self._check_at, self._flows.now + CHECK_EVERY_S)
             self._flows.nudge()
 
     def doubt_all(self) -> None:
         """Note that clients may be unable to record what they have popped."""
-        self._delivered.clear()
+        for ticket in [key for key, pop in self._delivered.items() if not pop.check]:
+            del self._delivered[ticket]
 
     def drain(self) -> None:
         """Note that this node stops."""
         pops = self._delivered.items()
         self._confirmed += [key for key, pop in pops if pop.ended_at < inf and self._is_safe(pop)]
         self.doubt_all()
-        self._due_at = self._flows.now
+        self._due_at = self._check_at = self._flows.now
 
     def take(self) -> tuple[list[int], list[int], list[int]]:
         """Return tickets for a batch: confirmed by clients, by time, and those that need more."""
@@ -151,7 +158,8 @@ class PopConfirmations:
 
     def _is_wary(self, pop: _DeliveredPop) -> bool:
         until = max(self._flows.wary_until.values(), default=-inf)
-        return pop.due_at - CONFIRM_S < until and pop.last_task is not LastTask.UNRECORDED
+        since = pop.delivered_at if pop.check else pop.due_at - CONFIRM_S
+        return since < until and pop.usual is not TaskRecords.UNRECORDED
 
     def _is_safe(self, pop: _DeliveredPop) -> bool:
         return not self._is_wary(pop) and not (pop.check and self._unheard(pop.check))
@@ -185,6 +193,11 @@ class PopConfirmations:
         if self._checked.get(node, 0) < number <= self._check:
             self._checked[node] = number
             self.doubt({pop.tag for pop in self._delivered.values() if pop.check} & {*tags})
+            for ticket in [
+                key for key, x in self._delivered.items() if x.check and self._is_safe(x)
+            ]:
+                self.confirm(ticket)
+                self._due_at = self._flows.now
 
     def _unheard(self, check: int) -> list[NodeId]:
         return [node for node in self._flows.members() if self._checked.get(node, 0) < check]

@@ -138,7 +138,7 @@ class Flows:
         wary_until: by lost node, until when clients may fail to record tasks there; the same.
         in_turns: runs a function as a generator; None: long transactions run at once.
         owners_of: returns the owners of a key; none while they change, or are unknown.
-        members: returns the other nodes of the ring, reachable or not.
+        members: returns the other nodes of the ring, reachable or not, but none of 0.2.0.
         may_lead: whether this node takes over without a client of its own; the caller sets it.
         has_lua: whether it can run scripts; the same.
         hand_over_at: by database, when this node may ask another to lead again.

@@ -26,7 +26,6 @@ from cluster.core.ordered.transactions import (
     BatchUnderWay,
     CheckRecords,
     Ending,
-    LastTask,
     LeaderProbe,
     LeaderProbed,
     LeadInstead,
@@ -35,6 +34,7 @@ from cluster.core.ordered.transactions import (
     RecordsChecked,
     RecordsFailed,
     Relayed,
+    TaskRecords,
     TookOver,
     Transaction,
     TransactionBatch,
@@ -150,7 +150,7 @@ def _transaction_in(data: bytes) -> Transaction:
 
 def written_outcome(outcome: TransactionOutcome) -> bytes:
     """Write an outcome, for a message or to be stored."""
-    more = [outcome.last_task] if outcome.last_task else []
+    more = [outcome.usual] if outcome.usual else []
     numbers = packed_numbers((outcome.ending, len(outcome.answers), *more))
     return packed([numbers, *outcome.answers, *outcome.messages])
 
@@ -160,7 +160,7 @@ def outcome_in(data: bytes) -> TransactionOutcome:
     numbers, *items = unpacked(data)
     ending, count, *more = unpacked_numbers(numbers)
     return TransactionOutcome(
-        Ending(ending), items[:count], items[count:], *map(LastTask, more[:1])
+        Ending(ending), items[:count], items[count:], *map(TaskRecords, more[:1])
     )
 
 

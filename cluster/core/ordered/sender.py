@@ -186,7 +186,10 @@ class DatabaseSender:
         self._flows.start(self._leave())
 
     def _leave(self) -> Flow[None]:
-        yield from self._flows.wait_for(lambda: self._answer and not self._queue, RESEND_S)
+        def is_done() -> object:
+            return self._answer and not self._queue and self.confirmations.due_at == inf
+
+        yield from self._flows.wait_for(is_done, RESEND_S)
         if self.leader is not None:
             yield from self.leader.resign()
         self.is_leaving = False
@@ -230,9 +233,7 @@ class DatabaseSender:
     def _note_pop(self, pop: Transaction, outcome: TransactionOutcome, asked_at: float) -> None:
         push = redelivery.undoing(pop.commands[0], outcome.answers[0])
         if outcome.ending is Ending.HELD:
-            self.confirmations.delivered(
-                pop.ticket, tasks.tag_of(push), asked_at, outcome.last_task
-            )
+            self.confirmations.delivered(pop.ticket, tasks.tag_of(push), asked_at, outcome.usual)
         elif push and pop.kind in POPS and len(push[-1]) > 1:  # locks signal by a single byte
             self._flows.counts.unprotected_pops += 1
 

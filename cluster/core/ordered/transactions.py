@@ -116,8 +116,8 @@ class Ending(enum.IntEnum):
 _SUCCEEDED: Final = frozenset((Ending.DONE, Ending.HELD))
 
 
-class LastTask(enum.IntEnum):
-    """Whether the last task from a list was recorded by its worker; see `leading.tasks`."""
+class TaskRecords(enum.IntEnum):
+    """Whether the tasks of a list are usually recorded by their workers; see `leading.tasks`."""
 
     UNKNOWN = 0
     UNRECORDED = 1
@@ -132,13 +132,13 @@ class TransactionOutcome:
         ending: how it has ended.
         answers: one for each executed command, written in RESP.
         messages: that scripts have published: a channel, its message, the next channel and so on.
-        last_task: for `Ending.HELD`: what has become of the last task from that list.
+        usual: for `Ending.HELD`: whether a record of the task is to be expected.
     """
 
     ending: Ending
     answers: Sequence[bytes] = ()
     messages: Sequence[bytes] = ()
-    last_task: LastTask = LastTask.UNKNOWN
+    usual: TaskRecords = TaskRecords.UNKNOWN
 
 
 # --------------------------------------------------------------------------- between nodes

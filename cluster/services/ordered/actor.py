@@ -156,7 +156,7 @@ class OrderedActor(Behaviour[Any]):
         self._armed_for = inf
         self._has_closer = False
         self._wary_until: Final[dict[str, float]] = {}
-        """By node that has shut down cleanly; "" stands for all that were lost otherwise."""
+        """By node that has come or left cleanly; "" stands for all that were lost otherwise."""
         self._open = 0
         """Transactions without an outcome."""
         self._ended: Final[list[tuple[int, TransactionOutcome | ClusterError]]] = []
@@ -265,7 +265,7 @@ class OrderedActor(Behaviour[Any]):
 
     def _members(self) -> list[str]:
         ring = (each.id for each in self._view.members) if self._view else ()
-        return [each for each in dict.fromkeys([*ring, *self._links]) if each != self._node.node_id]
+        return sorted({*ring, *self._links} - self._without_groups - {self._node.node_id})
 
     async def stopping(self, ctx: Context[Any]) -> None:
         """Let the replicator forget this session."""
@@ -386,8 +386,8 @@ class OrderedActor(Behaviour[Any]):
             self._node.log("warning", f"{heard.sender} has sent {error}", peer=heard.sender)
 
     def _on_up(self, ctx: Context[Any], up: PeerUp) -> None:
-        if until := self._wary_until.get(up.node_id):  # it has left no broken connection behind
-            self._wary_until[up.node_id] = min(until, ctx.now())
+        if up.node_id not in self._links:  # it may have forgotten the records that it has failed
+            self._wary_until[up.node_id] = ctx.now()
         (self._without_groups.discard if up.tag_max else self._without_groups.add)(up.node_id)
         if up.has_ordered:
             self._earlier.pop(up.node_id, None)

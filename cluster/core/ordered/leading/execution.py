@@ -252,7 +252,7 @@ class Executor:
             if (tag := tasks.tag_of(push)) or (push and pop.redelivers):
                 redelivery.hold(self._rows, (node, pop.ticket), push, tag, self._flows.wall_ms)
                 outcome.ending = Ending.HELD
-                outcome.last_task = redelivery.last_task(self._rows, hash_of(push[1]))
+                outcome.usual = redelivery.usual_for(self._rows, push)
         return outcome
 
     def _has_turn(

@@ -9,7 +9,7 @@ from typing import Any, Final
 from cluster.core.ordered.commands.database import Database
 from cluster.core.ordered.packing import packed, packed_numbers, unpacked, unpacked_numbers
 from cluster.core.ordered.rows import Rows
-from cluster.core.ordered.transactions import LastTask, Words
+from cluster.core.ordered.transactions import TaskRecords, Words
 from cluster.core.redis.answers import decoded
 from cluster.core.redis.table import COMMANDS
 from cluster.core.values import NodeId, hash_of
@@ -35,9 +35,11 @@ _TASKS: Final = b"\0k"
 This row outlives a confirmation, so that `put_back` learns of tasks that were never recorded."""
 _RETURNED: Final = b"/"
 """Begins the name of the rows of a task that was put back. Their command only looks for it."""
-_MARKS: Final = {LastTask.UNRECORDED: b"\0u", LastTask.RECORDED: b"\0r"}
-_MARKS_MAX: Final = 4096
-"""The rows that tell the last task of each list, and how many there may be of either kind."""
+_RECORDED: Final = b"\0r"
+_UNRECORDED: Final = b"\0u"
+_MARKS_MAX: Final = {_RECORDED: 1 << 16, _UNRECORDED: 4096}
+"""The rows that tell whether the tasks of a list are recorded, and how many there may be. Lists
+that share a row of the first kind all count as recorded, which is the safe side."""
 
 
 def undoing(pop: Words, answer: bytes) -> list[bytes]:
@@ -58,10 +60,16 @@ def hold(rows: Rows, ticket: tuple[NodeId, int], push: list[bytes], tag: int, wa
         rows.put(_TASKS + _name_of(ticket), packed_numbers((tag, hash_of(push[1]), 0)))
 
 
-def last_task(rows: Rows, queue: int) -> LastTask:
-    """What has become of the last task from the list with this hash."""
-    marks = (each for each in _MARKS if rows.get(_row_of(queue, each)) == queue.to_bytes(8))
-    return next(marks, LastTask.UNKNOWN)
+def usual_for(rows: Rows, push: list[bytes]) -> TaskRecords:
+    """What to expect for a task, given the command that undoes its pop.
+
+    One that was put back is no longer expected to be recorded, or `no_ack` would get it for ever.
+    """
+    queue = hash_of(push[1])
+    if _is_unrecorded(rows, queue):
+        return TaskRecords.UNRECORDED
+    is_first = rows.get(_TIMES + _RETURNED + hash_of(packed(push)).to_bytes(8)) is None
+    return TaskRecords.RECORDED if is_first and _is_recorded(rows, queue) else TaskRecords.UNKNOWN
 
 
 def is_held(rows: Rows, tag: int) -> bool:
@@ -73,15 +81,20 @@ def note_record(rows: Rows, database: Database, tag: int) -> None:
     """Forget the pop of a task that was recorded, or remove the task if it was put back.
 
     An exchange may copy a task to several lists. A record does not tell which copy it means, so
-    their pops wait until there is one for each.
+    their pops wait until there is one for each. Lists that are known to be recorded come first.
     """
-    found = [each for each in _tasks(rows) if each[1] == tag and rows.get(_TIMES + each[0])]
+    copies = [each for each in _tasks(rows) if each[1] == tag]
+    found = [each for each in copies if rows.get(_TIMES + each[0])]
     found = [each for each in found if not each[0].startswith(_RETURNED)] or found
+    found = [each for each in found if _is_recorded(rows, each[2])] or found
+    count = 1 + min((each[3] for each in found), default=0)
+    if count >= len(found):
+        for each in copies if count >= len(copies) else found:
+            _mark_recorded(rows, each[2])
     for name, _, queue, records in found:
-        if min(each[3] for each in found) + 1 < len(found):
+        if count < len(found):
             rows.put(_TASKS + name, packed_numbers((tag, queue, records + 1)))
             continue
-        _mark(rows, queue, LastTask.RECORDED)
         if name.startswith(_RETURNED):
             _, key, task, *_ = search = unpacked(rows.get(_ELEMENTS + name) or b"")
             if isinstance(database.call(COMMANDS["lpos"], search), int):
@@ -104,11 +117,13 @@ def put_back(rows: Rows, database: Database, wall_ms: int) -> tuple[int, int]:
     """Undo late pops, the latest first. Returns how many, and when the next is late; 0: none."""
     times = [(int.from_bytes(time), key) for key, time in rows.scan(_TIMES, _TIMES + b"\xff")]
     late = sorted((each for each in times if each[0] <= wall_ms), reverse=True)[:PUT_BACK_MAX]
-    for name, _, queue, records in _tasks(rows):
+    tasks = _tasks(rows)
+    returned = {tag for name, tag, *_ in tasks if name.startswith(_RETURNED)}
+    for name, tag, queue, records in tasks:
         if not rows.get(_TIMES + name):
             rows.delete(_TASKS + name)
-            if not records:
-                _mark(rows, queue, LastTask.UNRECORDED)
+            if not records and (tag in returned or not _is_recorded(rows, queue)):
+                rows.put(_row_of(_UNRECORDED, queue), queue.to_bytes(8))
     count = sum(_undo(rows, database, key.removeprefix(_TIMES), wall_ms) for _, key in late)
     return count, min((each[0] for each in times if each not in late), default=0)
 
@@ -135,15 +150,23 @@ def _tasks(rows: Rows) -> list[tuple[Any, ...]]:
     return [(key.removeprefix(_TASKS), *unpacked_numbers(task)) for key, task in found]
 
 
-def _mark(rows: Rows, queue: int, mark: LastTask) -> None:
-    if (before := last_task(rows, queue)) is not mark:
-        rows.put(_row_of(queue, mark), queue.to_bytes(8))
-        if before:
-            rows.delete(_row_of(queue, before))
+def _mark_recorded(rows: Rows, queue: int) -> None:
+    if not _is_recorded(rows, queue):
+        rows.put(_row_of(_RECORDED, queue), b"")
+    if _is_unrecorded(rows, queue):
+        rows.delete(_row_of(_UNRECORDED, queue))
 
 
-def _row_of(queue: int, mark: LastTask) -> bytes:
-    return _MARKS[mark] + (queue % _MARKS_MAX).to_bytes(2)
+def _is_recorded(rows: Rows, queue: int) -> bool:
+    return rows.get(_row_of(_RECORDED, queue)) is not None
+
+
+def _is_unrecorded(rows: Rows, queue: int) -> bool:
+    return rows.get(_row_of(_UNRECORDED, queue)) == queue.to_bytes(8)
+
+
+def _row_of(kind: bytes, queue: int) -> bytes:
+    return kind + (queue % _MARKS_MAX[kind]).to_bytes(2)
 
 
 def _name_of(ticket: tuple[NodeId, int]) -> bytes:
