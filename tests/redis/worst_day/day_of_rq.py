@@ -14,8 +14,17 @@ client = tasks.connect()
 queue = Queue(connection=client)
 
 
+class Moving(redis.SentinelManagedSSLConnection if tasks.TLS else redis.SentinelManagedConnection):
+    """As in docs/from-redis.md: redis-py itself repeats a command at the same address."""
+
+    def send_packed_command(self, *arguments, **options):
+        self.connect()
+        super().send_packed_command(*arguments, **options)
+
+
 def work():
-    patient = tasks.connect(retry=redis.retry.Retry(ConstantBackoff(1), 120))
+    moving = {"connection_class": Moving} if tasks.HAS_SENTINELS else {}
+    patient = tasks.connect(retry=redis.retry.Retry(ConstantBackoff(1), 120), **moving)
     Worker([queue.name], connection=patient).work(logging_level="WARNING")
 
 
