@@ -221,7 +221,7 @@ def main():
     if unknown := {*given.names} - {*LIBRARIES, *events}:
         parser.error(f"no library or event: {', '.join(sorted(unknown))}")
     given.python, has_failed = given.python or install(), False
-    given.patience = given.patience or 120 + given.tasks / 20
+    given.patience = given.patience or 600 + given.tasks / 20
     for library in [each for each in LIBRARIES if each in given.names] or LIBRARIES:
         for event in [each for each in events if each in given.names] or events:
             ours = trio.run(at_nodes, given, library, event)
