@@ -5,7 +5,7 @@ at that time or after anything has happened; it then checks again what it waits 
 """
 
 import random
-from collections.abc import Callable, Collection, Generator, Sequence
+from collections.abc import Callable, Collection, Generator, Iterable, Sequence
 from itertools import count
 from math import inf
 from typing import Any, Final, TypeAlias, TypeVar
@@ -76,6 +76,7 @@ class OrderedLimits:
         cache_bytes: memory for the pages that the leader of a database keeps loaded.
         steps_max: most work of a transaction; see `rows`.
         slice_steps: the work of a long one between two pauses.
+        copy_bytes: it also pauses before each copy of so many bytes.
         bytes_max: most bytes that it writes, that it answers, and that one command reads.
         sweep_s: how often a leader looks for pages that nothing refers to.
         hand_over_commits: after each so many, a leader without a copy of the register asks an owner
@@ -91,6 +92,7 @@ class OrderedLimits:
     cache_bytes: int = 32 << 20
     steps_max: int = 10_000_000
     slice_steps: int = 1_000
+    copy_bytes: int = 8 << 20
     bytes_max: int = 512 << 20
     sweep_s: float = 3600.0
     hand_over_commits: int = 100
@@ -295,6 +297,11 @@ class Flows:
     def pause(self) -> Flow[None]:
         """Let the node do other work."""
         return self.sleep(self.busy_s * (1 + PAUSE_SHARE) + PAUSE_S)
+
+    def before_copy(self, texts: Iterable[bytes]) -> Flow[None]:
+        """Pause if these are large. After several copies in a row, others would take over."""
+        if sum(map(len, texts)) >= self.limits.copy_bytes:
+            yield from self.pause()
 
     def sleep(self, seconds: float) -> Flow[None]:
         """Wait, whatever happens."""

@@ -2,10 +2,12 @@
 
 import struct
 from collections.abc import Iterable, Sequence
-from itertools import accumulate, pairwise
-from typing import Final
+from itertools import accumulate, chain, pairwise
+from typing import Final, TypeVar
 
 from cluster.core.values import CoreError
+
+Data = TypeVar("Data", bytes, memoryview)
 
 SIZE_BYTES: Final = 4
 
@@ -16,17 +18,28 @@ class UnpackError(CoreError):
 
 def packed(items: Sequence[bytes]) -> bytes:
     """Write a list."""
-    return b"".join([struct.pack(f">{len(items) + 1}I", len(items), *map(len, items)), *items])
+    return b"".join(packed_pieces(items))
 
 
-def unpacked(data: bytes, at: int = 0) -> list[bytes]:
+def packed_pieces(items: Sequence[bytes]) -> list[bytes]:
+    """The same in pieces, without a copy of the items."""
+    return [struct.pack(f">{len(items) + 1}I", len(items), *map(len, items)), *items]
+
+
+def nested_pieces(items: Sequence[Sequence[bytes]]) -> list[bytes]:
+    """The same for items that are in pieces themselves."""
+    lengths = [sum(map(len, each)) for each in items]
+    return [struct.pack(f">{len(items) + 1}I", len(items), *lengths), *chain(*items)]
+
+
+def unpacked(data: Data, at: int = 0) -> list[Data]:
     """Read a list that begins at a position, and ends with the data.
 
     Raises:
         UnpackError: it is none.
     """
-    count = int.from_bytes(data[at : at + SIZE_BYTES])
-    start = at + SIZE_BYTES * (count + 1)
+    count: int = int.from_bytes(data[at : at + SIZE_BYTES])
+    start: int = at + SIZE_BYTES * (count + 1)
     if start > len(data):
         raise UnpackError("a packed list ends within its lengths")
     ends = [*accumulate(struct.unpack_from(f">{count}I", data, at + SIZE_BYTES), initial=start)]
@@ -41,6 +54,6 @@ def packed_numbers(numbers: Iterable[int]) -> bytes:
     return struct.pack(f">{len(listed)}Q", *listed)
 
 
-def unpacked_numbers(data: bytes) -> list[int]:
+def unpacked_numbers(data: bytes | memoryview) -> list[int]:
     """Read what `packed_numbers` has written."""
     return [*struct.unpack_from(f">{len(data) // 8}Q", data)]

@@ -5,18 +5,22 @@ with three lists of tickets. All other items are transactions or outcomes, each 
 begins with numbers, too. Messages that 0.2.0 lacks follow an empty `WakePops`, so it ignores them.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from io import BytesIO
 from itertools import chain
 from typing import Any, Final
 
 import attrs
+import xxhash
 
 from cluster.core.messages.ordered import OrderedPart
 from cluster.core.ordered.packing import (
     SIZE_BYTES,
     UnpackError,
+    nested_pieces,
     packed,
     packed_numbers,
+    packed_pieces,
     unpacked,
     unpacked_numbers,
 )
@@ -72,40 +76,53 @@ def batch_of(part: OrderedPart) -> int:
 
 
 def parts_of(database: int, message: OrderedMessage) -> list[OrderedPart]:
-    """Write a message."""
-    data = packed(_items_of(message))
-    checksum, starts = hash_of(data), range(0, len(data), PART_BYTES)
-    return [
-        OrderedPart(database, checksum, index, len(starts), data[start : start + PART_BYTES])
-        for index, start in enumerate(starts)
-    ]
+    """Write a message. It is copied only once, since it may have hundreds of megabytes."""
+    pieces = nested_pieces(_items_of(message))
+    parts = [b"".join(pieces)] if sum(map(len, pieces)) <= PART_BYTES else [*_cut(pieces)]
+    digest = xxhash.xxh3_64()  # as `hash_of`
+    for part in parts:
+        digest.update(part)
+    checksum = digest.intdigest()
+    return [OrderedPart(database, checksum, at, len(parts), part) for at, part in enumerate(parts)]
 
 
-def _items_of(message: OrderedMessage) -> list[bytes]:
+def _cut(pieces: Sequence[bytes]) -> Iterator[bytes]:
+    rest = bytearray()
+    for piece in pieces:
+        for start in range(0, len(piece), PART_BYTES):
+            rest += piece[start : start + PART_BYTES]
+            if len(rest) > PART_BYTES:
+                yield bytes(rest[:PART_BYTES])
+                del rest[:PART_BYTES]
+    yield bytes(rest)
+
+
+def _items_of(message: OrderedMessage) -> list[list[bytes]]:
+    """Its items, each in pieces."""
     if isinstance(message, TransactionBatch):
         first = packed_numbers((_BATCH, message.number)) + b"".join(message.traces)
         first += _ALONE if message.is_alone else b""
-        tickets = map(packed_numbers, (message.left, message.confirmed, message.renewed))
-        return [first, *tickets, *map(_written_transaction, message.transactions)]
+        tickets = ([packed_numbers(x)] for x in (message.left, message.confirmed, message.renewed))
+        return [[first], *tickets, *map(_transaction_pieces, message.transactions)]
     if isinstance(message, BatchCommitted):
-        outcomes = map(written_outcome, message.outcomes)
-        return [packed_numbers((_COMMITTED, message.number, message.last)), *outcomes]
+        outcomes = map(outcome_pieces, message.outcomes)
+        return [[packed_numbers((_COMMITTED, message.number, message.last))], *outcomes]
     if isinstance(message, Relayed):
-        ends = message.origin.encode(), message.target.encode()
-        return [_IGNORED, packed_numbers((_RELAYED,)), *ends, *_items_of(message.message)]
+        ends = [message.origin.encode()], [message.target.encode()]
+        return [[_IGNORED], [packed_numbers((_RELAYED,))], *ends, *_items_of(message.message)]
     tag, fields = _TAGS[type(message)], attrs.astuple(message, recurse=False)
     numbers = packed_numbers((tag, *(fields[0] if isinstance(message, _LISTS) else fields)))
-    return [numbers] if tag < _RELAYED else [_IGNORED, numbers]
+    return [[numbers]] if tag < _RELAYED else [[_IGNORED], [numbers]]
 
 
-def _message_in(items: list[bytes], *, is_relayed: bool = False) -> OrderedMessage:
+def _message_in(items: list[memoryview], *, is_relayed: bool = False) -> OrderedMessage:
     first, *items = items[1:] if items[0] == _IGNORED and items[1:] else items
     tag, *numbers = unpacked_numbers(first)
     if tag == _BATCH:
         left, confirmed, renewed = map(unpacked_numbers, items[:3])
         transactions = [*map(_transaction_in, items[3:])]
         ends = range(_NUMBERED_BYTES + CONTEXT_BYTES, len(first) + 1, CONTEXT_BYTES)
-        traces = tuple([first[end - CONTEXT_BYTES : end] for end in ends])
+        traces = tuple([bytes(first[end - CONTEXT_BYTES : end]) for end in ends])
         batch = TransactionBatch(numbers[0], transactions, left, confirmed, renewed, traces)
         batch.is_alone = first[_NUMBERED_BYTES + len(traces) * CONTEXT_BYTES :] == _ALONE
         return batch
@@ -113,7 +130,7 @@ def _message_in(items: list[bytes], *, is_relayed: bool = False) -> OrderedMessa
         return BatchCommitted(numbers[0], [*map(outcome_in, items)], numbers[1])
     if tag == _RELAYED and not is_relayed:
         inner = _message_in(items[2:], is_relayed=True)
-        return Relayed(items[0].decode(), items[1].decode(), inner)
+        return Relayed(str(items[0], "utf-8"), str(items[1], "utf-8"), inner)
     if (kind := _CLASSES.get(tag)) is None:
         raise UnpackError(f"no message has the tag {tag}")
     fields = [numbers] if kind in _LISTS else numbers[: len(attrs.fields(kind))]
@@ -121,25 +138,25 @@ def _message_in(items: list[bytes], *, is_relayed: bool = False) -> OrderedMessa
     return message
 
 
-def _written_transaction(each: Transaction) -> bytes:
+def _transaction_pieces(each: Transaction) -> list[bytes]:
     more = *divmod(each.place, PLACES_OF_A_LEADER), each.redelivers_tasks
     numbers = packed_numbers(
         (each.kind, each.protocol, each.ticket, each.redelivers, each.keep_ms, *more)
     )
     watched = packed([*chain.from_iterable(each.watched.items())])
-    return packed([numbers, watched, packed(each.key_prefixes), *map(packed, each.commands)])
+    return packed_pieces([numbers, watched, packed(each.key_prefixes), *map(packed, each.commands)])
 
 
-def _transaction_in(data: bytes) -> Transaction:
+def _transaction_in(data: memoryview) -> Transaction:
     numbers, watched, key_prefixes, *commands = unpacked(data)
     kind, protocol, ticket, redelivers, keep_ms, term, count, *more = unpacked_numbers(numbers)
-    pairs = unpacked(watched)
+    pairs = unpacked(bytes(watched))
     return Transaction(
-        [*map(unpacked, commands)],
+        [unpacked(bytes(each)) for each in commands],
         TransactionKind(kind),
         protocol,
         dict(zip(pairs[::2], pairs[1::2], strict=True)),
-        tuple(unpacked(key_prefixes)),
+        tuple(unpacked(bytes(key_prefixes))),
         ticket,
         bool(redelivers),
         keep_ms,
@@ -148,27 +165,37 @@ def _transaction_in(data: bytes) -> Transaction:
     )
 
 
-def written_outcome(outcome: TransactionOutcome) -> bytes:
+def outcome_pieces(outcome: TransactionOutcome) -> list[bytes]:
     """Write an outcome, for a message or to be stored."""
     more = [outcome.usual] if outcome.usual else []
     numbers = packed_numbers((outcome.ending, len(outcome.answers), *more))
-    return packed([numbers, *outcome.answers, *outcome.messages])
+    return packed_pieces([numbers, *outcome.answers, *outcome.messages])
 
 
-def outcome_in(data: bytes) -> TransactionOutcome:
-    """Read what `written_outcome` has written."""
-    numbers, *items = unpacked(data)
+def outcome_in(data: memoryview) -> TransactionOutcome:
+    """Read what `outcome_pieces` has written."""
+    numbers, *items = map(bytes, unpacked(data))
     ending, count, *more = unpacked_numbers(numbers)
     return TransactionOutcome(
         Ending(ending), items[:count], items[count:], *map(TaskRecords, more[:1])
     )
 
 
+@attrs.define
+class _UnfinishedMessage:
+    """The first `count` parts, joined as they come, and later ones by their index."""
+
+    checksum: int
+    count: int = 0
+    joined: BytesIO = attrs.Factory(BytesIO)
+    later: dict[int, bytes] = attrs.Factory(dict)
+
+
 class PartJoiner:
     """Joins parts to messages. It holds one unfinished message for each node and database."""
 
     def __init__(self) -> None:
-        self._unfinished: Final[dict[tuple[NodeId, int], tuple[int, dict[int, bytes]]]] = {}
+        self._unfinished: Final[dict[tuple[NodeId, int], _UnfinishedMessage]] = {}
 
     def add(self, sender: NodeId, part: OrderedPart) -> OrderedMessage | None:
         """Take a part; returns its message once that is whole.
@@ -178,26 +205,26 @@ class PartJoiner:
         """
         if not part.index < part.count <= PARTS_MAX or len(part.data) > PART_BYTES:
             raise UnpackError(f"part {part.index} of {part.count} has {len(part.data)} bytes")
-        data = [part.data] if part.count == 1 else self._joined(sender, part)
+        data = part.data if part.count == 1 else self._joined(sender, part)
         if data is None:
             return None
-        if hash_of(whole := b"".join(data)) != part.checksum:
+        if hash_of(data) != part.checksum:
             raise UnpackError("a message has another checksum than it says")
         try:
-            return _message_in(unpacked(whole))
+            return _message_in(unpacked(memoryview(data)))
         except (ValueError, IndexError, TypeError) as error:
             raise UnpackError(f"no message about an ordered database: {error}") from None
 
-    def _joined(self, sender: NodeId, part: OrderedPart) -> Sequence[bytes] | None:
-        checksum, parts = self._unfinished.get((sender, part.database), (None, {}))
-        if checksum != part.checksum:
-            parts = {}
-        parts[part.index] = part.data
-        self._unfinished[sender, part.database] = part.checksum, parts
-        if len(parts) < part.count:
-            return None
-        del self._unfinished[sender, part.database]
-        return [parts[index] for index in sorted(parts)]
+    def _joined(self, sender: NodeId, part: OrderedPart) -> bytes | None:
+        known = self._unfinished.get(slot := (sender, part.database))
+        if known is None or known.checksum != part.checksum:
+            known = self._unfinished[slot] = _UnfinishedMessage(part.checksum)
+        if part.index >= known.count:
+            known.later[part.index] = part.data
+        while known.count in known.later:
+            known.joined.write(known.later.pop(known.count))
+            known.count += 1
+        return self._unfinished.pop(slot).joined.getvalue() if known.count >= part.count else None
 
     def forget(self, sender: NodeId) -> None:
         """Drop the parts of a node that is gone."""

@@ -64,6 +64,8 @@ LATE_START_S: Final = 0.5
 """A transaction is not begun with less time left, nor after so long if its client has left."""
 LONG_MAX_S: Final = 600.0
 """How much longer it waits while the leader works on a long command."""
+USUAL_CLIENT_S: Final = 1.0
+"""So long after its deadline, a usual client has left. For others, it also outlasts a takeover."""
 PAUSE_FIRST_S: Final = 0.02
 PAUSE_MAX_S: Final = 0.5
 """Random pauses before it looks for a leader again, so that nodes do not displace each other."""
@@ -142,7 +144,7 @@ class DatabaseSender:
         self._number = 0
         self._answer: BatchCommitted | None = None
         self._unanswered = 0
-        self._patient_until = self._works_until = -inf
+        self._patient_until = self._works_until = self._outlasts_until = -inf
         self._travel_s = 0.0
         """Of the last batch: it is repeated so much later, and arrives so much later again."""
         self._resend_at = 0.0
@@ -256,7 +258,8 @@ class DatabaseSender:
         """End the transactions whose time is over; returns when that of the next one is."""
         while waiting:
             first = waiting[0]
-            deadline = min(max(first.deadline, self._works_until), first.deadline + LONG_MAX_S)
+            until = max(self._works_until, self._outlasts_until if self._sent else -inf)
+            deadline = min(max(first.deadline, until), first.deadline + LONG_MAX_S)
             if deadline - early_s > self._flows.now:
                 return deadline - early_s
             if waiting is self._queue:
@@ -361,6 +364,8 @@ class DatabaseSender:
             if is_long:
                 more_s = RESEND_S + 2 * self._travel_s + self._flows.limits.give_up_s / 2
                 self._works_until = self._flows.clock() + more_s
+                if self._sent and self._works_until > self._sent[0].deadline + USUAL_CLIENT_S:
+                    self._outlasts_until = self._works_until + self._flows.limits.give_up_s
 
     def _probe(self, node: NodeId, *, tries_relays: bool) -> None:
         flows = self._flows
@@ -493,6 +498,7 @@ class DatabaseSender:
         flows, self._why = self._flows, "its commit took too long"
         until, self._travel_s = flows.now + flows.limits.give_up_s, travel_s
         self._works_until = max(self._works_until, flows.now + 2 * travel_s)
+        self._outlasts_until = -inf
 
         def is_open() -> bool:
             if self._answer is not None or batch.transactions:

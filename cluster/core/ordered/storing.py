@@ -171,7 +171,7 @@ class DatabaseStore:
         """Write new pages."""
         size = self._value_max
         values = {
-            key: data[part * size : (part + 1) * size]
+            key: memoryview(data)[part * size : (part + 1) * size]
             for page_id, data in pages.items()
             for part, key in enumerate(self.keys_of(page_id))
         }
@@ -206,7 +206,7 @@ class DatabaseStore:
             return False
         return True
 
-    def _write(self, values: Mapping[bytes, bytes], ttl_ms: int) -> Flow[None]:
+    def _write(self, values: Mapping[bytes, bytes | memoryview], ttl_ms: int) -> Flow[None]:
         bytes_max = min(max(self._value_max, REQUEST_BYTES_MIN), REQUEST_BYTES_MAX)
         for keys in _in_requests(values, bytes_max):
             request_id, deadline = self._flows.new_request()
@@ -242,7 +242,9 @@ def _registers(flows: Flows) -> Flow[dict[int, bytes | None]]:
     return {DATABASES[at]: each for at, each in enumerate(reply.records) if each or at in left_out}
 
 
-def _in_requests(values: Mapping[bytes, bytes], bytes_max: int) -> Iterator[list[bytes]]:
+def _in_requests(
+    values: Mapping[bytes, bytes | memoryview], bytes_max: int
+) -> Iterator[list[bytes]]:
     keys, size_bytes = list[bytes](), 0
     for key, value in values.items():
         size_bytes += len(key) + len(value)

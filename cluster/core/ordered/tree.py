@@ -16,7 +16,7 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from cluster.core.ordered.packing import SIZE_BYTES, packed, unpacked
+from cluster.core.ordered.packing import SIZE_BYTES, packed_pieces, unpacked
 from cluster.core.values import CoreError
 
 PageId: TypeAlias = bytes
@@ -288,7 +288,7 @@ class TreeRewrite:
 
     def _write(self, rows: Sequence[Row], height: int) -> Row:
         keys, values = [key for key, _ in rows], [value for _, value in rows]
-        data = bytes((height,)) + packed(keys + values)
+        data = b"".join([bytes((height,)), *packed_pieces(keys + values)])
         page_id = self._new_id(len(data))
         self.written[page_id] = data
         self.growth_bytes += len(data)

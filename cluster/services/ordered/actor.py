@@ -77,6 +77,7 @@ BUGGIFIED: Final[dict[str, Any]] = {
     "checkpoint_bytes": 300,
     "tail_bytes_max": 1500,
     "slice_steps": 10,
+    "copy_bytes": 500,
     "cache_bytes": 200_000,
     "hand_over_commits": 5,
 }

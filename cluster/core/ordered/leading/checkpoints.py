@@ -75,6 +75,7 @@ class LoadedTree:
         if self._cache.memory_bytes > CACHES_MAX * self._flows.limits.cache_bytes:
             raise StoreFailedError("it needs more pages at a time than a node loads")
         pages = yield from self._store.load(ids)
+        yield from self._flows.before_copy(pages.values())
         for page_id, data in pages.items():
             self._cache.load(page_id, data)
         if ids[0] not in pages:
@@ -169,6 +170,7 @@ class Checkpoints(LoadedTree):
         changed_at, self._changed_at, self.is_running = self._changed_at, inf, True
 
         try:
+            yield from self._flows.before_copy(filter(None, all_changes.values()))
             changes = yield from self._loaded_among(root, all_changes)
             if len(changes) < tail_rows:
                 self._changed_at = -inf

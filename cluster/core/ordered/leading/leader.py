@@ -24,8 +24,8 @@ from cluster.core.ordered.leading.queues import DatabaseQueues, QueueWatch
 from cluster.core.ordered.leading.slices import in_slices
 from cluster.core.ordered.leading.space import DatabaseSpace
 from cluster.core.ordered.names import register_key
-from cluster.core.ordered.packing import packed, unpacked
-from cluster.core.ordered.parts import outcome_in, written_outcome
+from cluster.core.ordered.packing import nested_pieces, unpacked
+from cluster.core.ordered.parts import outcome_in, outcome_pieces
 from cluster.core.ordered.storing import DatabaseStore, LostPageError, StoreFailedError
 from cluster.core.ordered.transactions import (
     BatchCommitted,
@@ -292,11 +292,15 @@ class _Term:
         self._keep()
         outcomes = yield from self._run_all(node, batch.transactions)
         stored = [
-            written_outcome(outcome) if each.may_write else b""
+            outcome_pieces(outcome) if each.may_write else []
             for each, outcome in zip(batch.transactions, outcomes, strict=True)
         ]
         if any(stored):
-            self._rows.put(_ANSWERS + node.encode(), packed([batch.number.to_bytes(8), *stored]))
+            pieces = nested_pieces([[batch.number.to_bytes(8)], *stored])
+            yield from self._flows.before_copy(pieces)
+            row = b"".join(pieces)
+            yield from self._flows.before_copy([row])
+            self._rows.put(_ANSWERS + node.encode(), row)
             self._keep()
         return outcomes
 
@@ -306,7 +310,7 @@ class _Term:
     def _repeat(self, node: NodeId, batch: TransactionBatch) -> Flow[list[TransactionOutcome]]:
         """Answer a batch again: writes as before, and reads as of now."""
         writes = [each.may_write for each in batch.transactions]
-        stored = dict[int, bytes]()
+        stored = dict[int, memoryview]()
         if any(writes):
             try:
                 row = yield from self._tree.loading(
@@ -314,7 +318,8 @@ class _Term:
                 )
             except LostPageError as error:
                 row, self._suspicion = None, str(error)
-            number, *items = unpacked(row) if row else [b""]
+            yield from self._flows.before_copy([row or b""])
+            number, *items = unpacked(memoryview(row)) if row else [memoryview(b"")]
             stored = dict(enumerate(items)) if int.from_bytes(number) == batch.number else {}
         reads = [each for each, write in zip(batch.transactions, writes, strict=True) if not write]
         read = iter((yield from self._run_all(node, reads)))

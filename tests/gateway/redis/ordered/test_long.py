@@ -34,6 +34,19 @@ async def test_only_its_own_database_waits_for_a_long_script(monkeypatch):
 
 
 @virtual()
+async def test_a_client_that_has_waited_long_gets_its_answer_from_the_next_leader(monkeypatch):
+    monkeypatch.setattr(flows, "PAUSE_S", 0.5)
+    async with ordered() as (cluster, connect):
+        await say(await connect("n1"), "SET n 0")
+        link = await connect("n2")
+        await link.send(["EVAL", SPIN + "return redis.call('get', 'n')", 0])
+        await trio.sleep(6)
+        cluster.network.faults.partition("n1", ["n2", "n3"])
+        assert await link.receive() == "1"
+        cluster.kill("n1")
+
+
+@virtual()
 async def test_a_node_waits_for_a_long_script_that_it_repeats_seldom(monkeypatch):
     monkeypatch.setattr(flows, "PAUSE_S", 1.0)
     async with ordered() as (_, connect):
