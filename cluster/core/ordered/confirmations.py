@@ -62,6 +62,7 @@ class PopConfirmations:
         self._late: list[int] = []
         """Pops whose commit has used up much of their time. They are renewed at once."""
         self._due_at = self._check_at = inf
+        self._is_draining = False
         self._failed_at, self._check = -inf, flows.wall_ms
         self._checked: Final[dict[NodeId, int]] = {}
         """The last check that each node has answered."""
@@ -129,10 +130,15 @@ class PopConfirmations:
 
     def drain(self) -> None:
         """Note that this node stops."""
-        pops = self._delivered.items()
-        self._confirmed += [key for key, pop in pops if pop.ended_at < inf and self._is_safe(pop)]
+        self._is_draining, self._check_at = True, self._flows.now
+        self._confirm_ended()
         self.doubt_all()
-        self._due_at = self._check_at = self._flows.now
+
+    def _confirm_ended(self) -> None:
+        for ticket, pop in [*self._delivered.items()]:
+            if pop.ended_at < inf and self._is_safe(pop):
+                self.confirm(ticket)
+        self._due_at = self._flows.now
 
     def take(self) -> tuple[list[int], list[int], list[int]]:
         """Return tickets for a batch: confirmed by clients, by time, and those that need more."""
@@ -193,11 +199,8 @@ class PopConfirmations:
         if self._checked.get(node, 0) < number <= self._check:
             self._checked[node] = number
             self.doubt({pop.tag for pop in self._delivered.values() if pop.check} & {*tags})
-            for ticket in [
-                key for key, x in self._delivered.items() if x.check and self._is_safe(x)
-            ]:
-                self.confirm(ticket)
-                self._due_at = self._flows.now
+            if self._is_draining:
+                self._confirm_ended()
 
     def _unheard(self, check: int) -> list[NodeId]:
         return [node for node in self._flows.members() if self._checked.get(node, 0) < check]

@@ -68,6 +68,8 @@ def schedule():
 
 def dead_worker():
     hold_all().kill()
+    # Its children keep its connection open, so its last pop would take a restored task.
+    wait_until(lambda: not client.info("clients")["blocked_clients"])
     with app.connection(transport_options={"visibility_timeout": 0}) as heir:
         while client.hlen("unacked"):
             heir.default_channel.qos.restore_visible(num=COUNT, interval=1)

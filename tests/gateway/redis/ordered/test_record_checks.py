@@ -122,3 +122,13 @@ async def test_a_refused_command_of_another_client_returns_no_task():
         await say(worker, "LLEN q")
         await say(other, "MULTI", "SADD s " + " ".join(map(str, range(12_000))), "EXEC")
         assert await returned(other) == 0
+
+
+@virtual()
+async def test_a_check_does_not_shorten_the_time_in_which_a_crash_returns_a_task():
+    """Found by seed 7400041 of `swarm --faults +only_ordered`."""
+    async with ordered() as (cluster, connect):
+        await (await taken(await recording(connect))).close()
+        await trio.sleep(2)
+        cluster.kill("n1")
+        assert await returned(await connect("n2")) == 1
