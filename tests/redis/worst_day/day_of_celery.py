@@ -79,4 +79,6 @@ def dead_worker():
 def groups():
     tasks.start_worker(__name__)
     assert group(do.s(n, TEXT) for n in range(GROUP))().get() == [*range(GROUP)]
-    assert chord(do.s(n, TEXT) for n in range(GROUP))(total.s()).get() == sum(range(GROUP))
+    result = chord(do.s(n, TEXT) for n in range(GROUP))(total.s())
+    # By default, Celery looks at all parents after each message, which takes quadratic time.
+    assert result.get(follow_parents=False) == sum(range(GROUP))
