@@ -76,7 +76,7 @@ class OrderedLimits:
         cache_bytes: memory for the pages that the leader of a database keeps loaded.
         steps_max: most work of a transaction; see `rows`.
         slice_steps: the work of a long one between two pauses.
-        copy_bytes: it also pauses before each copy of so many bytes.
+        copy_bytes: the leader pauses before it copies data of at least this size.
         bytes_max: most bytes that it writes, that it answers, and that one command reads.
         sweep_s: how often a leader looks for pages that nothing refers to.
         hand_over_commits: after each so many, a leader without a copy of the register asks an owner

@@ -65,7 +65,8 @@ LATE_START_S: Final = 0.5
 LONG_MAX_S: Final = 600.0
 """How much longer it waits while the leader works on a long command."""
 USUAL_CLIENT_S: Final = 1.0
-"""So long after its deadline, a usual client has left. For others, it also outlasts a takeover."""
+"""redis-py gives up this long after a transaction's deadline. A long command that runs beyond that
+has a patient client, so it gets enough further time for a takeover."""
 PAUSE_FIRST_S: Final = 0.02
 PAUSE_MAX_S: Final = 0.5
 """Random pauses before it looks for a leader again, so that nodes do not displace each other."""
