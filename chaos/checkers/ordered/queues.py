@@ -60,8 +60,8 @@ def not_put_back(
     A pop with an unknown outcome explains no missing element if it may be undone, and its node has
     answered with an error, or has crashed before it could confirm it. The same holds for a pop
     whose client has dropped its task, since it could not record it, unless that is in `recorded`.
-    The record may have failed at any node, if the queue's earlier tasks were recorded. Otherwise
-    the node of the pop cannot tell the worker from one that records nothing.
+    The record may have failed at any node, or have reached none if the worker's last one succeeded.
+    Only after a task without a record do nodes take a worker for one with `no_ack`.
     """
 
     def is_undone(pop: RecordedTransaction) -> bool:
@@ -71,12 +71,12 @@ def not_put_back(
         )
         is_refused = last.error.startswith(("ERR ", "CLUSTERDOWN ", "LOADING ", "EXECABORT "))
         is_known = last.node == pop.node or _follows_records(pop, pops)
-        return pop.confirmed_s > 0 and is_known and (has_crashed or is_refused)
+        return pop.is_dropped or (pop.confirmed_s > 0 and is_known and (has_crashed or is_refused))
 
     found = []
     for some in _by_key(transactions):
         pops = [one for one in some if one.steps[0].verb is Verb.POP]
-        unknown = [pop for pop in pops if pop.outcome is OperationOutcome.UNKNOWN]
+        unknown = [pop for pop in pops if pop.outcome is OperationOutcome.UNKNOWN or pop.is_dropped]
         unknown += [pop for pop in pops if pop.receipt and not pop.receipt.is_ok and is_undone(pop)]
         popped = {*recorded, *(_element(pop) for pop in pops if pop not in unknown)}
         undone = [*filter(is_undone, unknown)]
@@ -89,13 +89,13 @@ def not_put_back(
 
 
 def _follows_records(pop: RecordedTransaction, pops: Sequence[RecordedTransaction]) -> bool:
-    """Whether tasks were popped before this one, and all were recorded before it began."""
+    """Whether all tasks that were popped before this one were recorded before it began."""
     records = [
         each.receipt
         for each in pops
         if each is not pop and each.confirmed_s > 0 and each.invoke_s < pop.complete_s
     ]
-    return bool(records) and all(x and x.is_ok and x.complete_s < pop.invoke_s for x in records)
+    return all(x and x.is_ok and x.complete_s < pop.invoke_s for x in records)
 
 
 def _by_key(transactions: Sequence[RecordedTransaction]) -> list[list[RecordedTransaction]]:

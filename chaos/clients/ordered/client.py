@@ -83,6 +83,9 @@ class OrderedClient:
         self._elements = 0
         self._popped: RecordedTransaction | None = None
         """The last transaction on this connection, if it is a pop that may be undone."""
+        self._served: Final = set[str]()
+        """The queues from which this connection has had a task. The first needs a record, or the
+        word of all nodes, since nothing tells yet whether the client records its tasks."""
         self.successes = 0
 
     def new_element(self) -> str:
@@ -99,6 +102,7 @@ class OrderedClient:
         await self.link.open(node)
         if self._selected != self.link.count:
             self._popped = None
+            self._served.clear()
             await self._prepare(["SELECT", self.keys.database])
             self._selected = self.link.count
 
@@ -144,10 +148,15 @@ class OrderedClient:
         record.blocks = wait_s is not None
         may_have_one = record.outcome is OperationOutcome.UNKNOWN or record.steps[0].elements
         if key.startswith(TASKS) and may_have_one:
-            self._popped, record.confirmed_s = record if record.blocks else None, math.inf
+            record.confirmed_s = math.inf
+            if record.blocks and record.is_ok:
+                self._popped = record if key in self._served else None
+                self._served.add(key)
         return record
 
-    async def consume(self, key: str, wait_s: float | None, node: str, slow_s: float = 0.0) -> None:
+    async def consume(
+        self, key: str, wait_s: float | None, node: str, slow_s: float = 0.0
+    ) -> RecordedTransaction:
         """Take a task as kombu does. After a pop that blocks, record it by a link to this node."""
         link = self.link.second()
         pooled = OrderedClient(self.name, link, self.keys, self._recorder, self.rng, self.timeout_s)
@@ -159,6 +168,12 @@ class OrderedClient:
             await (pooled if pop.blocks else self).acknowledge(pop)
         finally:
             await link.close()
+        return pop
+
+    async def drop(self, key: str, wait_s: float) -> None:
+        """After a recorded task, take one whose record reaches no node."""
+        pop, self._popped = await self.pop(key, wait_s), None
+        pop.is_dropped = pop.is_ok and bool(pop.steps[0].elements)
 
     async def acknowledge(self, pop: RecordedTransaction) -> None:
         """Record a task and acknowledge it, as kombu does. After an error, drop it."""

@@ -51,6 +51,7 @@ BALLAST_EVERY_S: Final = 0.1
 BALLAST_ELEMENTS: Final = 4
 SLEEP_AGAIN_S: Final = 0.3
 SLOW_WORKER_S: Final = 1.0
+DROP_RATE: Final = 0.3
 
 
 @attrs.frozen(kw_only=True)
@@ -245,18 +246,26 @@ async def sleep_on(client: OrderedClient, queue: str) -> None:
 async def work_slowly(client: OrderedClient, stopping: trio.Event) -> None:
     """Let faults strike between pop and record. Queues of two tasks leave no excuse for loss.
 
-    The second task is recorded at any node, as behind a load balancer.
+    Tasks are recorded at any node, as behind a load balancer. Some workers drop their second task,
+    and then die or go on.
     """
+    rng = client.rng
     while not stopping.is_set():
-        queue, wait_s = f"{TASKS}-{client.new_element()}", client.rng.choice(WAITS_S)
+        queue, wait_s = f"{TASKS}-{client.new_element()}", rng.choice(WAITS_S)
         await trio.sleep(SLEEP_AGAIN_S)
         with suppress(ClusterError):  # it could not connect
-            await client.connect()
-            for node, slow_s in (client.link.node, client.rng.choice(THINK_S)), ("", SLOW_WORKER_S):
+            record = None
+            for slow_s in rng.choice(THINK_S), SLOW_WORKER_S:
                 await client.connect()
                 push = client.keys.push(queue, client.new_element())
-                if (await client.send(Sending([push], PLAIN))).is_ok:
-                    await client.consume(queue, wait_s, node, slow_s)
+                if not (await client.send(Sending([push], PLAIN))).is_ok:
+                    break
+                if wait_s and record and record.is_ok and rng.random() < DROP_RATE:
+                    await client.drop(queue, wait_s)
+                    if rng.getrandbits(1):
+                        await client.link.close()
+                else:
+                    record = (await client.consume(queue, wait_s, "", slow_s)).receipt
 
 
 async def fill(client: OrderedClient, element_bytes: int, stopping: trio.Event) -> None:

@@ -1,8 +1,8 @@
 """Decides when the clients of one node have the elements of their pops; see `redelivery`.
 
-A worker drops a task that it cannot record, and it may have tried that at any node. So if a list's
-tasks are usually recorded, a pop without a record needs a **check**: after the client has gone on
-or left, every node of the ring has to say that it has failed no record.
+A worker drops a task that it cannot record, and it may have tried that at any node. So if a record
+is likely, a pop without one needs a **check**: after the client has gone on or left, every node of
+the ring has to say that it has failed no record.
 """
 
 from collections.abc import Container
@@ -30,7 +30,12 @@ the element at that node, and then drop it and close its connections."""
 RECORD_S: Final = 120.0
 """Nor does it hold for this time while a client is connected that is expected to record a task.
 For as long, a node that has failed a record answers no check."""
+REQUIRED_RECORD_S: Final = 3600.0
+"""A task whose record is required returns after this time, even if its client is connected. A busy
+worker reads its next task only when it has room. This is kombu's default `visibility_timeout`."""
 CHECK_EVERY_S: Final = 1.0
+
+_RECORD_WAITS_S: Final = {TaskRecords.UNLIKELY: 0.0, TaskRecords.REQUIRED: REQUIRED_RECORD_S}
 
 
 @attrs.define
@@ -44,7 +49,7 @@ class _DeliveredPop:
     delivered_at: float
     due_at: float
     record_until: float
-    usual: TaskRecords
+    expected: TaskRecords
     ended_at: float = inf
     check: int = 0
 
@@ -72,11 +77,11 @@ class PopConfirmations:
         """When a batch has to leave for them."""
         return self._due_at if self._delivered or self._confirmed else inf
 
-    def delivered(self, ticket: int, tag: int, asked_at: float, usual: TaskRecords) -> None:
+    def delivered(self, ticket: int, tag: int, asked_at: float, expected: TaskRecords) -> None:
         """Note that the element of a pop is sent to its client."""
-        now, usual = self._flows.now, usual if tag else TaskRecords.UNKNOWN
-        record_until = now + RECORD_S if tag and usual is not TaskRecords.UNRECORDED else now
-        pop = _DeliveredPop(tag, now, now + CONFIRM_S, record_until, usual)
+        now = self._flows.now
+        record_until = now + _RECORD_WAITS_S.get(expected, RECORD_S) if tag else now
+        pop = _DeliveredPop(tag, now, now + CONFIRM_S, record_until, expected)
         self._delivered[ticket] = self._open[ticket] = pop
         self._due_at = min(self._due_at, now + CONFIRM_S)
         if now >= asked_at + CONFIRM_S:
@@ -99,7 +104,7 @@ class PopConfirmations:
     def moves_on(self, ticket: int) -> None:
         """Note that the client of a pop has sent another command on that connection."""
         pop = self._open.pop(ticket, None)
-        if pop and pop.usual is TaskRecords.RECORDED:
+        if pop and pop.expected >= TaskRecords.LIKELY:
             self._end(pop)
         elif pop:
             self.confirm(ticket)
@@ -118,15 +123,16 @@ class PopConfirmations:
 
     def _end(self, pop: _DeliveredPop) -> None:
         pop.ended_at = self._flows.now
-        if pop.usual is TaskRecords.RECORDED:
+        if pop.expected >= TaskRecords.LIKELY:
             pop.check = self._check + 1
             self._check_at = min(self._check_at, self._flows.now + CHECK_EVERY_S)
             self._flows.nudge()
 
     def doubt_all(self) -> None:
         """Note that clients may be unable to record what they have popped."""
-        for ticket in [key for key, pop in self._delivered.items() if not pop.check]:
-            del self._delivered[ticket]
+        for ticket, pop in [*self._delivered.items()]:
+            if not pop.check and (self._is_draining or pop.expected is not TaskRecords.REQUIRED):
+                del self._delivered[ticket]
 
     def drain(self) -> None:
         """Note that this node stops."""
@@ -165,7 +171,7 @@ class PopConfirmations:
     def _is_wary(self, pop: _DeliveredPop) -> bool:
         until = max(self._flows.wary_until.values(), default=-inf)
         since = pop.delivered_at if pop.check else pop.due_at - CONFIRM_S
-        return since < until and pop.usual is not TaskRecords.UNRECORDED
+        return since < until and pop.expected is not TaskRecords.UNLIKELY
 
     def _is_safe(self, pop: _DeliveredPop) -> bool:
         return not self._is_wary(pop) and not (pop.check and self._unheard(pop.check))
@@ -184,6 +190,7 @@ class PopConfirmations:
         if self._check_at <= self._flows.now:
             nodes = self._unheard(max((x.check for x in self._delivered.values()), default=0))
             self._check += 1
+            self._flows.counts.record_checks += len(nodes)
             self._check_at = self._flows.now + CHECK_EVERY_S if nodes else inf
             for node in nodes:
                 self._flows.send(node, self._database, CheckRecords(self._check))

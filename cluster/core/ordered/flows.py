@@ -122,6 +122,7 @@ class OrderedCounts:
     refused_full: int = 0
     redelivered: int = 0
     unprotected_pops: int = 0
+    record_checks: int = 0
 
 
 def answer_in(reply: Any) -> str:

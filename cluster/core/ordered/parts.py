@@ -167,7 +167,7 @@ def _transaction_in(data: memoryview) -> Transaction:
 
 def outcome_pieces(outcome: TransactionOutcome) -> list[bytes]:
     """Write an outcome, for a message or to be stored."""
-    more = [outcome.usual] if outcome.usual else []
+    more = [outcome.expected] if outcome.expected else []
     numbers = packed_numbers((outcome.ending, len(outcome.answers), *more))
     return packed_pieces([numbers, *outcome.answers, *outcome.messages])
 

@@ -236,7 +236,7 @@ class DatabaseSender:
     def _note_pop(self, pop: Transaction, outcome: TransactionOutcome, asked_at: float) -> None:
         push = redelivery.undoing(pop.commands[0], outcome.answers[0])
         if outcome.ending is Ending.HELD:
-            self.confirmations.delivered(pop.ticket, tasks.tag_of(push), asked_at, outcome.usual)
+            self.confirmations.delivered(pop.ticket, tasks.tag_of(push), asked_at, outcome.expected)
         elif push and pop.kind in POPS and len(push[-1]) > 1:  # locks signal by a single byte
             self._flows.counts.unprotected_pops += 1
 

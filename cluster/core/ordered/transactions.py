@@ -14,6 +14,8 @@ Words: TypeAlias = Sequence[bytes]
 _BY_WORD: Final = {each.word: each for each in COMMANDS.values()}
 
 PLACES_OF_A_LEADER: Final = 1 << 64
+TICKETS_OF_A_CONNECTION: Final = 1 << 24
+"""Tickets count up from a random multiple of this, so the leader knows their connection."""
 PLACE_BYTES: Final = 16
 """The place of a pop is the reading in the stamp of its leader's takeover, and then a count."""
 
@@ -117,11 +119,12 @@ _SUCCEEDED: Final = frozenset((Ending.DONE, Ending.HELD))
 
 
 class TaskRecords(enum.IntEnum):
-    """Whether the tasks of a list are usually recorded by their workers; see `leading.tasks`."""
+    """Whether a task's worker is going to record it; see `leading.expected_records`."""
 
     UNKNOWN = 0
-    UNRECORDED = 1
-    RECORDED = 2
+    UNLIKELY = 1
+    LIKELY = 2
+    REQUIRED = 3
 
 
 @attrs.define
@@ -132,13 +135,13 @@ class TransactionOutcome:
         ending: how it has ended.
         answers: one for each executed command, written in RESP.
         messages: that scripts have published: a channel, its message, the next channel and so on.
-        usual: for `Ending.HELD`: whether a record of the task is to be expected.
+        expected: for `Ending.HELD`: whether a record of the task is to be expected.
     """
 
     ending: Ending
     answers: Sequence[bytes] = ()
     messages: Sequence[bytes] = ()
-    usual: TaskRecords = TaskRecords.UNKNOWN
+    expected: TaskRecords = TaskRecords.UNKNOWN
 
 
 # --------------------------------------------------------------------------- between nodes

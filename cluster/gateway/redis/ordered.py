@@ -24,6 +24,7 @@ from cluster.core.ordered.leading.redelivery import PUSHES
 from cluster.core.ordered.leading.tasks import recorded_by
 from cluster.core.ordered.names import DATABASES
 from cluster.core.ordered.transactions import (
+    TICKETS_OF_A_CONNECTION,
     Ending,
     Transaction,
     TransactionKind,
@@ -89,7 +90,7 @@ _MISSES: Final = (b"$-1", b"_", b":0", b"*0", b"%0", b"~0")
 _MULTI: Final = [b"MULTI"], [b"multi"]
 _EXEC: Final = [b"EXEC"], [b"exec"]
 _SUCCEEDED: Final = Ending.DONE, Ending.HELD
-_TICKET_BYTES: Final = 8
+_CONNECTION_BYTES: Final = 5
 
 Handle: TypeAlias = Callable[[str, Sequence[bytes]], Awaitable[Answer]]
 """Executes a command that concerns no key, given its name and arguments."""
@@ -240,7 +241,7 @@ class OrderedCommands:
         """Whether earlier commands of the present pipeline have written, or got `SEND_AGAIN`."""
         self._waiting_bytes = 0
         self.watched: dict[bytes, bytes] = {}
-        self._watched_in = 0
+        self._watched_in = self._ticket = 0
         self._popped: ConfirmPop | None = None
         self._may_record_here = False
         """After RPOP, kombu records the task on the same connection. So only a pop moves on."""
@@ -280,10 +281,17 @@ class OrderedCommands:
         is_lone = kind is TransactionKind.PIPELINE and len(commands) == 1
         is_rpop = is_lone and commands[0][0].lower() == b"rpop" and not commands[0][2:]
         if is_rpop or kind is TransactionKind.POP:  # it may have to be confirmed
-            transaction.ticket = int.from_bytes(access.node.environment.entropy(_TICKET_BYTES)) | 1
+            transaction.ticket = self._next_ticket()
             transaction.redelivers_tasks = access.redeliver != "none"
             self.moves_on(pops=True)
         return RunTransaction(client.database, transaction, is_there=self._is_there)
+
+    def _next_ticket(self) -> int:
+        if self._ticket % TICKETS_OF_A_CONNECTION in (0, TICKETS_OF_A_CONNECTION - 1):
+            connection = int.from_bytes(self._access.node.environment.entropy(_CONNECTION_BYTES))
+            self._ticket = connection * TICKETS_OF_A_CONNECTION
+        self._ticket += 1
+        return self._ticket
 
     async def _run(
         self, make: Callable[..., RunTransaction], *arguments: Any, **more: Any

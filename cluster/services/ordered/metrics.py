@@ -30,6 +30,10 @@ _ROWS: Final[Mapping[str, CounterRow]] = {
         "ordered_redelivered",
         "Popped elements that it has put back, since their clients may not have got them.",
     ),
+    "record_checks": (
+        "ordered_record_checks",
+        "Times that it has asked a node whether workers have failed to record their tasks there.",
+    ),
     "unprotected_pops": (
         "ordered_unprotected_pops",
         "Elements that its clients have popped, and that only --resp-redeliver all would put back.",

@@ -11,7 +11,7 @@ from cluster.core.ordered import sender
 from cluster.core.ordered.commands import combinations
 from cluster.core.ordered.confirmations import PopConfirmations
 from cluster.core.ordered.head import Head
-from cluster.core.ordered.leading import backups, leader, redelivery, space
+from cluster.core.ordered.leading import backups, expected_records, leader, redelivery, space
 from cluster.core.ordered.leading.checkpoints import Checkpoints
 from cluster.core.ordered.leading.execution import Executor
 from cluster.core.ordered.leading.waiters import Waiters
@@ -101,6 +101,10 @@ def nothing_is_put_back():
 
 def records_are_not_checked():
     return patch.object(PopConfirmations, "_unheard", lambda *_: [])
+
+
+def workers_are_not_remembered():
+    return patch.object(expected_records, "_set_missing", lambda *_: None)
 
 
 def confirmations_are_ignored():

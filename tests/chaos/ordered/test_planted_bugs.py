@@ -52,6 +52,11 @@ async def late_pops(world):
     await world.sleep(11)
 
 
+async def dropped_tasks(world):
+    async with world.transactions(**LOAD | {"clients": 1}, workers=8):
+        await world.sleep(3)
+
+
 async def rival_leaders(world, **load):
     """Nodes hear no leader, so each takes over."""
     async with world.transactions(**LOAD | load):
@@ -138,6 +143,7 @@ def play(faults, seed):
         (bugs.stores_leave_out_a_member, moves, SERIALIZABLE),
         (bugs.nothing_is_put_back, pops_in_a_power_cut, QUEUES),
         (bugs.confirmations_are_ignored, late_pops, QUEUES),
+        (bugs.workers_are_not_remembered, dropped_tasks, QUEUES),
         (bugs.backups_lack_the_tail, backups, SERIALIZABLE),
         (bugs.backups_keep_no_pages, backups, DURABILITY),
     ],
@@ -158,6 +164,7 @@ def test_the_checkers_find(bug, faults, violated, seeds):
         full_memory,
         backups,
         pops_in_a_power_cut,
+        dropped_tasks,
     ],
 )
 def test_without_a_bug_the_same_faults_do_no_harm(faults):

@@ -165,18 +165,18 @@ async def test_a_node_crashes_before_its_client_has_the_popped_task(world):
 @shows_in_order({bugs.confirmations_are_ignored: QUEUES})
 async def test_a_popped_task_is_confirmed_by_the_next_command(world):
     async with clients(world) as (one, _):
-        await push(one, TASKS)
-        await one.pop(TASKS, 1)
+        for _ in range(2):
+            await push(one, TASKS)
+            await one.pop(TASKS, 1)
         await append(one)
         await world.sleep(PUT_BACK_S + 2)
+        await one.pop(TASKS)
         await one.pop(TASKS)
 
 
 @shows_in_order({bugs.records_are_not_checked: QUEUES})
 async def test_a_record_fails_at_a_node_that_nobody_hears_and_its_worker_goes_on(world):
     async with clients(world) as (one, other):
-        await push(one, TASKS)
-        await one.consume(TASKS, 1, "n2")
         await push(one, TASKS)
         pop = await one.pop(TASKS, 1)
         lost = [lose(world, each, "n2") for each in ("OrderedPart", "RegisterPrepare")]
@@ -185,6 +185,15 @@ async def test_a_record_fails_at_a_node_that_nobody_hears_and_its_worker_goes_on
         assert not pop.receipt.is_ok
         await one.link.close()
         await world.sleep(PUT_BACK_S)
+    await world.settle(**NO_IDLING)
+
+
+@shows_in_order({bugs.workers_are_not_remembered: QUEUES})
+async def test_a_worker_dies_before_it_records_its_second_task(world):
+    async with clients(world) as (one, _):
+        await push(one, TASKS, 2)
+        await one.consume(TASKS, 1, "n2")
+        await one.drop(TASKS, 1)
     await world.settle(**NO_IDLING)
 
 

@@ -250,9 +250,10 @@ class Executor:
         if pop.redelivers or pop.redelivers_tasks:
             push = redelivery.undoing(pop.commands[0], outcome.answers[0])
             if (tag := tasks.tag_of(push)) or (push and pop.redelivers):
-                redelivery.hold(self._rows, (node, pop.ticket), push, tag, self._flows.wall_ms)
+                redelivery.hold(self._rows, (node, pop.ticket), push, self._flows.wall_ms)
                 outcome.ending = Ending.HELD
-                outcome.usual = redelivery.usual_for(self._rows, push)
+            if tag:
+                outcome.expected = redelivery.note_task(self._rows, node, pop, push, tag)
         return outcome
 
     def _has_turn(

@@ -4,12 +4,19 @@ If that node dies, nobody knows whether the client got the element. Redis drops 
 `--resp-redeliver`, it is put back where it was taken, so that it may be delivered twice.
 """
 
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from cluster.core.ordered.commands.database import Database
+from cluster.core.ordered.leading import expected_records, tasks
 from cluster.core.ordered.packing import packed, packed_numbers, unpacked, unpacked_numbers
 from cluster.core.ordered.rows import Rows
-from cluster.core.ordered.transactions import TaskRecords, Words
+from cluster.core.ordered.transactions import (
+    POPS,
+    TICKETS_OF_A_CONNECTION,
+    TaskRecords,
+    Transaction,
+    Words,
+)
 from cluster.core.redis.answers import decoded
 from cluster.core.redis.table import COMMANDS
 from cluster.core.values import NodeId, hash_of
@@ -31,15 +38,20 @@ _TIMES: Final = b"\0t"
 _ELEMENTS: Final = b"\0e"
 """Each pop has a row below both prefixes, so that looking for late ones reads no elements."""
 _TASKS: Final = b"\0k"
-"""That of a task has a third: its tag, the hash of its list, and the records with that tag since.
-This row outlives a confirmation, so that `put_back` learns of tasks that were never recorded."""
+"""That of a task has a third, with a `_Task`. This row outlives a confirmation, so that `put_back`
+learns of tasks that were never recorded."""
 _RETURNED: Final = b"/"
 """Begins the name of the rows of a task that was put back. Their command only looks for it."""
-_RECORDED: Final = b"\0r"
-_UNRECORDED: Final = b"\0u"
-_MARKS_MAX: Final = {_RECORDED: 1 << 16, _UNRECORDED: 4096}
-"""The rows that tell whether the tasks of a list are recorded, and how many there may be. Lists
-that share a row of the first kind all count as recorded, which is the safe side."""
+
+
+class _Task(NamedTuple):
+    """Hashes of a popped task's tag, list and worker, and the records with that tag since."""
+
+    tag: int
+    queue: int
+    worker: int
+    expected: int
+    records: int = 0
 
 
 def undoing(pop: Words, answer: bytes) -> list[bytes]:
@@ -52,29 +64,30 @@ def undoing(pop: Words, answer: bytes) -> list[bytes]:
     return [push, key, *(e if isinstance(e, bytes) else b"%r" % e for e in score), element]
 
 
-def hold(rows: Rows, ticket: tuple[NodeId, int], push: list[bytes], tag: int, wall_ms: int) -> None:
-    """Note the command that undoes a pop, and the tag if it has taken a task."""
+def hold(rows: Rows, ticket: tuple[NodeId, int], push: list[bytes], wall_ms: int) -> None:
+    """Note the command that undoes a pop."""
     renew(rows, ticket, wall_ms)
     rows.put(_ELEMENTS + _name_of(ticket), packed(push))
-    if tag:
-        rows.put(_TASKS + _name_of(ticket), packed_numbers((tag, hash_of(push[1]), 0)))
 
 
-def usual_for(rows: Rows, push: list[bytes]) -> TaskRecords:
-    """What to expect for a task, given the command that undoes its pop.
-
-    One that was put back is no longer expected to be recorded, or `no_ack` would get it for ever.
-    """
-    queue = hash_of(push[1])
-    if _is_unrecorded(rows, queue):
-        return TaskRecords.UNRECORDED
-    is_first = rows.get(_TIMES + _RETURNED + hash_of(packed(push)).to_bytes(8)) is None
-    return TaskRecords.RECORDED if is_first and _is_recorded(rows, queue) else TaskRecords.UNKNOWN
+def note_task(
+    rows: Rows, node: NodeId, pop: Transaction, push: list[bytes], tag: int
+) -> TaskRecords:
+    """Note that a held pop has taken a task. Returns whether its record is to be expected."""
+    connection = _name_of((node, pop.ticket // TICKETS_OF_A_CONNECTION))
+    queue, worker = hash_of(push[1]), hash_of(connection + push[1]) if pop.kind in POPS else 0
+    has_returned = rows.get(_TIMES + _RETURNED + hash_of(packed(push)).to_bytes(8)) is not None
+    expected = expected_records.note_pop(
+        rows, queue, worker, has_returned=has_returned, is_transient=tasks.is_transient(push[-1])
+    )
+    task = _Task(tag, queue, worker, expected)
+    rows.put(_TASKS + _name_of((node, pop.ticket)), packed_numbers(task))
+    return expected
 
 
 def is_held(rows: Rows, tag: int) -> bool:
     """Whether the pop of a task waits for its record."""
-    return any(each[1] == tag for each in _tasks(rows))
+    return any(task.tag == tag for task in _tasks(rows).values())
 
 
 def note_record(rows: Rows, database: Database, tag: int) -> None:
@@ -83,17 +96,18 @@ def note_record(rows: Rows, database: Database, tag: int) -> None:
     An exchange may copy a task to several lists. A record does not tell which copy it means, so
     their pops wait until there is one for each. Lists that are known to be recorded come first.
     """
-    copies = [each for each in _tasks(rows) if each[1] == tag]
-    found = [each for each in copies if rows.get(_TIMES + each[0])]
-    found = [each for each in found if not each[0].startswith(_RETURNED)] or found
-    found = [each for each in found if _is_recorded(rows, each[2])] or found
-    count = 1 + min((each[3] for each in found), default=0)
+    copies = {name: task for name, task in _tasks(rows).items() if task.tag == tag}
+    found = [name for name in copies if rows.get(_TIMES + name)]
+    found = [name for name in found if not name.startswith(_RETURNED)] or found
+    found = [x for x in found if expected_records.is_recorded(rows, copies[x].queue)] or found
+    count = 1 + min((copies[name].records for name in found), default=0)
     if count >= len(found):
-        for each in copies if count >= len(copies) else found:
-            _mark_recorded(rows, each[2])
-    for name, _, queue, records in found:
+        for name in copies if count >= len(copies) else found:
+            expected_records.note_record(rows, copies[name].queue, copies[name].worker)
+    for name in found:
         if count < len(found):
-            rows.put(_TASKS + name, packed_numbers((tag, queue, records + 1)))
+            counted = copies[name]._replace(records=copies[name].records + 1)
+            rows.put(_TASKS + name, packed_numbers(counted))
             continue
         if name.startswith(_RETURNED):
             _, key, task, *_ = search = unpacked(rows.get(_ELEMENTS + name) or b"")
@@ -109,7 +123,11 @@ def renew(rows: Rows, ticket: tuple[NodeId, int], wall_ms: int) -> None:
 
 
 def confirm(rows: Rows, ticket: tuple[NodeId, int]) -> None:
-    """Forget a pop."""
+    """Forget a pop, unless it lacks a required record."""
+    if row := rows.get(_TASKS + _name_of(ticket)):
+        task = _Task(*unpacked_numbers(row))
+        if task.expected == TaskRecords.REQUIRED and not task.records:
+            return
     _forget(rows, _name_of(ticket))
 
 
@@ -117,13 +135,13 @@ def put_back(rows: Rows, database: Database, wall_ms: int) -> tuple[int, int]:
     """Undo late pops, the latest first. Returns how many, and when the next is late; 0: none."""
     times = [(int.from_bytes(time), key) for key, time in rows.scan(_TIMES, _TIMES + b"\xff")]
     late = sorted((each for each in times if each[0] <= wall_ms), reverse=True)[:PUT_BACK_MAX]
-    tasks = _tasks(rows)
-    returned = {tag for name, tag, *_ in tasks if name.startswith(_RETURNED)}
-    for name, tag, queue, records in tasks:
+    popped = _tasks(rows)
+    returned = {task.tag for name, task in popped.items() if name.startswith(_RETURNED)}
+    for name, task in popped.items():
         if not rows.get(_TIMES + name):
             rows.delete(_TASKS + name)
-            if not records and (tag in returned or not _is_recorded(rows, queue)):
-                rows.put(_row_of(_UNRECORDED, queue), queue.to_bytes(8))
+            if not task.records:
+                expected_records.note_no_record(rows, task.queue, has_returned=task.tag in returned)
     count = sum(_undo(rows, database, key.removeprefix(_TIMES), wall_ms) for _, key in late)
     return count, min((each[0] for each in times if each not in late), default=0)
 
@@ -145,28 +163,9 @@ def _undo(rows: Rows, database: Database, name: bytes, wall_ms: int) -> bool:
     return True
 
 
-def _tasks(rows: Rows) -> list[tuple[Any, ...]]:
+def _tasks(rows: Rows) -> dict[bytes, _Task]:
     found = rows.scan(_TASKS, _TASKS + b"\xff")
-    return [(key.removeprefix(_TASKS), *unpacked_numbers(task)) for key, task in found]
-
-
-def _mark_recorded(rows: Rows, queue: int) -> None:
-    if not _is_recorded(rows, queue):
-        rows.put(_row_of(_RECORDED, queue), b"")
-    if _is_unrecorded(rows, queue):
-        rows.delete(_row_of(_UNRECORDED, queue))
-
-
-def _is_recorded(rows: Rows, queue: int) -> bool:
-    return rows.get(_row_of(_RECORDED, queue)) is not None
-
-
-def _is_unrecorded(rows: Rows, queue: int) -> bool:
-    return rows.get(_row_of(_UNRECORDED, queue)) == queue.to_bytes(8)
-
-
-def _row_of(kind: bytes, queue: int) -> bytes:
-    return kind + (queue % _MARKS_MAX[kind]).to_bytes(2)
+    return {key.removeprefix(_TASKS): _Task(*unpacked_numbers(task)) for key, task in found}
 
 
 def _name_of(ticket: tuple[NodeId, int]) -> bytes:

@@ -5,6 +5,7 @@ tag, so that kombu can restore it. With `no_ack`, or without `ack_emulation`, it
 """
 
 import json
+import re
 
 from cluster.core.ordered.transactions import Transaction, TransactionKind
 from cluster.core.values import hash_of
@@ -27,3 +28,8 @@ def recorded_by(transaction: Transaction) -> int:
             if (zadd.lower(), hset.lower(), tag) == (b"zadd", b"hset", field):
                 return hash_of(tag)
     return 0
+
+
+def is_transient(task: bytes) -> bool:
+    """Whether its sender accepts that it is lost with a broker, as for the replies of Celery."""
+    return re.search(rb'"delivery_mode": ?1', task) is not None

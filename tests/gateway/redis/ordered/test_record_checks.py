@@ -8,7 +8,7 @@ import trio
 from actors.testing import virtual
 from cluster.core.ordered.confirmations import PopConfirmations
 from cluster.core.values import hash_of
-from tests.gateway.redis.ordered.kit import ordered
+from tests.gateway.redis.ordered.kit import counted, ordered
 from tests.gateway.redis.ordered.test_tasks import POPS, RECORD, TASK, returned, taken
 from tests.gateway.redis.ports import say
 
@@ -18,9 +18,10 @@ ACK = "MULTI", "ZREM app:index t", "HDEL app:taken t", "EXEC"
 
 
 async def recording(connect):
-    worker = await taken(await connect("n1"))
+    """Return a new worker of a list that has had a recorded task."""
+    await taken(await connect("n1"))
     await say(await connect("n1"), *RECORD, *ACK)
-    return worker
+    return await connect("n1")
 
 
 @pytest.mark.parametrize("how", ["restart", "long away"])
@@ -132,3 +133,50 @@ async def test_a_check_does_not_shorten_the_time_in_which_a_crash_returns_a_task
         await trio.sleep(2)
         cluster.kill("n1")
         assert await returned(await connect("n2")) == 1
+
+
+@pytest.mark.parametrize("node", ["n1", "n2"])
+@pytest.mark.parametrize("then", ["dies", "goes on", "records"])
+@virtual()
+async def test_after_a_record_only_a_record_confirms_the_next_task_of_that_worker(then, node):
+    async with ordered() as (_, connect):
+        worker, pooled = await taken(await connect("n1")), await connect(node)
+        await say(pooled, *RECORD, *ACK)
+        await taken(worker)
+        await trio.sleep(140)  # it is busy
+        assert await say(pooled, "LLEN q") == 0
+        if then == "records":
+            await say(pooled, *RECORD, *ACK)
+        await (worker.close() if then == "dies" else say(worker, POPS[0]))
+        assert await returned(pooled) == (then != "records")
+
+
+@virtual()
+async def test_a_worker_that_changes_to_no_ack_gets_only_one_task_twice():
+    async with ordered() as (_, connect):
+        worker = await taken(await connect("n1"))
+        await say(await connect("n1"), *RECORD, *ACK)
+        for _ in range(20):
+            await taken(worker)
+        assert [bool(await say(worker, "BRPOP q 15")) for _ in range(2)] == [True, False]
+
+
+@virtual()
+async def test_a_transient_reply_needs_no_check():
+    async with ordered() as (cluster, connect):
+        client = await connect("n1")
+        cluster.kill("n3")
+        reply = TASK.replace('"t"', '"t","delivery_mode":1')
+        assert reply in await say(client, f"LPUSH q {reply}", POPS[0])
+        assert await returned(client) == counted(cluster, "record_checks_total") == 0
+
+
+@pytest.mark.parametrize("nodes", [3, 12])
+@virtual()
+async def test_tasks_share_one_check_of_each_other_node(nodes):
+    async with ordered(nodes) as (cluster, connect):
+        worker = await recording(connect)
+        for _ in range(10):
+            await taken(worker)
+        assert await returned(worker) == 0
+        assert counted(cluster, "record_checks_total") == nodes - 1

@@ -87,7 +87,7 @@ async def test_a_task_comes_back_wherever_its_record_fails(case, closes):
         if case == "copies":
             await taken(await connect("n1"), "BRPOP copy 1", "copy")
         elif case == "unrecorded":
-            await say(await taken(await connect("n1")), "BRPOP q 2")
+            await say(await taken(await connect("n1")), "BRPOP q 6")
         worker = await taken(await connect("n1"))
         with patch.object(Executor, "run", side_effect=StoreFailedError("pages cannot be read")):
             assert "pages" in (await say(other, *RECORD)).text
@@ -97,11 +97,15 @@ async def test_a_task_comes_back_wherever_its_record_fails(case, closes):
 
 @pytest.mark.parametrize("closes", [False, True])
 @pytest.mark.parametrize("fault", ["none", "lost notice", "dead", "long away"])
+@pytest.mark.parametrize("is_new_list", [False, True])
 @virtual()
-async def test_a_task_without_its_usual_record_comes_back_unless_all_nodes_are_well(fault, closes):
+async def test_an_unrecorded_first_task_comes_back_unless_all_nodes_are_well(
+    is_new_list, fault, closes
+):
     async with ordered() as (cluster, connect):
-        worker, other = await taken(await connect("n1")), await connect("n2")
-        await say(other, *RECORD)
+        worker, other = await connect("n1"), await connect("n2")
+        if not is_new_list:
+            await say(await taken(await connect("n1")), *RECORD)
         if fault in ("dead", "long away"):
             cluster.kill("n2")
         await trio.sleep(confirmations.WARY_S + 10 if fault == "long away" else 1)
@@ -148,7 +152,7 @@ async def test_a_clean_restart_brings_back_no_task_of_a_program_that_records_non
 async def test_the_last_task_tells_whether_a_worker_has_dropped_its_own(was_recorded):
     async with ordered() as (cluster, connect):
         worker, other = await taken(await connect("n1")), await connect("n2")
-        await say(worker, "BRPOP q 2")
+        await say(worker, "BRPOP q 6")
         if was_recorded:
             await taken(worker)
             await say(other, *RECORD)
