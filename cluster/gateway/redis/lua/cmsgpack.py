@@ -10,17 +10,17 @@ import msgpack
 from cluster.gateway.redis.lua.bridge import (
     INTEGER_MIN,
     RESULTS_MAX,
+    VALUE_BYTES,
     ArgumentError,
     Bridge,
     Library,
     LibraryError,
+    ScriptLimitError,
     truncated,
 )
 
 NESTING_MAX: Final = 16
 """Tables within more tables are packed as nil, as by Redis."""
-ITEMS_MAX: Final = 100_000
-"""Most items of a table that is unpacked."""
 
 _SINGLE: Final = struct.Struct(">f")
 _SINGLE_MAX: Final = (2 - 2.0**-23) * 2.0**127
@@ -64,6 +64,9 @@ def _values(bridge: Bridge, data: bytes, limit: int) -> tuple[list[Any], int]:
     def refuse(*_: Any) -> None:
         raise LibraryError(_BAD)
 
+    items_max = bridge.limits.memory_bytes // VALUE_BYTES
+    ahead = msgpack.Unpacker(max_buffer_size=0)
+    ahead.feed(data)
     unpacker = msgpack.Unpacker(
         raw=True,
         strict_map_key=False,
@@ -73,18 +76,21 @@ def _values(bridge: Bridge, data: bytes, limit: int) -> tuple[list[Any], int]:
         ),
         ext_hook=refuse,
         max_buffer_size=0,
-        max_array_len=ITEMS_MAX,
-        max_map_len=ITEMS_MAX,
+        max_array_len=items_max,
+        max_map_len=items_max,
         max_ext_len=0,
     )
     unpacker.feed(data)
     values = list[Any]()
     try:
         while unpacker.tell() < len(data) and len(values) < min(limit, RESULTS_MAX + 1):
+            ahead.skip()  # so that no memory is taken for items that are only announced
             values.append(counted(unpacker.unpack()))
     except msgpack.OutOfData:
         raise LibraryError("Missing bytes in input.") from None
-    except ValueError:
+    except ValueError as error:
+        if "max_array_len" in str(error) or "max_map_len" in str(error):
+            raise ScriptLimitError(bridge.limits.too_large) from None
         raise LibraryError(_BAD) from None
     return values, unpacker.tell()
 

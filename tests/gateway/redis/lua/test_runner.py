@@ -3,6 +3,7 @@
 import pytest
 
 from cluster.core.redis.answers import Problem
+from cluster.gateway.redis.lua.bridge import ScriptLimits
 from cluster.gateway.redis.lua.runner import run_script
 
 ANSWERS = {b"get": b"v", b"set": "OK", b"absent": None, b"many": [b"a", 1], b"five": 5}
@@ -138,3 +139,13 @@ def test_nothing_of_python_or_the_machine_is_within_reach():
         assert "nonexistent global variable" in run(f"return {name}")
     for source in ("return getmetatable(redis.call)", "return ('').dump"):
         assert run(source) is None
+
+
+@pytest.mark.parametrize(
+    ("items", "given", "said"),
+    [(2, 2, "131072"), (16, 16, "(--value-max)"), (16, 1, "Missing bytes")],
+)
+def test_only_the_memory_of_a_script_limits_the_tables_that_it_unpacks(items, given, said):
+    data = bytes([0xDD, 0, items, 0, 0]) + bytes(given << 16)
+    source, limits = b"return #cmsgpack.unpack(ARGV[1])", ScriptLimits(steps=10**8)
+    assert said in str(run_script(source, [], [data], list, VALUE_MAX, limits=limits))
