@@ -69,7 +69,7 @@ class RecordedTransaction:
         confirmed_s: for a pop that `--resp-redeliver` may undo: when the next transaction on its
             connection had succeeded, which proves that it stays.
         receipt: for a pop: the transaction by which its client has tried to record the task.
-        is_dropped: for a pop: whether its client has sent no record, as it did for its last task.
+        is_dropped: for a pop: whether its client has died with it, after a recorded task.
     """
 
     number: int

@@ -60,7 +60,7 @@ def not_put_back(
     A pop with an unknown outcome explains no missing element if it may be undone, and its node has
     answered with an error, or has crashed before it could confirm it. The same holds for a pop
     whose client has dropped its task, since it could not record it, unless that is in `recorded`.
-    The record may have failed at any node, or have reached none if the worker's last one succeeded.
+    The record may have failed at any node, or a worker that records may have died before it.
     Only after a task without a record do nodes take a worker for one with `no_ack`.
     """
 

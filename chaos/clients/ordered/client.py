@@ -171,9 +171,10 @@ class OrderedClient:
         return pop
 
     async def drop(self, key: str, wait_s: float) -> None:
-        """After a recorded task, take one whose record reaches no node."""
-        pop, self._popped = await self.pop(key, wait_s), None
+        """After a recorded task, take one more, and leave as if killed."""
+        pop = await self.pop(key, wait_s)
         pop.is_dropped = pop.is_ok and bool(pop.steps[0].elements)
+        await self.link.close()
 
     async def acknowledge(self, pop: RecordedTransaction) -> None:
         """Record a task and acknowledge it, as kombu does. After an error, drop it."""

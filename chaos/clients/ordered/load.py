@@ -246,8 +246,7 @@ async def sleep_on(client: OrderedClient, queue: str) -> None:
 async def work_slowly(client: OrderedClient, stopping: trio.Event) -> None:
     """Let faults strike between pop and record. Queues of two tasks leave no excuse for loss.
 
-    Tasks are recorded at any node, as behind a load balancer. Some workers drop their second task,
-    and then die or go on.
+    Tasks are recorded at any node, as behind a load balancer. Some workers die with their second.
     """
     rng = client.rng
     while not stopping.is_set():
@@ -262,8 +261,6 @@ async def work_slowly(client: OrderedClient, stopping: trio.Event) -> None:
                     break
                 if wait_s and record and record.is_ok and rng.random() < DROP_RATE:
                     await client.drop(queue, wait_s)
-                    if rng.getrandbits(1):
-                        await client.link.close()
                 else:
                     record = (await client.consume(queue, wait_s, "", slow_s)).receipt
 

@@ -31,8 +31,7 @@ RECORD_S: Final = 120.0
 """Nor does it hold for this time while a client is connected that is expected to record a task.
 For as long, a node that has failed a record answers no check."""
 REQUIRED_RECORD_S: Final = 3600.0
-"""A task whose record is required returns after this time, even if its client is connected. A busy
-worker reads its next task only when it has room. This is kombu's default `visibility_timeout`."""
+"""The same if the record is required. A busy worker reads its next task only when it has room."""
 CHECK_EVERY_S: Final = 1.0
 
 _RECORD_WAITS_S: Final = {TaskRecords.UNLIKELY: 0.0, TaskRecords.REQUIRED: REQUIRED_RECORD_S}
@@ -90,16 +89,18 @@ class PopConfirmations:
 
     def claim(self, tag: int) -> int:
         """Let only the success of a record confirm its pop. Returns that ticket; 0: unknown."""
-        return self.doubt([tag])[0] if sum(x.tag == tag for x in self._open.values()) == 1 else 0
+        tickets = [ticket for ticket, pop in self._open.items() if pop.tag == tag]
+        if len(tickets) != 1:
+            return 0
+        del self._open[tickets[0]]
+        self._delivered.pop(tickets[0], None)
+        return tickets[0]
 
-    def doubt(self, tags: Container[int]) -> list[int]:
-        """Confirm no pop of these tasks, nor of their copies. Returns the tickets."""
-        tickets = [ticket for ticket, pop in self._open.items() if pop.tag in tags]
-        closed = [ticket for ticket, pop in self._delivered.items() if pop.tag in tags]
-        for ticket in tickets + closed:
-            self._open.pop(ticket, None)
-            self._delivered.pop(ticket, None)
-        return tickets
+    def doubt(self, tags: Container[int]) -> None:
+        """Confirm no pop of these tasks, nor of their copies."""
+        for pops in self._open, self._delivered:
+            for ticket in [key for key, pop in pops.items() if pop.tag in tags]:
+                del pops[ticket]
 
     def moves_on(self, ticket: int) -> None:
         """Note that the client of a pop has sent another command on that connection."""
@@ -118,7 +119,10 @@ class PopConfirmations:
 
     def abandon(self, ticket: int) -> None:
         """Note that the client of a pop has closed its connection without another command."""
-        if pop := self._open.pop(ticket, None):
+        pop = self._open.pop(ticket, None)
+        if pop and pop.expected is TaskRecords.REQUIRED:
+            self._delivered.pop(ticket, None)
+        elif pop:
             self._end(pop)
 
     def _end(self, pop: _DeliveredPop) -> None:

@@ -2,7 +2,7 @@
 
 A missing record looks the same whether the worker has dropped its task or uses `no_ack`. That is a
 setting of the worker, so the last tasks of a **worker** (the blocking pops of one connection from
-one list) tell most. For a new worker, those of the list have to do.
+one queue) tell most. For a new worker, those of the list have to do.
 """
 
 from typing import Final
@@ -29,12 +29,13 @@ def note_pop(
     """Return what to expect for a task, given the hashes of its list and its worker (0: RPOP).
 
     A task that was put back is checked only for a worker that has recorded others, or `no_ack`
-    would get it again for as long as a node is away.
+    would get it again for as long as a node is away. Its record is not required, or a task that
+    ends each worker would return for ever.
     """
     missing = _workers(rows, worker).get(worker)
     if missing is not None and missing < MISSING_MAX:
         _set_missing(rows, worker, missing + 1)
-        return TaskRecords.LIKELY if missing else TaskRecords.REQUIRED
+        return TaskRecords.LIKELY if missing or has_returned else TaskRecords.REQUIRED
     if _is_unrecorded(rows, queue):
         return TaskRecords.UNLIKELY
     is_first = bool(worker) and missing is None and not is_transient

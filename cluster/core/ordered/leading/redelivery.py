@@ -49,9 +49,8 @@ class _Task(NamedTuple):
 
     tag: int
     queue: int
-    worker: int
-    expected: int
     records: int = 0
+    worker: int = 0
 
 
 def undoing(pop: Words, answer: bytes) -> list[bytes]:
@@ -75,14 +74,15 @@ def note_task(
 ) -> TaskRecords:
     """Note that a held pop has taken a task. Returns whether its record is to be expected."""
     connection = _name_of((node, pop.ticket // TICKETS_OF_A_CONNECTION))
-    queue, worker = hash_of(push[1]), hash_of(connection + push[1]) if pop.kind in POPS else 0
+    queue, name = hash_of(push[1]), tasks.without_priority(push[1], pop.commands[0][1:-1])
+    worker = hash_of(connection + name) if pop.kind in POPS else 0
     has_returned = rows.get(_TIMES + _RETURNED + hash_of(packed(push)).to_bytes(8)) is not None
-    expected = expected_records.note_pop(
+    rows.put(
+        _TASKS + _name_of((node, pop.ticket)), packed_numbers(_Task(tag, queue, worker=worker))
+    )
+    return expected_records.note_pop(
         rows, queue, worker, has_returned=has_returned, is_transient=tasks.is_transient(push[-1])
     )
-    task = _Task(tag, queue, worker, expected)
-    rows.put(_TASKS + _name_of((node, pop.ticket)), packed_numbers(task))
-    return expected
 
 
 def is_held(rows: Rows, tag: int) -> bool:
@@ -123,11 +123,7 @@ def renew(rows: Rows, ticket: tuple[NodeId, int], wall_ms: int) -> None:
 
 
 def confirm(rows: Rows, ticket: tuple[NodeId, int]) -> None:
-    """Forget a pop, unless it lacks a required record."""
-    if row := rows.get(_TASKS + _name_of(ticket)):
-        task = _Task(*unpacked_numbers(row))
-        if task.expected == TaskRecords.REQUIRED and not task.records:
-            return
+    """Forget a pop."""
     _forget(rows, _name_of(ticket))
 
 

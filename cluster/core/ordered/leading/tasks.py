@@ -7,7 +7,7 @@ tag, so that kombu can restore it. With `no_ack`, or without `ack_emulation`, it
 import json
 import re
 
-from cluster.core.ordered.transactions import Transaction, TransactionKind
+from cluster.core.ordered.transactions import Transaction, TransactionKind, Words
 from cluster.core.values import hash_of
 
 
@@ -33,3 +33,8 @@ def recorded_by(transaction: Transaction) -> int:
 def is_transient(task: bytes) -> bool:
     """Whether its sender accepts that it is lost with a broker, as for the replies of Celery."""
     return re.search(rb'"delivery_mode": ?1', task) is not None
+
+
+def without_priority(key: bytes, popped: Words) -> bytes:
+    """The name of a list's queue, given all keys of a pop. A priority is a suffix with a number."""
+    return min([key, *filter(key.startswith, popped)], key=len) if key[-1:].isdigit() else key

@@ -138,27 +138,42 @@ async def test_a_check_does_not_shorten_the_time_in_which_a_crash_returns_a_task
 @pytest.mark.parametrize("node", ["n1", "n2"])
 @pytest.mark.parametrize("then", ["dies", "goes on", "records"])
 @virtual()
-async def test_after_a_record_only_a_record_confirms_the_next_task_of_that_worker(then, node):
+async def test_a_busy_worker_that_records_its_tasks_takes_none_with_it(then, node):
     async with ordered() as (_, connect):
         worker, pooled = await taken(await connect("n1")), await connect(node)
         await say(pooled, *RECORD, *ACK)
-        await taken(worker)
-        await trio.sleep(140)  # it is busy
-        assert await say(pooled, "LLEN q") == 0
+        await taken(worker, queue="q:1")
+        await trio.sleep(140)
+        assert await say(pooled, "LLEN q:1") == 0
         if then == "records":
             await say(pooled, *RECORD, *ACK)
-        await (worker.close() if then == "dies" else say(worker, POPS[0]))
-        assert await returned(pooled) == (then != "records")
+        await (worker.close() if then != "goes on" else say(worker, POPS[0]))
+        assert await returned(pooled, "q:1") == (then == "dies")
 
 
 @virtual()
-async def test_a_worker_that_changes_to_no_ack_gets_only_one_task_twice():
+async def test_a_task_that_ends_each_worker_returns_once():
     async with ordered() as (_, connect):
-        worker = await taken(await connect("n1"))
+        pooled, lengths = await connect("n1"), []
+        await say(pooled, "LPUSH q " + TASK.replace('"t"', '"bad"'))
+        for _ in range(2):
+            worker = await connect("n1")
+            await say(worker, f"RPUSH q {TASK}", POPS[0])
+            await say(pooled, *RECORD, *ACK)
+            assert "bad" in (await say(worker, POPS[0]))[1]
+            await worker.close()
+            lengths.append(await returned(pooled))
+        assert lengths == [1, 0]
+
+
+@virtual()
+async def test_a_copy_with_no_ack_stays_away_if_another_is_recorded_at_its_node():
+    async with ordered() as (_, connect):
+        await taken(await recording(connect))
+        auditor = await taken(await connect("n1"), "BRPOP copy 1", "copy")
+        await say(auditor, "LLEN copy")
         await say(await connect("n1"), *RECORD, *ACK)
-        for _ in range(20):
-            await taken(worker)
-        assert [bool(await say(worker, "BRPOP q 15")) for _ in range(2)] == [True, False]
+        assert await returned(auditor, "copy") == 0
 
 
 @virtual()
