@@ -38,6 +38,7 @@ from chaos.world.faults import Faults
 from cluster.environment import random_stream
 from cluster.errors import ClusterError
 from cluster.gateway.control.ordered import reading
+from cluster.net.tcp.keep_alive import UNREACHABLE_AFTER_S
 
 AT_REST_S: Final = 5.0
 """Seconds that a transaction may take in a healthy cluster."""
@@ -49,8 +50,9 @@ SWEPT_S: Final = 40.0
 """Seconds within which pages that nothing refers to have to be removed."""
 SWEEP_S: Final = 3.0
 """Seconds that a sweep takes in a healthy cluster."""
-PUT_BACK_S: Final = 2 * queues.PUT_BACK_S
-"""Seconds within which pops have to be undone, beside the time by which clocks were set back."""
+PUT_BACK_S: Final = 2 * queues.PUT_BACK_S + UNREACHABLE_AFTER_S
+"""Seconds within which pops have to be undone, beside the time by which clocks were set back. A node
+may learn only by keep-alive that a worker has gone."""
 
 
 @attrs.define

@@ -20,6 +20,7 @@ import attrs
 
 from cluster.net.simulation.fault_rules import CLEAR, FaultRule, FaultTable, FrameHit, Host, Path
 from cluster.net.simulation.frame_faults import apply_faults, delay_of
+from cluster.net.tcp.keep_alive import UNREACHABLE_AFTER_S
 
 LatencyS: TypeAlias = tuple[float, float]
 """Lowest and highest latency in seconds; drawn uniformly."""
@@ -138,15 +139,22 @@ class FrameDelivery:
     def follow(
         self, source: Host, target: Host, order: Direction, event: Callable[[], None]
     ) -> None:
-        """Runs `event` after all frames of `order` have arrived; a cut loses it."""
+        """Runs `event`, the end of a connection, after all frames of `order` have arrived.
+
+        Behind a cut, it runs when TCP's keep-alive would give up.
+        """
         arrival = self._scheduler.current_time() + self._travel_s(source, target)
         order.last_arrival = arrival = max(arrival, order.last_arrival)
-        self._scheduler.call_at(arrival, partial(self._happen, source, target, event))
+
+        def lose() -> None:
+            self._scheduler.call_at(self._scheduler.current_time() + UNREACHABLE_AFTER_S, event)
+
+        self._scheduler.call_at(arrival, partial(self._happen, source, target, event, lose))
 
     def run_after_latency(self, source: Host, target: Host, event: Callable[[], None]) -> None:
         """Runs `event` after the latency and delay of one frame; a cut loses it."""
         arrival = self._scheduler.current_time() + self._travel_s(source, target)
-        self._scheduler.call_at(arrival, partial(self._happen, source, target, event))
+        self._scheduler.call_at(arrival, partial(self._happen, source, target, event, _nothing))
 
     # ----------------------------------------------------------------------- on the way
 
@@ -212,8 +220,10 @@ class FrameDelivery:
             mark("held", path.barriers[0])  # perhaps for ever
         self._deliver_or_hold(path, source, target, len(frame), deliver, lose)
 
-    def _happen(self, source: Host, target: Host, event: Callable[[], None]) -> None:
-        self._deliver_or_hold(self._faults.path(source, target), source, target, 0, event, _nothing)
+    def _happen(
+        self, source: Host, target: Host, event: Callable[[], None], lose: Callable[[], None]
+    ) -> None:
+        self._deliver_or_hold(self._faults.path(source, target), source, target, 0, event, lose)
 
     # ----------------------------------------------------------------------- clogs, slow links
 

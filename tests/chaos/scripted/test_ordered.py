@@ -193,7 +193,10 @@ async def test_a_worker_dies_before_it_records_its_second_task(world):
     async with clients(world) as (one, _):
         await push(one, TASKS, 2)
         await one.consume(TASKS, 1, "n2")
-        await one.drop(TASKS, 1)
+        (await one.pop(TASKS, 1)).is_dropped = True
+        with during(world.cut(one.name, "n1")):  # only keep-alive tells its node
+            await one.link.close()
+            await world.sleep(1)
     await world.settle(**NO_IDLING)
 
 

@@ -197,7 +197,7 @@ async def test_a_host_that_ends_behind_a_cut_is_noticed_by_the_next_frame_after_
     async with connected_to_n1(world, never) as connection:
         world.faults.partition("c1", "n1")
         world.network.kill("server")
-        with trio.move_on_after(60) as scope:
+        with trio.move_on_after(50) as scope:
             await connection.receive()
         assert scope.cancelled_caught, "half open: nothing tells the client"
         await connection.send(b"lost")

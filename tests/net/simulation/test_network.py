@@ -174,7 +174,7 @@ async def test_a_host_killed_behind_a_cut_is_noticed_by_the_next_frame():
         connection = await nursery.start(hold, world, address)
         world.network.faults.partition("client", "server")
         world.network.kill("server")
-        with trio.move_on_after(60) as scope:
+        with trio.move_on_after(50) as scope:
             await connection.receive()
         assert scope.cancelled_caught, "half open: nothing tells the client"
         world.network.faults.clear()
