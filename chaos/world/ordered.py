@@ -51,8 +51,8 @@ SWEPT_S: Final = 40.0
 SWEEP_S: Final = 3.0
 """Seconds that a sweep takes in a healthy cluster."""
 PUT_BACK_S: Final = 2 * queues.PUT_BACK_S + UNREACHABLE_AFTER_S
-"""Seconds within which pops have to be undone, beside the time by which clocks were set back. A node
-may learn only by keep-alive that a worker has gone."""
+"""Seconds within which pops have to be undone, beside the time by which clocks were set back. A
+node may learn only by keep-alive that a worker has gone."""
 
 
 @attrs.define

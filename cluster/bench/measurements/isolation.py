@@ -49,6 +49,8 @@ VALUE_BYTES: Final = 2_000
 
 SETTLE_S: Final = 1.0
 CALM_S: Final = 2.0
+CALM_PART: Final = 0.7
+BACKLOG_S: Final = 30.0
 MIB: Final = 1 << 20
 
 CROWDS: Final = (
@@ -125,6 +127,7 @@ async def _beside(
     node: NodeProcess, load: SteadyLoad, kind: str, count: int, words: str, seconds: float
 ) -> Sequence[Figure]:
     """Measure how such clients affect the latency of the load, and the memory of the node."""
+    await _wait_until_calm(node)
     quiet = await _p95_of(load, CALM_S)
     before = resident_bytes(node.pid)
     async with rude_clients(kind, [node.ws], count) as rude:
@@ -149,6 +152,15 @@ async def _beside(
             bound=GROWN_MIB_MAX,
         ),
     ]
+
+
+async def _wait_until_calm(node: NodeProcess) -> None:
+    """Let the node work off what earlier clients have left in their sockets."""
+    for _ in range(round(BACKLOG_S / WINDOW_S)):
+        before_s = cpu_seconds([node.pid])
+        await trio.sleep(WINDOW_S)
+        if cpu_seconds([node.pid]) - before_s < CALM_PART * WINDOW_S:
+            return
 
 
 async def _p95_of(load: SteadyLoad, seconds: float) -> float:
