@@ -247,7 +247,10 @@ async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_
                 await node.restart()
                 assert re.search(r" [1-9][\d,]* records loaded", node.log_path.read_text())
                 if node is first and release == RELEASE_WITH_DISKS:
-                    with redis_at(node, 16) as client, pytest.raises(redis.ResponseError) as early:
+                    with (
+                        redis_at(node, 16) as client,
+                        pytest.raises(redis.BusyLoadingError) as early,
+                    ):
                         client.rpush("jobs", "too early")
                     early.match("upgrade all nodes first")
                 elif node is first:
