@@ -29,7 +29,7 @@ FOLLOW_UPS: Final = {
 """By kind of situation: moves that may turn it into a wrong answer."""
 
 _SMALL_LIMITS: Final = (
-    "reply_bytes_max=40", "registers_together=2", "round_bytes_max=130", "page_bytes=1",
+    "reply_bytes_max=40", "round_bytes_max=130", "page_bytes=1",
 )  # fmt: skip
 
 

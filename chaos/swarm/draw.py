@@ -76,7 +76,6 @@ SITES: Final = (
     "replicator_ticks_late",
     "session_one_message_per_frame",
     "client_asks_owners",
-    "replicator_registers_together",
     "ordered_small_pages",
 )
 """All buggify sites of the product: every name that `Environment.buggify` is called with."""

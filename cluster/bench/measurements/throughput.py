@@ -17,7 +17,7 @@ from cluster.bench.load.workload import Access, Data, Measurement, fill, measure
 from cluster.bench.nodes.statistics import NodeCounters, read_counters
 from cluster.client import Cache, Consistency
 
-THROUGHPUT_MIN: Final = 0.7
+THROUGHPUT_MIN: Final = 0.55
 IN_FLIGHT: Final = (32, 128)
 KEYS: Final = 1_000
 VALUE_BYTES: Final = 100

@@ -163,7 +163,7 @@ class Acceptor:
         """
         against: list[tuple[int, Stamp]] = []
         left_out: set[int] = set()
-        known, from_bytes, is_plain = self._ancestries, int.from_bytes, self.are_unpromised(keys)
+        known, from_bytes, is_plain = self._ancestries, int.from_bytes, self._are_unpromised(keys)
         held_records = RecordTable.get_many(self._table, keys)
         for at, (key, record, held) in enumerate(zip(keys, records, held_records, strict=True)):
             is_next = held is None
@@ -186,16 +186,16 @@ class Acceptor:
             taken = [at for at in range(len(keys)) if at not in left_out]
             keys, records = [keys[at] for at in taken], [records[at] for at in taken]
             ancestries = [ancestries[at] for at in taken]
-        self.store_accepted(keys, records, ancestries)
+        self._store_accepted(keys, records, ancestries)
         return against
 
-    def are_unpromised(self, keys: Iterable[bytes]) -> bool:
+    def _are_unpromised(self, keys: Iterable[bytes]) -> bool:
         """Whether no promise or retired register can block a successor ballot of these keys."""
         if self._floors or self._given_up.count:
             return False
         return not self._promises or self._promises.keys().isdisjoint(keys)
 
-    def store_accepted(
+    def _store_accepted(
         self, keys: Sequence[bytes], records: Sequence[bytes], ancestries: Sequence[bytes]
     ) -> None:
         """Accept records that nothing blocks."""

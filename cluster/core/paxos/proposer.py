@@ -11,8 +11,6 @@ ballot is used while it is at most `SUCCESSOR_MAX_MS` behind the clock. If anoth
 still have used its own ballot for the key, this one tells the client so (`contended`). The client
 may then send its requests for the key where other clients send theirs.
 
-Many such writes of one request share a round, without a queue (`one_round_writes`).
-
 **Other levels.** If a write or read of another level meets a register at an owner, or the promise
 of one, it continues here (`continue_as_register`), unnoticed by the client. At level ONE the
 register may be met only after the client has its answer. Then the write is added to the register,
@@ -32,12 +30,11 @@ from typing import Final
 import attrs
 
 from cluster.core.backoff import ExponentialBackoff
-from cluster.core.messages.operations import ClientRequest, Delete, FailureCode, Write
+from cluster.core.messages.operations import ClientRequest, FailureCode
 from cluster.core.owners.routes import Route
-from cluster.core.paxos.acceptor import STRIDE, Acceptor
+from cluster.core.paxos.acceptor import STRIDE, Acceptor, drop_oldest
 from cluster.core.paxos.ancestry import ancestry_after
 from cluster.core.paxos.atomic import ACT_OF_ENDING, Act, AtomicStep, StepResult, step_of, steps_of
-from cluster.core.paxos.one_round_writes import OneRoundWrite, OneRoundWrites
 from cluster.core.paxos.proposal import Next, Proposal
 from cluster.core.paxos.rounds import PaxosRounds
 from cluster.core.replication.admission import why_full, why_unavailable
@@ -51,6 +48,9 @@ from cluster.core.storage.clock import READING_BYTES, STAMP_BYTES, ballot, hlc_o
 from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import COUNTER_BITS, SUCCESSOR_MAX_MS, Level, Stamp, hash_of
+
+SUCCESSORS_MAX: Final = 10_000
+"""Keys that are remembered as writable without a prepare."""
 
 PROPOSALS_MAX: Final = 8_192
 """Proposals of one node that are under way; other keys wait for their turn. An owner has room for
@@ -114,10 +114,8 @@ class Proposer:
         self.queues: dict[bytes, _KeyQueue] = {}
         self.ready: dict[bytes, None] = {}
         """Keys whose next steps may be proposed."""
-        self._one_round_writes: Final = OneRoundWrites(
-            context, rounds, acceptor, self.late_accepts, self._on_written, self._take_apart
-        )
-        self._written: Final = self._one_round_writes.written
+        self._written: Final[dict[bytes, tuple[Stamp, bytes]]] = {}
+        """By key, ballot and ancestry of this node's last write. The next needs no prepare."""
         self._pauses: list[tuple[float, int, Proposal]] = []
         self._deadlines: list[tuple[float, int, Sequence[AtomicStep]]] = []
         """Deadlines of steps. Steps of one request share an entry."""
@@ -146,11 +144,6 @@ class Proposer:
             groups: indices of its keys by group of partitions.
             asked: the client's request.
         """
-        has_room = self._busy + len(request.keys) <= PROPOSALS_MAX
-        if has_room and isinstance(asked, Write | Delete):
-            groups = self._one_round_writes.begin(request, groups, asked, self.queues)
-            if not groups:
-                return
         steps = steps_of(request, asked, self._context.wall_ms, self._context.settings.value_max)
         request.records = [None] * len(request.keys)
         standing: list[AtomicStep] = []
@@ -182,7 +175,7 @@ class Proposer:
         if queue is None:
             queue = self.queues[key] = _KeyQueue()
         queue.waiting.append(step)
-        if queue.proposal is None and key not in self._one_round_writes.busy:
+        if queue.proposal is None:
             self.ready[key] = None
         self._open += 1
 
@@ -310,21 +303,16 @@ class Proposer:
     @property
     def has_room(self) -> bool:
         """Whether another key may have a proposal under way."""
-        return self._busy < PROPOSALS_MAX
-
-    @property
-    def _busy(self) -> int:
-        """Keys with a proposal or one-round write under way."""
-        return self._under_way + len(self._one_round_writes.busy)
+        return self._under_way < PROPOSALS_MAX
 
     @property
     def busy(self) -> int:
         """Keys with steps that are waiting or under way."""
-        return len(self.queues.keys() | self._one_round_writes.busy)
+        return len(self.queues)
 
     def propose(self) -> None:
         """Propose the waiting steps of keys that have no proposal under way."""
-        for key in list(islice(self.ready, PROPOSALS_MAX - self._busy)):
+        for key in list(islice(self.ready, PROPOSALS_MAX - self._under_way)):
             del self.ready[key]
             self._begin(key, self.queues[key])
 
@@ -432,34 +420,9 @@ class Proposer:
         for step, result in proposal.results:
             self._answer(proposal, step, result)
         if proposal.record and proposal.steps[0].act is not Act.EVICT:
-            self._one_round_writes.note((proposal.key,), ((proposal.ballot, proposal.ancestry),))
-
-    def _on_written(self, one_round: OneRoundWrite) -> None:
-        """Complete a one-round write, and let steps that wait for its keys be proposed."""
-        if not self.queues.keys().isdisjoint(one_round.keys):
-            self.ready.update(dict.fromkeys(key for key in one_round.keys if key in self.queues))
-        request = one_round.request
-        request.open_parts -= 1
-        if request.open_parts == 0:
-            self._settled(request)
-
-    def _take_apart(self, one_round: OneRoundWrite, asks: bool) -> None:
-        """Make each key of a one-round write a proposal with the same ballot."""
-        request, steps = one_round.request, list[AtomicStep]()
-        request.open_parts += len(one_round.keys) - 1
-        request.records = request.records or [None] * len(request.keys)
-        rows = (one_round.indices, one_round.keys, one_round.records, one_round.ancestries)
-        for position, (index, key, record, ancestry) in enumerate(zip(*rows, strict=True)):
-            step = step_of(request, index, record, ())
-            proposal = Proposal(key, one_round.owners_at(position), one_round.quorum, [step])
-            proposal.propose(rec.stamp_of(record), b"", ancestry, self._context.wall_ms)
-            self.queues.setdefault(key, _KeyQueue()).proposal = proposal
-            steps.append(step)
-            if asks:
-                self._rounds.ask(proposal)
-        self._under_way += len(steps)
-        self._open += len(steps)
-        self._register_deadline(steps)
+            self._written[proposal.key] = proposal.ballot, proposal.ancestry
+            if len(self._written) > SUCCESSORS_MAX:
+                drop_oldest(self._written)
 
     def _read_normally(self, proposal: Proposal) -> None:
         for step in proposal.steps:

@@ -69,8 +69,6 @@ class Settings:
         hedge_max_s: longest time before such a hedge.
         read_repair: whether owners that a read finds behind are repaired in the background.
         repair_keys: most keys in one batch of such repairs.
-        registers_together: fewest keys of one request that are written as one if they need no
-            prepare, see `paxos.one_round_writes`.
         clock_doubt: says why this node should not use its clock yet; empty: it may.
     """
 
@@ -86,7 +84,6 @@ class Settings:
     hedge_max_s: float = 0.05
     read_repair: bool = True
     repair_keys: int = 200
-    registers_together: int = 9
     memory_max: int = 0
     evicts: bool = True
     clock_doubt: Callable[[], str] = lambda: ""

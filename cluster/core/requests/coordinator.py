@@ -32,7 +32,6 @@ from cluster.core.messages.operations import (
 from cluster.core.owners.routes import Routes
 from cluster.core.paxos.abandoned_promises import PromiseCleaner
 from cluster.core.paxos.acceptor import Acceptor
-from cluster.core.paxos.one_round_writes import OneRoundWrite
 from cluster.core.paxos.proposer import Proposer
 from cluster.core.paxos.rounds import PaxosRound
 from cluster.core.rare_branches import Rare, reach
@@ -520,8 +519,7 @@ class Coordinator:
             "requests_pending": self._context.pending,
             "rounds_write": len(self._rounds.of(WriteRound)),
             "rounds_read": len(self._rounds.of(ReadRound)) + len(self._rounds.of(MixedReadRound)),
-            "rounds_register": len(self._rounds.of(PaxosRound))
-            + len(self._rounds.of(OneRoundWrite)),
+            "rounds_register": len(self._rounds.of(PaxosRound)),
             "registers_busy": self._registers.busy,
             "register_promises": self.acceptor.promises,
             "read_repairs_waiting": len(self._write_back.repairs),

@@ -59,6 +59,4 @@ def buggified(settings: Settings, environment: Environment) -> Settings:
         changes["hedge_max_s"] = BUGGIFIED_RESEND_S
     if environment.buggify("replicator_small_repairs"):
         changes["repair_keys"] = 1
-    if environment.buggify("replicator_registers_together"):
-        changes["registers_together"] = 1
     return attrs.evolve(settings, **changes) if changes else settings

@@ -24,7 +24,7 @@ GROUPS = {
         core/replication/writes core/replication/reads core/replication/mixed_reads
         core/replication/rounds core/requests/coordinator core/requests/replica
         core/requests/direct core/owners/voting_copies core/storage/promises core/paxos/acceptor
-        core/paxos/ancestry core/paxos/rounds core/paxos/proposer core/paxos/one_round_writes
+        core/paxos/ancestry core/paxos/rounds core/paxos/proposer
         client/machine/direct/path client/machine/direct/rounds""",
 }
 

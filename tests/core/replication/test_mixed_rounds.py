@@ -125,7 +125,6 @@ def test_registers_that_this_node_wrote_last_are_written_in_one_round():
     for proposals in (len(items), 0):
         cluster.sent.clear()
         request = cluster.write("n1", items, Level.LINEARIZABLE)
-        assert len(cluster.nodes["n1"].coordinator._registers.queues) == proposals
         cluster.run(0.1)
         assert not cluster.reply(request).failures
     assert not sent(cluster, RegisterPrepare)

@@ -48,16 +48,11 @@ def busy(cluster, node="n1"):
     return gauges["registers_busy"], gauges["rounds_register"]
 
 
-def lines(cluster):
-    return cluster.nodes["n1"].coordinator._registers.queues
-
-
-def test_many_keys_take_one_message_to_each_owner_and_no_line():
+def test_many_keys_take_one_message_to_each_owner():
     cluster = written()
     before = [hlc_of(cluster.held(key)["n1"]) for key in KEYS]
     request = write(cluster, b"1")
     assert busy(cluster) == (len(KEYS), 1)
-    assert not lines(cluster)
     cluster.run(0.0021)
     reply = cluster.reply(request)
     assert [to for to, _ in sent(cluster, RegisterAccept)] == ["n2", "n3"]
@@ -74,12 +69,10 @@ def test_a_value_may_have_an_end_and_may_be_deleted(ttl_ms):
     cluster = written()
     write(cluster, b"1", ttl_ms=ttl_ms)
     end = cluster.wall_ms(cluster.nodes["n1"]) + ttl_ms if ttl_ms else 0
-    assert not lines(cluster)
     cluster.run(0.1)
     assert {rec.expiry_of(cluster.held(key)["n3"]) for key in KEYS} == {end}
     assert values(cluster) == [b"1"] * len(KEYS)
     cluster.delete("n1", KEYS, Level.LINEARIZABLE)
-    assert not lines(cluster)
     cluster.run(0.1)
     assert all(rec.is_tombstone(cluster.held(key)["n3"]) for key in KEYS)
 
@@ -118,9 +111,6 @@ def test_if_an_owner_disagrees_each_key_goes_on_by_itself():
     assert isinstance(cluster.reply(other), WriteReply)
     cluster.cut = set()
     request = write(cluster, b"1")
-    assert not lines(cluster)
-    cluster.run(0.0025)
-    assert len(lines(cluster)) == len(KEYS)
     cluster.run(0.1)
     assert isinstance(cluster.reply(request), WriteReply)
     assert {tuple(message.keys) for _, message in sent(cluster, RegisterPrepare)} == {(KEYS[0],)}
@@ -189,9 +179,9 @@ def test_an_unanswered_round_times_out_and_frees_its_keys():
     assert values(cluster) == [b"2"] * len(KEYS)
 
 
-def test_a_node_has_no_more_keys_under_way_than_others():
+def test_keys_beyond_the_limit_of_proposals_wait():
     cluster = written()
     registers = cluster.nodes["n1"].coordinator._registers
     registers._under_way = PROPOSALS_MAX - len(KEYS) + 1
     write(cluster, b"1")
-    assert len(lines(cluster)) == len(KEYS)
+    assert len(registers.ready) == 1
