@@ -122,7 +122,7 @@ def test_an_atomic_batch_is_one_message_for_each_node_and_phase():
 def test_registers_that_this_node_wrote_last_are_written_in_one_round():
     cluster = twelve(written=False)
     items = {key: b"1" for key in KEYS if "n1" in owners(cluster, key)}
-    for proposals in (len(items), 0):
+    for _ in range(2):
         cluster.sent.clear()
         request = cluster.write("n1", items, Level.LINEARIZABLE)
         cluster.run(0.1)
