@@ -25,7 +25,7 @@ from cluster.client.adapters.call_keys import CallKeys, name_of
 from cluster.client.adapters.runtimes import CacheSource, cache_from, is_awaited, run_with
 from cluster.client.methods import cache as _cache
 from cluster.client.methods.error_log import warn
-from cluster.client.methods.load_request import Loading
+from cluster.client.methods.loading.load_request import Loading
 from cluster.client.values import (
     TIMEOUT_S_MAX,
     Duration,

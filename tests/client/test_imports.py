@@ -13,9 +13,10 @@ CLIENT = {
     "cluster": ["errors"],
     "cluster.client": ["entry", "trio", "values"],
     "cluster.client.methods": [
-        "arguments", "atomic", "cache", "calls", "data", "lease", "load_request", "loads", "lock",
+        "arguments", "atomic", "cache", "calls", "data", "lease", "lock",
         "retry_pauses",
     ],
+    "cluster.client.methods.loading": ["load_request", "loads"],
     "cluster.client.machine": ["call_log", "operation", "statistics", "trace_context"],
     "cluster.client.drivers": ["host", "loops"],
     "cluster.client.near": ["options", "outcomes"],

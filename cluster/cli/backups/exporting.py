@@ -17,7 +17,7 @@ from cluster.cli.shell import Shell
 from cluster.cli.terminal.progress import Show
 from cluster.client.control.key_listing import Control, KeyListing, ListedPage
 from cluster.client.control.owner_poll import OwnerPoll
-from cluster.client.methods.loads import LOADING_SUFFIX
+from cluster.client.methods.loading.loads import LOADING_SUFFIX
 from cluster.client.methods.lock import LOCK_SUFFIX
 from cluster.core.journal.frames import Damage, Stored
 from cluster.core.key_limits import LISTED_KEYS_MAX

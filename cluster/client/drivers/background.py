@@ -7,6 +7,7 @@ only while it has work, apart from the one that watches idle connections.
 import threading
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine
+from contextvars import copy_context
 from typing import Any, Final, TypeVar
 
 from cluster.client.drivers import host
@@ -72,6 +73,7 @@ class _Thread(threading.Thread):
     ) -> None:
         super().__init__(name="cluster.client", daemon=True)
         self._work = function, arguments
+        self._variables = copy_context()
 
     def run(self) -> None:
         function, arguments = self._work
@@ -79,7 +81,7 @@ class _Thread(threading.Thread):
         async def work() -> None:
             await function(*arguments)
 
-        result_of(work())
+        self._variables.run(result_of, work())
 
 
 class Background:

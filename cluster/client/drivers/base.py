@@ -93,7 +93,7 @@ class Driver(Protocol):
     def start_soon(self, function: Callable[..., Awaitable[None]], *arguments: Any) -> None:
         """Start a task or thread, which ends with the client at the latest.
 
-        The function must not raise an `Exception`.
+        It runs in a copy of the current context. The function must not raise an `Exception`.
         """
 
     def finish(self, function: Callable[[], Awaitable[None]], limit_s: float) -> Awaitable[Any]:

@@ -19,8 +19,8 @@ from cluster.client.methods.atomic import AtomicCache
 from cluster.client.methods.calls import one_call, single
 from cluster.client.methods.error_log import warn
 from cluster.client.methods.lease import Lease
-from cluster.client.methods.load_request import Loading
-from cluster.client.methods.loads import Loads
+from cluster.client.methods.loading.load_request import Loading
+from cluster.client.methods.loading.loads import Loads
 from cluster.client.methods.lock import LOCK_SUFFIX, LockBlock, hold
 from cluster.client.methods.retry_pauses import Waiting
 from cluster.client.values import (

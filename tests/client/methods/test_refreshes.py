@@ -1,14 +1,17 @@
 """Values that are reloaded in the background: a few at a time, while the old ones are served."""
 
+import subprocess
+import sys
 import threading
+from contextvars import ContextVar
 from itertools import pairwise
 
 import pytest
 import trio
 
 from cluster.client import blocking
-from cluster.client.methods.load_request import Loading
-from cluster.client.methods.refreshes import AT_ONCE, PAUSE_S, WAITING_MAX, Refreshes
+from cluster.client.methods.loading.load_request import Loading
+from cluster.client.methods.loading.refreshes import AT_ONCE, PAUSE_S, WAITING_MAX, Refreshes
 from tests.client.kit.fake_cluster import NODES, PATIENCE_S, in_time, run_in
 from tests.client.kit.fakes import WALL_MS
 
@@ -61,11 +64,63 @@ async def nothing(*_):
 
 
 def test_a_duplicate_refresh_or_one_over_the_limit_is_skipped():
-    refreshes = Refreshes(lambda _function: None, lambda: 0.0, nothing)
+    refreshes = Refreshes(lambda *_: None, lambda: 0.0, nothing)
+    assert all(refreshes.ask(loading(-number), None) for number in range(1, AT_ONCE + 1))
     assert refreshes.ask(loading(0), None)
     assert not refreshes.ask(loading(0), None)
     assert all(refreshes.ask(loading(number), None) for number in range(1, WAITING_MAX))
     assert not refreshes.ask(loading(WAITING_MAX), None)
+
+
+@in_time
+async def test_each_refresh_runs_in_the_context_of_its_caller(town):
+    tenant = ContextVar("tenant")
+    names = [f"tenant{number}" for number in range(3 * AT_ONCE)]
+
+    async def load():
+        await trio.sleep(2)
+        return tenant.get()
+
+    async def ask(name):
+        tenant.set(name)
+        await cache.get_or_load(name, load, **HOW)
+
+    async with town.client("a") as cache:
+        await cache.set_many(dict.fromkeys(names, "old"), ttl=60)
+        async with trio.open_nursery() as nursery:
+            for name in names:
+                nursery.start_soon(ask, name)
+        await trio.sleep(10)
+        assert await cache.get_many(names) == {name: name for name in names}
+
+
+IN_DJANGO = """
+import contextvars, queue, django
+from django.conf import settings
+from django.utils import timezone, translation
+from cluster.client.drivers.background import Background
+from cluster.client.methods.loading.caller_context import CallerContext
+
+settings.configure()
+django.setup()
+tenant = contextvars.ContextVar("tenant", default="public")
+seen = queue.Queue()
+
+async def load():
+    seen.put((tenant.get(), translation.get_language(), timezone.get_current_timezone_name()))
+
+tenant.set("shop")
+with translation.override("de"), timezone.override(timezone.get_fixed_timezone(60)):
+    context = CallerContext()
+tenant.set("another")
+context.start(Background().start_soon, load)
+print(*seen.get(timeout=60))
+"""
+
+
+@pytest.mark.slow
+def test_a_thread_gets_the_variables_and_the_django_settings_of_its_caller():
+    assert subprocess.check_output([sys.executable, "-c", IN_DJANGO]) == b"shop de +0100\n"
 
 
 @pytest.mark.slow
@@ -87,30 +142,14 @@ async def test_a_source_that_fails_is_asked_again_after_a_pause_and_not_by_every
         assert all(later - earlier >= PAUSE_S for earlier, later in pairwise(calls))
 
 
-def test_where_nothing_more_can_be_started_those_at_work_go_on():
-    started, loaded = [], []
+def test_a_refresh_that_cannot_be_started_keeps_no_place():
+    def start(*_):
+        raise RuntimeError("can't start new thread")
 
-    def start(function):
-        if started:
-            raise RuntimeError("can't start new thread")
-        started.append(function)
-
-    async def load(wanted, _turn):
-        loaded.append(wanted.key)
-        if wanted.key == "k1":
-            refreshes.ask(loading(3), None)
-        return True
-
-    refreshes = Refreshes(start, lambda: 0.0, load)
-    assert refreshes.ask(loading(1), None)
-    assert refreshes.ask(loading(2), None)
-    with pytest.raises(StopIteration):
-        started[0]().send(None)
-    assert loaded == ["k2", "k1", "k3"]
-    with pytest.raises(RuntimeError):
-        refreshes.ask(loading(4), None)
-    started.clear()
-    assert refreshes.ask(loading(4), None), "it was not left behind as one that waits"
+    refreshes = Refreshes(start, lambda: 0.0, nothing)
+    for _ in range(AT_ONCE + 1):
+        with pytest.raises(RuntimeError):
+            refreshes.ask(loading(1), None)
 
 
 def test_a_value_is_served_and_one_that_is_missing_loaded_where_no_thread_is_to_be_had(monkeypatch):

@@ -4,14 +4,19 @@ A program that reads many stale values wants all of them reloaded at once. Each 
 database query and, without an event loop, a thread. So only a few run at a time, and the others
 wait here. The value that was requested last is reloaded next, since it is the most likely to be
 read again.
+
+Each reload has a task or thread of its own, with the context of the caller that gave its loader.
 """
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 import attrs
 
-from cluster.client.methods.load_request import Loading
+from cluster.client.methods.loading.caller_context import CallerContext
+from cluster.client.methods.loading.load_request import Loading
 
 AT_ONCE: Final = 8
 """Stale values that one client reloads at the same time."""
@@ -32,6 +37,7 @@ class _Wanted:
     loading: Loading
     turn: Any
     """Passed to the load function, which returns the result to the waiting caller through it."""
+    context: CallerContext = attrs.Factory(CallerContext)
 
 
 class Refreshes:
@@ -73,22 +79,31 @@ class Refreshes:
             RuntimeError: no task or thread can be started for the reload, for instance because the
                 process has reached its limit of threads.
         """
-        wanted = _Wanted(loading, turn)
         rests = self._now() < self._rest_until.get(loading.encoded, 0.0) and not loading.strict
         if rests or len(self._waiting) >= WAITING_MAX:
             return False
+        wanted = _Wanted(loading, turn)
         if self._waiting.setdefault(loading.encoded, wanted) is not wanted:
             return False
-        if self._takes_place():
-            try:
-                self._start_soon(self._work)
-            except BaseException as error:
-                self._places.append(None)
-                if isinstance(error, RuntimeError) and len(self._places) < AT_ONCE:
-                    return True  # the running tasks will load it
-                self._waiting.pop(loading.encoded, None)
-                raise
+        self._start_next()
         return True
+
+    def _start_next(self) -> None:
+        """Start waiting reloads while there are places for them.
+
+        Raises:
+            RuntimeError: a reload cannot be started, and is dropped.
+        """
+        while self._waiting and self._takes_place():
+            wanted = self._next()
+            if wanted is None:  # another thread was faster
+                self._places.append(None)
+                continue
+            try:
+                wanted.context.start(self._start_soon, partial(self._reload, wanted))
+            except BaseException:
+                self._places.append(None)
+                raise
 
     def _takes_place(self) -> bool:
         """Reserve a place for one more task; returns whether there was one."""
@@ -113,15 +128,12 @@ class Refreshes:
         else:
             self._rest_until.pop(key, None)
 
-    async def _work(self) -> None:
-        """Reload waiting values until there are none left."""
-        has_place = True
-        while has_place:
-            try:
-                while (wanted := self._next()) is not None:
-                    is_new = await self._load(wanted.loading, wanted.turn)
-                    self._let_rest(wanted.loading.encoded, 0.0 if is_new else PAUSE_S)
-            finally:
-                self._places.append(None)
-            # A request may have come since, and have found no free place.
-            has_place = bool(self._waiting) and self._takes_place()
+    async def _reload(self, wanted: _Wanted) -> None:
+        """Reload one value, and pass the place on."""
+        try:
+            is_new = await self._load(wanted.loading, wanted.turn)
+            self._let_rest(wanted.loading.encoded, 0.0 if is_new else PAUSE_S)
+        finally:
+            self._places.append(None)
+        with suppress(RuntimeError):  # the next reader of that value asks again, and counts this
+            self._start_next()

@@ -38,7 +38,7 @@ from cluster.client.machine.statistics import LoadStatistics
 from cluster.client.methods.calls import cluster_time_s, one_call
 from cluster.client.methods.data import DataCache
 from cluster.client.methods.lease import Lease
-from cluster.client.methods.load_request import Loading
+from cluster.client.methods.loading.load_request import Loading
 from cluster.client.methods.retry_pauses import PASSING, Waiting
 from cluster.client.near.outcomes import ABSENT, MISSED
 from cluster.core.values import KEY_BYTES_MAX
@@ -46,7 +46,7 @@ from cluster.errors import ClusterError, Contended, InvalidValue, StoreFull, Tim
 
 if TYPE_CHECKING:
     from cluster.client.drivers.base import Driver, OneShotEvent
-    from cluster.client.methods.refreshes import Refreshes
+    from cluster.client.methods.loading.refreshes import Refreshes
 
 LOADING_SUFFIX: Final = b":load"
 """Added to the key of a value to make the key of its lease."""
@@ -302,7 +302,7 @@ class Loads:
 
     @cached_property
     def _refreshes(self) -> "Refreshes":
-        from cluster.client.methods.refreshes import Refreshes  # noqa: PLC0415 - most clients do without
+        from cluster.client.methods.loading.refreshes import Refreshes  # noqa: PLC0415 - most clients do without
 
         return Refreshes(self._driver.start_soon, self._driver.now, self._load_anew)
 

@@ -1,0 +1,48 @@
+"""The context of a caller, for its loader in the background.
+
+Programs keep the tenant, the user or the language of a request in context variables, and their
+loaders read them.
+"""
+
+import sys
+from collections.abc import Awaitable, Callable
+from contextvars import copy_context
+from functools import partial
+from typing import Final
+
+
+class CallerContext:
+    """A copy of the context in which this object was made."""
+
+    def __init__(self) -> None:
+        self._variables: Final = copy_context()
+        self._setters: Final = _django_setters()
+
+    def start(self, start_soon: Callable[..., None], work: Callable[[], Awaitable[None]]) -> None:
+        """Start a task or thread in this context; see `Driver.start_soon`."""
+        self._variables.run(start_soon, self._run, work)
+
+    async def _run(self, work: Callable[[], Awaitable[None]]) -> None:
+        for setter in self._setters:
+            setter()
+        await work()
+
+
+def _django_setters() -> list[Callable[[], None]]:
+    """Return functions that activate Django's present language, time zone and URL settings.
+
+    Django keeps these in context variables, but hides them from other threads.
+    """
+    registry = sys.modules.get("django.apps")
+    if registry is None or not registry.apps.ready:
+        return []
+    from django import urls  # noqa: PLC0415 - only programs that run Django get here
+    from django.utils import timezone, translation  # noqa: PLC0415 - as above
+
+    language = translation.get_language()
+    return [
+        partial(translation.activate, language) if language else translation.deactivate_all,
+        partial(timezone.activate, timezone.get_current_timezone()),
+        partial(urls.set_urlconf, urls.get_urlconf()),
+        partial(urls.set_script_prefix, urls.get_script_prefix()),
+    ]
