@@ -36,7 +36,7 @@ if hasattr(providers, "_get_local_constants"):
     providers._get_local_constants = providers.Constants
 
 
-MARKED = re.compile(r"\bmark\.(process|swarm|nightly|soak|browser)\b")
+MARKED = re.compile(r"\bmark\.(slow|process|swarm|nightly|soak|browser)\b")
 
 
 def pytest_addoption(parser):
