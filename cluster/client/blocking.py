@@ -219,7 +219,7 @@ class Cache:
         """Return the value of a key; if it has none, call `loader` and store what it returns.
 
         See `cluster.client.Cache.get_or_load`. While the old value is served, the loader runs in a
-        thread of the client.
+        thread of the client, with the caller's context variables but not its `threading.local`s.
         """
         given: Any = loader
 
@@ -230,6 +230,7 @@ class Cache:
                 raise InvalidValue("the loader is an async function: give a plain one")
             return value
 
+        vars(load)["__wrapped__"] = given  # names the loader in the log
         asked = load if callable(given) else given  # if it cannot be called, the session refuses it
         return result_of(
             self._session.get_or_load(key, asked, ttl, stale, timeout=timeout, strict=strict)

@@ -27,7 +27,6 @@ from cluster.client.methods import cache as _cache
 from cluster.client.methods.error_log import warn
 from cluster.client.methods.loading.load_request import Loading
 from cluster.client.values import (
-    TIMEOUT_S_MAX,
     Duration,
     Key,
     check_timeout,
@@ -81,7 +80,8 @@ def cached(
             function's name and all arguments. If an argument then has an unknown type, the function
             is called each time.
         timeout: seconds for which a caller waits while another one computes the result; then
-            `Contended` is raised. None: a day.
+            `Contended` is raised. None: a day. If a call takes 25 s, or 5 s less than a longer
+            `timeout`, one more caller begins to compute.
 
     Raises:
         InvalidValue: `ttl`, `refresh` or `timeout` is not allowed.
@@ -90,7 +90,7 @@ def cached(
     if refresh_s and (ttl_s is None or not 0 <= refresh_s < ttl_s):
         raise InvalidValue(f"refresh is a part of the ttl, {ttl_s!r} s, not {refresh_s!r}")
     Loading("-", _nothing, ttl, 0.0)  # raises InvalidValue if the ttl is not allowed
-    wait_s = TIMEOUT_S_MAX if timeout is None else check_timeout(timeout)
+    wait_s = None if timeout is None else check_timeout(timeout)
 
     def decorate(function: Callable[P, R_co]) -> CachedFunction[P, R_co]:
         made: Any = _Results(function, cache, ttl_s, refresh_s, key, wait_s)
@@ -121,7 +121,7 @@ class _Results(Generic[P]):
         ttl_s: float | None,
         refresh_s: float,
         key_of: Callable[..., Key] | None,
-        wait_s: float,
+        wait_s: float | None,
     ) -> None:
         self.is_async = any(map(inspect.iscoroutinefunction, (function, type(function).__call__)))
         self._name = name_of(function)
@@ -135,8 +135,6 @@ class _Results(Generic[P]):
         self._wait_s = wait_s
         self._fresh_s = ttl_s if ttl_s is None else ttl_s - refresh_s
         self._refresh_s = refresh_s
-        self._is_looked_at = False
-        """Whether a first result was checked for being storable."""
 
     def _look_for_flaw(self) -> None:
         """Log a warning if no key distinguishes the function from others."""
@@ -162,17 +160,15 @@ class _Results(Generic[P]):
 
         async def load() -> Any:
             try:
-                value = await call()
+                return await call()
             except ClusterError as error:
                 raise _OwnError(error) from error
-            self._look_at(value, cache)
-            return value
 
         wanted = self._wanted(args, kwargs, load) if self._is_kept else None
         if wanted is None:
             return await call()
         try:
-            return await cache._loads.get(wanted, self._wait_s)  # noqa: SLF001 - of this package
+            return await cache._loads.get(wanted)  # noqa: SLF001 - of this package
         except _OwnError as raised:
             own = raised
         except (Contended, WrongContext):
@@ -194,21 +190,36 @@ class _Results(Generic[P]):
         self._look_for_flaw()  # again: it may use a function defined later
         if not self._is_kept:
             return None
+
+        async def refresh() -> Any:
+            self._check_key(key, args, kwargs)
+            value = await load()
+            self._check_key(key, args, kwargs)
+            return value
+
+        for loader in (load, refresh):
+            vars(loader)["__wrapped__"] = self._function  # names it in the log
         try:
-            return Loading(key, load, self._fresh_s, self._refresh_s, refresh_wait_s=0.0)
+            return Loading(
+                key,
+                load,
+                self._fresh_s,
+                self._refresh_s,
+                timeout_s=self._wait_s,
+                refresh_wait_s=0.0,
+                refresher=refresh,
+            )
         except InvalidKey as error:  # its text names the key's length, which varies
             warn(f"{self._name} is called without its cache", error)
             return None
 
-    def _look_at(self, value: Any, cache: _cache.Cache) -> None:
-        """Log a warning if the first result has a type that cannot be stored."""
-        if self._is_looked_at:
-            return
-        self._is_looked_at = True
-        try:
-            cache._values.encode(value)  # noqa: SLF001 - of this package
-        except InvalidValue as error:
-            warn(f"{self._name} is called each time: its result is not kept: {error}")
+    def _check_key(self, key: Key, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+        """Refuse a refresh whose result would belong to another key."""
+        if self.key_of(*args, **kwargs) != key:
+            raise RuntimeError(
+                f"{self._name} has another key in the background: its arguments were changed, or "
+                "its key depends on a threading.local. Use a ContextVar, or leave out `refresh`"
+            )
 
 
 class _OwnError(Exception):

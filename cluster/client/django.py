@@ -28,7 +28,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
 
 from cluster.client import blocking
-from cluster.client.adapters.framework_store import FrameworkStore, loaded
+from cluster.client.adapters.framework_store import FrameworkStore, abandoned_on_error, loaded
 from cluster.client.adapters.location import Location, Startable, nodes_in
 from cluster.client.adapters.objects import Objects
 from cluster.client.methods.error_log import warn
@@ -157,18 +157,31 @@ class Cache(BaseCache):
     ) -> Any:
         """Return the value of a key; if it has none, store and return the default.
 
-        If the default is callable, its result is used.
+        If the default is callable, its result is used. It is stored only if the key was not written
+        or deleted meanwhile.
         """
         store = self._store
+        ttl = self._ttl(timeout)
         with store.within(store.left_s):
-            value, left_s = self.get(key, _ABSENT, version), store.left_s
+            value = self.get(key, _ABSENT, version)
+            if value is not _ABSENT:
+                return value
+            made_key = self._made_key(key, version)
+            miss = None if ttl == 0 else self._bearing(lambda: store.begin_miss(made_key), None)
+            if miss is not None:  # another caller may have just stored the value
+                value = loaded(self._objects, store.value_in(miss, _ABSENT), _ABSENT)
+            left_s = store.left_s
         if value is not _ABSENT:
             return value
-        made = default() if callable(default) else default
+        if miss is None:
+            return default() if callable(default) else default
+        with abandoned_on_error(miss):
+            value = default() if callable(default) else default
+            stored = self._objects.stored(value)
         with store.within(left_s):  # the time that `default` took does not count
-            if self._bearing(lambda: self.add(key, made, timeout, version), instead=True):
-                return made
-            return self.get(key, made, version)  # another caller was faster
+            if self._bearing(lambda: store.fill(miss, stored, ttl), instead=True):
+                return value
+            return self.get(key, value, version)  # another caller was faster
 
     # ---------------------------------------------------------------- several
 

@@ -317,13 +317,6 @@ class ValueCodec:
         encode = self.encode
         return [encode(value) for value in values]
 
-    def copy_of(self, value: Any) -> Any:
-        """Return a value as other clients would read it; itself if it cannot be stored."""
-        try:
-            return self.decode(record.make(bytes(STAMP_BYTES), self.encode(value), 0))
-        except InvalidValue:
-            return value
-
     def decode(self, data: bytes) -> Any:
         """Decode the value of a record that has one.
 

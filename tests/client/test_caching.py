@@ -6,6 +6,7 @@ import re
 import threading
 import time
 from contextlib import contextmanager
+from http import HTTPStatus
 from itertools import pairwise
 
 import pytest
@@ -19,7 +20,7 @@ from cluster.client.methods import error_log
 from cluster.core.telemetry.log_throttle import LogThrottle
 from cluster.errors import Contended, InvalidKey, InvalidValue, Unavailable, WrongContext
 from tests.client.kit.fake_cluster import NODES, PATIENCE_S, in_both, in_time, run_in, until
-from tests.client.kit.fakes import WALL_MS
+from tests.client.kit.fakes import VALUE_MAX, WALL_MS
 
 
 @contextmanager
@@ -107,7 +108,7 @@ async def test_a_function_is_called_without_the_cluster(town):
 
 @pytest.mark.slow
 @in_time
-async def test_as_long_as_a_function_runs_it_is_called_once(town):
+async def test_a_slow_function_is_called_once_if_its_timeout_covers_it(town):
     async with town.client("a") as one, town.client("b") as other, trio.open_nursery() as nursery:
         calls, results = [], []
 
@@ -117,7 +118,7 @@ async def test_as_long_as_a_function_runs_it_is_called_once(town):
             return "slow"
 
         keep = {"ttl": 60, "key": lambda: "n"}
-        functions = [cached(cache, **keep)(slow) for cache in (one, other)]
+        functions = [cached(cache, **keep, timeout=120)(slow) for cache in (one, other)]
         hasty = [cached(cache, **keep, timeout=5)(slow) for cache in (one, other)]
 
         async def ask(function):
@@ -135,6 +136,65 @@ async def test_as_long_as_a_function_runs_it_is_called_once(town):
         assert results == ["slow"] * 20
         assert len(calls) == 1
         assert trio.current_time() < 102
+
+
+@pytest.mark.parametrize("is_same_process", [True, False])
+def test_one_caller_takes_over_from_a_call_that_hangs(is_same_process):
+    calls = []
+
+    async def rates():
+        calls.append(trio.current_time())
+        await trio.sleep(1 if len(calls) > 1 else 1e6)
+
+    async def check(town):
+        async with town.client("a") as a, town.client("b") as b, town.client("c") as c:
+            functions = [cached(cache, ttl=5, key=lambda: "n")(rates) for cache in (a, b, c)]
+            async with trio.open_nursery() as hung:
+                hung.start_soon(functions[0])
+                await trio.sleep(1)
+                async with trio.open_nursery() as callers:
+                    for function in 5 * (functions[:1] if is_same_process else functions[1:]):
+                        callers.start_soon(function)
+                hung.cancel_scope.cancel()
+        assert len(calls) == 2
+        assert 20 < calls[1] - calls[0] < 26
+
+    in_time(check)()
+
+
+@in_time
+async def test_a_refresh_whose_arguments_were_changed_is_not_stored(town):
+    async with town.client("a") as cache:
+
+        @cached(cache, ttl=60, refresh=59)
+        async def total(numbers):
+            return sum(numbers)
+
+        numbers = [1, 2]
+        await total(numbers)
+        await trio.sleep(2)
+        with logged() as lines:
+            await total(numbers)
+            numbers.append(100)
+            await until(lambda: lines)
+        assert await cache.get(total.key_of([1, 2])) == 3
+
+
+@in_time
+async def test_a_later_result_that_is_not_kept_is_told_about_once(town):
+    async with town.client("a") as cache:
+        for later in ([(1, 2)], [b"x" * VALUE_MAX], [HTTPStatus.OK]):
+
+            async def rows(number, later=later):
+                return later if number else []
+
+            rows.__qualname__ = type(later[0]).__name__
+            function = cached(cache, ttl=60, key=str)(rows)
+            with logged() as lines:
+                assert await function(0) == []
+                assert [await function(1) is later for _ in range(3)] == [True] * 3
+            (line,) = lines
+            assert f"{rows.__qualname__} is called each time" in line
 
 
 @in_both()

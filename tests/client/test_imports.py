@@ -16,7 +16,7 @@ CLIENT = {
         "arguments", "atomic", "cache", "calls", "data", "lease", "lock",
         "retry_pauses",
     ],
-    "cluster.client.methods.loading": ["load_request", "loads"],
+    "cluster.client.methods.loading": ["load_request"],
     "cluster.client.machine": ["call_log", "operation", "statistics", "trace_context"],
     "cluster.client.drivers": ["host", "loops"],
     "cluster.client.near": ["options", "outcomes"],

@@ -68,6 +68,22 @@ class SharedNodesTests(SimpleTestCase):
             list(threads.map(lambda _: cache.incr("total"), range(80)))
         assert cache.get("total") == 80
 
+    def test_get_or_set_replaces_what_it_cannot_read(self):
+        cache._client.set(cache._made_key("old", None), b"no pickle")
+        with self.assertLogs("cluster.client", "WARNING"):
+            assert cache.get_or_set("old", lambda: [1]) == [1]
+        assert cache.get("old") == [1]
+
+    def test_get_or_set_does_not_undo_an_invalidation(self):
+        for invalidate in (lambda: cache.delete("price"), cache.clear):
+
+            def price(invalidate=invalidate):
+                invalidate()
+                return "outdated"
+
+            assert cache.get_or_set("price", price) == "outdated"
+            assert cache.get("price") is None
+
     async def test_async_methods_promise_the_same(self):
         await cache.aset("total", 0)
         await asyncio.gather(*(cache.aincr("total") for _ in range(40)))

@@ -20,11 +20,13 @@ from cluster.client._interruption import is_of_signal_handler
 from cluster.client.adapters.objects import Objects
 from cluster.client.blocking import Cache
 from cluster.client.drivers import host
+from cluster.client.drivers.background import result_of
 from cluster.client.drivers.on_threads import ThreadsDriver
-from cluster.client.methods.calls import cluster_time_s
+from cluster.client.methods.calls import Calls, cluster_time_s
 from cluster.client.methods.error_log import warn
+from cluster.client.methods.loading.misses import Miss, begin_miss
 from cluster.client.methods.retry_pauses import PASSING
-from cluster.client.values import Duration, seconds_of
+from cluster.client.values import Duration, has_value, seconds_of
 from cluster.errors import BatchError, ClusterError, ConfigError, InvalidValue, NodeFailed
 
 OLD_VALUES_MAX: Final = 10_000
@@ -64,6 +66,16 @@ def loaded(objects: Objects, stored: Any, default: Any) -> Any:
         kind = type(error).__name__  # its text may hold a part of the value
         warn(f"a stored object cannot be read, and counts as missing ({kind})")
         return default
+
+
+@contextmanager
+def abandoned_on_error(miss: Miss) -> Iterator[None]:
+    """End the claim of a key if the block that computes its value fails."""
+    try:
+        yield
+    except Exception:
+        result_of(miss.abandon())
+        raise
 
 
 class FrameworkStore:
@@ -175,6 +187,31 @@ class FrameworkStore:
         keys = list(keys)
         with self._removing_old_if_it_fails(keys, APART_S):
             self.client.delete_many(keys, timeout=self.left_s)
+
+    # ---------------------------------------------------------------- loading
+
+    @property
+    def _calls(self) -> Calls:
+        return self.client._session  # noqa: SLF001 - of this package
+
+    def begin_miss(self, key: str) -> Miss:
+        """Note the state of a key whose value is about to be computed."""
+        return result_of(begin_miss(self._calls, key, self.left_s))
+
+    def value_in(self, miss: Miss, default: Any) -> Any:
+        """Return the value that a key had after all, or the default as `get` does."""
+        if not has_value(miss.record):
+            return default
+        try:
+            return self._calls._values.decode(miss.record)  # noqa: SLF001 - as above
+        except InvalidValue:
+            return default
+
+    def fill(self, miss: Miss, stored: Any, ttl: float | None) -> bool:
+        """Store a value if its key is unchanged since the miss; returns whether it was."""
+        with abandoned_on_error(miss):
+            body = self._calls._body(stored)  # noqa: SLF001 - as above
+        return result_of(miss.store(body, ttl, self.left_s))
 
     # ---------------------------------------------------------------- old values
 

@@ -26,6 +26,7 @@ import attrs
 
 from cluster.client.control.answers import bytes_of, copies_per_key, partitions_of
 from cluster.core.key_limits import LISTED_KEYS_MAX, LONG_PAGE_KEYS_MAX
+from cluster.core.messages.operations import FailureDetail
 from cluster.core.reserved_keys import without_reserved
 from cluster.core.values import partition_of, partition_shift, quorum
 from cluster.errors import (
@@ -105,16 +106,24 @@ class KeyListing:
         poll: asks the owners.
         prefix: of the wanted keys.
         match: a glob that they match; empty for all.
+        with_claims: whether absent keys are listed, too, if a client is loading their value.
     """
 
     def __init__(
-        self, control: Control, poll: Poll, prefix: bytes = b"", match: bytes = b""
+        self,
+        control: Control,
+        poll: Poll,
+        prefix: bytes = b"",
+        match: bytes = b"",
+        *,
+        with_claims: bool = False,
     ) -> None:
         self._control: Final = control
         self._poll: Final = poll
         self._prefix: Final = prefix
         wanted = {"prefix_b64": prefix, "match_b64": match}
         self._wanted: Final = {name: b64encode(v).decode() for name, v in wanted.items() if v}
+        self._with_claims = with_claims
         self._ring: Any = None
         self._limit_max = LONG_PAGE_KEYS_MAX
 
@@ -166,7 +175,7 @@ class KeyListing:
 
     async def _ask(self, answers: dict[str, Any], cursor: str, limit: int, owner: str) -> None:
         """Note the answer of an owner; for the poll it is none while the owner is recovering."""
-        ask = partial(self._control, "keys", node=owner, cursor=cursor, **self._wanted)
+        ask = partial(self._keys_of, node=owner, cursor=cursor, **self._wanted)
         try:
             answers[owner] = await ask(limit=limit)
         except (InvalidValue, InternalError):  # its release, or a frame, may allow no long page
@@ -176,6 +185,17 @@ class KeyListing:
             answers[owner] = await ask(limit=LISTED_KEYS_MAX)
         if answers[owner].get("recovering"):
             raise Unavailable("it is recovering its copies")
+
+    async def _keys_of(self, **arguments: Any) -> Any:
+        """Ask an owner for its keys. Nodes up to release 0.3.0 cannot list claims."""
+        if self._with_claims:
+            try:
+                return await self._control("keys", claims=True, **arguments)
+            except InvalidValue as error:
+                if error.detail != FailureDetail.UNKNOWN_ARGUMENT:
+                    raise
+                self._with_claims = False
+        return await self._control("keys", **arguments)
 
     async def _newer_ring(self, answers: Mapping[str, Any], *, has_gap: bool) -> Any:
         """Look for a later ring if an answer names one or none (0.1.0), or owners may have left."""

@@ -45,6 +45,8 @@ class LoadStatistics:
         unreadable: stored values that could not be decoded, and were loaded again.
         failed_refreshes: failed attempts to reload a stale value.
         last_fault: the text of the last of these errors.
+        superseded: values that were not stored because their key was written or deleted, or had
+            expired, while they were loaded.
     """
 
     without_cluster: int = 0
@@ -52,6 +54,7 @@ class LoadStatistics:
     unreadable: int = 0
     failed_refreshes: int = 0
     last_fault: str = ""
+    superseded: int = 0
 
 
 @attrs.frozen(kw_only=True)

@@ -6,7 +6,7 @@ the methods that build on those: locks, loading, watching, listing, and question
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from functools import partial
+from functools import cached_property, partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar, overload
 
@@ -14,13 +14,11 @@ import attrs
 
 from cluster.client.entry import Consistency, Entry
 from cluster.client.machine.operation import ControlOperation, ReadOperation
-from cluster.client.machine.statistics import Statistics
+from cluster.client.machine.statistics import LoadStatistics, Statistics
 from cluster.client.methods.atomic import AtomicCache
 from cluster.client.methods.calls import one_call, single
-from cluster.client.methods.error_log import warn
 from cluster.client.methods.lease import Lease
 from cluster.client.methods.loading.load_request import Loading
-from cluster.client.methods.loading.loads import Loads
 from cluster.client.methods.lock import LOCK_SUFFIX, LockBlock, hold
 from cluster.client.methods.retry_pauses import Waiting
 from cluster.client.values import (
@@ -37,14 +35,13 @@ if TYPE_CHECKING:
     from cluster.client.drivers.base import Driver
     from cluster.client.methods.arguments import CacheSettings
     from cluster.client.methods.listing import KeyIterator
+    from cluster.client.methods.loading.loads import Loads
     from cluster.client.near.near_cache import NearCache
 
 T = TypeVar("T")
 
 WATCH_EVERY_S: Final = 1.0
 LOCK_TTL_S: Final = 10.0
-LOADING_TTL_S: Final = 5.0
-"""Seconds after which another caller may load a value if the first loader's process has ended."""
 
 WAIT_S: Final = 30.0
 """Seconds that callers wait for a lock or for another loader, unless they give a `timeout`.
@@ -71,16 +68,15 @@ class Cache(AtomicCache):
     ) -> None:
         super().__init__(driver, settings, near)
         self._failed_watch_reads = 0
-        new_lease = partial(self._lease, ttl_s=LOADING_TTL_S)
-        self._loads = Loads(
-            self,
-            driver,
-            new_lease,
-            self._nearby,
-            self._values.copy_of,
-            self._timeout_s,
-            self._prefix,
-        )
+        self._load_statistics = LoadStatistics()
+
+    @cached_property
+    def _loads(self) -> "Loads":
+        from cluster.client.methods.loading.loads import Loads  # noqa: PLC0415 - many programs do without
+
+        made = Loads(self, self._load_statistics)
+        first: Loads = vars(self).setdefault("_loads", made)  # several threads may get here
+        return first
 
     def __reduce__(self) -> NoReturn:
         """Refuse to be pickled, for instance as an argument for another process."""
@@ -133,6 +129,9 @@ class Cache(AtomicCache):
     ) -> T:
         """Return the value of a key; if it has none, call `loader` and store what it returns.
 
+        The value is stored only if the key was not written or deleted while the loader ran, and
+        only if later callers would read the same, also in type.
+
         One caller in the whole cluster loads at a time, and the others wait for the value. If the
         process of that caller ends, another caller loads a few seconds later. If the loader raises,
         its caller gets the exception and nothing is stored. The callers that waited share one more
@@ -151,7 +150,8 @@ class Cache(AtomicCache):
                 the value in a task of the client, and all others get the old value at once. The
                 caller that reloads gets the old value, too, if its loader fails or takes longer
                 than a second. All callers of a key should give the same `stale`.
-            timeout: seconds to wait for another caller that is loading the value.
+            timeout: seconds to wait for another caller that is loading the value. If a loader
+                takes 5 s less than this, and at least 25 s, one more caller begins to load.
             strict: whether errors of the cluster are raised, instead of loading without the
                 cluster.
 
@@ -160,8 +160,8 @@ class Cache(AtomicCache):
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
             InvalidValue: `loader`, `ttl`, `stale` or `timeout` is not allowed.
         """
-        wanted = Loading(key, loader, ttl, stale, strict)
-        value: T = await self._loads.get(wanted, seconds_of(timeout))
+        wanted = Loading(key, loader, ttl, stale, strict, check_timeout(timeout))
+        value: T = await self._loads.get(wanted)
         return value
 
     def _lease(self, key: bytes, ttl_s: float) -> Lease:
@@ -185,6 +185,7 @@ class Cache(AtomicCache):
             Timeout: no new state was read within `timeout`. The iterator can go on.
             InvalidValue: a time is not allowed, or a value cannot be decoded.
         """
+        from cluster.client.methods.error_log import warn  # noqa: PLC0415 - as below
         from cluster.client.methods.watching import KeyWatch  # noqa: PLC0415 - most programs do without
 
         async def read(deadline: float) -> ReadOperation:
@@ -256,13 +257,23 @@ class Cache(AtomicCache):
         level, _ = self._how(consistency, timeout)
         delete_many = partial(self.delete_many, consistency=level, timeout=timeout)
         with one_call(self._driver, "clear"):
-            await self._listed(prefix, "", timeout).delete(delete_many)
+            await self._listed(prefix, "", timeout, with_claims=True).delete(delete_many)
 
-    def _listed(self, prefix: Key, match: Key, timeout: Duration | None) -> "KeyIterator":
+    def _listed(
+        self, prefix: Key, match: Key, timeout: Duration | None, *, with_claims: bool = False
+    ) -> "KeyIterator":
         from cluster.client.methods.listing import KeyIterator  # noqa: PLC0415 - most programs do without
 
         timeout_s = self._timeout_s if timeout is None else check_timeout(timeout)
-        return KeyIterator(self._driver, self.control, timeout_s, self._prefix, prefix, match)
+        return KeyIterator(
+            self._driver,
+            self.control,
+            timeout_s,
+            self._prefix,
+            prefix,
+            match,
+            with_claims=with_claims,
+        )
 
     # ---------------------------------------------------------------- the cluster
 
@@ -304,7 +315,7 @@ class Cache(AtomicCache):
 
     def statistics(self) -> Statistics:
         """Return the client's counters and the state of every connection."""
-        loads = attrs.evolve(self._loads.statistics)
+        loads = attrs.evolve(self._load_statistics)
         near = None if self._near is None else self._near.statistics()
         found, failed = self._driver.statistics(), self._failed_watch_reads
         return attrs.evolve(found, loads=loads, near=near, failed_watch_reads=failed)

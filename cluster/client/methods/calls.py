@@ -160,7 +160,10 @@ class Calls:
 
     def _body(self, value: Any) -> bytes:
         """Encode a value, and check its size."""
-        body = self._values.encode(value)
+        return self._within_limit(self._values.encode(value))
+
+    def _within_limit(self, body: bytes) -> bytes:
+        """Return a body, unless it is too large for the nodes."""
         if len(body) - 1 > self._driver.core.value_bytes_max:  # without the encoding
             raise self._too_large(body)
         return body

@@ -11,8 +11,8 @@ at any node. This does not help if the process is paused and resumes late. For t
 lease serves as a fencing token (see `lock`).
 """
 
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Final, TypeAlias
@@ -78,8 +78,8 @@ class Lease:
 
     Attributes:
         token: the stamp with which the lease was taken; None before that.
-        other: the number of the client that held the lease at the last attempt to take it; empty:
-            unknown.
+        other: the record of the client that held the lease at the last attempt to take it; None:
+            no other client did.
         lost: why the lease ended before it was released; empty: it did not.
 
     Raises:
@@ -90,7 +90,7 @@ class Lease:
         self, decide: Decide, driver: "Driver", key: bytes, ttl_s: float, call_timeout_s: float
     ) -> None:
         self.token: Stamp | None = None
-        self.other = b""
+        self.other: bytes | None = None
         self.lost = ""
         self._decide = decide
         self._driver = driver
@@ -121,11 +121,6 @@ class Lease:
         return not self._is_over and not self.lost and self._now() < self._ends_at
 
     @property
-    def number(self) -> bytes:
-        """The random number that distinguishes this client from others that want the same lease."""
-        return self._body
-
-    @property
     def _is_fresh(self) -> bool:
         """Whether the lease lasts until its next renewal."""
         return self._now() + self._ttl_s / RENEWALS < self._ends_at
@@ -146,11 +141,12 @@ class Lease:
             self._in_doubt = was_in_doubt or error.effect is not Effect.NONE
             self._taking_until = -inf
             raise
+        self.other = None
         if stamp:
             self._ends_at = self._end_of(asked_at)
         elif record is None or body_of(record) != self._body:
             self._in_doubt = False
-            self.other = b"" if record is None else body_of(record)
+            self.other = record
             return False
         else:  # an earlier attempt took it, at an unknown time
             stamp = stamp_of(record)
@@ -179,22 +175,16 @@ class Lease:
             await self._release()
 
     @asynccontextmanager
-    async def held(
-        self, on_loss: Callable[[], None], *, may_lapse: bool = False
-    ) -> AsyncIterator[None]:
+    async def held(self, on_loss: Callable[[], None]) -> AsyncIterator[None]:
         """Renew the lease while a block runs, and release it afterwards.
 
         Args:
             on_loss: called if the lease ends before the block does; `lost` then says why.
-            may_lapse: whether the block also runs if no task or thread can be started to renew the
-                lease, for instance because the process has reached its limit of threads.
         """
         over = self._driver.new_event()
-        tolerated = (RuntimeError,) if may_lapse else ()
         try:
             try:
-                with suppress(*tolerated):
-                    self._driver.start_soon(self._keep, over, on_loss)
+                self._driver.start_soon(self._keep, over, on_loss)
                 yield
             finally:
                 self._is_over = True
@@ -204,12 +194,38 @@ class Lease:
         finally:
             over.set()  # Ctrl-C in a thread may have come just before the first call
 
+    @contextmanager
+    def renewed_for(self, limit_s: float) -> Iterator[None]:
+        """Renew the lease, if it is held, while a block runs, for at most `limit_s` seconds.
+
+        This is for a block that does not rely on the lease, and goes on without it.
+        """
+        over = self._driver.new_event()
+        until = self._now() + limit_s
+
+        async def renew() -> None:
+            await self._renew_until(over, until)
+
+        try:
+            if self.is_held:
+                with suppress(RuntimeError):  # no thread can be started: the lease expires early
+                    self._driver.start_soon(renew)
+            yield
+        finally:
+            over.set()
+
+    async def _renew_until(self, over: "OneShotEvent", until: float) -> str:
+        """Renew the lease regularly; returns why it is lost, or an empty text if it is not."""
+        lost = ""
+        while not lost and not await over.wait(self._ttl_s / RENEWALS) and self._now() <= until:
+            lost = await self._renew_in_time(over)
+        return lost
+
     async def _keep(self, over: "OneShotEvent", on_loss: Callable[[], None]) -> None:
         """Renew the lease regularly, until it is lost or its block has ended."""
         lost = ""
         try:
-            while not lost and not await over.wait(self._ttl_s / RENEWALS):
-                lost = await self._renew_in_time(over)
+            lost = await self._renew_until(over, inf)
         finally:
             if not over.is_set():
                 self.lost = lost or _CLOSED

@@ -50,6 +50,7 @@ class KeyIterator(AsyncIterator[Any]):
         front: the prefix of the client.
         prefix: of the wanted keys, behind `front`.
         match: a glob that they match; empty for all.
+        with_claims: whether keys that are being loaded count, too; for `delete`.
 
     Raises:
         InvalidKey: `prefix` or `match` is not allowed.
@@ -63,6 +64,8 @@ class KeyIterator(AsyncIterator[Any]):
         front: bytes,
         prefix: Key,
         match: Key = "",
+        *,
+        with_claims: bool = False,
     ) -> None:
         if isinstance(prefix, str) and prefix.endswith("*"):
             raise InvalidKey(
@@ -75,7 +78,9 @@ class KeyIterator(AsyncIterator[Any]):
         glob = glob and re.sub(rb"[*?\[]", rb"[\g<0>]", front) + glob
         poll = InTurn(partial(_away, driver))
         asking = partial(control, timeout=timeout_s)
-        self._listing = KeyListing(asking, poll, front + encode_prefix(prefix), glob)
+        self._listing = KeyListing(
+            asking, poll, front + encode_prefix(prefix), glob, with_claims=with_claims
+        )
         self._cursor: str | None = ""
         self._ahead: dict[bytes, tuple[Place, bool]] = {}
         """Keys that further pages may list again: up to which place, and whether they are found."""

@@ -100,6 +100,8 @@ class AtomicKind(enum.IntEnum):
     """Execute calls of commands, see `core.redis.calls`. Releases without them refuse it."""
     UPDATE = 6
     """As REPLACE, but it keeps its expiry. Releases up to 0.2.0 refuse it."""
+    CLAIM = 7
+    """Claim it if it is absent, see `core.storage.claims`. Releases up to 0.3.0 refuse it."""
 
     @property
     def verb(self) -> str:
@@ -244,7 +246,7 @@ class Atomic:
     conditions: list[bytes]
     """For REPLACE and DELETE: a zero byte and the stamp that the key must have, or the body that it
     must hold. Empty bytes, or an empty column: any value will do. For COMMAND: the same, and a
-    stamp of zeros for a key that must be absent."""
+    stamp of zeros for a key that must be absent. A claim's token counts as its stamp."""
     ttl_ms: int = 0
     """Time to live of the new value in milliseconds; 0: no expiry. INCREMENT keeps the expiry of an
     existing key, and uses this only for an absent one."""
@@ -418,7 +420,7 @@ class AtomicReply:
     condition was not met, so that nothing was written. `records` has what the key holds now if the
     client cannot know it: the sum, or the record that did not meet the condition (None: the key is
     absent). For COMMAND it has a record whose value is the answers, or None if the condition was
-    not met.
+    not met. For CLAIM it has the key's value or claim, or None if the client has to ask again.
     """
 
     request_id: int

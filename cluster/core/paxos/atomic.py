@@ -37,6 +37,7 @@ from cluster.core.redis.calls import (
 )
 from cluster.core.redis.cell import cell_of
 from cluster.core.replication.request import EXPIRE, GET, TOUCH, PendingRequest
+from cluster.core.storage import claims
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.integers import (
@@ -73,6 +74,8 @@ class Act(enum.Enum):
     """Evict the held value."""
     COMMAND = "command"
     """Execute calls of commands on the held value."""
+    CLAIM = "claim"
+    """Claim an absent key for a value that a client is about to load."""
 
     __hash__ = object.__hash__  # that of `Enum` runs in Python, several times for each step
 
@@ -84,6 +87,7 @@ _ACTS: Final = {
     AtomicKind.DELETE: Act.REMOVE,
     AtomicKind.INCREMENT: Act.INCREMENT,
     AtomicKind.COMMAND: Act.COMMAND,
+    AtomicKind.CLAIM: Act.CLAIM,
 }
 
 
@@ -242,22 +246,37 @@ def _after(
     if act in _PUTS:
         return _put(step, held, stamp), ""
     if held is None or not rec.is_visible(held, wall_ms):
-        if act is Act.ADD:
-            return rec.make(stamp, step.body, expiry_ms), ""
-        if act is Act.INCREMENT:
-            return _sum(step, 0, held, stamp, expiry_ms)
-    elif act is Act.INCREMENT:
+        return _after_absent(step, held, stamp, wall_ms)
+    if act is Act.INCREMENT:
         before = None if rec.is_lease(held) else count_of_body(rec.body_of(held))
         return _sum(step, before, held, stamp, rec.expiry_of(held))
-    elif act in (Act.TOUCH, Act.EXPIRE):
+    if act in (Act.TOUCH, Act.EXPIRE):
         return _with_end(step, held, stamp), ""
-    elif act in (Act.REPLACE, Act.UPDATE) and _meets(held, step.condition):
+    if act in (Act.REPLACE, Act.UPDATE) and _meets(held, step.condition):
         expiry_ms = rec.expiry_of(held) if act is Act.UPDATE else expiry_ms
         return rec.make(stamp, step.body, expiry_ms), ""
-    elif act is Act.REMOVE and _meets(held, step.condition):
-        return rec.tombstone(stamp), ""
-    elif act is Act.EVICT and rec.stamp_of(held) == step.condition:
+    if act is Act.REMOVE and _meets(held, step.condition):
+        # A lease would have expired anyway, and markers are purged hours before tombstones.
+        return (rec.absent(stamp, wall_ms) if rec.is_lease(held) else rec.tombstone(stamp)), ""
+    if act is Act.EVICT and rec.stamp_of(held) == step.condition:
         return rec.expiry_marker(rec.rewritten_as(held, stamp, wall_ms)), ""
+    return held, ""
+
+
+def _after_absent(
+    step: AtomicStep, held: bytes | None, stamp: Stamp, wall_ms: int
+) -> tuple[bytes | None, str]:
+    """Execute one step on a key without a value; returns as `_after`."""
+    act = step.act
+    if act is Act.INCREMENT:
+        return _sum(step, 0, held, stamp, step.expiry_ms)
+    if act is Act.CLAIM:
+        return claims.claimed(held, stamp, wall_ms), ""
+    has_claim = claims.is_open(held, wall_ms) and step.condition == b"\0" + claims.token_of(held)
+    if act is Act.ADD or (act is Act.REPLACE and has_claim):
+        return rec.make(stamp, step.body, step.expiry_ms), ""
+    if act is Act.REMOVE and has_claim:
+        return rec.absent(stamp, wall_ms), ""
     return held, ""
 
 
@@ -275,7 +294,7 @@ def _commanded(
     calls, value_max, version = calls_of_body(step.body)
     if version and not has_version(held, version, wall_ms):
         return held, None
-    outcome = execute(calls, cell_of(seen, wall_ms, value_max, stamp), is_sent=True)
+    outcome = execute(calls, cell_of(held, wall_ms, value_max, stamp), is_sent=True)
     if version is not None and (limit := limit_in(outcome.answers)):
         return held, rec.make(_UNWRITTEN, answer_body([discarded(limit)]))
     told = answer_body(outcome.answers)

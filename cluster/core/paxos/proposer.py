@@ -614,7 +614,7 @@ def _written_by(upkeep: PendingRequest) -> Stamp | None:
 _ANY_STAMP: Final = b"\xff" * STAMP_BYTES
 """Stands for the stamp of a record that is not made yet: above every held one."""
 
-_TELLS: Final = frozenset((Act.TOUCH, Act.UPDATE, Act.INCREMENT, Act.COMMAND))
+_TELLS: Final = frozenset((Act.TOUCH, Act.UPDATE, Act.INCREMENT, Act.COMMAND, Act.CLAIM))
 """Steps that return a record to the client even if they have written: the new one, or answers."""
 
 _ALWAYS_WRITE: Final = frozenset((Act.SET, Act.DELETE, Act.INCREMENT, Act.SETTLE))

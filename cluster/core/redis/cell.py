@@ -27,6 +27,7 @@ from cluster.core.redis.packed import (
     items_in,
 )
 from cluster.core.storage import record as rec
+from cluster.core.storage.claims import is_claim
 from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN, body_of_integer, integer_of_body
 from cluster.core.storage.record import BYTES, STR
 from cluster.core.values import CoreError
@@ -80,6 +81,7 @@ class KeyCell:
         value_max: most bytes of a value.
         is_changed: whether a command has written the key, even if with the same value.
         seed: of random choices, with the wall clock; it tells cells of the same millisecond apart.
+        is_claimed: whether the key is absent and has a claim, which a delete has to end.
         handled: members that commands have sorted or returned so far.
     """
 
@@ -89,6 +91,7 @@ class KeyCell:
     value_max: int
     is_changed: bool = False
     seed: int | bytes = attrs.field(default=0, kw_only=True, eq=False)
+    is_claimed: bool = attrs.field(default=False, kw_only=True, eq=False)
     handled: int = attrs.field(default=0, init=False, eq=False)
     _unpacked: Collection | None = attrs.field(default=None, init=False, eq=False)
     """The collection that the key holds, if it has been read or changed."""
@@ -263,7 +266,7 @@ class KeyCell:
 
     def end(self) -> None:
         """Delete the key."""
-        self.is_changed |= not self.is_absent
+        self.is_changed |= self.is_claimed or not self.is_absent
         self.body, self.expiry_ms = None, 0
 
     def expire_at(self, expiry_ms: int) -> None:
@@ -325,7 +328,7 @@ def is_utf8(text: bytes) -> bool:
 def cell_of(record: bytes | None, wall_ms: int, value_max: int, seed: int | bytes = 0) -> KeyCell:
     """Return the state of a key, as commands see it, from its record."""
     if record is None or not rec.is_visible(record, wall_ms):
-        return KeyCell(None, 0, wall_ms, value_max, seed=seed)
+        return KeyCell(None, 0, wall_ms, value_max, seed=seed, is_claimed=is_claim(record, wall_ms))
     return KeyCell(rec.body_of(record), rec.expiry_of(record), wall_ms, value_max, seed=seed)
 
 

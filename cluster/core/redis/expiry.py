@@ -74,6 +74,8 @@ def _expire(cell: Value, arguments: Sequence[bytes], unit: bytes, command: str) 
     options = _options(words)
     expiry_ms = _moment(cell, unit, integer(time), command)
     if cell.is_absent:
+        if expiry_ms <= cell.wall_ms:
+            cell.end()  # as a delete, it ends a claim
         return 0
     before = cell.expiry_ms
     if (

@@ -215,7 +215,7 @@ def _invalid_atomic(request: Atomic, value_max: int) -> tuple[FailureCode, str] 
         return FailureCode.INVALID, f"a ttl is 0 to {TTL_MS_MAX} ms, not {request.ttl_ms}"
     if request.kind not in _KINDS:
         return FailureCode.INVALID, f"{request.kind} is no kind of atomic operation"
-    needs_bodies = request.kind != AtomicKind.DELETE
+    needs_bodies = request.kind not in (AtomicKind.DELETE, AtomicKind.CLAIM)
     if len(request.bodies) != (len(request.keys) if needs_bodies else 0):
         return FailureCode.INVALID, f"{len(request.bodies)} bodies for {len(request.keys)} keys"
     if request.kind == AtomicKind.COMMAND:

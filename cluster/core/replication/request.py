@@ -22,6 +22,7 @@ from cluster.core.messages.operations import (
     WriteReply,
     chain_of,
 )
+from cluster.core.storage import claims
 from cluster.core.storage import record as rec
 from cluster.core.values import Level
 
@@ -161,6 +162,10 @@ class PendingRequest:
             told = zip(self.records, stamps, strict=True)
             # A key that was written did exist, even if it has expired since.
             seen = [_if_visible(record, 0 if written else wall_ms) for record, written in told]
+            if self.kind is AtomicKind.CLAIM:
+                for at, record in enumerate(self.records):
+                    if claims.is_open(record, wall_ms):
+                        seen[at] = record
             return AtomicReply(self.request_id, stamps, seen, failures, self.asked, self.answered)
         restamped: list[tuple[int, bytes]] = []
         if self.restamped:  # at LINEARIZABLE all keys are, and `stamp` is that of the last one

@@ -28,6 +28,9 @@ SCAN_LOOKED_MAX: Final = 5_000
 LARGEST_LOOKED_MAX: Final = 3_000
 """Records that `largest` looks at before it ends with a partition: about 1 ms of work."""
 
+JUST_EXPIRED_MS: Final = 1_000
+"""How long after its expiry another node may still serve a value, or replace it by a refresh."""
+
 
 class InvalidCursorError(CoreError):
     """Raised for a cursor that does not come from a scan of this table."""
@@ -54,6 +57,8 @@ def scan(
     prefix: bytes = b"",
     part: bytes = b"",
     wall_ms: int | None = None,
+    *,
+    with_claims: bool = False,
 ) -> ScanPage:
     """Returns one page of the keys, ordered by partition and then by key.
 
@@ -69,6 +74,7 @@ def scan(
         part: return only keys that have this somewhere in them.
         wall_ms: the wall clock in milliseconds: leave out records that readers cannot see then;
             None returns all.
+        with_claims: also return keys that are claimed or have just expired, to delete them.
 
     Raises:
         InvalidCursorError: the cursor is not from a scan of this table.
@@ -86,7 +92,7 @@ def scan(
             keys, after = [key for key in keys if key > after and part in key], b""
         if wall_ms is not None:
             held = records.values() if len(keys) == len(records) else map(records.__getitem__, keys)
-            keys = _visible(keys, held, wall_ms)
+            keys = (_deletable if with_claims else _visible)(keys, held, wall_ms)
         looked += len(records) + 2 * len(keys)
         keys.sort()
         found += (without_reserved(keys, prefix) if keys and keys[-1] >= PREFIX else keys)[
@@ -105,6 +111,17 @@ def _visible(keys: list[bytes], records: Iterable[bytes], wall_ms: int) -> list[
         for key, record in zip(keys, records, strict=True)
         if (flags := record[FLAGS_AT]) & ENCODING_MASK
         and (flags < EXPIRES or record[expiry] > wall)
+    ]
+
+
+def _deletable(keys: list[bytes], records: Iterable[bytes], wall_ms: int) -> list[bytes]:
+    """Select values and claims, also those that have expired only by this node's clock."""
+    wall = max(0, wall_ms - JUST_EXPIRED_MS).to_bytes(EXPIRY_BYTES)
+    expiry = slice(HEADER_BYTES, HEADER_BYTES + EXPIRY_BYTES)
+    return [
+        key
+        for key, record in zip(keys, records, strict=True)
+        if record[FLAGS_AT] < EXPIRES or record[expiry] > wall
     ]
 
 

@@ -131,7 +131,8 @@ class RecordTopics:
         for _ in range(KEYS_ASKS_MAX if prefixes else 0):
             room = limit - len(keys)
             # Few keys may match a glob, so its slices are as large as possible.
-            request = ScanKeys(cursor, SLICE_KEYS if match else room, prefixes[turn], part)
+            size = SLICE_KEYS if match else room
+            request = ScanKeys(cursor, size, prefixes[turn], part, given.flag("claims"))
             pages.append(await self._ask(request, timeout_s))
             found, cursor = pages[-1].keys, pages[-1].cursor
             if match:

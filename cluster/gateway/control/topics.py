@@ -90,6 +90,7 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
         *_PREFIX,
         Parameter("match", "only keys that match this glob: * ? [a-z]"),
         Parameter("match_b64", "the glob in base64", schema=BASE64),
+        Parameter("claims", "also absent keys whose value a client is loading", "boolean"),
     ),
     "databases": (Parameter("check", "look for lost pages", "boolean"),),
     "ordered_export": (_DATABASE, _CURSOR, *_PREFIX, Parameter("export", "from the page before")),

@@ -201,7 +201,7 @@ ENDPOINTS: Final = (
     Endpoint(
         "/v1/cache",
         "A page of the keys of the cluster, and the nodes that have not answered.",
-        parameters=ARGUMENTS["keys"],
+        parameters=tuple(each for each in ARGUMENTS["keys"] if each.name != "claims"),
         failures=(400, 503),
     ),
     Endpoint(

@@ -114,11 +114,13 @@ class StoredKeys:
     ) -> ScanResult:
         """Return a page of the keys with a prefix that `chosen` selects; they keep the prefix.
 
-        To delete keys or pages, those that few owners list are wanted, too (not `is_exact`).
+        To delete keys or pages, those that few owners list or that are only claimed are wanted,
+        too (not `is_exact`).
         """
         if not 0 <= start < self._partitions:
             return ScanResult([], 0)
-        listing = KeyListing(self._ask, self._poll, prefix)
+        with_claims = not is_exact and not prefix.startswith(PREFIX)
+        listing = KeyListing(self._ask, self._poll, prefix, with_claims=with_claims)
         pages = [await listing.page(f"{start:x}.", max(count, PAGE_KEYS_MIN))]
         while (cursor := pages[-1].after) and (
             pages[-1].partition == start or len(pages) < count // LONG_PAGE_KEYS_MAX
@@ -143,9 +145,10 @@ class StoredKeys:
         if topic != "keys" or node != self._node_id:
             return await self._store.ask(topic, node, **arguments)
         prefix = base64.b64decode(arguments.get("prefix_b64", ""))
+        with_claims = arguments.get("claims", False)
         keys, cursor, pages = list[bytes](), arguments["cursor"], list[RecordPage]()
         while cursor and (room := arguments["limit"] - len(keys)) and len(pages) < KEYS_ASKS_MAX:
-            pages.append(await self._scan_own(ScanKeys(cursor, room, prefix)))
+            pages.append(await self._scan_own(ScanKeys(cursor, room, prefix, b"", with_claims)))
             keys += pages[-1].keys
             cursor = pages[-1].cursor
         return {"keys": keys, "cursor": cursor or None, **state_of(pages)}

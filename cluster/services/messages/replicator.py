@@ -286,6 +286,8 @@ class ScanKeys(Request[RecordPage]):
     """Only keys that begin with this are wanted."""
     part: bytes = b""
     """Only keys that have this somewhere in them are wanted."""
+    with_claims: bool = False
+    """Whether absent keys are wanted, too, if a client is loading their value."""
 
 
 @attrs.frozen

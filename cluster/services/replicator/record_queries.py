@@ -63,6 +63,7 @@ class RecordQueries:
                 message.prefix,
                 message.part,
                 context.wall_ms,
+                with_claims=message.with_claims,
             )
         except CoreError as error:
             ctx.fail(error)  # a mistake of the sender, not of this actor

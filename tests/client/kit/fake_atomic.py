@@ -1,9 +1,11 @@
 """Answers `Atomic` requests as a node does, from a plain dict."""
 
 from collections.abc import Callable
+from itertools import count
 
 from cluster.core.messages.operations import Atomic, AtomicKind, AtomicReply, Failure, FailureCode
 from cluster.core.storage import record as rec
+from cluster.core.storage.claims import token_of
 from cluster.core.storage.integers import (
     INTEGER_MAX,
     INTEGER_MIN,
@@ -11,6 +13,13 @@ from cluster.core.storage.integers import (
     count_of_body,
     integer_of_body,
 )
+
+_FAR_AHEAD_MS = 1 << 47
+_CLAIM_EXPIRIES = count(_FAR_AHEAD_MS)
+
+
+def _is_claim(record):
+    return rec.expiry_of(record) >= _FAR_AHEAD_MS
 
 
 def decide(
@@ -20,7 +29,15 @@ def decide(
     reply = AtomicReply(message.request_id, [], [], [], 3, 2)
     for index, key in enumerate(message.keys):
         held = table.get(key)
-        if held is not None and not rec.is_visible(held, wall_ms):
+        if message.kind == AtomicKind.CLAIM:
+            is_free = held is None or not (rec.is_visible(held, wall_ms) or _is_claim(held))
+            if is_free:
+                table[key] = rec.absent(new_stamp(), next(_CLAIM_EXPIRIES))
+            reply.stamps.append(rec.stamp_of(table[key]) if is_free else b"")
+            reply.records.append(table[key])
+            continue
+        is_claimed = held and _is_claim(held) and message.conditions == [b"\0" + token_of(held)]
+        if held is not None and not rec.is_visible(held, wall_ms) and not is_claimed:
             held = None
         made = _made(message, index, held, new_stamp, wall_ms)
         if isinstance(made, str):
@@ -62,5 +79,5 @@ def _made(
 
 def _meets(held: bytes, condition: bytes) -> bool:
     if condition.startswith(b"\0"):
-        return condition[1:] == rec.stamp_of(held)
+        return condition[1:] == (token_of(held) if _is_claim(held) else rec.stamp_of(held))
     return condition in (b"", rec.body_of(held))

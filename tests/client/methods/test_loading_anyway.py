@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 import trio
 
-from cluster.core.messages.operations import Atomic, FailureCode, Refused, Write
+from cluster.core.messages.operations import Atomic, FailureCode, Refused
 from cluster.errors import InvalidValue, StoreFull, Unavailable, ValueTooLarge
 from tests.client.kit.fake_cluster import everywhere, in_time, until
 
@@ -65,15 +65,16 @@ async def test_while_no_node_can_be_reached_the_loader_is_called_at_once(town):
         with trio.fail_after(30):
             results = await ask_at_once(cache, source, ttl=60)
         assert results == [source.value] * CALLERS
-        assert source.calls == 1, "one call for all who wait"
+        assert source.calls <= 2, "one more for callers that came during the first"
+        calls = source.calls
         results[0]["from"] = "a caller"
         assert results[1] == {"from": "the database"}, "nobody shares an object"
         loads = cache.statistics().loads
-        assert loads.without_cluster == 1
+        assert loads.without_cluster == calls
         assert all(address in loads.last_fault for address in town.addresses)
         with pytest.raises(Unavailable, match="no node can be reached"):
             await cache.get_or_load("report", source.load, strict=True)
-        assert source.calls == 1
+        assert source.calls == calls
 
 
 @in_time
@@ -132,34 +133,41 @@ async def test_a_cluster_that_is_only_slow_is_used_again(town):
 @pytest.mark.filterwarnings("error")
 async def test_a_loaded_value_that_cannot_be_stored_still_reaches_its_callers(town):
     async with town.connect() as cache:
+        calls = 0
         for value, error in [((1, 2), InvalidValue), (b"x" * 101, ValueTooLarge)]:
             source = Source(value, takes_s=0.05)
             assert await ask_at_once(cache, source, ttl=60) == [value] * CALLERS
-            assert source.calls == 1
+            if error is InvalidValue:
+                assert source.calls == CALLERS, "nobody shares an object"
+            else:
+                assert source.calls <= 2, "one more for callers that came during the first"
+            calls += source.calls
             assert await cache.get("report") is None
             with pytest.raises(error):
                 await cache.get_or_load("report", source.load, strict=True)
-        assert cache.statistics().loads.not_stored == 2
+        assert cache.statistics().loads.not_stored == calls
 
 
 @everywhere()
 async def test_a_full_store_does_not_keep_a_value_from_its_caller(town):
     async with town.connect() as cache:
-        for refused in (Write, Atomic):  # the value, or the lease already
+        calls = []
+        for refused in (b"report", b"report:load"):  # the value, or the lease already
             for node in town.nodes:
                 node.script = partial(refuse_as_full, refused)
             source = Source(1, takes_s=0.05)
             assert await ask_at_once(cache, source) == [1] * CALLERS
-            assert source.calls == 1
+            assert source.calls <= 2
+            calls.append(source.calls)
             assert "n1 is full" in cache.statistics().loads.last_fault
             with pytest.raises(StoreFull):
                 await cache.get_or_load("report", Source(1).load, strict=True)
-        assert cache.statistics().loads.not_stored == 1
-        assert cache.statistics().loads.without_cluster == 1
+        assert cache.statistics().loads.not_stored == calls[0]
+        assert cache.statistics().loads.without_cluster == calls[1]
 
 
-def refuse_as_full(kind, message):
-    if isinstance(message, kind) and message.bodies:  # to delete needs no room
+def refuse_as_full(key, message):
+    if isinstance(message, Atomic) and message.keys == [key] and message.bodies:
         return Refused(message.request_id, FailureCode.FULL, "n1 is full")
     return NotImplemented
 
@@ -281,5 +289,5 @@ async def test_a_stale_value_will_do_where_no_lease_is_to_be_had(town):
         assert await cache.get_or_load("report", Source("new").load, **how) == "old"
         assert trio.current_time() - before < 1.1
         for node in town.nodes:
-            node.script = partial(refuse_as_full, Atomic)
+            node.script = partial(refuse_as_full, b"report:load")
         assert await cache.get_or_load("report", Source("new").load, **how) == "old"

@@ -5,18 +5,31 @@
 
 import inspect
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, Final
 
 import attrs
 
-from cluster.client.entry import Entry
-from cluster.client.values import Key, encode_key, optional_seconds, seconds_of, ttl_to_ms
+from cluster.client.values import (
+    TIMEOUT_S_MAX,
+    Key,
+    encode_key,
+    optional_seconds,
+    seconds_of,
+    ttl_to_ms,
+)
 from cluster.errors import InvalidValue
 
 Loader = Callable[[], Awaitable[Any]]
 
 REFRESH_WAIT_S: Final = 1.0
 """Seconds that a caller waits for a new value before it gets the old one."""
+
+LEASE_TTL_S: Final = 5.0
+"""Seconds after which another caller may load a value if the first loader's process has ended."""
+
+RENEWED_S_MIN: Final = 20.0
+"""Seconds for which the lease of a loader is renewed, unless its caller would wait longer."""
 
 
 @attrs.frozen
@@ -29,7 +42,9 @@ class Loading:
         ttl_s: seconds for which the value is fresh; None: it never expires.
         stale_s: seconds after `ttl_s` in which the old value is served while a new one is loaded.
         strict: whether errors of the cluster are raised to the caller.
+        timeout_s: seconds that the caller waits for the loaders of others; None: a day.
         refresh_wait_s: seconds that the caller waits for a new value before it gets the old one.
+        refresher: takes the place of `loader` in the background; None: the same.
 
     Raises:
         InvalidKey: the key is not valid.
@@ -42,7 +57,9 @@ class Loading:
     ttl_s: float | None = attrs.field(converter=optional_seconds)
     stale_s: float = attrs.field(converter=seconds_of)
     strict: bool = False
+    timeout_s: float | None = None
     refresh_wait_s: float = REFRESH_WAIT_S
+    refresher: Loader | None = None
     encoded: bytes = attrs.field(init=False)
     """The key as bytes."""
 
@@ -65,9 +82,35 @@ class Loading:
         """Seconds until the value expires."""
         return None if self.ttl_s is None else self.ttl_s + self.stale_s
 
-    def is_fresh(self, entry: Entry, cluster_s: float) -> bool:
+    @property
+    def wait_s(self) -> float:
+        """Seconds that the caller waits for the loaders of others."""
+        return self.timeout_s or TIMEOUT_S_MAX
+
+    @property
+    def renewed_s(self) -> float:
+        """Seconds for which others wait for this loader.
+
+        Its lease then expires early enough for callers with the same timeout to load the value.
+        """
+        return max(RENEWED_S_MIN, (self.timeout_s or 0.0) - 2 * LEASE_TTL_S)
+
+    @property
+    def name(self) -> str:
+        """The name of the program's function, for the log."""
+        function = self.loader
+        while isinstance(function, partial) or hasattr(function, "__wrapped__"):
+            function = function.func if isinstance(function, partial) else function.__wrapped__
+        named = function if hasattr(function, "__qualname__") else type(function)
+        return f"{getattr(named, '__module__', '')}.{named.__qualname__}"
+
+    def in_background(self) -> "Loading":
+        """Return the request for a refresh."""
+        return attrs.evolve(self, loader=self.refresher or self.loader)
+
+    def is_fresh(self, expires_at: float | None, cluster_s: float) -> bool:
         """Whether a stored value needs no reload."""
-        return entry.expires_at is None or cluster_s < entry.expires_at - self.stale_s
+        return expires_at is None or cluster_s < expires_at - self.stale_s
 
     async def load(self) -> Any:
         """Call the loader."""

@@ -11,12 +11,12 @@ Each reload has a task or thread of its own, with the context of the caller that
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 import attrs
 
 from cluster.client.methods.loading.caller_context import CallerContext
-from cluster.client.methods.loading.load_request import Loading
+from cluster.client.methods.loading.turns import Turn
 
 AT_ONCE: Final = 8
 """Stale values that one client reloads at the same time."""
@@ -34,9 +34,7 @@ PAUSE_S: Final = 1.0
 class _Wanted:
     """A stale value that waits for its reload."""
 
-    loading: Loading
-    turn: Any
-    """Passed to the load function, which returns the result to the waiting caller through it."""
+    turn: Turn
     context: CallerContext = attrs.Factory(CallerContext)
 
 
@@ -46,15 +44,14 @@ class Refreshes:
     Args:
         start_soon: starts a task, or a thread, of the client.
         now: returns the seconds on the client's clock.
-        load: loads one value, given the request and its turn, and returns whether there is a new
-            one; raises no `Exception`.
+        load: loads the value of a turn; raises no `Exception`.
     """
 
     def __init__(
         self,
         start_soon: Callable[..., None],
         now: Callable[[], float],
-        load: Callable[[Loading, Any], Awaitable[bool]],
+        load: Callable[[Turn], Awaitable[None]],
     ) -> None:
         self._start_soon = start_soon
         self._now = now
@@ -66,7 +63,7 @@ class Refreshes:
         atomically.
         """
 
-    def ask(self, loading: Loading, turn: Any) -> bool:
+    def ask(self, turn: Turn) -> bool:
         """Request a reload of a value; returns whether it was accepted.
 
         It is not if the value waits already, if its last reload failed less than `PAUSE_S` ago, or
@@ -79,10 +76,11 @@ class Refreshes:
             RuntimeError: no task or thread can be started for the reload, for instance because the
                 process has reached its limit of threads.
         """
+        loading = turn.wanted
         rests = self._now() < self._rest_until.get(loading.encoded, 0.0) and not loading.strict
         if rests or len(self._waiting) >= WAITING_MAX:
             return False
-        wanted = _Wanted(loading, turn)
+        wanted = _Wanted(turn)
         if self._waiting.setdefault(loading.encoded, wanted) is not wanted:
             return False
         self._start_next()
@@ -100,7 +98,7 @@ class Refreshes:
                 self._places.append(None)
                 continue
             try:
-                wanted.context.start(self._start_soon, partial(self._reload, wanted))
+                wanted.context.start(self._start_soon, partial(self._reload, wanted.turn))
             except BaseException:
                 self._places.append(None)
                 raise
@@ -128,11 +126,11 @@ class Refreshes:
         else:
             self._rest_until.pop(key, None)
 
-    async def _reload(self, wanted: _Wanted) -> None:
+    async def _reload(self, turn: Turn) -> None:
         """Reload one value, and pass the place on."""
         try:
-            is_new = await self._load(wanted.loading, wanted.turn)
-            self._let_rest(wanted.loading.encoded, 0.0 if is_new else PAUSE_S)
+            await self._load(turn)
+            self._let_rest(turn.wanted.encoded, 0.0 if turn.is_stored else PAUSE_S)
         finally:
             self._places.append(None)
         with suppress(RuntimeError):  # the next reader of that value asks again, and counts this

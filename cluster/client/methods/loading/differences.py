@@ -1,0 +1,85 @@
+"""Compares the result of a loader with the copy that a later caller would read.
+
+Equality is not enough: a member of a `(str, Enum)` equals its text, and 1.0 equals 1. Nor is it
+necessary: NaN, and most objects that pickle can store, do not equal their copies.
+"""
+
+import datetime as dt
+import pickle
+from collections.abc import Iterable, Iterator
+from typing import Any, Final, TypeAlias
+
+_Pairs: TypeAlias = Iterable[tuple[Any, Any]]
+
+_SCALARS: Final = frozenset((str, bytes, int, float, bool))
+
+
+def difference(value: Any, copy: Any) -> str:
+    """Say how a copy differs from a value, without showing either; empty if it does not."""
+    pending = [iter([(value, copy)])]
+    compared: dict[tuple[int, int], object] = {}  # holds the objects, so that their ids stay theirs
+    while pending:
+        for one, other in pending[-1]:
+            if one is other:
+                continue
+            kind = type(one)
+            if kind is not type(other):
+                return f"{kind.__qualname__} would come back as {type(other).__qualname__}"
+            if kind in _SCALARS and one == other:
+                continue
+            if (id(one), id(other)) in compared:
+                continue
+            compared[id(one), id(other)] = (one, other)
+            parts = _parts(one, other)
+            if parts is None:
+                return f"a value of type {kind.__qualname__} would come back changed"
+            pending.append(iter(parts))
+            break
+        else:
+            pending.pop()
+    return ""
+
+
+def _parts(one: Any, other: Any) -> _Pairs | None:
+    """Pair the parts of two objects of one type; None if the objects differ in any case."""
+    if type(one) in _SCALARS:
+        return () if repr(one) == repr(other) else None
+    if isinstance(one, list | tuple | dict | set | frozenset):
+        return _items(one, other) if len(one) == len(other) else None
+    if isinstance(one, dt.datetime | dt.time) and _zone_of(one) != _zone_of(other):
+        return None
+    try:
+        return () if _are_equal(one, other) else [(_state_of(one), _state_of(other))]
+    except (TypeError, pickle.PicklingError):  # they are unequal, and hide their state
+        return None
+
+
+def _items(one: Any, other: Any) -> _Pairs:
+    """Pair the items of two collections of one type and length."""
+    if isinstance(one, list | tuple):
+        return zip(one, other, strict=True)
+    own = {key: key for key in other}
+    has_equal_keys = all(key in own for key in one)
+    keys = [own[key] for key in one] if has_equal_keys else list(other)
+    pairs = list(zip(one, keys, strict=True))
+    if isinstance(one, dict):
+        pairs += [(one[key], other[copied]) for key, copied in pairs]
+    return pairs
+
+
+def _zone_of(time: dt.datetime | dt.time) -> object:
+    """Return the offset of a time, and that of its zone unless this changes with the season."""
+    return time.utcoffset(), time.tzinfo and time.tzinfo.utcoffset(None)
+
+
+def _are_equal(one: Any, other: Any) -> bool:
+    try:
+        return bool(one == other)
+    except (TypeError, ValueError, ArithmeticError, RuntimeError):  # arrays, for instance
+        return False
+
+
+def _state_of(value: Any) -> list[Any]:
+    """Return the parts from which pickle and `copy` would make an object again."""
+    parts = value.__reduce_ex__(4)  # later protocols wrap buffers in objects without a state
+    return [list(part) if isinstance(part, Iterator) else part for part in parts]

@@ -1,0 +1,86 @@
+"""Stores a loaded value only if its key was neither written nor deleted since the miss.
+
+A stale or unreadable value is replaced on the condition of its stamp. An absent key has no stamp,
+so it is claimed first (`core.storage.claims`).
+"""
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+import attrs
+
+from cluster.client.entry import Consistency
+from cluster.client.methods.calls import single
+from cluster.client.methods.retry_pauses import Waiting
+from cluster.client.values import Key, has_stamp, has_value
+from cluster.core.messages.operations import AtomicKind
+from cluster.core.storage.claims import token_of
+from cluster.core.storage.record import stamp_of
+from cluster.errors import ClusterError, InvalidValue, Unavailable
+
+if TYPE_CHECKING:
+    from cluster.client.methods.calls import Calls
+
+CLAIM_WAIT_S: Final = 0.5
+"""Seconds for which a client asks for the claim of a key that has only just been written."""
+
+ABANDON_WAIT_S: Final = 0.25
+"""Seconds that a caller without a value to store waits for the end of its claim."""
+
+
+@attrs.frozen
+class Miss:
+    """The state of a key just before its loader is called.
+
+    Attributes:
+        record: the key's value or claim. None: the key is absent, and the nodes know no claims.
+        has_claimed: whether this caller has made the claim, which others may share.
+    """
+
+    _calls: "Calls"
+    _key: Key
+    record: bytes | None
+    has_claimed: bool = False
+
+    async def store(self, body: bytes, ttl_s: float | None, timeout_s: float | None = None) -> bool:
+        """Store a value if the key still has this state; returns whether it had."""
+        kind = AtomicKind.ADD if self.record is None else AtomicKind.REPLACE
+        stamp, _ = await self._calls._decide(
+            self._key, kind, body=body, condition=self._condition, ttl=ttl_s, timeout=timeout_s
+        )
+        return bool(stamp)
+
+    async def abandon(self) -> None:
+        """End this caller's claim, since there is no value to store."""
+        if self.has_claimed:
+            with suppress(ClusterError):  # then the next caller uses the claim, or it expires
+                await self._calls._decide(
+                    self._key, AtomicKind.DELETE, condition=self._condition, timeout=ABANDON_WAIT_S
+                )
+
+    @property
+    def _condition(self) -> bytes:
+        if self.record is None:
+            return b""
+        return has_stamp(stamp_of(self.record) if has_value(self.record) else token_of(self.record))
+
+
+async def begin_miss(calls: "Calls", key: Key, timeout_s: float | None = None) -> Miss:
+    """Read a key, and claim it if it is absent."""
+    waiting = Waiting(calls._driver, CLAIM_WAIT_S)
+    while True:
+        try:
+            stamp, record = await calls._decide(key, AtomicKind.CLAIM, timeout=timeout_s)
+        except InvalidValue:  # from a node of release 0.3.0 or earlier
+            return Miss(calls, key, await read_value(calls, key, timeout_s))
+        if record is not None:
+            return Miss(calls, key, record, has_claimed=bool(stamp))
+        await waiting.pause(Unavailable("the key cannot be claimed: it is written all the time"))
+
+
+async def read_value(calls: "Calls", key: Key, timeout_s: float | None) -> bytes | None:
+    """Return the record of a key at QUORUM; None if it has no value."""
+    reading = calls._reading([calls._key(key)], Consistency.QUORUM, timeout_s)
+    await calls._run(reading, "get_entry")
+    record = single(reading.outcomes)
+    return record if has_value(record) else None

@@ -1,0 +1,138 @@
+"""The cluster as loads use it: its errors are counted, and reach only callers that want them."""
+
+from typing import TYPE_CHECKING, Any, Final
+
+import attrs
+
+from cluster.client.machine.statistics import LoadStatistics
+from cluster.client.methods.calls import cluster_time_s
+from cluster.client.methods.error_log import kind_of, warn
+from cluster.client.methods.loading.differences import difference
+from cluster.client.methods.loading.load_request import Loading
+from cluster.client.methods.loading.misses import Miss, read_value
+from cluster.client.methods.retry_pauses import PASSING
+from cluster.client.values import expires_at, has_value
+from cluster.core.storage import record as rec
+from cluster.core.storage.clock import STAMP_BYTES
+from cluster.errors import ClusterError, InvalidValue, Timeout, ValueTooLarge
+
+if TYPE_CHECKING:
+    from cluster.client.methods.calls import Calls
+
+MUTE_READ_S: Final = 0.1
+"""Seconds that a caller waits for the cluster while it is known not to answer."""
+
+PROBE_PAUSE_S: Final = 5.0
+"""Seconds until the next caller waits for its whole timeout: the cluster may only have become
+slow.
+"""
+
+WARNED_MAX: Final = 1_000
+"""Loaders of which a client remembers that it has warned about their results."""
+
+
+@attrs.frozen
+class StoredValue:
+    """A stored value, and whether it needs no reload."""
+
+    value: Any
+    is_fresh: bool
+
+
+class StoredValues:
+    """Reads and stores the values of one client's loads."""
+
+    def __init__(self, calls: "Calls", statistics: LoadStatistics) -> None:
+        self._calls: Final = calls
+        self._driver: Final = calls._driver
+        self._statistics: Final = statistics
+        self._probe_at: float | None = None
+        """When a caller waits for its whole timeout again; None while the cluster answers."""
+        self._warned: Final = set[str]()
+
+    async def read(self, wanted: Loading) -> StoredValue | ClusterError | None:
+        """Return the stored value, None if there is none, or why the cluster does not answer.
+
+        While it does not, only one caller every few seconds waits for its whole timeout.
+        """
+        now = self._driver.now()
+        probe_at = self._probe_at
+        timeout_s = min(self._calls._timeout_s, wanted.wait_s)
+        is_spared = probe_at is not None and now < probe_at and not wanted.strict
+        if is_spared:
+            timeout_s = min(timeout_s, MUTE_READ_S)
+        elif probe_at is not None:
+            self._probe_at = now + timeout_s + PROBE_PAUSE_S
+        try:
+            record = await read_value(self._calls, wanted.encoded, timeout_s)
+        except PASSING as error:
+            self.bear(wanted, error)
+            if not isinstance(error, Timeout):
+                self._probe_at = None
+            elif not is_spared:
+                self._probe_at = self._driver.now() + PROBE_PAUSE_S
+            return error
+        self._probe_at = None
+        return self.hit_in(wanted, record)
+
+    def hit_in(self, wanted: Loading, record: bytes | None) -> StoredValue | None:
+        """Decode a record; None if it has no value that this program can read."""
+        if not has_value(record):
+            return None
+        try:
+            value = self._calls._values.decode(record)
+        except InvalidValue as error:  # perhaps stored by another release of the program
+            self.bear(wanted, error)
+            self._statistics.unreadable += 1
+            return None
+        return StoredValue(value, wanted.is_fresh(expires_at(record), cluster_time_s(self._driver)))
+
+    def body_of(self, wanted: Loading, value: Any) -> bytes | None:
+        """Encode a loaded value; None if other callers would not read the same."""
+        try:
+            body = self._calls._values.encode(value)
+            why = difference(value, self.value_of(body))
+        except InvalidValue as error:
+            self.bear(wanted, error)
+            why = str(error)
+        if not why:
+            return body
+        self._statistics.last_fault = why
+        self._statistics.not_stored += 1
+        self._warn_once(wanted, why)
+        return None
+
+    def value_of(self, body: bytes) -> Any:
+        """Decode a body, so that each caller gets an object of its own."""
+        return self._calls._values.decode(rec.make(bytes(STAMP_BYTES), body))
+
+    async def store(self, wanted: Loading, miss: Miss, body: bytes) -> bool:
+        """Store a loaded value, unless its key has changed; returns whether it was stored."""
+        try:
+            is_stored = await miss.store(self._calls._within_limit(body), wanted.stored_s)
+        except ClusterError as error:
+            self.bear(wanted, error)
+            self._statistics.not_stored += 1
+            if not isinstance(error, PASSING):
+                why = str(error) if isinstance(error, ValueTooLarge) else kind_of(error)
+                self._warn_once(wanted, why)
+                await miss.abandon()
+            return False
+        if not is_stored:
+            self._statistics.superseded += 1
+        return is_stored
+
+    def bear(self, wanted: Loading, fault: ClusterError) -> None:
+        """Note an error of the cluster; raise it if the caller is `strict` or the client closed."""
+        if wanted.strict or self._driver.is_closed:
+            raise fault
+        self._statistics.last_fault = str(fault)
+
+    def _warn_once(self, wanted: Loading, why: str) -> None:
+        name = wanted.name
+        if name in self._warned:
+            return
+        if len(self._warned) >= WARNED_MAX:
+            self._warned.clear()
+        self._warned.add(name)
+        warn(f"{name} is called each time: its result is not kept: {why}")

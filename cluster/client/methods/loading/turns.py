@@ -1,0 +1,99 @@
+"""Of the callers in one process that miss the same key, one at a time has the turn to get it.
+
+Any thread may call this module. A race can only cost a further call of a loader.
+"""
+
+from itertools import count
+from math import inf
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, Final
+
+import attrs
+
+from cluster.client.machine.call_log import waiting_for
+from cluster.client.methods.loading.load_request import Loading
+
+if TYPE_CHECKING:
+    from cluster.client.drivers.base import Driver, OneShotEvent
+
+
+@attrs.define(eq=False)
+class Loaded:
+    """The value that a loader has returned, and its encoding; None: it has no faithful one."""
+
+    value: Any
+    body: bytes | None
+
+
+@attrs.frozen
+class Failed:
+    """The exception that a loader has raised, with the traceback that it had then."""
+
+    error: Exception
+    trace: TracebackType | None
+
+
+@attrs.define(eq=False)
+class Turn:
+    """One caller's attempt to get a value.
+
+    Attributes:
+        wanted: the request of that caller.
+        over: set when the turn ends.
+        is_retry: whether the caller has waited for a loader that stored no value.
+        ticket: drawn when the loader was called; 0 before that.
+        overdue_at: when other callers stop waiting for the loader, on the client's clock.
+        outcome: of the loader; None until it has one.
+        is_stored: whether the cluster has a fresh value now.
+    """
+
+    wanted: Loading
+    over: "OneShotEvent"
+    is_retry: bool = False
+    ticket: int = 0
+    overdue_at: float = inf
+    outcome: Loaded | Failed | None = None
+    is_stored: bool = False
+
+
+class LoadTurns:
+    """The turns under way in one client."""
+
+    def __init__(self, driver: "Driver") -> None:
+        self._driver: Final = driver
+        self._by_key: Final[dict[bytes, Turn]] = {}
+        self._tickets: Final = count(1)
+
+    def __contains__(self, key: bytes) -> bool:
+        turn = self._by_key.get(key)
+        return turn is not None and self._driver.now() < turn.overdue_at
+
+    def draw_ticket(self) -> int:
+        """Return a number above all earlier ones. It shows which of two things came first."""
+        return next(self._tickets)
+
+    def take(self, turn: Turn) -> Turn:
+        """Begin a turn, unless its key has one that is not overdue; returns the one under way."""
+        key = turn.wanted.encoded
+        other = self._by_key.get(key)
+        if other is not None and self._driver.now() >= other.overdue_at:
+            self.end(other)
+        return self._by_key.setdefault(key, turn)
+
+    def begin_loader(self, turn: Turn) -> None:
+        """Note that the loader of a turn is called now."""
+        turn.ticket = self.draw_ticket()
+        turn.overdue_at = self._driver.now() + turn.wanted.renewed_s
+
+    async def wait_for(self, turn: Turn, timeout_s: float) -> None:
+        """Wait until a turn ends or may be overdue, for at most `timeout_s` seconds."""
+        due_s = min(turn.overdue_at - self._driver.now(), turn.wanted.renewed_s)
+        with waiting_for("loader"):
+            await turn.over.wait(max(0.0, min(due_s, timeout_s)))
+
+    def end(self, turn: Turn) -> None:
+        """End a turn, and wake the callers that wait for it."""
+        key = turn.wanted.encoded
+        if self._by_key.get(key) is turn:
+            self._by_key.pop(key, None)
+        turn.over.set()

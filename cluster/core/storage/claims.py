@@ -1,0 +1,61 @@
+"""Claims: records that let a client store a value only if an absent key has stayed untouched.
+
+An absent key has no stamp to compare. A delete of it may write nothing, and the record of a write
+may be evicted or purged. So a client that is about to load a value first writes a claim into the
+key, and later replaces just that claim. Every write or delete in between ends the claim. So does
+the loss of the record, for whatever reason.
+
+A claim is the expiry marker of a register, with an expiry that lies ahead. So the key stays absent
+for readers of every release, and an abandoned claim is purged like any other marker.
+
+**The expiry identifies a claim.** Its stamp cannot, since any reader may write a register again
+under a new ballot. The expiry is a fixed time after the first stamp, and no two claims of a key are
+stamped in the same millisecond.
+"""
+
+from typing import Final, TypeGuard
+
+from cluster.core.storage import record as rec
+from cluster.core.storage.clock import STAMP_BYTES, hlc_of, is_ballot
+from cluster.core.values import COUNTER_BITS, Stamp
+
+CLAIM_MS: Final = 3_600_000
+"""Milliseconds until a claim expires. The result of a longer load is not stored."""
+
+MARGIN_MS: Final = 60_000
+"""The last part of that time, in which no value is stored. A node whose clock is ahead may take
+the claim for expired then, so that its deletes write nothing."""
+
+
+def is_claim(record: bytes | None, wall_ms: int) -> TypeGuard[bytes]:
+    """Whether a record is a claim, which a delete has to end."""
+    if record is None or record[rec.FLAGS_AT] != rec.EXPIRES:
+        return False
+    return is_ballot(record) and not rec.is_expired(record, wall_ms)
+
+
+def is_open(record: bytes | None, wall_ms: int) -> TypeGuard[bytes]:
+    """Whether a record is a claim that may still be replaced by a loaded value."""
+    return is_claim(record, wall_ms + MARGIN_MS)
+
+
+def token_of(claim: bytes) -> Stamp:
+    """The stamp that stands for a claim in a condition. No value has it: its reading is 0."""
+    return rec.expiry_of(claim).to_bytes(STAMP_BYTES, "big")
+
+
+def claimed(held: bytes | None, ballot: Stamp, wall_ms: int) -> bytes | None:
+    """Return the record of an absent key after a client has asked for a claim.
+
+    Clients share an open claim, so the first one that is done stores its value. A register that
+    was written in the millisecond of the ballot stays as it is, and the client asks again.
+    """
+    if is_open(held, wall_ms):
+        return held
+    if held is not None and is_ballot(held) and _ms_of(ballot) <= _ms_of(held):
+        return held
+    return rec.absent(ballot, _ms_of(ballot) + CLAIM_MS)
+
+
+def _ms_of(stamp: bytes) -> int:
+    return hlc_of(stamp) >> COUNTER_BITS
