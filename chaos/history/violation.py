@@ -15,6 +15,8 @@ LINEARIZABLE: Final = "linearizable"
 REGULAR_READS: Final = "regular reads"
 READS_NEVER_GO_BACK: Final = "reads never go back"
 SESSION_GUARANTEES: Final = "session guarantees"
+CACHED_RESULTS: Final = "cached results"
+"""A cached function returns its caller's data, and nothing that was invalidated before the call."""
 NEAR_READS: Final = "near reads"
 """A value that a client serves from its own memory is no older than its lease and its session
 allow."""
@@ -64,6 +66,7 @@ PROPERTIES: Final = (
     REGULAR_READS,
     READS_NEVER_GO_BACK,
     SESSION_GUARANTEES,
+    CACHED_RESULTS,
     NEAR_READS,
     WATCHED_KEYS,
     LINEARIZABLE,

@@ -28,6 +28,7 @@ from chaos.clients.hypercache import Client
 from chaos.errors import NotPossible, UnknownName
 from chaos.history.violation import LIVENESS, Violation
 from chaos.runner.scenario import Scenario
+from chaos.swarm.cached_calls import CachedCalls
 from chaos.swarm.loads.bursts import BURST, STEADY_BUSY_MS
 from chaos.swarm.loads.ordered import ALONE, FULL_MEMORY, WITH_ORDERED, catches_up
 from chaos.swarm.outage import BACK_S, NEVER, Outage, play_outage, play_partial_cut, take_locks
@@ -99,7 +100,8 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
 
     async def play(world: World) -> None:
         """Play both phases, then let the cluster come to rest."""
-        watcher = await _safety(world, plan)
+        cached_calls = CachedCalls(world, plan)
+        watcher = await _safety(world, plan, cached_calls)
         await _liveness(world, plan, watcher)
         buggify_sites.stop()
         await _steady_burst(world, plan)
@@ -110,11 +112,12 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
             await _end_changes(world)
         await world.settle(timeout=SETTLE_S, idle_s=IDLE_S if ALONE.isdisjoint(plan.kinds) else 0.0)
         await world.demand_one_leader()
+        cached_calls.judge()
 
     return Scenario("swarm", play)
 
 
-async def _safety(world: World, plan: Plan) -> KeyWatcher | None:
+async def _safety(world: World, plan: Plan, cached_calls: CachedCalls) -> KeyWatcher | None:
     async with AsyncExitStack() as stack:
         for load in plan.loads:
             start = world.transactions if "database" in load.options else world.workload
@@ -125,6 +128,8 @@ async def _safety(world: World, plan: Plan) -> KeyWatcher | None:
         async with trio.open_nursery() as nursery:
             if world.has_disks and ALONE.isdisjoint(plan.kinds):
                 nursery.start_soon(take_locks, world)
+            if ALONE.isdisjoint(plan.kinds):
+                nursery.start_soon(cached_calls.run)
             await steps.run()
             await steps.end()
             if catches_up(plan.kinds):

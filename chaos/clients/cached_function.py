@@ -1,0 +1,97 @@
+"""A program with a cached function, whose source of truth changes while results are computed.
+
+As in a web application, the function takes its key from a context variable.
+"""
+
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from contextvars import ContextVar
+from typing import Any, Final
+
+import trio
+
+from chaos.checkers.cached_results import CachedCall, Invalidation
+from chaos.clients.redis.link import RedisLink
+from cluster.client import Cache
+from cluster.client.caching import cached
+from cluster.errors import ClusterError, ConnectionLost, Unavailable
+
+WRITTEN: Final = "written"
+"""The value of an invalidation by `set`. It has no version, since the write may arrive late."""
+
+WRITTEN_TTL_S: Final = 0.3
+REDIS_TIMEOUT_S: Final = 1.0
+
+_KEY: Final = ContextVar("key", default="no key")
+
+
+class SourceError(Exception):
+    """Raised by a call of the function that is meant to fail."""
+
+
+class CachedProgram:
+    """The source of truth, and the history of all processes that use it.
+
+    Args:
+        now_s: returns the seconds since the start of the run.
+        ttl_s: `ttl` of the function.
+        refresh_s: its `refresh`.
+    """
+
+    def __init__(self, now_s: Callable[[], float], ttl_s: float, refresh_s: float = 0.0) -> None:
+        self.calls: Final = list[CachedCall]()
+        self.invalidations: Final = list[Invalidation]()
+        self._now_s: Final = now_s
+        self._ttl_s: Final = ttl_s
+        self._refresh_s: Final = refresh_s
+        self._versions: Final = Counter[str]()
+
+    async def call(self, cache: Cache, key: str, takes_s: float, *, fails: bool = False) -> None:
+        """Call the function, and record its result. It reads the source first, and then works."""
+
+        @cached(cache, self._ttl_s, refresh=self._refresh_s, key=_KEY.get)
+        async def report() -> Any:
+            data = [_KEY.get(), self._versions[_KEY.get()]]
+            await trio.sleep(takes_s)
+            if fails:
+                raise SourceError
+            return data
+
+        _KEY.set(key)
+        invoke_s = self._now_s()
+        with suppress(SourceError):  # no error of the cluster may reach the caller
+            result = await report()
+            if result != WRITTEN:
+                self.calls.append(CachedCall(key, invoke_s, *result))
+
+    async def delete(self, cache: Cache, key: str) -> None:
+        """Change the source, and delete the key."""
+        await self._change(key, "delete", cache.delete(key))
+
+    async def set(self, cache: Cache, key: str) -> None:
+        """Change the source, and overwrite the key for a moment."""
+        await self._change(key, "set", cache.set(key, WRITTEN, WRITTEN_TTL_S))
+
+    async def clear(self, cache: Cache, key: str) -> None:
+        """Change the source, and clear all that begins with the key."""
+        await self._change(key, "clear", cache.clear(key))
+
+    async def redis_delete(self, link: RedisLink, key: str) -> None:
+        """Change the source, and delete the key as a Redis client."""
+        await self._change(key, "DEL", _delete(link, key))
+
+    async def _change(self, key: str, way: str, invalidating: Awaitable[object]) -> None:
+        self._versions[key] += 1
+        version = self._versions[key]
+        invoke_s = self._now_s()
+        with suppress(ClusterError, ConnectionLost):  # a failed invalidation promises nothing
+            await invalidating
+            self.invalidations.append(Invalidation(key, version, way, invoke_s, self._now_s()))
+
+
+async def _delete(link: RedisLink, key: str) -> None:
+    await link.open()
+    (answer,) = await link.ask([("DEL", key)], REDIS_TIMEOUT_S)
+    if not isinstance(answer, int):
+        raise Unavailable(str(answer))

@@ -1,0 +1,82 @@
+"""Callers of a cached function, and a writer that invalidates its results, in the first phase."""
+
+import logging
+import random
+from contextlib import AsyncExitStack
+from functools import partial
+from math import inf
+from typing import Final
+
+import trio
+
+from chaos.checkers import cached_results
+from chaos.clients.cached_function import CachedProgram
+from chaos.swarm.plan import Plan
+from chaos.world import World
+from cluster.client import Cache
+from cluster.environment import random_stream
+
+KEYS: Final = ("cached-a", "cached-b")
+PROCESSES: Final = 2
+CALLERS: Final = 2
+"""Tasks of each process."""
+
+TIMES_S: Final = ((60.0, 0.0), (60.0, 59.7), (1.0, 0.0), (1.0, 0.6))
+"""Pairs of `ttl` and `refresh`, of which each run has one."""
+
+TAKES_S: Final = (0.0, 0.0, 0.01, 0.05, 0.2, 0.5, 1.5)
+FAILING_SHARE: Final = 0.1
+CALL_PAUSE_S: Final = 0.25
+CHANGE_PAUSE_S: Final = 0.4
+"""Mean pauses of a caller and of the writer."""
+
+_QUIET: Final = logging.NullHandler()
+
+
+class CachedCalls:
+    """The processes of one program with a cached function."""
+
+    def __init__(self, world: World, plan: Plan) -> None:
+        self._world: Final = world
+        self._has_redis: Final = "resp" in plan.options
+        self._rng: Final[random.Random] = random_stream(plan.seed, "cached")
+        self._program: Final = CachedProgram(world.now_s, *self._rng.choice(TIMES_S))
+        logging.getLogger("cluster.client").addHandler(_QUIET)  # faults make it warn
+
+    async def run(self) -> None:
+        """Call and invalidate until cancelled."""
+        async with trio.open_nursery() as nursery:
+            for number in range(PROCESSES):
+                nursery.start_soon(self._process, self._world.new_client(), number == 0)
+
+    def judge(self) -> None:
+        """Report wrong results. The world knows what power cuts may have lost only at the end."""
+        program = self._program
+        doubts = self._world.doubts()
+        self._world.found(cached_results.check(program.calls, program.invalidations, doubts))
+
+    async def _process(self, name: str, is_writer: bool) -> None:
+        connecting = self._world.client(name=name, timeout_s=1.0, patience_s=inf)
+        async with connecting as client, trio.open_nursery() as nursery:
+            for _ in range(CALLERS):
+                nursery.start_soon(self._call, client.cache)
+            if is_writer:
+                await self._invalidate(client.cache)
+
+    async def _call(self, cache: Cache) -> None:
+        rng = self._rng
+        while True:
+            await trio.sleep(rng.expovariate(1 / CALL_PAUSE_S))
+            fails = rng.random() < FAILING_SHARE
+            await self._program.call(cache, rng.choice(KEYS), rng.choice(TAKES_S), fails=fails)
+
+    async def _invalidate(self, cache: Cache) -> None:
+        program = self._program
+        ways = [partial(way, cache) for way in (program.delete, program.set, program.clear)]
+        async with AsyncExitStack() as stack:
+            if self._has_redis:
+                linking = self._world.redis_link(self._world.new_client())
+                ways.append(partial(program.redis_delete, await stack.enter_async_context(linking)))
+            while True:
+                await trio.sleep(self._rng.expovariate(1 / CHANGE_PAUSE_S))
+                await self._rng.choice(ways)(self._rng.choice(KEYS))

@@ -1,0 +1,54 @@
+"""Planted bugs of cached functions."""
+
+from contextlib import contextmanager
+from unittest.mock import patch
+
+from cluster.client import caching
+from cluster.client.methods.loading.caller_context import CallerContext
+from cluster.client.methods.loading.misses import Miss
+from cluster.client.methods.loading.turns import LoadTurns
+from cluster.core.redis import cell
+from cluster.core.storage import record as rec
+from cluster.core.storage import scanning
+
+
+def results_stored_by_a_plain_set():
+    async def store(miss, body, ttl_s):
+        value = miss._calls._values.decode(rec.make(bytes(16), body))
+        return bool(await miss._calls.set(miss._key, value, ttl_s))
+
+    return patch.object(Miss, "store", store)
+
+
+def late_callers_that_share_a_result():
+    begin_loader = LoadTurns.begin_loader
+
+    def begin(turns, turn):
+        begin_loader(turns, turn)
+        turn.ticket = float("inf")
+
+    return patch.object(LoadTurns, "begin_loader", begin)
+
+
+def redis_deletes_that_leave_claims():
+    return patch.object(cell, "is_claim", lambda *_: False)
+
+
+def clears_that_leave_claims():
+    return patch.object(scanning, "_deletable", scanning._visible)
+
+
+@contextmanager
+def refreshes_in_the_context_of_the_first_caller():
+    start = CallerContext.start
+    contexts = []
+
+    def start_in_first(context, *arguments):
+        contexts.append(context)
+        start(contexts[0], *arguments)
+
+    with (
+        patch.object(CallerContext, "start", start_in_first),
+        patch.object(caching._Results, "_check_key"),
+    ):
+        yield

@@ -1,0 +1,23 @@
+"""The swarm finds the planted bugs of cached functions."""
+
+import pytest
+
+from chaos.history.violation import CACHED_RESULTS
+from chaos.swarm.draw import draw
+from tests.chaos.cached import bugs
+from tests.chaos.kit.search import search_plans
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(
+    "bug",
+    [
+        bugs.results_stored_by_a_plain_set,
+        bugs.late_callers_that_share_a_result,
+        bugs.redis_deletes_that_leave_claims,
+        bugs.clears_that_leave_claims,
+        bugs.refreshes_in_the_context_of_the_first_caller,
+    ],
+)
+def test_the_swarm_finds_a_bug_of_cached_functions(bug, seeds, pytestconfig):
+    search_plans(bug, map(draw, seeds), CACHED_RESULTS, pytestconfig, is_rare=False)

@@ -1,0 +1,44 @@
+"""Scripts for the planted bugs of cached functions."""
+
+import pytest
+
+from chaos.checkers import cached_results
+from chaos.clients.cached_function import CachedProgram
+from chaos.history.violation import CACHED_RESULTS
+from tests.chaos.cached import bugs
+from tests.chaos.scripted.kit import REDIS, shows, under_way
+
+pytestmark = pytest.mark.swarm
+
+
+@shows(
+    {
+        bugs.results_stored_by_a_plain_set: CACHED_RESULTS,
+        bugs.late_callers_that_share_a_result: CACHED_RESULTS,
+        bugs.redis_deletes_that_leave_claims: CACHED_RESULTS,
+        bugs.clears_that_leave_claims: CACHED_RESULTS,
+    },
+    **REDIS,
+)
+async def test_a_key_is_invalidated_while_it_is_loaded(world):
+    program = CachedProgram(world.now_s, 60)
+    async with world.cache() as cache, world.redis_link(world.new_client()) as link:
+        ways = {program.delete: cache, program.set: cache, program.clear: cache}
+        for way, by in (ways | {program.redis_delete: link}).items():
+            key = way.__name__
+            async with under_way(program.call, cache, key, 1.0, for_s=0.2):
+                await way(by, key)
+                await world.sleep(0.4)
+                await program.call(cache, key, 0.0)
+    assert len(program.invalidations) == 4
+    world.found(cached_results.check(program.calls, program.invalidations))
+
+
+@shows({bugs.refreshes_in_the_context_of_the_first_caller: CACHED_RESULTS})
+async def test_two_keys_are_refreshed(world):
+    program = CachedProgram(world.now_s, 60, 59.9)
+    async with world.cache() as cache:
+        for key in "ababab":
+            await program.call(cache, key, 0.0)
+            await world.sleep(0.2)
+    world.found(cached_results.check(program.calls, program.invalidations))
