@@ -131,7 +131,6 @@ def _own_client(kind: type[C], wiring: Wiring, gateway: GatewayParts) -> C:
         wiring.config.request_timeout_s,
         wiring.node.token,
         environment=gateway.client_environment,
-        members=_members(wiring),
     )
 
 
@@ -146,6 +145,7 @@ def _http(wiring: Wiring, gateway: GatewayParts) -> HttpActor:
         app,
         client,
         *gateway.http_listeners,
+        peers=wiring.node.actor("peers"),
         registry=wiring.registry,
         connections_max=gateway.budget.http,
         certificates=gateway.certificates,

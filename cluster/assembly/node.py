@@ -127,6 +127,7 @@ class Node:
             self.identities,
             emit_span,
             threads=threads,
+            has_http=bool(http_listeners),
             journal=None if journal is None else journal.ledger,
         )
         self.journal: Final = journal

@@ -42,11 +42,13 @@ class Wiring:
         emit_span: Callable[[EndedSpan], None] | None = None,
         *,
         threads: bool,
+        has_http: bool,
         journal: JournalLedger | None = None,
     ) -> None:
         self.config: Final = config
         self.boot: Final = boot
         self._threads: Final = threads
+        self._has_http: Final = has_http
         self.registry: Final = Registry()
         self.events: Final = EventLog()
         found = None if journal is None else journal.found
@@ -113,6 +115,7 @@ class Wiring:
             "hint_queue": config.no_hints,
             "journal": not self._has_journal,
             "history": not self._threads,  # people watch real nodes only
+            "http": not self._has_http,
             "resp": config.resp is None,
         }
         return frozenset(name for name, is_off in optional.items() if is_off)

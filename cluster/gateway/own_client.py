@@ -3,10 +3,13 @@
 They are ordinary clients: they connect to the front door and find the owners of each key, so the
 same rules apply as for other clients. They connect when first needed, and stay connected. A node
 that stops refuses new clients before its other ports close, so they then connect to its peers.
+
+Unlike other clients, they follow the node's failure detector, and send no request to a member that
+the node cannot reach. A write to such a member would wait until its deadline, and end as unknown.
 """
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from math import inf
 from typing import Any, Final, Generic, TypeVar
 
@@ -25,12 +28,6 @@ from cluster.services.messages.peers import STATE_ALIVE, Members
 
 C = TypeVar("C")
 
-_LOCAL_LEVELS: Final = (Consistency.QUORUM, Consistency.ALL)
-"""At these a node coordinates most writes itself, so that its client may long have been idle."""
-
-MEMBERS_S: Final = 0.05
-"""How long a write waits for the list of members."""
-
 LOOKED_AT_ONCE: Final = 16
 """Keys that are read at a time, if only something about each value matters."""
 
@@ -43,7 +40,6 @@ class _Connected(Generic[C]):
         timeout_s: for connecting, and for each operation.
         token: returns the token that nodes use to authenticate as clients.
         environment: returns the clocks, randomness and network of a new client.
-        members: returns the nodes that this one knows; None: it asks no others.
     """
 
     def __init__(
@@ -53,9 +49,8 @@ class _Connected(Generic[C]):
         token: Callable[[], str | None] = lambda: None,
         *,
         environment: Callable[[], Environment] = lambda: real_environment(None),
-        members: Callable[[], Awaitable[Members]] | None = None,
     ) -> None:
-        self._members = members
+        self._members: Members = ()
         self._environment = environment
         self._address = address
         self._token = token
@@ -74,6 +69,14 @@ class _Connected(Generic[C]):
             finally:
                 self._nursery = None
 
+    def follow(self, members: Members) -> None:
+        """Route requests by these states of the members from now on."""
+        self._members = members
+        if self._connected is not None:
+            absent = frozenset(each.id for each in members if each.state != STATE_ALIVE)
+            boots = {each.id: each.boot for each in members if each.state == STATE_ALIVE}
+            self._driver_of(self._connected).follow(absent, boots)
+
     async def _get(self) -> C:
         """Return the connected client or driver.
 
@@ -90,6 +93,7 @@ class _Connected(Generic[C]):
                 connected: C | None = self._connected
                 if connected is None:
                     self._connected = connected = await self._nursery.start(self._connect)
+                    self.follow(self._members)
                 assert connected is not None, "the task has started"
                 return connected
         raise Unavailable("this node does not accept its own client; try again")
@@ -99,8 +103,7 @@ class _Connected(Generic[C]):
             try:
                 connected = await stack.enter_async_context(self._open([self._address()]))
             except Unavailable:
-                members = () if self._members is None else await self._members()
-                alive = [each.address for each in members if each.state == STATE_ALIVE]
+                alive = [each.address for each in self._members if each.state == STATE_ALIVE]
                 if len(alive) <= 1:
                     raise
                 connected = await stack.enter_async_context(self._open(alive))
@@ -109,6 +112,9 @@ class _Connected(Generic[C]):
 
     def _open(self, seeds: Sequence[str]) -> AbstractAsyncContextManager[C]:
         """Connect, for the length of a block."""
+        raise NotImplementedError
+
+    def _driver_of(self, connected: C) -> TrioDriver:
         raise NotImplementedError
 
 
@@ -128,6 +134,11 @@ class HttpDataClient(_Connected[Cache]):
             environment=self._environment(),
         )
 
+    def _driver_of(self, connected: Cache) -> TrioDriver:
+        driver = connected._driver  # noqa: SLF001 - programs have no use for it
+        assert isinstance(driver, TrioDriver), "it was connected on trio"
+        return driver
+
 
 class OwnDriver(_Connected[TrioDriver]):
     """The driver of a client, for operations on records."""
@@ -139,6 +150,9 @@ class OwnDriver(_Connected[TrioDriver]):
     def _open(self, seeds: Sequence[str]) -> AbstractAsyncContextManager[TrioDriver]:
         access = ClientAccess(token=self._token, direct=None)
         return opened(seeds, "msgpack", self._environment(), self._timeout_s, access, required=True)
+
+    def _driver_of(self, connected: TrioDriver) -> TrioDriver:
+        return connected
 
 
 class ClientStore:
@@ -165,20 +179,10 @@ class ClientStore:
         try:
             driver = await self._driver()
             operation = make(driver.deadline(self.timeout_s))
-            if operation.level in _LOCAL_LEVELS and not isinstance(operation, ReadOperation):
-                await self._avoid_absent(driver)
             await driver.run(operation)
         except ClusterError as error:  # this node does not take part now
             return [error] * keys
         return operation.outcomes
-
-    async def _avoid_absent(self, driver: Driver) -> None:
-        """Keep writes from the peers that this node suspects; their outcome would be unknown."""
-        if self._members is None:
-            return
-        with suppress(ClusterError), trio.move_on_after(MEMBERS_S):  # it is only a preference
-            absent = [each.id for each in await self._members() if each.state != STATE_ALIVE]
-            driver.core.suspect(absent, driver.deadline(0.0))
 
     async def read(self, keys: Sequence[bytes]) -> Sequence[Any]:
         """The record of each key, or None; keys are distinct."""

@@ -11,7 +11,7 @@ from cluster.services.node_context import NodeContext
 
 OPTIONAL = (
     *("rebalancer", "failure_detector", "anti_entropy", "hint_queue"),
-    *("history", "resp", "journal"),
+    *("history", "resp", "http", "journal"),
 )
 
 

@@ -8,7 +8,7 @@ passed to `ClientConnections` as events, and never raise out of a task. Ctrl-C d
 these tasks, but the program's own.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from math import inf
@@ -167,6 +167,11 @@ class TrioDriver:
         operation.waiter = trio.lowlevel.current_task()
         abort = partial(_leave, self, operation)
         return trio.lowlevel.wait_task_rescheduled(abort)  # noqa: ASYNC105 - as above
+
+    def follow(self, absent: frozenset[str], boots: Mapping[str, int]) -> None:
+        """Route by what the node that this client runs in knows; see `ClientCore.follow`."""
+        self.core.follow(absent, boots, self.now())
+        self._wake()
 
     def start_soon(self, function: Callable[..., Awaitable[None]], *arguments: Any) -> None:
         """Start a task, which ends with the client at the latest; see `Driver.start_soon`."""

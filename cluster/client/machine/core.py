@@ -348,11 +348,23 @@ class ClientCore:
         self._links.outsiders[node_id] = address
         self._dial(now)
 
-    def suspect(self, node_ids: Sequence[str], now: float) -> None:
-        """Ask these nodes last, since they are known to be away; an idle client cannot see that."""
-        links = [self._links.up[each] for each in node_ids if each in self._links.up]
-        if fresh := [link for link in links if link.is_healthy(now)]:
-            self._avoid(fresh, now)
+    def follow(self, absent: frozenset[str], boots: Mapping[str, int], now: float) -> None:
+        """Route by what the node that this client runs in knows; an idle client cannot see that.
+
+        Args:
+            absent: the members that the node cannot reach. They get no new requests, but stay
+                connected, since they may still answer earlier ones.
+            boots: those of the other members. A connection to an earlier boot is replaced.
+            now: seconds on the client's clock.
+        """
+        self._operations.absent = absent
+        for link in list(self._links.up.values()):
+            if link.boot < boots.get(link.node_id, link.boot):
+                self._close(link, f"node {link.node_id} has restarted")
+        self._reroute(now)
+        for link in [each for each in self._links.up.values() if each.node_id in absent]:
+            self._hedge(link, now)
+        self._operations.place_waiting()
 
     def tick(self, now: float) -> None:
         """Do everything that is due by now."""
@@ -491,7 +503,8 @@ class ClientCore:
         up = self._links.up.values()
         self._operations.silent_since = self._links.note_silence()
         self._operations.has_late = any(link.is_awaited for link in up)
-        links = [link for link in up if link not in strays]
+        absent = self._operations.absent
+        links = [link for link in up if link not in strays and link.node_id not in absent]
         self._router.set_links(links, now)
         if self._direct is not None:
             self._direct.set_links(links, now)
@@ -499,6 +512,7 @@ class ClientCore:
             self.feed.met({link.node_id for link in links if link.is_healthy(now)}, self.view)
         registers = self._router.coordinators
         waited, (registers.expected, until) = registers.expected, self._links.expected(now)
+        registers.expected -= absent
         together_until = registers.together_until if registers.together_until > now else inf
         self._routes_until = min(until, self._links.next_rested(now), together_until)
         self._heartbeat.seek(now, is_complete=not up or self._links.is_complete)

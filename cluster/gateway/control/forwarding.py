@@ -10,12 +10,12 @@ from typing import Any, Final, TypeAlias
 
 from cluster.client.control.link import ask_node
 from cluster.core.identity.identity import Identity, Scope
-from cluster.errors import Forbidden, InvalidValue
+from cluster.errors import Forbidden, InvalidValue, Unavailable
 from cluster.gateway.access.permissions import Keys, permission_of_topic
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.control.topics import ROWS_DEFAULT, ROWS_MAX
 from cluster.services.asking import ask
-from cluster.services.messages.peers import GetMembers
+from cluster.services.messages.peers import STATE_ALIVE, GetMembers
 from cluster.services.node_context import NodeContext
 
 MEMBER: Final = "member"
@@ -66,7 +66,7 @@ async def pass_on(
     Raises:
         InvalidValue: there is no such member, or it refuses the request.
         Forbidden: the identity may see some keys only, which the other node would not know.
-        ClusterError: the member does not answer.
+        ClusterError: the member cannot be reached, or does not answer.
     """
     given = Arguments(topic, arguments, asker)
     wanted = given.text(MEMBER)
@@ -74,9 +74,15 @@ async def pass_on(
     if is_limited and topic not in ROWS:
         raise Forbidden(f"{asker.name} may see some keys only: ask {wanted} itself")
     members = await ask(node, "peers", GetMembers(), timeout_s)
-    address = next((each.address for each in members if each.id == wanted), None)
-    if address is None:
+    member = next((each for each in members if each.id == wanted), None)
+    if member is None:
         raise InvalidValue(f"{topic}: there is no member {wanted!r:.80}")
+    address = member.address
+    if member.state != STATE_ALIVE:
+        raise Unavailable(
+            f"{topic}: {node.node_id} sees {wanted} as {member.state}; if it runs, ask it at "
+            f"{address}"
+        )
     rest = {name: each for name, each in given.as_scalars().items() if name != MEMBER}
     if not (is_limited or (topic == "slow_requests" and Scope.ADMIN not in asker.scopes)):
         return await ask_member(node, wanted, address, topic, rest, timeout_s)

@@ -12,12 +12,14 @@ from typing import Any, Final
 import trio
 from starlette.applications import Starlette
 
-from actors import Behaviour, Context
+from actors import Behaviour, Context, Ref
 from cluster.core.telemetry.metrics import Registry
 from cluster.gateway.http.server.server import BACKLOG, CONNECTIONS_MAX, HttpServer
 from cluster.gateway.own_client import HttpDataClient
 from cluster.net.tcp.bind import open_port
 from cluster.net.tls.certificates import Certificates
+from cluster.services.messages.peers import MembersChanged, PeerUp
+from cluster.services.messages.republish import Republish
 
 HEALTH_CHECKS: Final = ("/healthz", "/readyz")
 """Paths that are served even if there is no room for a connection."""
@@ -33,12 +35,13 @@ async def open_http(address: str) -> list[socket.socket]:
 
 
 class HttpActor(Behaviour[Any]):
-    """Serves one application. Accepts no messages.
+    """Serves one application. Accepts `MembersChanged`.
 
     Args:
         app: to serve.
         client: gives the application access to the data of the cluster.
         listeners: sockets to serve; they stay open when this actor stops.
+        peers: the actor that publishes the members.
         registry: for metrics of connections.
         connections_max: most open connections; see `HttpServer`.
         certificates: TLS of the connections; None serves without TLS.
@@ -49,12 +52,14 @@ class HttpActor(Behaviour[Any]):
         app: Starlette,
         client: HttpDataClient,
         *listeners: socket.socket,
+        peers: Ref[Any],
         registry: Registry,
         connections_max: int = CONNECTIONS_MAX,
         certificates: Certificates | None = None,
     ) -> None:
         self._app: Final = app
         self._client: Final = client
+        self._peers: Final = peers
         self._listeners: Final = listeners
         self._server: Final = HttpServer(
             app, registry, connections_max, certificates, HEALTH_CHECKS
@@ -65,6 +70,15 @@ class HttpActor(Behaviour[Any]):
         """Start the server; if it fails, this actor crashes."""
         ctx.start_task(self._client.run, name="client")
         ctx.start_task(self._serve, name="server")
+        self._peers.tell_control(Republish(ctx.ref))
+
+    def receive(self, ctx: Context[Any], message: Any) -> None:
+        """Tell the client which members this node reaches."""
+        del ctx
+        if isinstance(message, MembersChanged):
+            self._client.follow(message.members)
+        else:
+            assert isinstance(message, PeerUp), "`Republish` brings no other message"
 
     async def stopping(self, ctx: Context[Any]) -> None:
         """Let requests finish, for a limited time."""

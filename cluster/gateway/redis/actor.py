@@ -166,7 +166,10 @@ class RedisActor(Behaviour[Any]):
         """Pass replies on to the connections that wait for them."""
         if isinstance(message, Replies):
             self._local.take(message.replies)
-        elif isinstance(message, (ChannelsHeard, MembersChanged)):
+        elif isinstance(message, ChannelsHeard):
+            self._services.publisher.take(message)
+        elif isinstance(message, MembersChanged):
+            self._client.follow(message.members)
             self._services.publisher.take(message)
         elif isinstance(message, TransactionsEnded):
             self._services.ordered.take(message)
@@ -180,10 +183,13 @@ class RedisActor(Behaviour[Any]):
         elif isinstance(message, GetSlowRequests):
             ctx.reply(self._services.reports.log.slow.slowest(self._services.wall_ms()))
         elif isinstance(message, AnswerTopic):
-            try:
-                ctx.reply(self._services.publisher.channels.answer(message.given))
-            except Exception as error:  # noqa: BLE001 - it is raised in the asker
-                ctx.fail(error)
+            self._answer_topic(ctx, message)
+
+    def _answer_topic(self, ctx: Context[Any], message: AnswerTopic) -> None:
+        try:
+            ctx.reply(self._services.publisher.channels.answer(message.given))
+        except Exception as error:  # noqa: BLE001 - it is raised in the asker
+            ctx.fail(error)
 
     def _connected_clients(self, now: float) -> list[ConnectedClient]:
         return [

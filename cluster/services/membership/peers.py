@@ -339,7 +339,7 @@ class Peers(Behaviour[Any]):
             self._tell_links(ctx, self._members)
 
     def _tell_members(self, ctx: Context[Any]) -> None:
-        for port in self._node.present("resp"):
+        for port in self._node.present("resp", "http"):
             changed = MembersChanged(self._statuses(), tuple(self._up.values()))
             port.tell_control(changed, cause=ctx.message_id)
 

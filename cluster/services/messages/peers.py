@@ -94,7 +94,7 @@ Members: TypeAlias = tuple[MemberStatus, ...]
 
 @attrs.frozen
 class MembersChanged:
-    """Tells the Redis port all members, and the links to those that are reachable."""
+    """Tells the ports for Redis and HTTP all members, and the links to the reachable ones."""
 
     members: Members
     up: tuple[PeerUp, ...]

@@ -83,7 +83,11 @@ async def served(
                 client = HttpDataClient(lambda: cluster, 0.5 if cluster is NOWHERE else timeout_s)
                 data = DataEndpoints(client.cache, VALUE_MAX, *levels)
                 return HttpActor(
-                    make_app(node.control, data), client, listener, registry=node.registry
+                    make_app(node.control, data),
+                    client,
+                    listener,
+                    peers=node.system.ref("peers"),
+                    registry=node.registry,
                 )
 
             return (ChildSpec("http", control),)
@@ -424,7 +428,7 @@ async def test_an_ordered_stop_lets_a_request_finish():
 
 async def test_it_comes_back_at_the_same_port_after_a_crash():
     async with served() as (node, get):
-        node.system.ref("http").tell("it takes no messages")
+        node.system.ref("http").tell("it takes no such message")
         while not node.system.trace.where(kind="restart", actor="/n1/http"):
             await trio.lowlevel.checkpoint()
         assert (await get("/healthz")).status == 200

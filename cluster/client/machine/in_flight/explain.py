@@ -98,6 +98,16 @@ def all_away(operation: BatchOperation, indices: Sequence[int], failures: str) -
     return _unreachable(f"{what}: no node can be reached: {failures}", failures)
 
 
+def known_absent(
+    operation: BatchOperation, indices: Sequence[int], nodes: Sequence[str]
+) -> ClusterError:
+    """The error if the node that this client runs in cannot reach the nodes that could answer."""
+    why = f"this node cannot reach {', '.join(nodes)}"
+    if indices[0] in operation.tried:
+        return may_be_done(operation, indices, why)
+    return Unavailable(f"{_shown(operation, indices)}: {why}; nothing was done")
+
+
 def too_silent(operation: BatchOperation, indices: Sequence[int], silent_s: float) -> ClusterError:
     """The error if the nodes that are needed have not answered earlier calls, either."""
     why = f"too few nodes have answered anything for {silent_s:.1f} s"

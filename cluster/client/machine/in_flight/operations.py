@@ -29,6 +29,7 @@ from cluster.client.machine.in_flight.budget import RetryBudget
 from cluster.client.machine.in_flight.explain import (
     all_away,
     error_of,
+    known_absent,
     lost_with_boot,
     no_answer,
     not_known,
@@ -116,6 +117,8 @@ class OperationsInFlight:
         """Keys that were refused and put off for a later retry."""
         self.silent_since = inf
         """Since when no node has answered, although each was asked; inf: a node has answered."""
+        self.absent: frozenset[str] = frozenset()
+        """Nodes that get no new requests, even if they are connected; see `ClientCore.follow`."""
         self.has_late = False
         """Whether a node takes long to answer."""
         self.awaits_signs = False
@@ -318,7 +321,8 @@ class OperationsInFlight:
                     operation.silent_node = link.node_id
                     self._ask_beside(part, tried)
                 continue
-            if operation.level is Level.LINEARIZABLE and link.is_steady(now):
+            is_steady = link.is_steady(now) and link.node_id not in self.absent
+            if operation.level is Level.LINEARIZABLE and is_steady:
                 continue  # this node stays the coordinator
             if type(operation) is ControlOperation and not operation.moves_freely:
                 continue
@@ -364,9 +368,10 @@ class OperationsInFlight:
                 return False
             wanted = operation.node
             link = self._router.any_node(tried) if wanted is None else self._links.find(wanted)
-            if link is not None:
-                self.requests.add(operation, None, link, tried)
-            return link is not None
+            if link is None or link.node_id in self.absent:
+                return False
+            self.requests.add(operation, None, link, tried)
+            return True
         up, needs_tag = self._links.up.values(), operation.tag
         unfit = [link.boot for link in up if link.request_tag_max < needs_tag] if needs_tag else ()
         batches = self._router.plan(
@@ -446,6 +451,8 @@ class OperationsInFlight:
         error: ClusterError
         if self._links.all_away:
             error = all_away(operation, indices, self._links.failures())
+        elif absent := self._needed_but_absent(operation):
+            error = known_absent(operation, indices, absent)
         elif self._links.is_complete and (unfit := self._unfit(operation)):
             error = not_known(operation, indices, unfit)
         else:
@@ -454,13 +461,22 @@ class OperationsInFlight:
         operation.set_same_outcome(indices, error)
         self.concluded(operation)
 
+    def _needed_but_absent(self, operation: BatchOperation) -> list[str]:
+        """Return the nodes that could take an operation if all are absent; otherwise nothing."""
+        named = operation.node if isinstance(operation, ControlOperation) else None
+        nodes = list(self._links.members) if named is None else [named]
+        return nodes if self.absent.issuperset(nodes) else []
+
+    def _usable(self) -> list[ClientLink]:
+        return [link for link in self._links.up.values() if link.node_id not in self.absent]
+
     def _unfit(self, operation: BatchOperation) -> list[str]:
-        """Return the connected nodes if none of them knows this request; otherwise nothing."""
-        return [] if self._other(operation, ()) else list(self._links.up)
+        """Return the usable nodes if none of them knows this request; otherwise nothing."""
+        return [] if self._other(operation, ()) else [link.node_id for link in self._usable()]
 
     def _other(self, operation: BatchOperation, tried: tuple[int, ...]) -> bool:
-        needs_tag, up = operation.tag, self._links.up.values()
-        return any(link.boot not in tried and link.request_tag_max >= needs_tag for link in up)
+        untried = (link for link in self._usable() if link.boot not in tried)
+        return any(link.request_tag_max >= operation.tag for link in untried)
 
     def _take_apart(self, part: NodePart, refusals: list[RefusedKey]) -> list[RefusedKey]:
         """Request keys one by one if a single one may be bad; returns the other refusals."""

@@ -75,11 +75,21 @@ def test_a_suspected_node_is_not_asked_to_coordinate(away):
     caller = Caller(direct=None)
     caller.cut_off(away)
     read = caller.get(KEY)
-    caller.core.suspect([away], caller.now)
+    caller.core.follow(frozenset([away]), {}, caller.now)
     write = caller.set(KEY)
     caller.play("wait 20")
     assert isinstance(write.outcomes[0], bytes)
     assert read.done, "another node takes over what it was asked before"
+
+
+def test_the_connection_to_an_earlier_boot_is_replaced():
+    """A machine that loses power and starts again has closed no connection."""
+    caller = Caller()
+    links = dict(caller.core._links.up)
+    boots = {node: link.boot for node, link in links.items()}
+    boots["n2"] += 1
+    caller.core.follow(frozenset(), boots, caller.now)
+    assert caller.core.actions.closes == [(links["n2"].address, "node n2 has restarted")]
 
 
 def test_a_traced_read_goes_to_a_coordinator():
