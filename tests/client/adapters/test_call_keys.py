@@ -2,7 +2,6 @@
 
 import datetime as dt
 import enum
-import http
 import logging
 import os
 import subprocess
@@ -22,7 +21,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pydantic import BaseModel
 
-from cluster.client.adapters.call_keys import CallKeys, text_of
+from cluster.client.adapters.call_keys import CallKeys
+from cluster.client.adapters.descriptions import text_of
 from cluster.client.caching import cached
 from cluster.errors import InvalidKey
 
@@ -44,7 +44,7 @@ NAME = f"{__name__}.report"
 def test_calls_that_are_one_have_one_key():
     assert KEYS.key_of(7) == KEYS.key_of(user=7) == KEYS.key_of(7, False)
     assert KEYS.key_of(7) == f"{NAME}(7, False, tuple[], dict[])"
-    assert KEYS.key_of(7, a=1, b=2) == KEYS.key_of(7, b=2, a=1)
+    assert KEYS.key_of(user=7, full=True) == KEYS.key_of(full=True, user=7)
     assert KEYS.key_of({3, 1, 2}) == KEYS.key_of({1, 2, 3})
 
 
@@ -68,11 +68,7 @@ values = st.recursive(
 @pytest.mark.slow
 @given(values, values)
 def test_texts_are_the_same_if_and_only_if_the_values_are(one, other):
-    same = repr(one) == repr(other)  # repr distinguishes True from 1
-    if same:
-        assert text_of(one) == text_of(other)
-    elif one != other:
-        assert text_of(one) != text_of(other)
+    assert (text_of(one) == text_of(other)) == (repr(one) == repr(other))
 
 
 def test_long_arguments_make_no_long_key():
@@ -101,7 +97,10 @@ print(CallKeys(load).key_of({"a", "b", "c", "d"}), CallKeys(functools.cache(load
 def made(by):
     return lambda x: x * by if x in {"a", "b", "c", "d"} else load
 
-print(CallKeys(made(2)).key_of(1), file=sys.stderr)
+class Name(str):
+    pass
+
+print(CallKeys(made(2)).key_of(Name("a")), file=sys.stderr)
 """
 
 
@@ -160,29 +159,33 @@ class Number:
 Number.__module__, Number.__qualname__ = "numpy", "generic"
 
 
-def test_values_that_stand_for_plain_ones_have_the_key_of_these():
-    same = [
-        (Plain("a"), "a"), (Number(7), 7), (Number(1.5), 1.5), (Number(True), True),
-        (http.HTTPStatus(200), http.HTTPStatus.OK),
-    ]  # fmt: skip
-    for value, plain in same:
-        assert KEYS.key_of(value) == KEYS.key_of(plain)
+def test_the_order_of_further_keywords_counts():
+    assert KEYS.key_of(7, a=1, b=2) != KEYS.key_of(7, b=2, a=1)
 
 
 def test_values_of_derived_types_have_keys_of_their_own_if_they_may_mean_something_else():
     values = [
         "a", Safe("a"), Path("a"), 20, (20,), Celsius(20), Fahrenheit(20), {"a": 1},
+        Plain("a"), Number(20), Number(21),
         OrderedDict(a=1), ip_address("127.0.0.1"), ip_address("::1"), int, float,
     ]  # fmt: skip
     assert len({KEYS.key_of(value) for value in values}) == len(values)
 
 
-def test_a_text_that_carries_more_than_its_characters_has_no_key():
+def test_the_attributes_of_a_text_count():
     marked = Marked("a")
-    KEYS.key_of(marked)
     marked.role = "admin"
-    with pytest.raises(InvalidKey, match="type Marked"):
+    assert KEYS.key_of(marked) != KEYS.key_of(Marked("a"))
+    marked.role = object()
+    with pytest.raises(InvalidKey, match="type object"):
         KEYS.key_of(marked)
+
+
+def test_an_argument_that_contains_itself_is_refused():
+    endless = []
+    endless.append(endless)
+    with pytest.raises(InvalidKey, match="contains itself"):
+        KEYS.key_of(endless)
 
 
 @dataclass
@@ -213,8 +216,9 @@ def test_objects_that_are_declared_by_their_fields_have_the_key_of_these():
     assert len({KEYS.key_of(value) for value in values}) == len(values)
     with pytest.raises(InvalidKey, match="type object"):
         KEYS.key_of(Page(object()))
-    with pytest.raises(InvalidKey, match="type Rows"):
-        KEYS.key_of(Rows("users"))
+    filled = Rows("users")
+    filled.append(1)
+    assert len({KEYS.key_of(rows) for rows in (filled, Rows("users"), Rows("shops"))}) == 3
 
 
 # ---------------------------------------------------------------- functions
@@ -277,6 +281,11 @@ def test_functions_of_one_name_are_told_apart():
 def test_functions_with_a_cache_of_their_own_are_told_apart():
     for make in (remembered, lambda by: twice(remembered(by))):
         assert key_of(make(2)) == key_of(make(2)) != key_of(make(3))
+
+
+def test_the_defaults_of_a_function_that_is_used_count():
+    functions = [twice(lambda price, by=by: price * by) for by in (2, 2, 3)]
+    assert key_of(functions[0]) == key_of(functions[1]) != key_of(functions[2])
 
 
 def test_a_function_may_use_a_log():
