@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping
 from decimal import Decimal
 from typing import Any, Final
 from uuid import UUID  # noqa: TID251 - none is drawn
-from zoneinfo import ZoneInfo
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import attrs
 import msgpack
@@ -51,6 +51,34 @@ class _TypeName:
     name: str
 
 
+@attrs.frozen
+class MissingZone(dt.tzinfo):
+    """Stands for a zone that this machine lacks. A value that is stored again keeps the name.
+
+    Attributes:
+        key: the name of the zone.
+        offset: the stored one. As in the zone itself, most times without a date have none.
+    """
+
+    key: str
+    offset: dt.timedelta | None
+
+    def utcoffset(self, _: dt.datetime | None, /) -> dt.timedelta | None:
+        """Return the stored offset, for every date."""
+        return self.offset
+
+    def dst(self, _: dt.datetime | None, /) -> dt.timedelta:
+        """Return zero, since the offset is fixed."""
+        return dt.timedelta(0)
+
+    def tzname(self, _: dt.datetime | None, /) -> str:
+        """Return the name of the zone."""
+        return self.key
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (self.key, self.offset)
+
+
 def packable(value: Any, new_packer: Callable[[], Callable[[Any], bytes]]) -> Any:
     """Return the form in which msgpack stores a value; None: it has none of these types."""
     if type(value) is _TypeName:
@@ -70,7 +98,7 @@ def text_of(value: Any) -> str:
         fraction = f".{rest.microseconds:06}".rstrip(".0")
         return f"{'-' if value.days < 0 else ''}PT{seconds}{fraction}S"
     if isinstance(value, dt.datetime | dt.time):
-        zone = value.tzinfo.key if isinstance(value.tzinfo, ZoneInfo) else None
+        zone = value.tzinfo.key if isinstance(value.tzinfo, ZoneInfo | MissingZone) else None
         return value.isoformat() + (f"[{zone}]" if zone else "") + _FOLD * value.fold
     return str(value)
 
@@ -102,10 +130,19 @@ def unpacked(data: bytes, convert: Callable[[str, Any], Any] = typed) -> Any:
 def _moment_in(kind: type[dt.datetime | dt.time], text: str) -> dt.datetime | dt.time:
     written, _, zone = text.removesuffix(_FOLD).removesuffix("]").partition("[")
     moment = kind.fromisoformat(written).replace(fold=int(text.endswith(_FOLD)))
-    zoned = moment.replace(tzinfo=ZoneInfo(zone)) if zone else moment
+    zoned = moment.replace(tzinfo=_zone_of(moment, zone)) if zone else moment
     if isinstance(moment, dt.datetime) and moment.utcoffset() not in (None, zoned.utcoffset()):
         return moment.astimezone(zoned.tzinfo)  # the writer had other rules for this zone
     return zoned
+
+
+def _zone_of(moment: dt.datetime | dt.time, name: str) -> dt.tzinfo:
+    try:
+        return ZoneInfo(name)
+    except ZoneInfoNotFoundError:
+        if isinstance(moment, dt.datetime) and moment.utcoffset() is None:
+            raise  # no client stores that, and its moment is unknown
+        return MissingZone(name, moment.utcoffset())
 
 
 def _duration_in(text: str) -> dt.timedelta:

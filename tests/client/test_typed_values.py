@@ -1,5 +1,6 @@
 """Dates, times, decimals, UUIDs and sets: their stored form, and where they are shown."""
 
+import copy
 import datetime as dt
 import json
 from decimal import Decimal
@@ -92,7 +93,7 @@ def test_a_moment_stays_the_same_under_other_rules_for_its_zone():
 @pytest.mark.parametrize(
     ("name", "content"),
     [("later", ""), ("set", "ab"), ("set", [[]]), ("decimal", "x"), ("uuid", 1),
-     ("timedelta", "5"), ("time", "09:00[Nowhere]")],
+     ("timedelta", "5"), ("datetime", "2030-01-31T09:00[Nowhere]")],
 )  # fmt: skip
 def test_a_damaged_value_is_an_error_and_is_kept_by_backups(name, content):
     record = record_of(body(name, content), 0)
@@ -104,3 +105,22 @@ def test_a_damaged_value_is_an_error_and_is_kept_by_backups(name, content):
 def test_a_subclass_is_refused():
     with pytest.raises(InvalidValue):
         CODEC.encode(type("Money", (Decimal,), {})(1))
+
+
+@pytest.mark.parametrize(
+    ("kind", "written"), [(dt.datetime, "2030-07-01T12:00:00+05:30"), (dt.time, "09:00:00")]
+)
+def test_a_zone_that_this_machine_lacks_has_the_stored_offset_and_keeps_its_name(kind, written):
+    stored = body(kind.__name__, f"{written}[Asia/Nowhere]")
+    value = CODEC.decode(record_of(stored, 0))
+    assert value == kind.fromisoformat(written)
+    assert value.isoformat() == written
+    assert CODEC.encode(copy.deepcopy(value)) == stored
+    line = line_of(b"k", record_of(stored, 0))
+    assert json.loads(line)["type"] == "python"
+    assert read(line) == ([(b"k", stored, 0)], {})
+
+
+def test_other_times_can_be_converted_to_a_zone_that_this_machine_lacks():
+    moment = typed("datetime", "2030-07-01T12:00:00+05:30[Asia/Nowhere]")
+    assert moment.astimezone(dt.UTC).astimezone(moment.tzinfo).hour == 12
