@@ -13,9 +13,11 @@ connected.
 import datetime as dt
 import enum
 import inspect
+import numbers
+import operator
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from functools import cache
+from functools import cache, lru_cache
 from importlib import import_module
 from types import ModuleType
 from typing import Any, Final, Literal, Protocol, TypeGuard, TypeVar
@@ -56,6 +58,7 @@ _ONLY_BYTES: Final = frozenset((bytes,))
 _ONLY_STR: Final = frozenset((str,))
 _STAMP_FOLLOWS: Final = b"\0"
 _SHOWN_CHARS: Final = 80
+_KEY_TYPES_REMEMBERED: Final = 256
 _SKIMMED_BYTES_MIN: Final = 16 * 1024
 """Values of at least this size are checked for false list lengths before they are unpacked.
 
@@ -114,12 +117,37 @@ def encode_key(key: Key) -> bytes:
     elif type(key) is bytes:
         data = key
     elif isinstance(key, str | bytes):
-        return encode_key(str(key) if isinstance(key, str) else bytes(key))
+        return encode_key(_text_of_key(key) if isinstance(key, str) else bytes(key))
     else:
-        raise InvalidKey(f"a key is str or bytes, not {type(key).__name__}{_unawaited(key)}")
+        raise InvalidKey(f"a key is str or bytes, not {type_name(key)}{_unawaited(key)}")
     if 0 < len(data) <= KEY_BYTES_MAX:
         return data
     raise InvalidKey(f"a key has 1 to {KEY_BYTES_MAX} bytes, not {len(data)}")
+
+
+def _text_of_key(key: str) -> str:
+    """Return the text under which an object of a subclass of `str` is stored: its `str()`.
+
+    For a member of a `(str, Enum)` that is `Class.NAME`. Programs have stored such keys, so they
+    stay, although the member equals another text.
+    """
+    text = str.__str__(str(key))  # `str` alone may return the subclass again
+    if text != str.__str__(key):
+        _warn_of_key_type(type_name(key), is_enum=isinstance(key, enum.Enum))
+    return text
+
+
+@lru_cache(_KEY_TYPES_REMEMBERED)
+def _warn_of_key_type(name: str, *, is_enum: bool) -> None:
+    """Log one warning for each class whose objects are other keys than the texts they equal."""
+    import logging  # noqa: PLC0415 - seldom needed
+
+    logging.getLogger("cluster.client").warning(
+        "a key or name of type %s is stored as its str(), so it is another key or lock than the "
+        "text that it equals: pass %s in all programs, or its str() to keep the stored keys",
+        name,
+        "its .value" if is_enum else "that text",
+    )
 
 
 def encode_prefix(prefix: Key, name: str = "a prefix") -> bytes:
@@ -201,9 +229,23 @@ def encode_keys(keys: Iterable[Key]) -> list[bytes]:
     return [encode_key(key) for key in keys]  # other types, or a key to refuse
 
 
+def plain_number(given: Any) -> Any:
+    """Return a number of another class, such as an `IntEnum` or one of numpy, as int or float.
+
+    Anything else is returned unchecked. That includes a bool, and a `timedelta64` of numpy, which
+    claims to be an integer but has a unit.
+    """
+    if type(given) in (int, float, bool):
+        return given
+    if isinstance(given, numbers.Integral):
+        return operator.index(given) if hasattr(given, "__index__") else given
+    return float(given) if isinstance(given, numbers.Real) else given
+
+
 def seconds_of(time: Duration) -> float:
-    """Return a `timedelta` as seconds, and anything else unchecked."""
-    return time.total_seconds() if isinstance(time, dt.timedelta) else time
+    """Return a `timedelta` as seconds, a number as int or float, and anything else unchecked."""
+    seconds: float = time.total_seconds() if isinstance(time, dt.timedelta) else plain_number(time)
+    return seconds
 
 
 def optional_seconds(time: Duration | None) -> float | None:
@@ -225,8 +267,8 @@ def ttl_to_ms(ttl: Duration | None, name: str = "a ttl") -> int:
         return 0
     if (type(ttl) is int or type(ttl) is float) and 0 < ttl <= TTL_S_MAX:
         return max(1, round(ttl * _MS))
-    if isinstance(ttl, dt.timedelta):
-        return ttl_to_ms(ttl.total_seconds(), name)
+    if (seconds := seconds_of(ttl)) is not ttl:
+        return ttl_to_ms(seconds, name)
     raise InvalidValue(
         f"{name} is seconds above 0 up to {TTL_S_MAX}, or None, not {ttl!r:.{_SHOWN_CHARS}}"
     )
@@ -240,8 +282,8 @@ def check_timeout(timeout: Duration, name: str = "a timeout") -> float:
     """
     if (type(timeout) is float or type(timeout) is int) and 0 < timeout <= TIMEOUT_S_MAX:
         return timeout
-    if isinstance(timeout, dt.timedelta):
-        return check_timeout(timeout.total_seconds(), name)
+    if (seconds := seconds_of(timeout)) is not timeout:
+        return check_timeout(seconds, name)
     raise InvalidValue(
         f"{name} is seconds above 0 up to {TIMEOUT_S_MAX:.0f}, not {timeout!r:.{_SHOWN_CHARS}}"
     )
@@ -293,7 +335,7 @@ class ValueCodec:
             _let_interruptions_pass(error)
             if self._serializer is None or inspect.isawaitable(value):
                 raise InvalidValue(_cannot_encode(value, error)) from error
-            text = f"the serializer cannot store a value of type {type(value).__name__}: {error}"
+            text = f"the serializer cannot store a value of type {type_name(value)}: {error}"
             raise InvalidValue(text) from error
 
     def _packed(self, value: Any) -> bytes:
@@ -351,6 +393,7 @@ def body_of_amount(amount: int) -> bytes:
     Raises:
         InvalidValue: the amount is not an integer of 64 bits.
     """
+    amount = plain_number(amount)
     if type(amount) is int and -AMOUNT_LIMIT <= amount < AMOUNT_LIMIT:
         return _MSGPACK + msgpack.packb(amount)
     raise InvalidValue(f"an amount is an integer of 64 bits with a sign, not {amount!r:.80}")
@@ -440,7 +483,7 @@ def _plain(value: Any) -> Any:
     if (form := _typed_values().packable(value, _packer)) is not None:
         return form
     kind = _TupleError if type(value) is tuple else TypeError
-    raise kind(f"can not serialize {type(value).__name__!r} object")
+    raise kind(f"can not serialize {type_name(value)!r} object")
 
 
 class _TupleError(TypeError):
@@ -457,6 +500,12 @@ def dumped(serializer: Serializer, value: Any) -> bytes:
     raise TypeError(f"its dumps returned {type(data).__name__}, not bytes or str")
 
 
+def type_name(value: object) -> str:
+    """Return the name of a value's type for a message, with its module: numpy has a `bool`, too."""
+    kind = type(value)
+    return kind.__name__ if kind.__module__ == "builtins" else f"{kind.__module__}.{kind.__name__}"
+
+
 def _unawaited(given: object) -> str:
     """Return a hint for an error message if an awaitable was given instead of its result."""
     return " (await it first)" if inspect.isawaitable(given) else ""
@@ -466,7 +515,7 @@ def _cannot_encode(value: Any, error: Exception) -> str:
     if inspect.isawaitable(value):
         return f"a value of type {type(value).__name__} cannot be stored: await it first"
     return (
-        f"a value of type {type(value).__name__} cannot be stored: {error}{_advice(value, error)}; "
+        f"a value of type {type_name(value)} cannot be stored: {error}{_advice(value, error)}; "
         "store bytes, str or what msgpack carries (None, bool, int, float, str, bytes, list, "
         "dict), a date, time, Decimal, UUID or set, or give `connect` a serializer"
     )
@@ -480,6 +529,8 @@ def _advice(value: Any, error: Exception) -> str:
         return " (store its model_dump())"
     if hasattr(type(value), "__dataclass_fields__"):
         return " (store dataclasses.asdict of it)"
+    if type(value).__module__ == "numpy" and hasattr(value, "tolist"):
+        return " (store its tolist(), which has the types of Python)"
     base = next((each for each in _BASES if isinstance(value, each)), None)
     if base is None or type(value) is base:
         return ""

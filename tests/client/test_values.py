@@ -2,6 +2,7 @@
 
 import enum
 import json
+import numbers
 import pickle
 import re
 import signal
@@ -9,6 +10,7 @@ import tracemalloc
 from collections import OrderedDict
 from dataclasses import dataclass
 from datetime import timedelta
+from fractions import Fraction
 from types import SimpleNamespace
 
 import pytest
@@ -16,13 +18,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pydantic import BaseModel
 
-from cluster.client import Consistency, Stamp
+from cluster.client import Consistency, Near, Stamp
 from cluster.client.adapters.objects import Objects
 from cluster.client.values import (
     Packed,
     PassOn,
     ValueCodec,
     amount_of,
+    body_of_amount,
     check_level,
     check_timeout,
     encode_key,
@@ -85,7 +88,7 @@ def test_a_member_of_an_enumeration_is_stored_as_the_text_or_number_that_it_equa
     encode = ValueCodec().encode
     assert encode(state) == encode("paid")
     assert encode({Colour.RED: [state, level]}) == encode({"red": ["paid", 1]})
-    with pytest.raises(InvalidValue, match="can not serialize 'Plain'"):
+    with pytest.raises(InvalidValue, match=r"can not serialize '\S+\.Plain'"):
         encode(enum.Enum("Plain", "A").A)
 
 
@@ -377,3 +380,65 @@ def test_a_signal_handlers_exception_passes_through_the_codec():
             codec.decode(rec.make(STAMP, b"\x04x"))
     finally:
         signal.signal(signal.SIGUSR1, before)
+
+
+def test_a_key_that_differs_from_the_text_it_equals_stays_and_gets_one_warning(caplog):
+    job = enum.Enum("Job", {"MAIL": "secret", "BILL": "bill"}, type=str)
+    assert encode_keys([job.MAIL, job.BILL, job.MAIL]) == [b"Job.MAIL", b"Job.BILL", b"Job.MAIL"]
+    [line] = caplog.messages
+    assert re.search(r"of type \S+\.Job .* pass its \.value", line)
+    assert "secret" not in line
+
+
+def test_keys_that_are_their_text_get_no_warning(caplog):
+    safe = type("Safe", (str,), {"__str__": lambda self: self})  # as in Django
+    keys = [safe("a"), enum.StrEnum("Text", "A").A, enum.Enum("Raw", {"A": b"a"}, type=bytes).A]
+    assert encode_keys(keys) == [b"a"] * 3
+    assert not caplog.messages
+
+
+@numbers.Integral.register
+class Int64:
+    """Like the integers of numpy, this is no subclass of int."""
+
+    def __index__(self):
+        return 60
+
+
+@numbers.Integral.register
+class Timedelta64:
+    """As in numpy, this counts as an integer, and its number is in an unknown unit."""
+
+    def __int__(self):
+        return 60
+
+
+@pytest.mark.parametrize("sixty", [enum.IntEnum("Ttl", {"MINUTE": 60}).MINUTE, Int64()])
+def test_integers_of_other_classes_are_taken(sixty):
+    assert ttl_to_ms(sixty) == 60_000
+    assert repr(check_timeout(sixty)) == "60"
+    assert body_of_amount(sixty) == body_of_amount(60)
+    assert Near(sixty, sixty, sixty, sixty) == Near(60, 60, 60, 60)
+
+
+@pytest.mark.parametrize("half", [type("Float64", (float,), {})(0.5), Fraction(1, 2)])
+def test_fractions_of_other_classes_are_times_but_no_amounts(half):
+    assert ttl_to_ms(half) == 500
+    assert repr(check_timeout(half)) == "0.5"
+    with pytest.raises(InvalidValue):
+        body_of_amount(half)
+
+
+@pytest.mark.parametrize("check", [ttl_to_ms, check_timeout, body_of_amount])
+@pytest.mark.parametrize("given", [True, Timedelta64()])
+def test_values_that_only_count_as_integers_are_refused(check, given):
+    with pytest.raises(InvalidValue):
+        check(given)
+
+
+def test_a_type_that_cannot_be_stored_is_named_in_full():
+    value = type("bool", (), {"__module__": "numpy", "tolist": None})()
+    with pytest.raises(InvalidValue, match=r"type numpy\.bool cannot be stored.*tolist"):
+        ValueCodec().encode(value)
+    with pytest.raises(InvalidValue, match=r"type list cannot be stored.*'numpy\.bool'"):
+        ValueCodec().encode([value])

@@ -5,7 +5,7 @@ from typing import Any, Final, Self
 
 import attrs
 
-from cluster.client.values import optional_seconds, seconds_of
+from cluster.client.values import optional_seconds, plain_number, seconds_of
 from cluster.errors import InvalidValue
 
 LEASE_S: Final = 1.0
@@ -37,8 +37,8 @@ class Near:
     """
 
     lease: float = attrs.field(default=LEASE_S, converter=seconds_of)
-    entries: int = ENTRIES
-    bytes: int = BYTES
+    entries: int = attrs.field(default=ENTRIES, converter=plain_number)
+    bytes: int = attrs.field(default=BYTES, converter=plain_number)
     absent: float | None = attrs.field(default=None, converter=optional_seconds)
     follow: bool = True
 
