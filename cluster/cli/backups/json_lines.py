@@ -9,7 +9,6 @@ This is stored data: every later release has to read it.
 """
 
 import base64
-import datetime as dt
 import io
 import json
 from collections.abc import Callable, Iterator
@@ -21,8 +20,9 @@ import attrs
 import msgpack
 
 from cluster.cli.backups.importing import record_of
+from cluster.cli.backups.written_values import written_value
 from cluster.cli.terminal.output import json_text
-from cluster.client.typed_values import typed, unpacked
+from cluster.client.typed_values import unpacked
 from cluster.client.values import ValueCodec
 from cluster.core.journal.frames import Stored
 from cluster.core.key_limits import LISTED_KEYS_MAX
@@ -39,7 +39,7 @@ from cluster.core.redis.packed import (
     collection_of,
 )
 from cluster.core.storage import record as rec
-from cluster.core.values import WALL_MS_MAX, CoreError, check_key
+from cluster.core.values import VALUE_BYTES_MAX, WALL_MS_MAX, CoreError, check_key
 from cluster.errors import InvalidValue
 from cluster.services.journal.exports import PART_BYTES, ExportPart
 from cluster.wire.formats.msgpack_format import flaw_of
@@ -168,6 +168,12 @@ def parts_in(
     yield ExportPart(total=total, end=len(data))
 
 
+def count_keys(data: Stored) -> int:
+    """Count the keys of a file by its good lines; a large key may have several."""
+    parts = parts_in(data, 0, VALUE_BYTES_MAX, wall_ms=lambda: 0, leave_out=lambda *_: None)
+    return sum(part.total or 0 for part in parts)
+
+
 class _Reader(io.RawIOBase):
     """Reads a stored file from its beginning."""
 
@@ -291,7 +297,8 @@ def _body_in(fields: dict[str, Any]) -> bytes:
 
 def _typed(fields: dict[str, Any]) -> Any:
     name = next(iter(fields), "")
-    return typed(name[1:], fields[name]) if len(fields) == 1 and name.startswith("$") else fields
+    is_typed = len(fields) == 1 and name.startswith("$")
+    return written_value(name[1:], fields[name]) if is_typed else fields
 
 
 def _collection(kind: str, value: Any) -> Collection:
@@ -333,7 +340,7 @@ def _expiry_in(fields: dict[str, Any], wall_ms: Callable[[], int]) -> int:
         return 0
     if isinstance(at, str):
         with suppress(ValueError):
-            moment = dt.datetime.fromisoformat(at)
+            moment = written_value("datetime", at)
             at = moment.timestamp() if moment.tzinfo else at
     if isinstance(at, bool) or not isinstance(at, int | float) or not 0 < at <= WALL_MS_MAX / 1000:
         raise ValueError(

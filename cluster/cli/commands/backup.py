@@ -26,6 +26,7 @@ from cluster.cli.backups.importing import Importer
 from cluster.cli.backups.json_lines import is_json_lines, parts_in
 from cluster.cli.backups.ordered_keys import lacking_databases
 from cluster.cli.backups.redis_link import is_url, linked, parse_url
+from cluster.cli.backups.replacing import keep_if_fuller
 from cluster.cli.backups.restoring import SetAsideRecords, parts_with, read_set_aside
 from cluster.cli.backups.retrying import retrying
 from cluster.cli.exits import DONE, INTERRUPTED, NOT_FOUND
@@ -148,10 +149,7 @@ async def _export(shell: Shell, arguments: argparse.Namespace) -> int:
     path = _new_file(arguments.file, replace=arguments.force)
 
     def target() -> Path:
-        if not (place.incomplete and path.exists()):
-            return path
-        shell.output.remark(f"{path} may have the lost keys, and stays; see {path}.incomplete")
-        return Path(f"{path}.incomplete")
+        return _target(shell, path, partly, place)
 
     with _written(path, target) as (file, partly):
         place = _place(file, arguments) if arguments.resume else Place()
@@ -167,6 +165,18 @@ async def _export(shell: Shell, arguments: argparse.Namespace) -> int:
             raise
     _tell(shell, {"keys": place.keys, "locks_left_out": exporter.leases})
     return _lacks(shell, lacking_databases(place.incomplete), "exported")
+
+
+def _target(shell: Shell, path: Path, partly: Path, place: Place) -> Path:
+    """Return the name for a finished export. An old file that may have lost keys is kept."""
+    if not path.exists():
+        return path
+    if place.incomplete:
+        shell.output.remark(f"{path} may have the lost keys, and stays; see {path}.incomplete")
+        return Path(f"{path}.incomplete")
+    if warning := keep_if_fuller(path, place.keys, partly.stat().st_size):
+        shell.output.remark(warning)
+    return path
 
 
 @contextmanager

@@ -1,0 +1,72 @@
+"""Keeps the file that `export --force` would replace by one with far fewer keys.
+
+A nightly export also runs after a cluster has lost its keys, when the old file is their only copy.
+Clients have usually written some new keys by then, so the new file need not be empty.
+"""
+
+from pathlib import Path
+from typing import Final
+
+from cluster.cli.backups.json_lines import count_keys, is_json_lines
+from cluster.core.journal.frames import Damage, Stored
+from cluster.core.values import CoreError
+from cluster.services.journal.exports import check_start, is_export, parts_of
+from cluster.services.journal.paged_file import PagedFile
+from cluster.services.journal.unpacking import START_BYTES, unpacked
+
+SHRINK_FACTOR: Final = 2
+"""An old file is kept if it has more than so many times the keys of the new one."""
+KEPT_MAX: Final = 3
+"""Most old files beside one export. Further ones take the last place, so the first ones stay."""
+
+
+def keep_if_fuller(path: Path, new_keys: int, new_bytes: int) -> str:
+    """Rename a file if its successor lacks most of its keys; returns a warning then, else "".
+
+    Raises:
+        OSError: it cannot be renamed.
+    """
+    old_bytes = path.stat().st_size
+    if new_keys and old_bytes <= new_bytes:  # most nights need not read the old file
+        return ""
+    try:
+        old_keys = _keys_in(path)
+        is_fuller = old_keys > SHRINK_FACTOR * new_keys
+        had = f"had {old_keys}"
+    except (OSError, CoreError):
+        is_fuller = old_bytes > SHRINK_FACTOR * new_bytes
+        had = "is much larger"
+    if not is_fuller:
+        return ""
+    places = [Path(f"{path}.kept-{number}") for number in range(1, KEPT_MAX + 1)]
+    kept = next((each for each in places if not each.exists()), places[-1])
+    path.replace(kept)
+    return (
+        f"the new {path} has {new_keys} keys, and the old one {had}, so it stays as {kept}: if "
+        "the cluster has lost keys, import that with --skip-existing; otherwise delete it"
+    )
+
+
+def _keys_in(path: Path) -> int:
+    """Count the readable keys of an export in any format; damage only lowers the count.
+
+    Raises:
+        CoreError: it is no export that this release reads.
+        OSError: it cannot be read or unpacked.
+    """
+    with (
+        path.open("rb") as file,
+        unpacked(PagedFile(file.fileno()), lambda _: None, _check_format) as data,
+    ):
+        _check_format(data[:START_BYTES])
+        return _keys_in_frames(data) if is_export(data) else count_keys(data)
+
+
+def _check_format(start: bytes) -> None:
+    if start and not is_json_lines(start):
+        check_start(start)
+
+
+def _keys_in_frames(data: Stored) -> int:
+    parts = (part for part in parts_of(data) if not isinstance(part, Damage))
+    return sum(len(part.keys) + sum(each.is_last for each in part.pieces) for part in parts)
