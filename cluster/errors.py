@@ -65,6 +65,13 @@ class ClusterError(Exception):
         self.detail = detail
         return self
 
+    def after(self, effect: Effect) -> Self:
+        """Add the effect of the earlier steps of an operation, and return this error."""
+        if effect > self.effect:
+            self.effect = effect
+            self.executed = None
+        return self
+
     def with_chain(self, chain: int) -> Self:
         """Set `chain` unless it is set, name it in tracebacks, and return this error."""
         if chain and not self.chain:
@@ -77,7 +84,7 @@ class Unavailable(ClusterError):
     """Too few owners of the key are reachable for the level, or no node at all.
 
     Or other clients kept changing the key, so that the operation never had its turn. It has had no
-    effect.
+    effect, unless it works in several steps, like `clear`: then see `effect`.
     """
 
 

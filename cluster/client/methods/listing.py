@@ -27,6 +27,7 @@ from cluster.core.key_limits import LONG_PAGE_KEYS_MAX
 from cluster.errors import (
     BatchError,
     ClusterError,
+    Effect,
     Forbidden,
     InvalidKey,
     Unauthorized,
@@ -149,9 +150,30 @@ class KeyIterator(AsyncIterator[Any]):
     async def delete(self, delete_many: Callable[[list[bytes]], Awaitable[Any]]) -> None:
         """Delete the keys instead of returning them, also those that only one owner lists.
 
+        The `effect` of an error is that of all deletes so far.
+
         Raises:
             Unavailable: keys may be left. Those that can be reached are deleted.
         """
+        effect = Effect.NONE
+
+        async def delete_page(keys: list[bytes]) -> None:
+            nonlocal effect
+            try:
+                await delete_many(keys)
+            except ClusterError as error:
+                effect = max(effect, _effect_of(error))
+                raise
+            if keys:
+                effect = Effect.PARTIAL
+
+        try:
+            await self._delete_pages(delete_page)
+        except ClusterError as error:
+            error.after(effect)
+            raise
+
+    async def _delete_pages(self, delete_many: Callable[[list[bytes]], Awaitable[None]]) -> None:
         failure = ""
         while self._cursor is not None:
             keys: list[bytes] = []
@@ -171,6 +193,13 @@ class KeyIterator(AsyncIterator[Any]):
                     break  # nothing could be deleted: each further page would only take its time
         if failure:
             raise Unavailable(f"keys may be left, clear again later: {failure}")
+
+
+def _effect_of(error: ClusterError) -> Effect:
+    """Return the effect of a failed batch; it has none if every key was refused."""
+    if isinstance(error, BatchError) and not error.results:
+        return Effect(max(each.effect for each in error.errors.values()))
+    return error.effect
 
 
 class InTurn:

@@ -322,9 +322,14 @@ async def _flush(
         if name != "flushdb":
             await services.ordered.flush_all(client.identity, own if name == FLUSH_OTHERS else None)
     except ClusterError as error:
-        what = "the command was executed in part, so that some keys may be deleted"
-        return Problem(f"ERR {what}; for others: {error}", Effect.PARTIAL)
+        return _deleted_in_part("keys", error)
     return OK
+
+
+def _deleted_in_part(things: str, error: ClusterError) -> Problem:
+    """The answer to a command that has failed while it deleted one page after the other."""
+    what = f"the command was executed in part, so that some {things} may be deleted"
+    return Problem(f"ERR {what}; for others: {error}", Effect.PARTIAL)
 
 
 # ---------------------------------------------------------------------- scripts
@@ -345,15 +350,22 @@ async def _script(services: Services, client: RespClient, arguments: Sequence[by
     if what == "exists" and rest:
         return [int(await services.scripts.find(name) is not None) for name in rest]
     if what == "flush":
-        if [each.upper() for each in rest] not in ([], [b"SYNC"], [b"ASYNC"]):
-            raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
-        if client.principal is not None and client.principal.may((Scope.WRITE,), (b"",)):
-            await services.keyspace.flush_scripts()
-        services.scripts.forget()
-        return OK
+        return await _flush_scripts(services, client, rest)
     if what == "kill" and not rest:
         return Problem("NOTBUSY No scripts in execution right now.")
     return wrong_subcommand("script", word, ("load", "exists", "kill"))
+
+
+async def _flush_scripts(services: Services, client: RespClient, words: Sequence[bytes]) -> Answer:
+    if [each.upper() for each in words] not in ([], [b"SYNC"], [b"ASYNC"]):
+        raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
+    if client.principal is not None and client.principal.may((Scope.WRITE,), (b"",)):
+        try:
+            await services.keyspace.flush_scripts()
+        except ClusterError as error:
+            return _deleted_in_part("scripts", error)
+    services.scripts.forget()
+    return OK
 
 
 # ---------------------------------------------------------------------- channels
