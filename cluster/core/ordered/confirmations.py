@@ -34,8 +34,6 @@ REQUIRED_RECORD_S: Final = 3600.0
 """The same if the record is required. A busy worker reads its next task only when it has room."""
 CHECK_EVERY_S: Final = 1.0
 
-_RECORD_WAITS_S: Final = {TaskRecords.UNLIKELY: 0.0, TaskRecords.REQUIRED: REQUIRED_RECORD_S}
-
 
 @attrs.define
 class _DeliveredPop:
@@ -79,7 +77,8 @@ class PopConfirmations:
     def delivered(self, ticket: int, tag: int, asked_at: float, expected: TaskRecords) -> None:
         """Note that the element of a pop is sent to its client."""
         now = self._flows.now
-        record_until = now + _RECORD_WAITS_S.get(expected, RECORD_S) if tag else now
+        record_s = REQUIRED_RECORD_S if expected is TaskRecords.REQUIRED else RECORD_S
+        record_until = now + record_s if tag else now
         pop = _DeliveredPop(tag, now, now + CONFIRM_S, record_until, expected)
         self._delivered[ticket] = self._open[ticket] = pop
         self._due_at = min(self._due_at, now + CONFIRM_S)
@@ -175,7 +174,7 @@ class PopConfirmations:
     def _is_wary(self, pop: _DeliveredPop) -> bool:
         until = max(self._flows.wary_until.values(), default=-inf)
         since = pop.delivered_at if pop.check else pop.due_at - CONFIRM_S
-        return since < until and pop.expected is not TaskRecords.UNLIKELY
+        return since < until
 
     def _is_safe(self, pop: _DeliveredPop) -> bool:
         return not self._is_wary(pop) and not (pop.check and self._unheard(pop.check))

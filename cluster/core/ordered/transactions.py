@@ -123,6 +123,7 @@ class TaskRecords(enum.IntEnum):
 
     UNKNOWN = 0
     UNLIKELY = 1
+    """Only leaders of 0.3.0 say so. It counts as `UNKNOWN`."""
     LIKELY = 2
     REQUIRED = 3
 

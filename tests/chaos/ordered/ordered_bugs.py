@@ -104,7 +104,7 @@ def records_are_not_checked():
 
 
 def workers_are_not_remembered():
-    return patch.object(expected_records, "_set_missing", lambda *_: None)
+    return patch.object(expected_records, "_set_state", lambda *_: None)
 
 
 def confirmations_are_ignored():

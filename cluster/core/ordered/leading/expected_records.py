@@ -1,8 +1,8 @@
 """Whether a task's worker is going to record it, as far as earlier tasks tell.
 
 A missing record looks the same whether the worker has dropped its task or uses `no_ack`. That is a
-setting of the worker, so the last tasks of a **worker** (the blocking pops of one connection from
-one queue) tell most. For a new worker, those of the list have to do.
+setting of the **worker** (the blocking pops of one connection from one queue), so its earlier tasks
+tell.
 """
 
 from typing import Final
@@ -11,63 +11,44 @@ from cluster.core.ordered.packing import packed_numbers, unpacked_numbers
 from cluster.core.ordered.rows import Rows
 from cluster.core.ordered.transactions import TaskRecords
 
-MISSING_MAX: Final = 10
-"""After so many tasks in a row without a record, a worker's earlier records count no more."""
-
-_RECORDED: Final = b"\0r"
-_UNRECORDED: Final = b"\0u"
+_RECORDED_LISTS: Final = b"\0r"
 _WORKERS: Final = b"\0w"
-_ROWS_MAX: Final = {_RECORDED: 1 << 16, _UNRECORDED: 4096, _WORKERS: 1024}
-"""Lists that share a row of the first kind all count as recorded, which is the safe side."""
+_ROWS_MAX: Final = {_RECORDED_LISTS: 1 << 16, _WORKERS: 1024}
+"""Lists that share a row all count as recorded, which is the safe side."""
 _WORKERS_IN_ROW: Final = 8
-"""A row has the hashes of its latest workers, each with the number of its missing records."""
+_RECORDS: Final = 0
+_NO_RECORD: Final = 10
+"""A row has the hashes of its latest workers, each with one of these states. 0.3.0 has also stored
+the numbers between them, which count as `_RECORDS`."""
 
 
-def note_pop(
-    rows: Rows, queue: int, worker: int, *, has_returned: bool, is_transient: bool
-) -> TaskRecords:
-    """Return what to expect for a task, given the hashes of its list and its worker (0: RPOP).
+def note_pop(rows: Rows, worker: int, *, has_returned: bool, is_transient: bool) -> TaskRecords:
+    """Return what to expect for a task, given the hash of its worker (0: RPOP).
 
-    A task that was put back is checked only for a worker that has recorded others, or `no_ack`
-    would get it again for as long as a node is away. Its record is not required, or a task that
-    ends each worker would return for ever.
+    A task that was put back needs no record, or one that ends each worker would return for ever.
     """
-    missing = _workers(rows, worker).get(worker)
-    if missing is not None and missing < MISSING_MAX:
-        _set_missing(rows, worker, missing + 1)
-        return TaskRecords.LIKELY if missing or has_returned else TaskRecords.REQUIRED
-    if _is_unrecorded(rows, queue):
-        return TaskRecords.UNLIKELY
-    is_first = bool(worker) and missing is None and not is_transient
-    if is_first:
-        _set_missing(rows, worker, MISSING_MAX)
-    is_likely = (is_first or is_recorded(rows, queue)) and not has_returned
-    return TaskRecords.LIKELY if is_likely else TaskRecords.UNKNOWN
+    state = _workers(rows, worker).get(worker)
+    is_recording = state is not None and state < _NO_RECORD
+    if is_recording and not has_returned:
+        return TaskRecords.REQUIRED
+    is_first = bool(worker) and state is None and not has_returned
+    if is_recording or (is_first and not is_transient):
+        _set_state(rows, worker, _NO_RECORD)
+        return TaskRecords.LIKELY
+    return TaskRecords.UNKNOWN
 
 
 def note_record(rows: Rows, queue: int, worker: int) -> None:
-    """Note that a task was recorded."""
+    """Note that a task was recorded, given the hashes of its list and its worker."""
     if worker:
-        _set_missing(rows, worker, 0)
+        _set_state(rows, worker, _RECORDS)
     if not is_recorded(rows, queue):
-        rows.put(_row_of(_RECORDED, queue), b"")
-    if _is_unrecorded(rows, queue):
-        rows.delete(_row_of(_UNRECORDED, queue))
-
-
-def note_no_record(rows: Rows, queue: int, *, has_returned: bool) -> None:
-    """Note that the pop of a task was confirmed without a record."""
-    if has_returned or not is_recorded(rows, queue):
-        rows.put(_row_of(_UNRECORDED, queue), queue.to_bytes(8))
+        rows.put(_row_of(_RECORDED_LISTS, queue), b"")
 
 
 def is_recorded(rows: Rows, queue: int) -> bool:
-    """Whether a task of this list has ever been recorded."""
-    return rows.get(_row_of(_RECORDED, queue)) is not None
-
-
-def _is_unrecorded(rows: Rows, queue: int) -> bool:
-    return rows.get(_row_of(_UNRECORDED, queue)) == queue.to_bytes(8)
+    """Whether a task of this list has ever been recorded. That tells which copy a record means."""
+    return rows.get(_row_of(_RECORDED_LISTS, queue)) is not None
 
 
 def _workers(rows: Rows, worker: int) -> dict[int, int]:
@@ -75,9 +56,9 @@ def _workers(rows: Rows, worker: int) -> dict[int, int]:
     return dict(zip(numbers[::2], numbers[1::2], strict=True))
 
 
-def _set_missing(rows: Rows, worker: int, missing: int) -> None:
+def _set_state(rows: Rows, worker: int, state: int) -> None:
     others = [x for each in _workers(rows, worker).items() if each[0] != worker for x in each]
-    numbers = [worker, missing, *others][: 2 * _WORKERS_IN_ROW]
+    numbers = [worker, state, *others][: 2 * _WORKERS_IN_ROW]
     rows.put(_row_of(_WORKERS, worker), packed_numbers(numbers))
 
 

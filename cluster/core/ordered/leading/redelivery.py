@@ -38,8 +38,7 @@ _TIMES: Final = b"\0t"
 _ELEMENTS: Final = b"\0e"
 """Each pop has a row below both prefixes, so that looking for late ones reads no elements."""
 _TASKS: Final = b"\0k"
-"""That of a task has a third, with a `_Task`. This row outlives a confirmation, so that `put_back`
-learns of tasks that were never recorded."""
+"""That of a task has a third, with a `_Task`. It outlives a confirmation, for late records."""
 _RETURNED: Final = b"/"
 """Begins the name of the rows of a task that was put back. Their command only looks for it."""
 
@@ -81,7 +80,7 @@ def note_task(
         _TASKS + _name_of((node, pop.ticket)), packed_numbers(_Task(tag, queue, worker=worker))
     )
     return expected_records.note_pop(
-        rows, queue, worker, has_returned=has_returned, is_transient=tasks.is_transient(push[-1])
+        rows, worker, has_returned=has_returned, is_transient=tasks.is_transient(push[-1])
     )
 
 
@@ -94,7 +93,7 @@ def note_record(rows: Rows, database: Database, tag: int) -> None:
     """Forget the pop of a task that was recorded, or remove the task if it was put back.
 
     An exchange may copy a task to several lists. A record does not tell which copy it means, so
-    their pops wait until there is one for each. Lists that are known to be recorded come first.
+    their pops wait until there is one for each. Lists that have had records come first.
     """
     copies = {name: task for name, task in _tasks(rows).items() if task.tag == tag}
     found = [name for name in copies if rows.get(_TIMES + name)]
@@ -131,13 +130,9 @@ def put_back(rows: Rows, database: Database, wall_ms: int) -> tuple[int, int]:
     """Undo late pops, the latest first. Returns how many, and when the next is late; 0: none."""
     times = [(int.from_bytes(time), key) for key, time in rows.scan(_TIMES, _TIMES + b"\xff")]
     late = sorted((each for each in times if each[0] <= wall_ms), reverse=True)[:PUT_BACK_MAX]
-    popped = _tasks(rows)
-    returned = {task.tag for name, task in popped.items() if name.startswith(_RETURNED)}
-    for name, task in popped.items():
+    for name in _tasks(rows):
         if not rows.get(_TIMES + name):
             rows.delete(_TASKS + name)
-            if not task.records:
-                expected_records.note_no_record(rows, task.queue, has_returned=task.tag in returned)
     count = sum(_undo(rows, database, key.removeprefix(_TIMES), wall_ms) for _, key in late)
     return count, min((each[0] for each in times if each not in late), default=0)
 

@@ -62,6 +62,23 @@ async def test_a_task_with_no_ack_does_not_return_for_ever(how, monkeypatch):
         assert times == 2
 
 
+@pytest.mark.parametrize(("pop", "back"), [("RPOP q", 0), ("BRPOP q 1", 1)])
+@virtual()
+async def test_moved_tasks_stay_moved_while_a_node_is_down(pop, back):
+    """The first task of a blocking pop may be that of a worker whose record has failed."""
+    async with ordered() as (cluster, connect):
+        script = await recording(connect)
+        tasks = [TASK.replace('"t"', f'"t{number}"') for number in range(12)]
+        await say(script, "LPUSH q " + " ".join(tasks))
+        cluster.kill("n3")
+        for task in tasks:
+            assert task in await say(script, pop)
+            await say(script, f"LPUSH slow {task}")
+        assert await say(script, pop) is None
+        await trio.sleep(10)
+        assert await returned(script) == back
+
+
 @virtual()
 async def test_an_acknowledged_task_stays_away_if_its_copy_has_no_ack():
     async with ordered() as (cluster, connect):

@@ -149,7 +149,7 @@ async def test_a_clean_restart_brings_back_no_task_of_a_program_that_records_non
 
 @pytest.mark.parametrize("was_recorded", [False, True])
 @virtual()
-async def test_the_last_task_tells_whether_a_worker_has_dropped_its_own(was_recorded):
+async def test_only_the_last_task_returns_if_its_worker_leaves_as_a_node_crashes(was_recorded):
     async with ordered() as (cluster, connect):
         worker, other = await taken(await connect("n1")), await connect("n2")
         await say(worker, "BRPOP q 6")
@@ -159,7 +159,7 @@ async def test_the_last_task_tells_whether_a_worker_has_dropped_its_own(was_reco
         await (await taken(worker)).close()
         await trio.sleep(0.1)
         cluster.kill("n3")
-        assert await returned(other) == was_recorded
+        assert await returned(other) == 1
 
 
 @pytest.mark.parametrize(("which", "count"), [("kombu", 2), ("all", 0), ("none", 0)])
