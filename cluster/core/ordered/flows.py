@@ -110,6 +110,7 @@ class OrderedCounts:
     transactions: int = 0
     unavailable: int = 0
     unknown: int = 0
+    overdue: int = 0
     commits: int = 0
     takeovers: int = 0
     relayed: int = 0

@@ -1,13 +1,13 @@
 """Brings the transactions of one node to the leader of a database, and takes over if there is none.
 
 The register names the leader. One batch is under way at a time, and what comes meanwhile leaves
-together in the next one. A batch is sent until a leader answers it, or its time is over.
+together in the next one. A batch is sent until a leader answers it, or no client waits for it.
 
 A node that does not reach the leader tries **relays**, which are other nodes, before it takes over.
 """
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from math import inf
 from typing import Final
 
@@ -98,6 +98,8 @@ class PendingTransaction:
         is_asleep: whether a pop waits to be woken.
         is_woken: whether it was woken since it was last sent.
         confirms: the ticket of the pop whose task it records; 0: none.
+        is_awaited: given the seconds since `queued_at`, returns whether a write that was sent
+            waits for its outcome beyond its deadline.
     """
 
     transaction: Transaction
@@ -112,6 +114,7 @@ class PendingTransaction:
     is_asleep: bool = False
     is_woken: bool = False
     confirms: int = 0
+    is_awaited: Callable[[float], bool] = lambda _: False
 
 
 class DatabaseSender:
@@ -152,7 +155,9 @@ class DatabaseSender:
         """Each part of an answer puts this off, since a repeat would send all of it again."""
         self._queue: Final = deque[PendingTransaction]()
         self._sent: Final = deque[PendingTransaction]()
-        """Those under way that are not given up. Both are in the order of their deadlines."""
+        """Those under way that have time left. Both are in the order of their deadlines."""
+        self._overdue: Final[list[PendingTransaction]] = []
+        """Those under way that are awaited beyond their deadlines."""
         self._pops: Final[dict[int, PendingTransaction]] = {}
         """By ticket, the oldest first."""
         self._left: list[int] = []
@@ -265,9 +270,33 @@ class DatabaseSender:
                 return deadline - early_s
             if waiting is self._queue:
                 self._flows.waited(first.chain, self._awaited, first.queued_at)
-            self._end(waiting.popleft(), TransactionOutcome(ending, [self._why.encode()]))
-            self._flows.nudge()
+            waiting.popleft()
+            if waiting is self._sent and self._is_awaited(first):
+                self._flows.counts.overdue += 1
+                self._overdue.append(first)
+            else:
+                self._fail(first, ending)
         return inf
+
+    def _fail(self, pending: PendingTransaction, ending: Ending) -> None:
+        self._end(pending, TransactionOutcome(ending, [self._why.encode()]))
+        self._flows.nudge()
+
+    def _is_awaited(self, pending: PendingTransaction) -> bool:
+        waited_s = self._flows.now - pending.queued_at
+        return pending.transaction.may_write and pending.is_awaited(waited_s)
+
+    def _end_abandoned(self) -> bool:
+        """End overdue transactions that are awaited no longer; returns whether there were any."""
+        abandoned = [each for each in self._overdue if not self._is_awaited(each)]
+        for pending in abandoned:
+            self._overdue.remove(pending)
+            self._fail(pending, Ending.UNKNOWN)
+        return bool(abandoned)
+
+    def _under_way(self) -> list[PendingTransaction]:
+        """The transactions of the present batch that are not given up."""
+        return [*self._overdue, *self._sent]
 
     def _renew(self) -> None:
         """Probe the leader, and test by a batch that it still leads. 0.2.0 answers no probes."""
@@ -323,7 +352,8 @@ class DatabaseSender:
         if isinstance(message, RecordsFailed):
             self.confirmations.doubt(message.tags)
         elif isinstance(message, CheckRecords):
-            tags = (tasks.recorded_by(each.transaction) for each in (*self._sent, *self._queue))
+            unanswered = *self._under_way(), *self._queue
+            tags = (tasks.recorded_by(each.transaction) for each in unanswered)
             self.confirmations.answer_check(node, message.number, [*filter(None, tags)])
         else:
             self.confirmations.on_checked(node, *message.numbers)
@@ -461,10 +491,14 @@ class DatabaseSender:
         self._sent.extend(sent)
         batch.traces = tuple([each.trace for each in sent if each.trace])
         self._chains, self._awaited = [x.chain for x in sent if x.chain], "the commit before"
-        answer = yield from self._exchange(batch, size_bytes / RESEND_BYTES_S)
+        answer = yield from self._exchange(batch, sent, size_bytes / RESEND_BYTES_S)
+        unanswered = dict.fromkeys(self._under_way())
+        self._sent.clear()
+        self._overdue.clear()
         if answer is None or len(answer.outcomes) != len(sent):
             self.confirmations.repeat(confirmed)
-            self._give_up(self._sent, Ending.UNKNOWN, inf)
+            for pending in unanswered:
+                self._fail(pending, Ending.UNKNOWN)
             self._must_send |= bool(sent)  # once the next batch is committed, this one cannot be
             self.check_soon()
             return
@@ -472,7 +506,8 @@ class DatabaseSender:
         if self._target is not None:
             self._avoided, self._check_at = None, inf
         self._number_above(answer.last)
-        self._take_outcomes(answer.outcomes[len(sent) - len(self._sent) :])
+        outcomes = zip(sent, answer.outcomes, strict=True)
+        self._take_outcomes({each: outcome for each, outcome in outcomes if each in unanswered})
         if self._pops or self.relays.get(self._target or ""):
             self._renew_at = min(self._renew_at, flows.now + RENEW_S)
 
@@ -495,7 +530,9 @@ class DatabaseSender:
             size_bytes += transaction.size_bytes
         return sent, size_bytes
 
-    def _exchange(self, batch: TransactionBatch, travel_s: float) -> Flow[BatchCommitted | None]:
+    def _exchange(
+        self, batch: TransactionBatch, sent: Sequence[PendingTransaction], travel_s: float
+    ) -> Flow[BatchCommitted | None]:
         flows, self._why = self._flows, "its commit took too long"
         until, self._travel_s = flows.now + flows.limits.give_up_s, travel_s
         self._works_until = max(self._works_until, flows.now + 2 * travel_s)
@@ -503,11 +540,13 @@ class DatabaseSender:
 
         def is_open() -> bool:
             if self._answer is not None or batch.transactions:
-                return self._answer is None and bool(self._sent)
+                return self._answer is None and bool(self._sent or self._overdue)
             is_needed = self._target or batch.confirmed or batch.renewed
             return bool(is_needed) and flows.now < max(until, self._works_until)
 
         while is_open():
+            if self._end_abandoned():
+                continue
             if (target := self._target) is None:
                 since = flows.now
                 yield from self._find_leader(may_renumber=False)
@@ -516,7 +555,7 @@ class DatabaseSender:
             elif self._is_silent() and target != flows.node:
                 self._replace(target, f"{target}, which led the database, does not answer")
             else:
-                flows.send(target, self._database, batch)
+                flows.send(target, self._database, self._still_wanted(batch, sent))
                 self._trace("attempt", "LeaderBatch", target)
                 if self._unanswered >= UNANSWERED_DIRECT:
                     self._probe(target, tries_relays=target != flows.node)
@@ -526,14 +565,26 @@ class DatabaseSender:
                     yield self._resend_at
         return self._answer
 
+    def _still_wanted(
+        self, batch: TransactionBatch, sent: Sequence[PendingTransaction]
+    ) -> TransactionBatch:
+        """Empty the transactions that were given up, or they could take effect minutes later.
+
+        The others keep their positions, by which a leader finds their stored answers.
+        """
+        if not self._overdue:
+            return batch
+        wanted = {*self._under_way()}
+        transactions = [each.transaction if each in wanted else Transaction([]) for each in sent]
+        return attrs.evolve(batch, transactions=transactions)
+
     def _trace(self, kind: str, name: str, node: NodeId) -> None:
         for chain in self._chains:
             self._flows.record(kind, name, chain, self._number, node, 0.0)
 
-    def _take_outcomes(self, outcomes: Sequence[TransactionOutcome]) -> None:
+    def _take_outcomes(self, outcomes: Mapping[PendingTransaction, TransactionOutcome]) -> None:
         later = list[PendingTransaction]()
-        for outcome in outcomes:
-            pending = self._sent.popleft()
+        for pending, outcome in outcomes.items():
             if outcome.ending is Ending.LATER:
                 pending.queued_at = self._flows.now
                 later.append(pending)

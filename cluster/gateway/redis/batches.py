@@ -41,6 +41,7 @@ from cluster.core.storage.record import BYTES, FLAGS_AT, HEADER_BYTES, STR
 from cluster.errors import ClusterError, Effect
 from cluster.gateway.redis.records.local_requests import LEFT_OUT, LocalCall
 from cluster.gateway.redis.records.store import RecordStore, problem_of
+from cluster.gateway.redis.transactions.repeats import is_repeated
 
 BATCH_WEIGHT_MAX: Final = REDIS_REQUEST_KEYS_MAX
 EXECUTED_WEIGHT: Final = 8
@@ -202,6 +203,12 @@ class CommandBatch:
 
     def __len__(self) -> int:
         return len(self._jobs)
+
+    @property
+    def may_have_written(self) -> bool:
+        """Whether `run` may have changed a key."""
+        steps = self._steps.values()
+        return any(not all(map(is_repeated, step.answers)) for step in steps if step.is_write)
 
     def refuse(self, problem: Problem) -> None:
         """Add a command that is answered without being executed."""

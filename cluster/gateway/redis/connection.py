@@ -57,6 +57,14 @@ from cluster.gateway.redis.transactions.commands import (
     TransactionCommands,
 )
 from cluster.gateway.redis.transactions.execution import Transactions
+from cluster.gateway.redis.transactions.repeats import (
+    AFTER_REFUSAL,
+    REPEATED_STARTS,
+    PipelineState,
+    RepeatGuard,
+    has_repeated,
+    without_repeat,
+)
 
 SENT_AT_BYTES: Final = 64 * 1024
 """Answers of this size are sent before the next commands are executed."""
@@ -123,8 +131,14 @@ class RespConnection:
         self._batch = self._new_batch()
         self._messages: list[Sequence[bytes]] = []
         """Those of a run of PUBLISH; they come before the commands of the batch."""
+        self._repeats: Final = RepeatGuard()
         self.ordered: Final = OrderedCommands(
-            services.ordered, self.call, stream.is_open, self._refusal
+            services.ordered,
+            self.call,
+            stream.is_open,
+            self._refusal,
+            self._repeats,
+            services.reports.serves_as_master,
         )
         self._transaction: Final = TransactionCommands(
             services, transactions, client, self.ordered, self._refusal, self._handle
@@ -177,9 +191,9 @@ class RespConnection:
             await self.take(requests)
         await self._flush(answers_follow=False)
         self.reader.begun = None
-        await self._send_out()
+        await self._send_out(is_answered=True)
         if not (self.parser.unfinished_bytes or (self._is_followed and self._stream.held_bytes)):
-            self.ordered.end_pipeline()
+            self._repeats.end_pipeline()
         has_failed = self.call.outcome in ("timeout", "unavailable")
         self._log.end(self.call)
         if has_failed and await self._services.reports.is_master_no_longer():
@@ -190,13 +204,18 @@ class RespConnection:
     ) -> None:
         """Send the answers to commands that `lone_commands` has begun."""
         self._log.add(self.call, commands)
-        self._out += await write()
+        self._repeats.note_commands(commands)
+        answers = await write()
+        if not all(each.startswith(REPEATED_STARTS) for each in answers):
+            self._repeats.note_write()
+        self._out += answers
         await self.answer()
 
     async def take(self, requests: Sequence[Sequence[bytes]]) -> None:
         """Begin commands. The last ones on keys wait for further ones, or for `answer`."""
         self._services.reports.commands += len(requests)
         self._log.add(self.call, requests)
+        self._repeats.note_commands(requests)
         self.ordered.moves_on()
         self._services.ordered.send()
         if self._client.has_password:
@@ -216,8 +235,8 @@ class RespConnection:
                 is_free = False
         if self._messages or len(self._batch) > BATCH_WEIGHT_MAX:  # refused commands weigh nothing
             await self._flush()
-        if self._out:
-            await self._send_out()
+        if self._out_bytes >= SENT_AT_BYTES or not has_repeated(self._out):
+            await self._send_out()  # else the code of an error depends on the commands to come
 
     async def _answer_checked(self, words: Sequence[bytes]) -> None:
         """Execute, note or refuse a command, after all checks."""
@@ -253,7 +272,7 @@ class RespConnection:
         if self.ordered.is_selected or (len(self._listener) and client.protocol == RESP2):
             return False
         try:
-            return client.identity.is_free
+            return client.identity.is_free and not self._repeats.is_refused
         except Unauthorized:
             return False
 
@@ -271,22 +290,38 @@ class RespConnection:
             return
         await self._flush(answers_follow=command.name not in SUBSCRIBING)
         own = self._own.get(command.name)
-        if kind_of(command.word) is SCRIPT:
-            await self._tell_made(await self._transaction.evaluate(command, words))
-        elif own is None:
-            await self._tell_made(await self._handle(command.name, words[1:], self._services))
+        if own is None:
+            await self._tell_made(await self._answer_alone(command, words))
         elif (answer := await own(words)) is not SAID:
             self._say(answer)
 
+    async def _answer_alone(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
+        """Execute a script, or a command without a key."""
+        if command.is_write and self._repeats.is_refused:
+            return AFTER_REFUSAL
+        if kind_of(command.word) is SCRIPT:
+            answer = await self._transaction.evaluate(command, words)
+        else:
+            answer = await self._handle(command.name, words[1:], self._services)
+        if command.is_write:
+            self._repeats.note_write(answer)
+        return answer
+
     async def _add(self, command: RedisCommand, words: Sequence[bytes]) -> None:
         """Add a command on keys to those that are executed together."""
+        if self._repeats.is_refused:
+            self._batch.refuse(AFTER_REFUSAL)
+            return
         prefix = prefix_of(self._client.database)
         if is_large(command, words):
             await self._flush()
             async with self._making() as keep:
                 room = AnswerRoom(self._queued_bytes_max, keep)
                 new_batch = partial(self._new_batch, room=room)
-                await self._tell(await run_large(new_batch, command, words, prefix))
+                answer = await run_large(new_batch, command, words, prefix)
+                if command.is_write:
+                    self._repeats.note_write(answer)
+                await self._tell(answer)
             return
         if not self._batch.add(command, words, prefix):
             await self._flush()
@@ -354,6 +389,8 @@ class RespConnection:
 
     async def _run(self, batch: CommandBatch) -> None:
         answers = await batch.run()
+        if batch.may_have_written:
+            self._repeats.note_write()
         if answers is not None:
             size_bytes = sum([bytes_in(answer) for answer in answers if answer is not OK])
             if size_bytes < LARGE_BYTES:
@@ -449,16 +486,30 @@ class RespConnection:
             if is_begun:
                 await self._send_out()
 
-    async def _send_out(self) -> None:
-        if self._out:
-            out = b"".join(self._out)
-            if _ERROR in out:
-                self.call.note_errors(self._out)
-            self._out, self._out_bytes = [], 0
-            self._is_followed = self.ordered.is_selected and self._stream.has_more()
-            await self.send(out)
-            if len(out) >= SENT_AT_BYTES:  # copying it has taken a while
-                await trio.lowlevel.checkpoint()
+    async def _send_out(self, *, is_answered: bool = False) -> None:
+        """Send the output. `is_answered`: it ends with the answer to the last command taken."""
+        if not self._out:
+            return
+        out = b"".join(self._out)
+        invites_repeat = False
+        if _ERROR in out:
+            self.call.note_errors(self._out)
+            invites_repeat = has_repeated(self._out)
+        must_look = invites_repeat or self._repeats.state is not PipelineState.UNWRITTEN
+        self._is_followed = must_look and self._stream.has_more()
+        if invites_repeat and not self._may_be_repeated(is_answered=is_answered):
+            out = b"".join(map(without_repeat, self._out))
+        self._out = []
+        self._out_bytes = 0
+        await self.send(out)
+        if len(out) >= SENT_AT_BYTES:  # copying it has taken a while
+            await trio.lowlevel.checkpoint()
+
+    def _may_be_repeated(self, *, is_answered: bool) -> bool:
+        if self._client.principal is None:  # its further commands are refused, too
+            return not self._repeats.has_written
+        is_followed = self._is_followed or bool(self.parser.unfinished_bytes)
+        return self._repeats.may_be_repeated(is_answered=is_answered, is_followed=is_followed)
 
     async def send(self, data: bytes) -> None:
         """Send answers or messages; waits only if the client is slow."""
@@ -556,12 +607,19 @@ class RespConnection:
 
     async def _exec(self, _: Sequence[bytes]) -> Answer:
         self.call.commands = self._transaction.queued
+        if self._repeats.is_refused:
+            self._transaction.reset()
+            return AFTER_REFUSAL
+        may_write = self._transaction.may_write
         if self.ordered.is_selected:
-            await self._tell_made(await self._transaction.execute_ordered())
-            return SAID
-        async with self._making() as keep:
-            room = AnswerRoom(self._queued_bytes_max, keep)
-            await self._tell(await self._transaction.execute(room))
+            answer = await self._transaction.execute_ordered()
+            await self._tell_made(answer)
+        else:
+            async with self._making() as keep:
+                answer = await self._transaction.execute(AnswerRoom(self._queued_bytes_max, keep))
+                await self._tell(answer)
+        if may_write:
+            self._repeats.note_write(answer)
         return SAID
 
     # ------------------------------------------------------------------ what is refused

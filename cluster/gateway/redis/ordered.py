@@ -5,10 +5,14 @@ writes their answers. Messages are published here, after the commit.
 
 Every transaction is an `OrderedCall`. `lone_commands` begins and answers the usual ones. If such a
 call has an unusual outcome, the connection executes its commands with that outcome (`begun`).
+
+An outage leaves the outcome of some writes unknown. An error would either end a worker, or make its
+client repeat the write unseen. So the usual writes of workers wait for their true answer.
 """
 
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from math import inf
 from typing import Any, Final, TypeAlias
 
@@ -44,16 +48,21 @@ from cluster.core.redis.answers import (
 )
 from cluster.core.redis.calls import discarded
 from cluster.core.redis.cell import CommandError
-from cluster.core.redis.table import REPLACE, SCRIPT, RedisCommand, kind_of
+from cluster.core.redis.table import SCRIPT, RedisCommand, kind_of
 from cluster.core.telemetry.calls import Step
 from cluster.core.values import KEY_BYTES_MAX
-from cluster.errors import ClusterError, Draining, Overloaded, Timeout, Unavailable
+from cluster.errors import ClusterError, Draining, Effect, Overloaded, Timeout, Unavailable
 from cluster.gateway.redis.batches import LARGE_BYTES
 from cluster.gateway.redis.command_log import RunningCall, add_steps
 from cluster.gateway.redis.keyspace import prefix_of
 from cluster.gateway.redis.publisher import Pairs, Publisher
 from cluster.gateway.redis.records.store import problem_of
 from cluster.gateway.redis.scripts import Scripts
+from cluster.gateway.redis.transactions.repeats import (
+    AFTER_REFUSAL,
+    RepeatGuard,
+    may_outlast_timeout,
+)
 from cluster.services.asking import ask
 from cluster.services.messages.ordered import (
     AbandonPop,
@@ -72,14 +81,14 @@ PIPELINE_BYTES_MAX: Final = 128 * 1024
 KOMBU_MARK: Final = b"\x06\x16"
 """Stands between the name of a queue and its priority in the keys that kombu waits for, by
 default. A leader of 0.2.0 does not recognize tasks, so it has to be told."""
+OUTCOME_WAIT_S: Final = 600.0
+"""The longest wait for the true answer to a write. Then its client gets an error."""
+FAILOVER_S: Final = 30.0
+"""The same for a client that may have come by sentinels. Then its connection is closed."""
 
 OTHER_DATABASE: Final = "ERR a transaction of an ordered database has all its keys in that one"
 FLUSH_OTHERS: Final = "flush others"
 """The name of the handler for the rest of FLUSHALL, once the client's own database is flushed."""
-SEND_AGAIN: Final = "LOADING "
-"""Begins the errors after which redis-py connects again. Other errors end workers."""
-_AFTER_FAILURE: Final = Problem(f"{SEND_AGAIN}an earlier command has failed: nothing was done")
-_REPEATABLE: Final = frozenset(b"del expire hdel hset sadd srem xack zadd zrem".split())
 _MESSAGES_LOST: Final = "ERR it was executed, but messages may be lost"
 _RESTARTED: Final = "the actor `ordered` has restarted: it may or may not have taken effect"
 _WHOLE_READS: Final = frozenset(
@@ -214,6 +223,8 @@ class OrderedCommands:
         running: has the client, with its database, protocol and identity.
         is_there: returns whether the client has not closed its connection.
         refusal: returns why the client may not execute a command; None if it may.
+        repeats: knows what its present pipeline has done.
+        has_sentinels: returns whether the client may have come by sentinels.
 
     Attributes:
         waiting: the commands that have arrived together, until `run_waiting`.
@@ -227,18 +238,22 @@ class OrderedCommands:
         running: RunningCall,
         is_there: Callable[[], bool],
         refusal: Callable[[RedisCommand, Words], Problem | None],
+        repeats: RepeatGuard,
+        has_sentinels: Callable[[], bool],
     ) -> None:
         self._access: Final = access
         self._running: Final = running
         self._client: Final = running.client
         self._refusal: Final = refusal
         self._is_there: Final = is_there
+        self._repeats: Final = repeats
+        self._has_sentinels: Final = has_sentinels
         self.waiting: list[Words] = []
         self.begun: OrderedCall | None = None
         self._was_allowed = True
         """Whether the client still had the right to its pop at the last look."""
-        self._has_written = self._is_sent_again = False
-        """Whether earlier commands of the present pipeline have written, or got `SEND_AGAIN`."""
+        self._takes_tasks = False
+        """Whether a blocking pop of the client has taken an element that could be put back."""
         self._waiting_bytes = 0
         self.watched: dict[bytes, bytes] = {}
         self._watched_in = self._ticket = 0
@@ -261,10 +276,6 @@ class OrderedCommands:
             self._access.confirmed.append(self._popped)
             self._popped = None
 
-    def end_pipeline(self) -> None:
-        """Note that all commands that have arrived are answered."""
-        self._has_written = self._is_sent_again = False
-
     def close(self) -> None:
         """Note that the connection has ended."""
         if (popped := self._popped) is not None:
@@ -284,7 +295,24 @@ class OrderedCommands:
             transaction.ticket = self._next_ticket()
             transaction.redelivers_tasks = access.redeliver != "none"
             self.moves_on(pops=True)
-        return RunTransaction(client.database, transaction, is_there=self._is_there)
+        request = RunTransaction(client.database, transaction, is_there=self._is_there)
+        request.is_awaited = partial(self._awaits, transaction)
+        return request
+
+    def _awaits(self, transaction: Transaction, waited_s: float) -> bool:
+        """Whether the client goes on waiting for the true answer to a write that is overdue."""
+        limit_s = FAILOVER_S if self._has_sentinels() else OUTCOME_WAIT_S
+        return waited_s < limit_s and self._is_patient(transaction) and self._is_there()
+
+    def _is_patient(self, transaction: Transaction) -> bool:
+        if self._repeats.has_written or not may_outlast_timeout(transaction):
+            return False
+        return not any(map(self._is_pop_of_kombu, transaction.commands))
+
+    def _is_pop_of_kombu(self, words: Words) -> bool:
+        """Whether a command is the pop of a worker, which has no timeout and so must not wait."""
+        is_brpop = words[0].lower() == b"brpop"
+        return is_brpop and (self._takes_tasks or any(KOMBU_MARK in word for word in words))
 
     def _next_ticket(self) -> int:
         if self._ticket % TICKETS_OF_A_CONNECTION in (0, TICKETS_OF_A_CONNECTION - 1):
@@ -296,13 +324,15 @@ class OrderedCommands:
     async def _run(
         self, make: Callable[..., RunTransaction], *arguments: Any, **more: Any
     ) -> TransactionOutcome:
-        """Make a request, unless it is `begun`, and wait for its outcome. Raises `CommandError`.
+        """Make a request, unless it is `begun`, and wait for its outcome.
 
-        At a node that stops, end the connection without an answer, so that the client moves.
+        Raises:
+            CommandError: it has failed.
+            trio.ClosedResourceError: the client has left, or should move to another node.
         """
         access, call, self.begun = self._access, self.begun, None
-        if self._is_sent_again:
-            raise CommandError(_AFTER_FAILURE)
+        if self._repeats.is_refused:
+            raise CommandError(AFTER_REFUSAL)
         if call is None:
             try:
                 call, is_done = access.begin(make(*arguments, **more)), trio.Event()
@@ -314,19 +344,29 @@ class OrderedCommands:
         add_steps(*self._note(call))
         outcome, transaction = call.outcome, call.request.transaction
         if isinstance(outcome, TransactionOutcome):
-            self._has_written |= bool(outcome.answers) and transaction.may_write
+            if outcome.ending in _SUCCEEDED and outcome.answers and transaction.may_write:
+                self._repeats.note_write()
             return outcome
         assert outcome is not None, "the call is done"
         if tag := recorded_by(transaction):  # it may not have reached the database
             access.node.actor("ordered").tell_control(RecordFailed(call.request.database, tag))
-        if isinstance(outcome, Draining):
+        if isinstance(outcome, Draining) and not self._repeats.has_written:
             await access.port_closed.wait()
             raise trio.ClosedResourceError from outcome
-        problem = problem_of(outcome)
-        if not self._has_written and _may_be_repeated(transaction, outcome):
-            problem, self._is_sent_again = Problem(SEND_AGAIN + problem.partition(" ")[2]), True
-        self._has_written |= isinstance(outcome, Timeout)
-        raise CommandError(problem)
+        raise CommandError(self._failure_of(transaction, outcome))
+
+    def _failure_of(self, transaction: Transaction, error: ClusterError) -> Problem:
+        """Return the answer to a transaction that has failed; raises as `_run`."""
+        problem = problem_of(error)
+        if error.effect is Effect.NONE or not transaction.may_write:
+            is_outage = isinstance(error, Unavailable | Overloaded | Timeout)
+            return self._repeats.refuse(problem) if is_outage else problem
+        waited_s = self._access.node.environment.now() - (self._running.started or 0.0)
+        must_move = self._has_sentinels() and waited_s >= FAILOVER_S
+        if self._is_patient(transaction) and (must_move or not self._is_there()):
+            raise trio.ClosedResourceError from error
+        self._repeats.note_write()
+        return problem
 
     def _note(self, call: OrderedCall) -> list[list[Step]]:
         """Take note of a finished call; returns its steps."""
@@ -334,6 +374,7 @@ class OrderedCommands:
         if isinstance(call.outcome, TransactionOutcome) and call.outcome.ending is Ending.HELD:
             self._popped = ConfirmPop(request.database, pop.ticket)
             self._may_record_here = pop.kind is TransactionKind.PIPELINE
+            self._takes_tasks |= pop.kind is TransactionKind.POP
         self._running.blocked_s += request.blocked_s
         waited = call.steps[0][0], "wait", "blocked", "", 0, request.blocked_s
         return [[waited], call.steps] if request.blocked_s else [call.steps]
@@ -385,7 +426,8 @@ class OrderedCommands:
                 return None
         request = self._request(inner, TransactionKind.PIPELINE)
         own = request.transaction
-        slot = request.database, own.protocol, own.key_prefixes, own.ticket, command.is_write
+        failure = command.is_write, command.is_write and may_outlast_timeout(own)  # they fail alike
+        slot = request.database, own.protocol, own.key_prefixes, own.ticket, failure
         return self._access.begin(request, slot)
 
     def end_lone(self, call: OrderedCall, *, is_followed: bool) -> list[bytes]:
@@ -412,11 +454,14 @@ class OrderedCommands:
 
     async def publish(self, messages: Pairs) -> list[Answer]:
         """Answer a run of PUBLISH, in any database. Like a write, it must not be repeated."""
-        if self._is_sent_again:
-            return [_AFTER_FAILURE] * len(messages)
-        self._has_written = True
+        if self._repeats.is_refused:
+            return [AFTER_REFUSAL] * len(messages)
         counts = await self._access.publisher.publish_all(messages)
-        return [problem_of(each) if isinstance(each, ClusterError) else each for each in counts]
+        answers: list[Answer] = [
+            problem_of(x) if isinstance(x, ClusterError) else x for x in counts
+        ]
+        self._repeats.note_write(answers[0])  # no message follows one that has failed
+        return answers
 
     async def run_waiting(self) -> list[bytes]:
         """Execute the first commands that wait; returns their answers, which may be none yet."""
@@ -447,7 +492,12 @@ class OrderedCommands:
         return request
 
     async def pop(self, command: RedisCommand, words: Words) -> bytes:
-        """Execute a blocking command; returns its answer, or nothing if the client has left."""
+        """Execute a blocking command; returns its answer, or nothing if the connection ends.
+
+        That of kombu ends if the outcome is unknown: its worker connects again, and a task that
+        the pop has taken is put back.
+        """
+        may_hang_up = not self._repeats.has_written
         before_s = self._running.blocked_s
         try:
             words = await self._from_last_entries(words) if command.name == "xread" else words
@@ -460,6 +510,10 @@ class OrderedCommands:
                 if self._refusal(command, words):
                     break
         except CommandError as error:
+            is_unknown = error.problem.effect is Effect.UNKNOWN
+            if is_unknown and may_hang_up and self._is_pop_of_kombu(words):
+                self._client.is_leaving = True
+                return b""
             return encoded(error.problem)
         self._client.is_leaving |= outcome.ending is Ending.BLOCKED
         return b"".join(outcome.answers)
@@ -564,23 +618,8 @@ def _joined(requests: Sequence[RunTransaction]) -> RunTransaction:
     first, commands = requests[0], [each.transaction.commands[0] for each in requests]
     pipeline = attrs.evolve(first.transaction, commands=commands)
     return RunTransaction(
-        first.database, pipeline, inf, lambda: all(x.is_there() for x in requests)
-    )
-
-
-def _may_be_repeated(transaction: Transaction, error: ClusterError) -> bool:
-    """Whether nothing was done, or it is a pop, or a second execution would store the same.
-
-    A write that goes with a read would not: redis-py runs the function around a WATCH again, which
-    then sees its own write, and a second LRANGE before a DEL finds nothing.
-    """
-    if not isinstance(error, Timeout):
-        return isinstance(error, Unavailable | Overloaded)
-    if transaction.kind is TransactionKind.POP or not transaction.may_write:
-        return True
-    return not transaction.watched and all(
-        kind_of(command.word, words, 3) is REPLACE
-        or (command.word in _REPEATABLE and b"incr" not in map(bytes.lower, words[2:6]))
-        for words in transaction.commands
-        if (command := command_of(words))
+        first.database,
+        pipeline,
+        is_there=lambda: all(each.is_there() for each in requests),
+        is_awaited=lambda waited_s: any(each.is_awaited(waited_s) for each in requests),
     )

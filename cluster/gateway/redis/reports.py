@@ -163,6 +163,10 @@ class Reports:
         is_up = status["ready"] and 2 * status["partitions_without_quorum"] <= status["partitions"]
         return status if is_up else None
 
+    def serves_as_master(self) -> bool:
+        """Whether clients of sentinels may be connected here."""
+        return self._was_master
+
     async def is_master_no_longer(self) -> bool:
         """Whether clients of sentinels may be connected here, and would be sent elsewhere now."""
         return self._was_master and not await self._status_if_up(self._node_id)

@@ -325,6 +325,7 @@ class OrderedActor(Behaviour[Any]):
         self._open += 1
         pending = PendingTransaction(run.transaction, end, is_there, self._flows.now + run.blocks_s)
         pending.chain, pending.trace = run.chain, run.trace
+        pending.is_awaited = run.is_awaited
         self._core.sender(run.database).submit(pending)
 
     def _confirmations(self, database: int) -> PopConfirmations:

@@ -16,6 +16,10 @@ _ROWS: Final[Mapping[str, CounterRow]] = {
     ),
     "unavailable": (*_FAILED, "outcome", "unavailable"),
     "unknown": (*_FAILED, "outcome", "unknown"),
+    "overdue": (
+        "ordered_overdue",
+        "Writes of this node's clients that have waited beyond their deadline for a true answer.",
+    ),
     "commits": ("ordered_commits", "Commits of this node as the leader of ordered databases."),
     "takeovers": ("ordered_takeovers", "Times that this node has become such a leader."),
     "relayed": ("ordered_relayed", "Messages that it has relayed between a leader and a node."),

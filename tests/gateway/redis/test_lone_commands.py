@@ -265,7 +265,8 @@ async def test_of_several_writes_only_those_that_never_began_are_sent_again(monk
         (link,), before = await opened(connect, 1), await requests_at(cluster)
         answers = await link.ask([["SET", key, "v"] for key in "abca"], 9)
         texts = [getattr(answer, "text", answer).partition(" (chain")[0] for answer in answers]
-        assert texts == ["OK", "ERR perhaps", "CLUSTERDOWN no client", "OK"]
+        failed = "ERR this command has failed, but others of its pipeline may be done: CLUSTERDOWN"
+        assert texts == ["OK", "ERR perhaps", f"{failed} no client", "OK"]
         assert await requests_at(cluster) - before == 1
 
 

@@ -41,6 +41,7 @@ from cluster.gateway.redis.transactions.plan import (
     Scripted,
     TransactionPlan,
 )
+from cluster.gateway.redis.transactions.repeats import is_repeated
 from cluster.gateway.redis.transactions.watches import Watch
 
 WATCHED_BYTES: Final = 4 * 1024
@@ -53,9 +54,6 @@ UNQUEUED: Final = frozenset(("discard", "exec", "multi", "quit", "reset", "watch
 SUBSCRIBING: Final = frozenset(("psubscribe", "punsubscribe", "subscribe", "unsubscribe"))
 _AT_ONCE: Final = frozenset(("script", "select"))
 """Commands that are executed while the plan is made, since those behind them depend on them."""
-
-_RETRIED: Final = ("CLUSTERDOWN", "TRYAGAIN")
-"""Errors after which programs send a whole transaction again."""
 
 _Queue: TypeAlias = list[tuple[RedisCommand, Sequence[bytes]]]
 
@@ -129,6 +127,11 @@ class TransactionCommands:
     def queued(self) -> list[Sequence[bytes]]:
         """The first commands since MULTI."""
         return [words for _, words in self._queued.commands[:HANDLED_AT_ONCE]]
+
+    @property
+    def may_write(self) -> bool:
+        """Whether a command since MULTI may change a key or publish a message."""
+        return any(each.is_write or each.name == "publish" for each, _ in self._queued.commands)
 
     def refuse(self, name: str, problem: Problem) -> Problem:
         """Take note of a command that was refused; returns its answer."""
@@ -359,7 +362,7 @@ class TransactionCommands:
 
 def _after_execution(answer: Answer) -> Answer:
     """The answer to one command, as it stands among those of an executed transaction."""
-    if isinstance(answer, Problem) and answer.code in _RETRIED:
+    if isinstance(answer, Problem) and is_repeated(answer):
         return answer.after("ERR the transaction was executed, but not this command: ")
     return answer
 

@@ -49,7 +49,7 @@ def words(lines):
 
 
 @virtual()
-async def test_clients_are_told_to_repeat_only_what_cannot_add_up(monkeypatch):
+async def test_clients_are_told_to_repeat_only_what_was_not_done(monkeypatch):
     monkeypatch.setattr(port, "PIPELINE_COMMANDS_MAX", 1)
     unknown, down = Timeout("perhaps"), Unavailable("down")
     async with redis_cluster(1) as cluster:
@@ -60,12 +60,12 @@ async def test_clients_are_told_to_repeat_only_what_cannot_add_up(monkeypatch):
             ("RPUSH q a", [unknown], "ERR"),
             ("SET k a NX", [unknown], "ERR"),
             ("ZADD z INCR 1 a", [unknown], "ERR"),
-            ("BLMOVE q p LEFT RIGHT 1", [unknown], "LOADING"),
-            ("MULTI; ZREM z a; HDEL h a; EXEC", [unknown], "LOADING"),
-            ("MULTI; SETEX k 9 a; PUBLISH k a; EXEC", [unknown], "LOADING"),
+            ("BLMOVE q p LEFT RIGHT 1", [unknown], "ERR"),
+            ("MULTI; ZREM z a; HDEL h a; EXEC", [unknown], "ERR"),
+            ("MULTI; SETEX k 9 a; PUBLISH k a; EXEC", [unknown], "ERR"),
             ("MULTI; SET k a; INCR n; EXEC", [unknown], "ERR"),
-            ("INCR n; INCR n", [None, down], "CLUSTERDOWN"),
-            ("INCR n; INCR n", [unknown, down], "CLUSTERDOWN"),
+            ("INCR n; INCR n", [None, down], "ERR"),
+            ("INCR n; INCR n", [unknown, down], "ERR"),
             ("INCR n; INCR n", [down], "LOADING"),
         ):
             with failing(*errors):
@@ -166,6 +166,9 @@ async def test_without_a_majority_a_pop_fails_before_the_subscription_of_its_wor
         await say(listener, "LLEN q", "SUBSCRIBE news")
         cluster.kill("n2")
         cluster.kill("n3")
+        with trio.fail_after(5), pytest.raises(ConnectionLost, match="closed"):
+            await worker.ask([["BRPOP", "q", "q\x06\x163", 1]], 60)
+        worker = await connect("n1")
         for line in ("HDEL unacked a", "BRPOP q 1"):
             assert (await say(worker, line)).text.startswith("LOADING")
         assert await say(listener, "PING") == ["pong", ""]

@@ -83,7 +83,8 @@ async def test_a_command_is_one_chain_with_the_time_that_its_caller_saw(database
 @pytest.mark.parametrize("database", [0, 16])
 @pytest.mark.slow
 @virtual()
-async def test_a_failed_command_has_a_chain_which_its_error_names(database):
+async def test_a_failed_command_has_a_chain_which_its_error_names(database, monkeypatch):
+    monkeypatch.setattr("cluster.gateway.redis.ordered.OUTCOME_WAIT_S", 10.0)
     async with ordered() as (cluster, connect):
         link = await connect("n1", database)
         await say(link, "LPUSH l a")

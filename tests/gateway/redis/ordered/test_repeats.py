@@ -25,7 +25,13 @@ async def selected(cluster):
         ("WATCH n; MULTI; SET n 1; EXEC", [None, DOWN], "LOADING"),
         ("MULTI; LRANGE q 0 -1; DEL q; EXEC", [UNKNOWN], "ERR"),
         ("MULTI; LLEN q; LLEN p; EXEC", [UNKNOWN], "LOADING"),
-        ("PUBLISH news a; INCR n", [DOWN], "CLUSTERDOWN"),
+        ("PUBLISH news a; INCR n", [DOWN], "ERR"),
+        ("MULTI; PUBLISH news a; EXEC; INCR n", [None, DOWN], "ERR"),
+        ("SELECT 0; INCR n; SELECT 16; INCR n", [DOWN], "ERR"),
+        ("SELECT 0; FLUSHDB; SELECT 16; INCR n", [DOWN], "ERR"),
+        ("INCR n; SELECT 0; INCR n", [DOWN], "LOADING"),
+        ("INCR n; SELECT 0; MULTI; INCR n; EXEC", [DOWN], "LOADING"),
+        ("INCR n; FLUSHALL", [DOWN], "LOADING"),
         ("INCR n; PUBLISH news a", [DOWN], "LOADING"),
     ],
 )
@@ -48,7 +54,7 @@ async def test_a_pipeline_that_arrives_in_parts_is_not_repeated_after_a_write(cu
             await trio.sleep(0.001)
             await client.stream.send_all(data[cut:])
             assert await client.receive() == 1
-            assert (await client.receive()).code == "CLUSTERDOWN"
+            assert (await client.receive()).code == "ERR"
             assert (await client("INCR n")).startswith("-LOADING")
 
 

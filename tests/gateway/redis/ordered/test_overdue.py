@@ -1,0 +1,112 @@
+"""The usual writes of workers wait out an outage, and then get their true answers."""
+
+from contextlib import asynccontextmanager
+from unittest.mock import patch
+
+import pytest
+import trio
+
+from actors.testing import virtual
+from cluster.errors import ConnectionLost
+from cluster.gateway.redis import ordered as port
+from tests.gateway.redis.ordered.kit import counted, ordered
+from tests.gateway.redis.ordered.test_tasks import TASK, returned, taken
+from tests.gateway.redis.ports import say
+from tests.gateway.redis.talk import services_of
+
+pytestmark = pytest.mark.slow
+
+
+@asynccontextmanager
+async def followers(count=1):
+    """Yield a cluster, a client of its leader n1, and clients of n2."""
+    async with ordered() as (cluster, connect):
+        own = await connect("n1")
+        await say(own, "RPUSH jobs a b c", "ZADD due 1 job")
+        links = [await connect("n2") for _ in range(count)]
+        await say(links[0], "LLEN jobs")
+        yield cluster, own, *links
+
+
+def cut_off(cluster, *, is_executed):
+    """Let n2 lose all answers, or all its requests."""
+    ends = ["n1", "n3"], "n2"
+    return cluster.network.faults.cut(*(ends if is_executed else reversed(ends)))
+
+
+@pytest.mark.parametrize("is_executed", [True, False])
+@pytest.mark.parametrize(
+    ("lines", "answer", "left"),
+    [
+        ("SADD seen new", 1, 3),
+        ("MULTI; ZREM due job; HSET h a 1; EXEC", [1, 1], 3),
+        ("BLPOP jobs 1", ["jobs", "a"], 2),
+    ],
+)
+@virtual()
+async def test_a_write_gets_its_true_answer(lines, answer, left, is_executed):
+    async with followers() as (cluster, own, link):
+        commands = [line.split() for line in lines.split("; ")]
+        cut = cut_off(cluster, is_executed=is_executed)
+        await link.send(*commands)
+        await trio.sleep(15)
+        cut.stop()
+        with trio.fail_after(60):
+            assert [await link.receive() for _ in commands][-1] == answer
+        assert await say(own, "LLEN jobs") == left
+        assert counted(cluster, "overdue_total") == 1
+
+
+@virtual()
+async def test_writes_that_were_given_up_do_not_come_late_with_one_that_waits():
+    async with followers(3) as (cluster, own, counter, leaver, waiter):
+        cut = cut_off(cluster, is_executed=False)
+        with patch.object(port.OrderedAccess, "send"):  # so that they share a batch
+            await counter.send(["INCR", "n"])
+            await leaver.send(["MULTI"], ["SET", "k", "late"], ["EXEC"])
+            await waiter.send(["SADD", "seen", "new"])
+            await trio.sleep(0.1)
+        services_of(cluster, "n2").ordered.send()
+        with trio.fail_after(5):
+            assert (await counter.receive()).text.startswith("ERR ")
+        await trio.sleep(1)
+        await leaver.close()
+        await trio.sleep(30)
+        cut.stop()
+        with trio.fail_after(60):
+            assert await waiter.receive() == 1
+        assert await say(own, "MGET n k") == [None, None]
+        assert counted(cluster, "overdue_total") == 2
+
+
+@virtual()
+async def test_the_wait_ends_with_an_error_that_no_client_repeats(monkeypatch):
+    monkeypatch.setattr(port, "OUTCOME_WAIT_S", 10.0)
+    async with followers() as (cluster, _, link):
+        cut_off(cluster, is_executed=True)
+        text = (await say(link, "SADD seen new")).text
+        assert text.startswith("ERR ")
+        assert "may or may not" in text
+
+
+@virtual()
+async def test_a_client_of_sentinels_is_sent_away_from_a_node_that_stays_cut_off():
+    async with followers() as (cluster, _, link):
+        await say(link, "SENTINEL get-master-addr-by-name mymaster")
+        cut_off(cluster, is_executed=True)
+        began = trio.current_time()
+        with pytest.raises(ConnectionLost):
+            await say(link, "SADD seen new")
+        assert port.FAILOVER_S <= trio.current_time() - began < port.FAILOVER_S + 5
+
+
+@virtual()
+async def test_a_worker_of_kombu_is_sent_away_at_once_and_its_task_returns():
+    async with followers() as (cluster, own, worker):
+        await taken(worker, "BRPOP first 1", "first")
+        await say(own, f"LPUSH q {TASK}")
+        cut_off(cluster, is_executed=True)
+        with trio.fail_after(5), pytest.raises(ConnectionLost):
+            await say(worker, "BRPOP q 1")
+        assert await say(own, "LLEN q") == 0
+        assert await returned(own) == 1
