@@ -31,6 +31,8 @@ LEAVE_S: Final = 0.1
 PUT_BACK_S: Final = 10.0
 SERVING_S: Final = 4.0
 """A pop is undone after the first time, unless its node confirms it or serves for the second."""
+HUNG_UP: Final = "the node has closed it"
+"""The error of a command whose node has ended the connection in place of an answer."""
 
 Span = tuple[float, float]
 NEVER: Final = (math.inf, math.inf)
@@ -58,7 +60,7 @@ def not_put_back(
     """Return a violation for each emptied queue that lacks elements which have to come back.
 
     A pop with an unknown outcome explains no missing element if it may be undone, and its node has
-    answered with an error, or has crashed before it could confirm it. The same holds for a pop
+    sent an error, hung up, or crashed before it could confirm it. The same holds for a pop
     whose client has dropped its task, since it could not record it, unless that is in `recorded`.
     The record may have failed at any node, or a worker that records may have died before it.
     Only after a task without a record do nodes take a worker for one with `no_ack`.
@@ -70,6 +72,7 @@ def not_put_back(
             n == last.node and 0 <= at - pop.invoke_s < SERVING_S for at, n in crashes
         )
         is_refused = last.error.startswith(("ERR ", "CLUSTERDOWN ", "LOADING ", "EXECABORT "))
+        is_refused |= pop.error == HUNG_UP
         is_known = last.node == pop.node or _follows_records(pop, pops)
         return pop.is_dropped or (pop.confirmed_s > 0 and is_known and (has_crashed or is_refused))
 

@@ -117,13 +117,15 @@ class OrderedClient:
         records, popped, self._popped = self._begin(pipeline), self._popped, None
         commands = [each.commands for each in pipeline]
         try:
-            answers = iter(
-                await self.link.ask([c for some in commands for c in some], self.timeout_s + wait_s)
-            )
+            sent = [command for some in commands for command in some]
+            received = await self.link.ask(sent, self.timeout_s + wait_s)
+            if reason := self.link.reason_to_repeat(received):
+                raise self._error_of(reason, sent)
         except ClusterError as error:
             for record in records:
                 self._fail(record, error)
         else:
+            answers = iter(received)
             for sending, record, own in zip(pipeline, records, commands, strict=True):
                 self._end(sending, record, list(islice(answers, len(own))))
         if popped and popped.is_ok and records[0].is_ok:

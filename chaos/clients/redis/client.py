@@ -6,7 +6,7 @@ message, too. A subscriber that hears it proves the write, so the write counts a
 
 The history gets what docs/redis.md lets a program conclude from an answer. Nil and some errors say
 that nothing was written: these are `failed`. Those that leave it open are `unknown`. Any other
-answer is a violation.
+answer is a violation. An error for which real clients repeat a pipeline fails all its commands.
 """
 
 import hashlib
@@ -47,8 +47,10 @@ RUSH_S: Final = 0.006
 """Most calls wait for the next rush, and begin within this time: races need them to overlap."""
 THINK_S: Final = (0.0, 0.0, 0.0, 0.0, 0.02, 0.1, 0.6)
 """Times between WATCH and EXEC."""
-NOTHING_DONE: Final = ("CLUSTERDOWN", "TRYAGAIN", "OOM", "EXECABORT", "NOSCRIPT")
+NOTHING_DONE: Final = ("CLUSTERDOWN", "LOADING", "TRYAGAIN", "OOM", "EXECABORT", "NOSCRIPT")
 """The first words of errors after which nothing was written."""
+ONLY_THIS_FAILED: Final = "ERR this command has failed, but others of its pipeline may be done: "
+"""Stands before such an error if clients must not repeat the pipeline."""
 UNSURE: Final = ("may or may not", "in time", "is unknown", "gave no answer", "was executed")
 """Words in the other errors that faults may cause."""
 
@@ -355,7 +357,10 @@ class RedisClient(RecordingClient):
         return self._unless_error(answer)
 
     async def _ask(self, commands: Sequence[Command]) -> list[Any]:
-        return await self._link.ask(commands, self._timeout_s)
+        answers = await self._link.ask(commands, self._timeout_s)
+        if reason := self._link.reason_to_repeat(answers):
+            raise self._error_of(reason)
+        return answers
 
     async def _transaction(
         self, commands: Sequence[Command], *proven: RecordedCall, **answer: Any
@@ -441,9 +446,9 @@ def error_of(answer: ErrorReply) -> ClusterError | None:
     """Return an error that says whether the command may have run; None if no fault causes it."""
     if answer.text.startswith(NOTHING_DONE) or answer.text.endswith("nothing was written"):
         return Unavailable(answer.text)
-    if answer.text.startswith("LOADING ") and ": nothing was done" in answer.text:
+    if answer.text.startswith(ONLY_THIS_FAILED):
         return Unavailable(answer.text)
-    if answer.text.startswith(("ERR ", "LOADING ")) and any(x in answer.text for x in UNSURE):
+    if answer.text.startswith("ERR ") and any(x in answer.text for x in UNSURE):
         return Timeout(answer.text)
     return None
 

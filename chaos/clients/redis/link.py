@@ -7,11 +7,13 @@ of its own, so that a fault of the product's encoder cannot hide itself.
 import random
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
+from itertools import accumulate
 from typing import Any, Final, TypeAlias
 
 import attrs
 import trio
 
+from chaos.checkers.ordered.queues import HUNG_UP
 from chaos.clients.redis.stream import FRAME_BYTES_MAX, RESP_PORT, MemoryPort, MemoryStream
 from cluster.core.messages.operations import chain_of
 from cluster.errors import ConnectionLost, Unavailable
@@ -21,6 +23,10 @@ DIAL_S: Final = 0.3
 """How long a node has to accept a connection."""
 AGAIN_S: Final = 0.05
 """The pause after a node has not."""
+REPEATED_ANYWHERE: Final = ("LOADING ", "NOAUTH ", "WRONGPASS ")
+"""redis-py sends a pipeline again if any answer begins so."""
+REPEATED_IF_FIRST: Final = ("LOADING ", "CLUSTERDOWN ", "TRYAGAIN ")
+"""go-redis does if its first answer begins so."""
 
 Command: TypeAlias = Sequence[str | int]
 
@@ -57,6 +63,8 @@ class RedisLink:
         self._buffer = b""
         self.count = self.chain = 0
         self.node = ""
+        self._is_divided = False
+        """Whether the last pipeline was cut exactly between two commands."""
 
     def second(self) -> "RedisLink":
         """Return a further link of the same host, which the caller has to close."""
@@ -102,7 +110,21 @@ class RedisLink:
         """Send commands; raises as `ask`."""
         async with self._using() as stream:
             self.chain += len(commands)
-            await stream.send_all(b"".join(map(_encoded, commands)))
+            encoded = [*map(_encoded, commands)]
+            await stream.send_all(b"".join(encoded))
+            ends = {*accumulate(map(len, encoded[:-1]))}
+            self._is_divided = not ends.isdisjoint(accumulate(stream.frame_sizes))
+
+    def reason_to_repeat(self, answers: Sequence[Any]) -> ErrorReply | None:
+        """Return the error for which real clients would send all of the last pipeline again.
+
+        None also if it was cut exactly between two commands: no server can tell it from two.
+        """
+        for at, answer in enumerate(() if self._is_divided else answers):
+            starts = REPEATED_ANYWHERE if at else REPEATED_ANYWHERE + REPEATED_IF_FIRST
+            if isinstance(answer, ErrorReply) and answer.text.startswith(starts):
+                return answer
+        return None
 
     async def receive(self) -> Any:
         """Wait for an answer or message; raises as `ask`. A cancellation loses no bytes."""
@@ -113,7 +135,7 @@ class RedisLink:
                 except _Incomplete:
                     data = await stream.receive_some(FRAME_BYTES_MAX)
                     if not data:
-                        raise trio.BrokenResourceError("the node has closed it") from None
+                        raise trio.BrokenResourceError(HUNG_UP) from None
                     self._buffer += data
                 else:
                     self._buffer = self._buffer[end:]

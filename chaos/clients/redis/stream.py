@@ -44,6 +44,8 @@ class MemoryStream:
         self._receiving = trio.CancelScope()
         self._is_closed = False
         self._is_at_end = False
+        self.frame_sizes: list[int] = []
+        """Into which the last `send_all` has cut its data."""
 
     def send_now(self, data: bytes) -> bool:
         """Accept nothing, so that the caller waits in `send_all`, or send a few bytes at once."""
@@ -55,10 +57,12 @@ class MemoryStream:
 
     async def send_all(self, data: bytes) -> None:
         """Send everything, in one or several frames."""
+        self.frame_sizes = []
         while data:
             size = min(len(data), FRAME_BYTES_MAX)
             if self._rng.random() < CUT_RATE:
                 size = self._rng.randint(1, size)
+            self.frame_sizes.append(size)
             await self._send(data[:size])
             data = data[size:]
 

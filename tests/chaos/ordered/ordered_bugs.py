@@ -18,6 +18,9 @@ from cluster.core.ordered.leading.waiters import Waiters
 from cluster.core.ordered.rows import Rows
 from cluster.core.ordered.snapshots import Snapshot
 from cluster.core.ordered.storing import DatabaseStore
+from cluster.gateway.redis.ordered import OrderedCommands
+from cluster.gateway.redis.records.store import problem_of
+from cluster.gateway.redis.transactions.repeats import RepeatGuard
 from cluster.services.ordered import actor
 from tests.chaos.planted import disk_bugs
 
@@ -93,6 +96,18 @@ def clients_never_leave():
 def stores_leave_out_a_member():
     store = combinations._store
     return patch.object(combinations, "_store", lambda *given: store(*given[:3], given[3][1:]))
+
+
+def loading_hides_a_write():
+    """A write whose outcome is unknown gets LOADING."""
+    return patch.object(
+        OrderedCommands, "_failure_of", lambda self, _, why: self._repeats.refuse(problem_of(why))
+    )
+
+
+def loading_follows_a_write():
+    """A command gets LOADING although an earlier one of its pipeline has written."""
+    return patch.object(RepeatGuard, "note_write", lambda *_: None)
 
 
 def nothing_is_put_back():

@@ -77,6 +77,16 @@ async def lost_answers(world):
         lossy.stop()
 
 
+async def deaf_nodes(world):
+    """One node after the other hears nothing for longer than a deadline. Clients are patient."""
+    async with world.transactions(**LOAD | {"timeout_s": 20.0}):
+        for node in world.nodes:
+            await world.sleep(2)
+            deaf = world.cut("n*", node)
+            await world.sleep(8)
+            deaf.stop()
+
+
 async def failing_commits(world):
     """Pages are written and removed, but commits take long or fail."""
     async with world.transactions(**LOAD):
@@ -134,6 +144,7 @@ def play(faults, seed):
         (bugs.transactions_are_not_undone, rival_leaders, SERIALIZABLE),
         (bugs.nobody_sweeps, failing_commits, PAGES_REMOVED),
         (bugs.batches_run_twice, lost_answers, SERIALIZABLE),
+        (bugs.loading_hides_a_write, deaf_nodes, SERIALIZABLE),
         (bugs.watch_sees_no_change, lost_answers, SERIALIZABLE),
         (bugs.pages_are_removed_before_the_commit, failing_commits, DURABILITY),
         (bugs.answers_wait_for_no_disk, power_cut, SERIALIZABLE),
@@ -159,6 +170,7 @@ def test_the_checkers_find(bug, faults, violated, seeds):
     [
         rivals_that_read,
         lost_answers,
+        deaf_nodes,
         failing_commits,
         power_cut,
         full_memory,

@@ -11,6 +11,7 @@ from cluster.gateway.redis.transactions import commands, execution, watches
 from cluster.gateway.redis.transactions.commands import TransactionCommands
 from cluster.gateway.redis.transactions.execution import Execution
 from cluster.gateway.redis.transactions.plan import Keyless
+from cluster.gateway.redis.transactions.repeats import RepeatGuard
 
 
 def watch_guards_no_write():
@@ -58,6 +59,11 @@ def messages_go_first():
         return await run(self, plan, watched, room)
 
     return patch.object(TransactionCommands, "_run", early)
+
+
+def pipelines_are_repeated_after_a_write():
+    """Each key of a pipeline fails by itself with CLUSTERDOWN, whatever the others have done."""
+    return patch.object(RepeatGuard, "may_be_repeated", lambda *_, **__: True)
 
 
 def subscribers_stay():

@@ -27,6 +27,11 @@ COMMON = {redis_bugs.messages_go_first, redis_bugs.subscribers_stay}
         (redis_bugs.watch_misses_a_value_that_is_gone, ("redis",), WATCH),
         (redis_bugs.messages_go_first, ("redis",), CHANNELS),
         (redis_bugs.subscribers_stay, ("partition", "redis"), CHANNELS),
+        (
+            redis_bugs.pipelines_are_repeated_after_a_write,
+            ("partition", "redis"),
+            FAILED_NEVER_HAPPENS,
+        ),
         (redis_bugs.scripts_write_on_any_value, ("delay", "redis"), LINEARIZABLE),
         (redis_bugs.own_copy_forgets_writes, ("delay", "redis"), SESSION_GUARANTEES),
     ],

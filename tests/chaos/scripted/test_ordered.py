@@ -2,6 +2,7 @@
 
 from contextlib import asynccontextmanager
 from functools import partial
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -10,6 +11,7 @@ from chaos.checkers.ordered.queues import PUT_BACK_S
 from chaos.clients.ordered.at_rest import push, read_everything, run_alone
 from chaos.clients.ordered.client import Sending
 from chaos.clients.ordered.keys import TASKS, OrderedKeys
+from chaos.clients.redis import stream
 from chaos.history.violation import DURABILITY, LIVENESS, PAGES_REMOVED, QUEUES, SERIALIZABLE
 from chaos.world import ordered
 from tests.chaos.kit.playing import NO_IDLING
@@ -86,6 +88,18 @@ async def test_the_answer_to_a_batch_is_lost(world):
         lost = lose(world, "OrderedPart", "n1", "n2")
         async with under_way(append, other, for_s=0.1):
             lost.stop()
+        await read_everything(one)
+
+
+@shows_in_order(
+    {bugs.loading_hides_a_write: SERIALIZABLE, bugs.loading_follows_a_write: SERIALIZABLE}
+)
+async def test_a_node_hears_nothing_of_the_first_write_of_a_pipeline(world):
+    async with clients(world) as (one, other):
+        appends = [other.keys.append("text-1", other.new_element()) for _ in range(2)]
+        await append(other)
+        with during(world.cut(("n1", "n3"), "n2")), patch.object(stream, "CUT_RATE", 0.0):
+            await other.send(*(Sending([each]) for each in appends))
         await read_everything(one)
 
 
@@ -181,6 +195,7 @@ async def test_a_record_fails_at_a_node_that_nobody_hears_and_its_worker_goes_on
         pop = await one.pop(TASKS, 1)
         lost = [lose(world, each, "n2") for each in ("OrderedPart", "RegisterPrepare")]
         with during(*lost):
+            await append(other)  # n2 loses its leader, so it refuses the record
             await other.acknowledge(pop)
         assert not pop.receipt.is_ok
         await one.link.close()

@@ -6,7 +6,15 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from chaos.clients.redis.client import PLAIN, SCRIPT, THINK_S, TRANSACTION, WATCH, RedisClient
+from chaos.clients.redis.client import (
+    PIPELINE,
+    PLAIN,
+    SCRIPT,
+    THINK_S,
+    TRANSACTION,
+    WATCH,
+    RedisClient,
+)
 from chaos.clients.redis.subscriber import Subscriber
 from chaos.history import violation
 from tests.chaos.planted import redis_bugs as bugs
@@ -99,6 +107,21 @@ async def test_a_watched_key_is_written_and_deleted(world):
     ):
         await other.set("key", "brief")
         await other.delete("key")
+
+
+@shows(
+    {bugs.pipelines_are_repeated_after_a_write: violation.FAILED_NEVER_HAPPENS}, nodes=5, **REDIS
+)
+async def test_some_keys_of_a_pipeline_lack_a_majority(world):
+    keys = [f"key{number}" for number in range(12)]
+    async with redis_at(world, "n1", PIPELINE) as client:
+        await world.crash("n4")
+        await world.crash("n5")
+        await world.sleep(1)
+        for at in range(len(keys)):  # each key is the first once
+            items = {key: client.new_value() for key in keys[at:] + keys[:at]}
+            await attempt(client.set_many, items)
+            await attempt(client.get_many, keys[at + 1 :] + keys[: at + 1])
 
 
 @shows({bugs.subscribers_stay: violation.CHANNELS}, **REDIS)
