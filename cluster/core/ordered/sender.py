@@ -98,8 +98,8 @@ class PendingTransaction:
         is_asleep: whether a pop waits to be woken.
         is_woken: whether it was woken since it was last sent.
         confirms: the ticket of the pop whose task it records; 0: none.
-        is_awaited: given the seconds since `queued_at`, returns whether a write that was sent
-            waits for its outcome beyond its deadline.
+        patience_s: how long a write that was sent waits for its outcome; 0: until its deadline.
+        is_connected: returns whether any of its clients could still take that outcome.
     """
 
     transaction: Transaction
@@ -114,7 +114,8 @@ class PendingTransaction:
     is_asleep: bool = False
     is_woken: bool = False
     confirms: int = 0
-    is_awaited: Callable[[float], bool] = lambda _: False
+    patience_s: float = 0.0
+    is_connected: Callable[[], bool] = lambda: True
 
 
 class DatabaseSender:
@@ -283,8 +284,8 @@ class DatabaseSender:
         self._flows.nudge()
 
     def _is_awaited(self, pending: PendingTransaction) -> bool:
-        waited_s = self._flows.now - pending.queued_at
-        return pending.transaction.may_write and pending.is_awaited(waited_s)
+        has_time = self._flows.now < pending.queued_at + pending.patience_s
+        return has_time and pending.transaction.may_write and pending.is_connected()
 
     def _end_abandoned(self) -> bool:
         """End overdue transactions that are awaited no longer; returns whether there were any."""

@@ -40,8 +40,8 @@ from cluster.core.replication.admission import TTL_MS_MAX
 from cluster.core.storage.record import BYTES, FLAGS_AT, HEADER_BYTES, STR
 from cluster.errors import ClusterError, Effect
 from cluster.gateway.redis.records.local_requests import LEFT_OUT, LocalCall
+from cluster.gateway.redis.records.repeats import is_repeated
 from cluster.gateway.redis.records.store import RecordStore, problem_of
-from cluster.gateway.redis.transactions.repeats import is_repeated
 
 BATCH_WEIGHT_MAX: Final = REDIS_REQUEST_KEYS_MAX
 EXECUTED_WEIGHT: Final = 8

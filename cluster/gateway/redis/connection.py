@@ -49,6 +49,14 @@ from cluster.gateway.redis.ordered import OrderedCommands
 from cluster.gateway.redis.parsing import Parsed, RequestParser, TooLarge, bytes_max, exceeds
 from cluster.gateway.redis.pipelines import PipelineStream
 from cluster.gateway.redis.publisher import NO_MAJORITY
+from cluster.gateway.redis.records.repeats import (
+    AFTER_REFUSAL,
+    REPEATED_STARTS,
+    PipelineState,
+    RepeatGuard,
+    has_repeated,
+    without_repeat,
+)
 from cluster.gateway.redis.records.store import problem_of
 from cluster.gateway.redis.transactions.commands import (
     HANDLED_AT_ONCE,
@@ -57,14 +65,6 @@ from cluster.gateway.redis.transactions.commands import (
     TransactionCommands,
 )
 from cluster.gateway.redis.transactions.execution import Transactions
-from cluster.gateway.redis.transactions.repeats import (
-    AFTER_REFUSAL,
-    REPEATED_STARTS,
-    PipelineState,
-    RepeatGuard,
-    has_repeated,
-    without_repeat,
-)
 
 SENT_AT_BYTES: Final = 64 * 1024
 """Answers of this size are sent before the next commands are executed."""

@@ -12,7 +12,6 @@ client repeat the write unseen. So the usual writes of workers wait for their tr
 
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
-from functools import partial
 from math import inf
 from typing import Any, Final, TypeAlias
 
@@ -56,13 +55,13 @@ from cluster.gateway.redis.batches import LARGE_BYTES
 from cluster.gateway.redis.command_log import RunningCall, add_steps
 from cluster.gateway.redis.keyspace import prefix_of
 from cluster.gateway.redis.publisher import Pairs, Publisher
-from cluster.gateway.redis.records.store import problem_of
-from cluster.gateway.redis.scripts import Scripts
-from cluster.gateway.redis.transactions.repeats import (
+from cluster.gateway.redis.records.repeats import (
     AFTER_REFUSAL,
     RepeatGuard,
     may_outlast_timeout,
 )
+from cluster.gateway.redis.records.store import problem_of
+from cluster.gateway.redis.scripts import Scripts
 from cluster.services.asking import ask
 from cluster.services.messages.ordered import (
     AbandonPop,
@@ -296,15 +295,13 @@ class OrderedCommands:
             transaction.redelivers_tasks = access.redeliver != "none"
             self.moves_on(pops=True)
         request = RunTransaction(client.database, transaction, is_there=self._is_there)
-        request.is_awaited = partial(self._awaits, transaction)
+        if self._is_patient(transaction):
+            request.patience_s = FAILOVER_S if self._has_sentinels() else OUTCOME_WAIT_S
+            request.is_connected = self._is_there
         return request
 
-    def _awaits(self, transaction: Transaction, waited_s: float) -> bool:
-        """Whether the client goes on waiting for the true answer to a write that is overdue."""
-        limit_s = FAILOVER_S if self._has_sentinels() else OUTCOME_WAIT_S
-        return waited_s < limit_s and self._is_patient(transaction) and self._is_there()
-
     def _is_patient(self, transaction: Transaction) -> bool:
+        """Whether a write waits for its true answer beyond its deadline."""
         if self._repeats.has_written or not may_outlast_timeout(transaction):
             return False
         return not any(map(self._is_pop_of_kombu, transaction.commands))
@@ -353,17 +350,17 @@ class OrderedCommands:
         if isinstance(outcome, Draining) and not self._repeats.has_written:
             await access.port_closed.wait()
             raise trio.ClosedResourceError from outcome
-        raise CommandError(self._failure_of(transaction, outcome))
+        raise CommandError(self._failure_of(call.request, outcome))
 
-    def _failure_of(self, transaction: Transaction, error: ClusterError) -> Problem:
+    def _failure_of(self, request: RunTransaction, error: ClusterError) -> Problem:
         """Return the answer to a transaction that has failed; raises as `_run`."""
         problem = problem_of(error)
-        if error.effect is Effect.NONE or not transaction.may_write:
+        if error.effect is Effect.NONE or not request.transaction.may_write:
             is_outage = isinstance(error, Unavailable | Overloaded | Timeout)
             return self._repeats.refuse(problem) if is_outage else problem
         waited_s = self._access.node.environment.now() - (self._running.started or 0.0)
         must_move = self._has_sentinels() and waited_s >= FAILOVER_S
-        if self._is_patient(transaction) and (must_move or not self._is_there()):
+        if request.patience_s and (must_move or not self._is_there()):
             raise trio.ClosedResourceError from error
         self._repeats.note_write()
         return problem
@@ -426,7 +423,7 @@ class OrderedCommands:
                 return None
         request = self._request(inner, TransactionKind.PIPELINE)
         own = request.transaction
-        failure = command.is_write, command.is_write and may_outlast_timeout(own)  # they fail alike
+        failure = command.is_write, request.patience_s  # commands that share a slot fail alike
         slot = request.database, own.protocol, own.key_prefixes, own.ticket, failure
         return self._access.begin(request, slot)
 
@@ -621,5 +618,6 @@ def _joined(requests: Sequence[RunTransaction]) -> RunTransaction:
         first.database,
         pipeline,
         is_there=lambda: all(each.is_there() for each in requests),
-        is_awaited=lambda waited_s: any(each.is_awaited(waited_s) for each in requests),
+        patience_s=first.patience_s,
+        is_connected=lambda: any(each.is_connected() for each in requests),
     )

@@ -29,7 +29,7 @@ class RunTransaction(Request[TransactionOutcome]):
         trace: the context of its span; empty: it has none.
         blocked_s: at its end, how long a pop has waited for an element.
         ending: how it has ended, for traces.
-        is_awaited: see `PendingTransaction`.
+        patience_s: see `PendingTransaction`, also for `is_connected`.
     """
 
     database: int
@@ -40,7 +40,8 @@ class RunTransaction(Request[TransactionOutcome]):
     trace: bytes = b""
     blocked_s: float = 0.0
     ending: str = "refused"
-    is_awaited: Callable[[float], bool] = lambda _: False
+    patience_s: float = 0.0
+    is_connected: Callable[[], bool] = lambda: True
 
 
 @attrs.frozen

@@ -325,7 +325,8 @@ class OrderedActor(Behaviour[Any]):
         self._open += 1
         pending = PendingTransaction(run.transaction, end, is_there, self._flows.now + run.blocks_s)
         pending.chain, pending.trace = run.chain, run.trace
-        pending.is_awaited = run.is_awaited
+        pending.patience_s = run.patience_s
+        pending.is_connected = lambda: reply.open and run.is_connected()
         self._core.sender(run.database).submit(pending)
 
     def _confirmations(self, database: int) -> PopConfirmations:

@@ -19,8 +19,8 @@ from cluster.core.ordered.rows import Rows
 from cluster.core.ordered.snapshots import Snapshot
 from cluster.core.ordered.storing import DatabaseStore
 from cluster.gateway.redis.ordered import OrderedCommands
+from cluster.gateway.redis.records.repeats import RepeatGuard
 from cluster.gateway.redis.records.store import problem_of
-from cluster.gateway.redis.transactions.repeats import RepeatGuard
 from cluster.services.ordered import actor
 from tests.chaos.planted import disk_bugs
 

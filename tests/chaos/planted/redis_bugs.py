@@ -7,11 +7,11 @@ from cluster.core.redis import calls
 from cluster.gateway.control.channels import Channels
 from cluster.gateway.redis import batches
 from cluster.gateway.redis.records.own_copy import LocalReads
+from cluster.gateway.redis.records.repeats import RepeatGuard
 from cluster.gateway.redis.transactions import commands, execution, watches
 from cluster.gateway.redis.transactions.commands import TransactionCommands
 from cluster.gateway.redis.transactions.execution import Execution
 from cluster.gateway.redis.transactions.plan import Keyless
-from cluster.gateway.redis.transactions.repeats import RepeatGuard
 
 
 def watch_guards_no_write():

@@ -1,1 +1,4 @@
-"""How commands reach the records of their keys. `store` is the way in; it uses the others."""
+"""How commands reach the records of their keys, and which errors they get if they do not.
+
+`store` is the way in. `repeats` decides which errors may make a client send its commands again.
+"""

@@ -22,6 +22,7 @@ from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.keyspace import Keyspace, ScanResult, prefix_of
 from cluster.gateway.redis.ordered import OTHER_DATABASE, OrderedCommands
 from cluster.gateway.redis.parsing import WORD_BYTES, exceeds
+from cluster.gateway.redis.records.repeats import is_repeated
 from cluster.gateway.redis.records.store import problem_of
 from cluster.gateway.redis.scripts import Script, not_one_key
 from cluster.gateway.redis.transactions.execution import (
@@ -41,7 +42,6 @@ from cluster.gateway.redis.transactions.plan import (
     Scripted,
     TransactionPlan,
 )
-from cluster.gateway.redis.transactions.repeats import is_repeated
 from cluster.gateway.redis.transactions.watches import Watch
 
 WATCHED_BYTES: Final = 4 * 1024
