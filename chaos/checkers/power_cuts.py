@@ -167,6 +167,7 @@ def _unknown(one: Operation) -> Operation:
         value=None if is_answer else one.value,
         stamp="",
         found=None,
+        existed=None,
         applied=None,
     )
 

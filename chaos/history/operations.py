@@ -85,9 +85,12 @@ class Operation:
         applied: whether the condition of a successful add, replace or delete was met, so that it
             wrote; None: it has no condition, or that is unknown.
         amount: what an incr adds.
-        ttl_s: time to live in seconds that the operation gives; None: no expiry.
+        ttl_s: time to live in seconds that the operation gives; None: no expiry. An incr gives it
+            only to an absent key.
+        keep_ttl: whether a set or replace keeps the expiry of the value that it finds.
         stamp: the version as text, if one was answered. Texts order as versions do.
         found: whether a successful touch or expire found the key; None: unknown.
+        existed: whether a successful delete without a condition removed a value; None: unknown.
         error: class name and message of the exception.
         chain: chain id in the trace; 0: unknown.
         batch: number of the batch call that it was part of; 0: it was a single call.
@@ -112,8 +115,10 @@ class Operation:
     applied: bool | None = None
     amount: int = 0
     ttl_s: float | None = None
+    keep_ttl: bool = False
     stamp: str = ""
     found: bool | None = None
+    existed: bool | None = None
     error: str = ""
     chain: int = 0
     batch: int = 0
@@ -171,6 +176,7 @@ class History:
         expected_stamp: str = "",
         amount: int = 0,
         ttl_s: float | None = None,
+        keep_ttl: bool = False,
         batch: int = 0,
         final: bool = False,
         near_s: float = 0.0,
@@ -205,6 +211,7 @@ class History:
             "expected_stamp": expected_stamp,
             "amount": amount,
             "ttl_s": ttl_s,
+            "keep_ttl": keep_ttl,
             "batch": batch,
             "final": final,
             "near_s": near_s,
@@ -222,6 +229,7 @@ class History:
         value: str | None = None,
         stamp: str = "",
         found: bool | None = None,
+        existed: bool | None = None,
         applied: bool | None = None,
         error: str = "",
         chain: int = 0,
@@ -252,6 +260,7 @@ class History:
             outcome=outcome,
             stamp=stamp,
             found=found,
+            existed=existed,
             applied=applied,
             error=error,
             chain=chain,

@@ -177,10 +177,14 @@ def _name(operation: Operation) -> str:
         asked = f" by {operation.amount}"
     if operation.expected is not None:
         asked += f" for {_short(operation.expected)}"
+    if operation.ttl_s is not None:
+        asked += f" ttl {operation.ttl_s:g}"
+    if operation.keep_ttl:
+        asked += " keep ttl"
     if operation.action in (Action.GET, Action.INCR) and operation.outcome is OperationOutcome.OK:
         answer = " = " + ("absent" if operation.value is None else _short(operation.value))
-    elif operation.found is not None:
-        answer = " = found" if operation.found else " = absent"
+    elif operation.found is not None or operation.existed is not None:
+        answer = " = found" if operation.found or operation.existed else " = absent"
     elif operation.applied is False:
         answer = " = not met"
     level = "" if operation.level == "QUORUM" else f" {operation.level}"

@@ -2,19 +2,19 @@
 
 Wing and Gong's search, "Testing and verifying concurrent objects" (1993), with the memory of states
 that Lowe added ("Testing for linearizability", 2017). A state consists of the steps that have taken
-effect and the value that the key holds. The next step may be any that was invoked before the first
-completion among the remaining certain steps, and that may find this value.
+effect, and the value of the key with its expiry. The next step may be any that was invoked before
+the first completion among the remaining certain steps, and that may find this value.
 
 Five rules keep the search short.
 
-* A certain step that writes nothing comes as soon as it may find the current value: that never
-  rules out an order.
+* A certain step that changes nothing comes as soon as it may find the current value: that never
+  rules out an order. The exception is the first step that began after the value has expired.
 * Most values occur only once. Such a value may be replaced only when no other certain step still
   needs it: with compare-and-set, this leaves one way to continue.
 * Of interchangeable writes, only the most urgent one is tried. Deletes are interchangeable, and so
   are sets whose readers can all follow at once. So a burst of writers does not try every subset.
-* A step that is not certain may come at any time after its invocation (some have an end), or never.
-  It is tried only if one of the next steps needs the value that it leaves (see `uncertain`).
+* A step that is not certain may come at any time after its invocation, or never. It is tried only
+  right before a certain step that needs it, or passes on a part of it (see `uncertain`).
 * A state is remembered as the first remaining certain step plus the few later ones that have taken
   effect, so its size does not grow with the history. If a state led to no order, neither does one
   that differs only in that more uncertain steps are used up.
@@ -22,21 +22,21 @@ Five rules keep the search short.
 
 import enum
 import math
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import accumulate
 from typing import Final
 
-from chaos.checkers.linearizable.steps import Need, SearchStep
-from chaos.checkers.linearizable.uncertain import Span, Uncertain
-from chaos.history.counter_values import origin_of, recurs
+from chaos.checkers.linearizable.held import ABSENT, Held
+from chaos.checkers.linearizable.steps import Expiry, Need, SearchStep
+from chaos.checkers.linearizable.uncertain import Uncertain
+from chaos.history.counter_values import recurs
 
 BUDGET: Final = 200_000
 """Default number of states that a search visits before it gives up."""
 
-_State = tuple[int, int, int, str | None]
+_State = tuple[int, int, int, Held]
 """Index of the first remaining certain step; bits of the later certain steps that have taken
-effect; bits of the uncertain steps that have; the value that the key holds."""
+effect; bits of the uncertain steps that have; what the key holds."""
 
 
 class SearchVerdict(enum.Enum):
@@ -47,15 +47,18 @@ class SearchVerdict(enum.Enum):
     UNDECIDED = "undecided"
 
 
+class _OutOfBudget(Exception):
+    """The search has visited as many states as it may."""
+
+
 class _Search:
-    def __init__(self, steps: Sequence[SearchStep]) -> None:
+    def __init__(self, steps: Sequence[SearchStep], budget: int) -> None:
+        self._budget = budget
+        self._is_mortal = any(step.is_mortal for step in steps)
         self._certain = [step for step in steps if step.is_certain]
         self._others = Uncertain(steps)
         self._needing: dict[str, list[int]] = {}
         """Indexes of certain steps, by the value that they need."""
-        writes_s = (step.invoke_s if step.writes else -math.inf for step in self._certain)
-        self._last_write_s = list(accumulate(writes_s, max))
-        """For each certain step, the latest invocation of a write up to it."""
         for index, step in enumerate(self._certain):
             if step.need is Need.IS and step.needed is not None:
                 self._needing.setdefault(step.needed, []).append(index)
@@ -71,7 +74,8 @@ class _Search:
     def _interchangeable_from_s(self, steps: Sequence[SearchStep]) -> dict[int, float]:
         """Return, by the index of a certain write, when it and all its readers have been invoked.
 
-        Writes with a condition are left out, and so are values that matter to more than reads.
+        Writes that name a value as their condition are left out, and so are values that expire or
+        matter to more than reads.
         """
         special = {x.needed for x in steps if x.writes or x.need is Need.NOT or not x.is_certain}
         writers = Counter(step.leaves for step in steps if step.writes)
@@ -79,74 +83,79 @@ class _Search:
 
         def is_plain(step: SearchStep) -> bool:
             if (value := step.leaves) is None:
-                return True
-            is_special = has_sums or value in special or origin_of(value) in step.ends
+                return step.needed is None
+            if step.need is not Need.ANY or step.is_mortal or step.expiry is Expiry.KEEPS:
+                return False
+            is_special = has_sums or value in special
             return writers[value] == 1 and not (is_special or recurs(value))
 
         return {
             index: max(one.invoke_s for one in self._with_readers(step))
             for index, step in enumerate(self._certain)
-            if step.writes and step.need is Need.ANY and is_plain(step)
+            if step.writes and is_plain(step)
         }
 
-    def run(self, budget: int) -> SearchVerdict:
-        visited: dict[tuple[int, int, str | None], list[int]] = {}
+    def run(self) -> SearchVerdict:
+        visited: dict[tuple[int, int, Held], list[int]] = {}
         """The uncertain steps that were used up, by the other parts of a state."""
-        stack = [iter([self._settled((0, 0, 0, None))])]
+        stack = [iter([self._settled((0, 0, 0, ABSENT))])]
         while stack:
             state = next(stack[-1], None)
             if state is None:
                 stack.pop()
                 continue
-            first, done, others_done, value = state
+            first, done, others_done, held = state
             if first >= len(self._certain):
                 return SearchVerdict.FOUND
-            known = visited.setdefault((first, done, value), [])
-            if any(fewer & others_done == fewer for fewer in known):
-                continue
-            if budget <= 0:
-                return SearchVerdict.UNDECIDED
-            budget -= 1
-            known.append(others_done)
-            stack.append(self._next(state))
+            if self._is_new(visited.setdefault((first, done, held), []), others_done):
+                stack.append(self._next(state))
         return SearchVerdict.NONE
 
+    def _is_new(self, known: list[int], used: int) -> bool:
+        """Count and remember a state, unless it is known with fewer uncertain steps used up."""
+        if any(fewer & used == fewer for fewer in known):
+            return False
+        if self._budget <= 0:
+            raise _OutOfBudget
+        self._budget -= 1
+        known.append(used)
+        return True
+
     def _next(self, state: _State) -> Iterator[_State]:
-        """Yield the states after one more write; certain writes first."""
-        first, done, others_done, value = state
+        """Yield the states after one more certain step; first those without uncertain steps."""
+        first, done, _, _ = state
         window, least_s = self._window(first, done)
-        waiting = self._waiting(state)
-        if waiting:
-            if len(waiting) > 1 or waiting[0] not in window:
-                return  # one of them can never find it again
-            window = waiting
-        writes = [
-            index
-            for index in window
-            if self._certain[index].writes and self._certain[index].may_find(value, least_s)
-        ]
-        for index in self._worth_trying(writes, least_s):
-            leaves = self._certain[index].leaves
-            yield self._settled((first, done | 1 << index - first, others_done, leaves))
-        if not waiting:
+        yield from self._after_one_of(window, state, least_s)
+        if self._others.steps:
             yield from self._uncertain(state, window, least_s)
 
-    def _worth_trying(self, writes: Sequence[int], least_s: float) -> Iterator[int]:
-        """Yield the writes, the most urgent first, and only the first of interchangeable ones.
+    def _after_one_of(self, some: Iterable[int], state: _State, least_s: float) -> Iterator[_State]:
+        """Yield the states after one of these certain steps, the most urgent first.
 
-        If an order begins with another one, the two can change places, each with its readers.
+        Of interchangeable writes only the first is tried. If an order begins with another one, the
+        two can change places, each with its readers.
         """
-        tried: set[bool] = set()
-        for index in sorted(writes, key=self._due_s.__getitem__):
-            if self._alike_from_s.get(index, math.inf) <= least_s < math.inf:
-                if (is_delete := self._certain[index].leaves is None) in tried:
+        first, done, others_done, held = state
+        waiting = self._waiting(first, done, held.value)
+        tried: set[tuple[bool, Need]] = set()
+        for index in sorted(some, key=self._due_s.__getitem__):
+            step = self._certain[index]
+            if step.writes and waiting and waiting != [index]:
+                continue  # one of them could never find the value again
+            if self._is_interchangeable(index, least_s):
+                if (kind := (step.leaves is None, step.need)) in tried:
                     continue
-                tried.add(is_delete)
-            yield index
+                tried.add(kind)
+            for left in step.after(held, least_s):
+                yield self._settled((first, done | 1 << index - first, others_done, left))
 
-    def _waiting(self, state: _State) -> list[int]:
-        """Return the remaining certain steps that need the current value."""
-        first, done, _, value = state
+    def _is_interchangeable(self, index: int, least_s: float) -> bool:
+        if self._is_mortal and self._certain[index].need is Need.NOT:
+            return False  # whether it finds a value depends on when it began
+        return self._alike_from_s.get(index, math.inf) <= least_s < math.inf
+
+    def _waiting(self, first: int, done: int, value: str | None) -> list[int]:
+        """Return the remaining certain steps that need a value which never comes again."""
         if value is None or recurs(value):
             return []
         return [
@@ -156,71 +165,58 @@ class _Search:
         ]
 
     def _uncertain(self, state: _State, window: list[int], least_s: float) -> Iterator[_State]:
-        """Yield the states that can follow if uncertain steps have taken effect.
+        """Yield the states after some uncertain steps and a certain one that depends on them.
 
-        Several of them follow each other only if each needs the value that the one before it left,
-        and a certain step needs the value that the last one leaves.
+        Several follow each other only if each depends on the one before it. Short chains come first.
         """
-        first, done, others_done, value = state
-        others, span = self._others, Span(self._since_s(first, done), least_s)
-        barred = [
-            step
-            for step in map(self._certain.__getitem__, window)
-            if not step.may_find(value, least_s)
-        ]
-        goals = {step.needed for step in barred if step.need is Need.IS}
-        leading = others.leading_to(goals)
-        is_any_good = any(step.need is Need.NOT for step in barred)
-        tried: set[tuple[int, str | None]] = set()
-        paths = [(others_done, value, others.after(value, others_done, span))]
-        while paths:
-            used, held, following = paths.pop()
-            for index, leaves in self._possible(following, held, span):
-                is_good = is_any_good or leaves in leading
-                is_good = is_good or (None in leading and self._may_be_over(leaves, least_s))
-                if not is_good or (used, leaves) in tried:
+        first, done, others_done, start = state
+        others = self._others
+        goals = self._depending(window, start, least_s)
+        needing = [self._certain[index] for index in goals]
+        leading = others.leading_to(step.needed for step in needing if step.need is Need.IS)
+        is_any_good = any(step.need is not Need.IS for step in needing)
+        tried = {start: [others_done]}
+        chains: deque[tuple[Held | None, Held, int, list[int]]] = deque()
+        chains.append((None, start, others_done, goals))
+        while chains:
+            before, held, used, goals = chains.popleft()
+            if not goals:
+                continue
+            is_awaited = bool(self._waiting(first, done, held.value))
+            for index, left in others.moves(before, held, used, least_s):
+                step = others.steps[index]
+                if step.writes and (is_awaited or not (is_any_good or left.value in leading)):
                     continue
-                is_next = any(each.may_find(leaves, least_s) for each in barred)
-                if not is_next and self._is_to_come(leaves, first):
-                    continue  # it would be replaced before it is found
-                tried.add((used, leaves))
                 used_now = others.use(index, used)
-                if is_next:
-                    yield self._settled((first, done, used_now, leaves))
-                if not is_next or leaves in leading - goals or recurs(leaves):
-                    more = others.made_possible(held, leaves, used_now, span)
-                    paths.append((used_now, leaves, more))
+                if self._is_new(tried.setdefault(left, []), used_now):
+                    helped = [at for at in goals if self._gains(at, step, held, left, least_s)]
+                    yield from self._after_one_of(helped, (first, done, used_now, left), least_s)
+                    chains.append((held, left, used_now, self._depending(goals, left, least_s)))
 
-    def _may_be_over(self, value: str | None, until_s: float) -> bool:
-        return bool(self._certain) and self._certain[0].may_be_over(value, until_s)
+    def _depending(self, some: Iterable[int], held: Held, least_s: float) -> list[int]:
+        """Return those of the certain steps for which an uncertain step before them may matter."""
+        return [
+            index
+            for index in some
+            if self._passes_on(step := self._certain[index]) or _is_barred(step, held, least_s)
+        ]
 
-    def _possible(
-        self, following: Iterable[int], held: str | None, span: Span
-    ) -> Iterator[tuple[int, str | None]]:
-        """Yield uncertain steps that may follow this value, with what each may leave."""
-        for index in following:
-            step = self._others.steps[index]
-            if span.allows(step) and step.may_find(held, span.until_s):
-                for leaves in step.leaving(held, span.until_s):
-                    if leaves != held:
-                        yield index, leaves
+    def _passes_on(self, step: SearchStep) -> bool:
+        """Whether a step changes only one of value and expiry, and keeps the other as it finds it."""
+        return self._is_mortal and step.writes is (step.expiry is Expiry.KEEPS)
 
-    def _since_s(self, first: int, done: int) -> float:
-        """Return the latest invocation among the writes that have taken effect."""
-        at = first + done.bit_length() - 1
-        while at >= first and not (done >> at - first & 1 and self._certain[at].writes):
-            at -= 1
-        since_s = self._certain[at].invoke_s if at >= first else -math.inf
-        return max(since_s, self._last_write_s[first - 1]) if first else since_s
-
-    def _is_to_come(self, value: str | None, first: int) -> bool:
-        """Whether a certain step needs this value and has not found it yet."""
-        needing = None if recurs(value) or value is None else self._needing.get(value)
-        return needing is not None and needing[-1] >= first
+    def _gains(self, index: int, other: SearchStep, held: Held, left: Held, least_s: float) -> bool:
+        """Whether an uncertain step from `held` to `left` cannot wait until after a certain one."""
+        step = self._certain[index]
+        if _is_barred(step, held, least_s) or held.may_be_absent(least_s):
+            return True
+        if step.writes:
+            return other.writes or left.may_be_absent(least_s)
+        return other.writes and other.expiry is Expiry.SETS
 
     def _settled(self, state: _State) -> _State:
-        """Return the state after all next steps that write nothing and may find its value."""
-        first, done, others_done, value = state
+        """Return the state after all next steps that change nothing and may find its value."""
+        first, done, others_done, held = state
         while True:
             while done & 1:
                 first, done = first + 1, done >> 1
@@ -228,10 +224,12 @@ class _Search:
             agreeing = 0
             for index in window:
                 step = self._certain[index]
-                if not step.writes and step.may_find(value, least_s):
-                    agreeing |= 1 << index - first
+                for left in () if step.changes else step.after(held, least_s):
+                    if left.is_expired is held.is_expired:
+                        agreeing |= 1 << index - first
+                        held = left
             if not agreeing:
-                return first, done, others_done, value
+                return first, done, others_done, held
             done |= agreeing
 
     def _window(self, first: int, done: int) -> tuple[list[int], float]:
@@ -248,6 +246,11 @@ class _Search:
         return window, least_s
 
 
+def _is_barred(step: SearchStep, held: Held, until_s: float) -> bool:
+    """Whether a step cannot take effect in this state, or only as the first after the expiry."""
+    return all(left.is_expired and not held.is_expired for left in step.after(held, until_s))
+
+
 def search(steps: Sequence[SearchStep], budget: int = BUDGET) -> SearchVerdict:
     """Search for an order of the steps on one key, which starts absent.
 
@@ -255,4 +258,7 @@ def search(steps: Sequence[SearchStep], budget: int = BUDGET) -> SearchVerdict:
         steps: the steps, in order of invocation.
         budget: most states to visit.
     """
-    return _Search(steps).run(budget)
+    try:
+        return _Search(steps, budget).run()
+    except _OutOfBudget:
+        return SearchVerdict.UNDECIDED

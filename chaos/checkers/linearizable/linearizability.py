@@ -4,7 +4,8 @@ Each operation must take effect at one moment between its invocation and its com
 answers the last write; an add, replace, delete or increment reads and writes in that one moment.
 Three ways to decide that:
 
-* **Counters** that are only read and incremented have one possible order (see `counters`).
+* **Counters** that are only read and incremented, and never expire, have one possible order (see
+  `counters`).
 * **Zones** (see `zones`) decide it where every value is written once and nothing is deleted. On
   other keys, they only prove violations: two zones that contradict each other are wrong there, too.
 * **Search** (see `linear_search`) for the rest: keys that become absent again, answers that only
@@ -13,6 +14,9 @@ Three ways to decide that:
 
 A write whose outcome is unknown may take effect at any time, or never. An unknown read proves
 nothing. A failed operation did not happen.
+
+**Expiry** is part of the order (see `held` and `steps`): a value goes neither early nor late, by the
+last time to live that the order gives it.
 
 **Levels in any mix.** QUORUM, ALL and LINEARIZABLE count alike. A write at ONE may take effect at
 any time, or never; a read at ONE proves nothing. No write takes effect twice. The order follows
@@ -30,6 +34,7 @@ from chaos.checkers.linearizable.minimal_contradiction import minimal_contradict
 from chaos.checkers.linearizable.steps import SearchStep, steps_of
 from chaos.checkers.linearizable.zones import Contradiction, Zones
 from chaos.checkers.phrases import done
+from chaos.history.counter_values import origin_of
 from chaos.history.operations import Action, Operation, OperationOutcome
 from chaos.history.violation import LINEARIZABLE, Violation
 
@@ -63,7 +68,8 @@ def check(
 
 def _is_only_counted(operations: Sequence[Operation]) -> bool:
     kinds = {one.action for one in operations if one.outcome is not OperationOutcome.FAILED}
-    return Action.INCR in kinds and kinds <= {Action.GET, Action.INCR}
+    can_expire = any(one.ttl_s is not None for one in operations)
+    return Action.INCR in kinds and kinds <= {Action.GET, Action.INCR} and not can_expire
 
 
 def _of_counter(key: str, operations: Sequence[Operation], budget: int) -> Violation | None:
@@ -107,8 +113,12 @@ def _told(contradiction: Contradiction | None) -> Violation | None:
 
 def _unexplained(steps: Sequence[SearchStep]) -> Violation:
     """The violation for steps that no order explains; the last one completes the contradiction."""
-    few = [step.operation for step in minimal_contradiction(steps)]
+    contradicting = minimal_contradiction(steps)
+    few = [step.operation for step in contradicting]
     last = max(few, key=lambda one: one.complete_s)
     text = f"{done(last)}: no order explains that together with the other operations shown."
+    found = {origin_of(step.needed) for step in contradicting if step.needed}
+    expiring = [step.operation for step in steps if step.is_mortal and step.leaves in found]
+    few = list(dict.fromkeys([*expiring, *few]))
     shown = sorted(few[-_OPERATIONS_SHOWN:], key=lambda one: one.number)
     return Violation(LINEARIZABLE, text, last.key, last.complete_s, tuple(shown))

@@ -68,6 +68,6 @@ def _contradict(
     weaker = [
         step if id(step) in kept else attrs.evolve(step, end_s=math.inf, is_certain=False)
         for step in steps
-        if id(step) in kept or (step.writes and step.invoke_s <= until_s)
+        if id(step) in kept or (step.changes and step.invoke_s <= until_s)
     ]
     return search(weaker, budget) is SearchVerdict.NONE

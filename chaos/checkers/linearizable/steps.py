@@ -1,40 +1,46 @@
 """Turns the operations on a key into steps: what each needs to find, and what it leaves behind.
 
-| operation | needs | leaves |
-|---|---|---|
-| get, or a touch or expire that was answered | what it answered | the same |
-| set; delete | anything | its value; no value |
-| add | no value | its value |
-| replace, delete, with a condition | the expected value | its value; no value |
-| any of these whose condition was not met | anything else | the same |
-| incr that was answered | the sum without its amount | the sum |
-| other incr | a number, or no value | the number plus its amount |
+| operation | needs | leaves | expiry |
+|---|---|---|---|
+| get; a touch or expire that found nothing | what it answered | the same | the same |
+| other touch; other expire | a value | the same | the later one; its own |
+| set | anything | its value | its own, or with `keep_ttl` the same |
+| delete | what it answered, if anything | no value | |
+| add | no value | its value | its own |
+| replace, delete, with a condition | the expected value | its value; no value | as for a set |
+| any of these whose condition was not met | anything else | the same | the same |
+| incr that was answered | the sum without its amount | the sum | the same; of a new key its own |
+| other incr | a number, or no value | the number plus its amount | likewise |
 
-A step that needs the key to be absent may also find a value that may have expired: clocks differ,
-so such a value may be absent for one operation and still there for the next.
+An expired value counts as no value (see `held`). A touch or expire below LINEARIZABLE reads first
+and writes later. So it may restore a value that has expired since it began.
 
 A step is **certain** if it was answered: it took effect between its invocation and its completion.
-Others may take effect once, at any time after their invocation, or never: writes whose outcome is
-unknown, evictions, and writes at ONE.
+Others may take effect once, at any time after their invocation, or never: evictions, and changes that
+have an unknown outcome or level ONE.
 
 Failed operations make no step, and neither do reads at ONE or reads whose answer is unknown.
 """
 
 import enum
 import math
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 import attrs
 
 from chaos.checkers.levels import LINEARIZABLE_LEVEL, ONE_OWNER, share_of
-from chaos.history.counter_values import NOTHING, is_countable, origin_of, recurs, sum_of
+from chaos.checkers.linearizable.held import ABSENT, Held
+from chaos.history.counter_values import is_countable, recurs, sum_of
 from chaos.history.operations import LIFE, WRITERS, Action, Operation, OperationOutcome
 
-Ends = Mapping[str, float]
-"""When each value may expire at the earliest, by its origin (see `history.counter_values`)."""
 
-_NO_ENDS: Final[Ends] = {}
+class Expiry(enum.Enum):
+    """What a step does to the expiry of a value that it finds."""
+
+    KEEPS = "keeps"
+    SETS = "sets"
+    PROLONGS = "prolongs"
 
 
 class Need(enum.Enum):
@@ -59,10 +65,12 @@ class SearchStep:
         is_certain: whether it took effect.
         need: how `needed` restricts what the key must hold.
         needed: the value that `need` refers to; None: no value.
-        writes: whether it changes what the key holds.
+        writes: whether it writes a value, or deletes one.
         leaves: the value that it writes; None: no value.
         amount: what an increment whose sum is unknown adds; 0 for any other step.
-        ends: when each value of the key may expire at the earliest.
+        expiry: what it does to the expiry of a value that it finds.
+        earliest_s: when the time to live that it gives may end; infinite: not within the history.
+        clock_error_s: largest difference between the clocks of two nodes, in seconds.
     """
 
     operation: Operation
@@ -74,36 +82,77 @@ class SearchStep:
     writes: bool = False
     leaves: str | None = None
     amount: int = 0
-    ends: Ends = _NO_ENDS
+    expiry: Expiry = Expiry.KEEPS
+    earliest_s: float = math.inf
+    clock_error_s: float = 0.0
 
-    def may_find(self, value: str | None, until_s: float = math.inf) -> bool:
-        """Whether it can take effect while the key holds this value.
+    @property
+    def changes(self) -> bool:
+        """Whether it changes the value or its expiry."""
+        return self.writes or self.expiry is not Expiry.KEEPS
+
+    @property
+    def is_mortal(self) -> bool:
+        """Whether it gives a time to live that may end within the history."""
+        return self.earliest_s < math.inf
+
+    def after(self, held: Held, until_s: float) -> list[Held]:
+        """Return each state that the step may leave; none if it cannot take effect in this one.
 
         Args:
-            value: the value; None: the key is absent.
-            until_s: it takes effect no later.
+            held: the state of the key before the step.
+            until_s: the step takes effect no later.
         """
+        if self.need is Need.ANY and self.expiry is Expiry.SETS:
+            return [self._with_own_expiry(self.leaves, until_s)]
+        states = []
+        if held.value is not None and self._accepts(held.value) and self._is_in_time(held):
+            if not self.changes:
+                return [held]
+            states.append(self._changed(held, until_s))
+        if held.may_be_absent(until_s) and self._accepts(None):
+            if self.writes:
+                states.append(self._with_own_expiry(self._written(None), until_s))
+            else:
+                states.append(held.found_absent(self.invoke_s, self.end_s + self.clock_error_s))
+        return states
+
+    def _accepts(self, value: str | None) -> bool:
         if self.need is Need.ANY:
-            return not self.amount or is_countable(value) or self.may_be_over(value, until_s)
-        if (self.needed == value) is (self.need is Need.IS):
-            return True
-        return (self.needed is None) is (self.need is Need.IS) and self.may_be_over(value, until_s)
+            return not self.amount or is_countable(value)
+        return (self.needed == value) is (self.need is Need.IS)
 
-    def may_be_over(self, value: str | None, until_s: float) -> bool:
-        """Whether the value that the key holds may have expired by then."""
-        if not self.ends or value is None:
-            return False
-        return self.ends.get(origin_of(value), math.inf) <= until_s
+    def _is_in_time(self, held: Held) -> bool:
+        """Whether the step may find the value before it expires."""
+        one = self.operation
+        if self.invoke_s > held.latest_s:
+            return share_of(one) == ONE_OWNER  # that owner may still have an earlier, longer expiry
+        return not held.is_expired or (one.action in LIFE and one.level != LINEARIZABLE_LEVEL)
 
-    def leaving(self, value: str | None, until_s: float = math.inf) -> Iterator[str | None]:
-        """Yield each value that the key may hold after the step, if it held this one before."""
-        if not self.amount:
-            yield self.leaves
-            return
-        if is_countable(value):
-            yield sum_of(value, self.amount)
-        if self.may_be_over(value, until_s):
-            yield sum_of(None, self.amount)
+    def _written(self, found: str | None) -> str | None:
+        return sum_of(found, self.amount) if self.amount else self.leaves
+
+    def _changed(self, held: Held, until_s: float) -> Held:
+        """Return the state after the step has found the value."""
+        value = self._written(held.value) if self.writes else held.value
+        if self.expiry is Expiry.KEEPS:
+            return Held(value, held.earliest_s, held.latest_s)
+        if share_of(self.operation) > ONE_OWNER:
+            until_s = min(until_s, held.latest_s)
+        own = self._with_own_expiry(value, until_s)
+        if self.expiry is Expiry.SETS:
+            return own
+        return Held(value, max(held.earliest_s, own.earliest_s), max(held.latest_s, own.latest_s))
+
+    def _with_own_expiry(self, value: str | None, until_s: float) -> Held:
+        """Return a value with the step's time to live, which began by its answer or `until_s`."""
+        one = self.operation
+        if value is None:
+            return ABSENT
+        if one.ttl_s is None or not self.is_mortal:
+            return Held(value)
+        began_s = one.complete_s if one.outcome is OperationOutcome.OK else until_s
+        return Held(value, self.earliest_s, began_s + one.ttl_s + self.clock_error_s)
 
 
 _HELD: Final = {True: Need.IS, False: Need.NOT}
@@ -115,11 +164,18 @@ def steps_of(operations: Sequence[Operation], clock_error_s: float) -> list[Sear
 
     Args:
         operations: all operations on the key, in order of invocation.
-        clock_error_s: how much too early a value may expire, in seconds.
+        clock_error_s: how much too early or too late a value may expire, in seconds.
     """
-    ends = _ends(operations, clock_error_s)
     vague = _vague_conditions(operations)
-    return [_step(one, ends) for one in operations if _counts(one) and one.number not in vague]
+    possible = [one for one in operations if one.outcome is not OperationOutcome.FAILED]
+    steps = []
+    for one in possible:
+        if one.number not in vague and _counts(one):
+            steps.append(_step(one))
+        if _may_have_set_expiry(one, clock_error_s):
+            steps.append(SearchStep(one, one.invoke_s, math.inf, is_certain=False, need=Need.NOT))
+    _add_expiries(steps, clock_error_s)
+    return [step for step in steps if step.is_certain or step.changes]
 
 
 def _vague_conditions(operations: Sequence[Operation]) -> set[int]:
@@ -144,19 +200,26 @@ def _vague_conditions(operations: Sequence[Operation]) -> set[int]:
 
 
 def _counts(one: Operation) -> bool:
-    if one.outcome is OperationOutcome.FAILED:
-        return False
     if one.is_write:
         return True
     is_told = one.is_answer or one.applied is not None
     return one.outcome is OperationOutcome.OK and is_told and share_of(one) > ONE_OWNER
 
 
-def _step(one: Operation, ends: Ends) -> SearchStep:
+def _may_have_set_expiry(one: Operation, clock_error_s: float) -> bool:
+    """Whether a touch or expire may have changed an expiry, though no answer proves that."""
+    if one.action not in LIFE:
+        return False
+    if one.found is False:  # also the answer if the expiry that it gave has passed meanwhile
+        return _earliest_s(one, clock_error_s) <= one.complete_s
+    return not _counts(one)
+
+
+def _step(one: Operation) -> SearchStep:
     """Return what the key must have held for this outcome, and what it held afterwards."""
     is_certain = one.outcome is OperationOutcome.OK and share_of(one) > ONE_OWNER
     end_s = one.complete_s if is_certain else math.inf
-    step = SearchStep(one, one.invoke_s, end_s, is_certain, writes=one.is_write, ends=ends)
+    step = SearchStep(one, one.invoke_s, end_s, is_certain, writes=one.is_write)
     if one.action is Action.GET:
         step.need, step.needed = Need.IS, one.value
     elif one.action is Action.INCR:
@@ -172,32 +235,36 @@ def _step(one: Operation, ends: Ends) -> SearchStep:
         step.need, step.needed = _HELD[one.is_write], one.expected
     elif one.action is Action.REPLACE:
         step.need = _HELD[not one.is_write]
+    elif one.existed is not None:
+        step.need = _HELD[not one.existed]
+    if one.is_write and one.action is not Action.INCR and not one.keep_ttl:
+        step.expiry = Expiry.SETS
     if one.is_write and (one.action in WRITERS or one.action is Action.INCR):
         step.leaves = one.value
     return step
 
 
-def _ends(operations: Iterable[Operation], clock_error_s: float) -> Ends:
-    """When each value may expire at the earliest: by its own time to live, or by a later expire.
+def _add_expiries(steps: Sequence[SearchStep], clock_error_s: float) -> None:
+    """Give the steps their times to live. If no value can expire, touches and expires only read."""
+    last_s = max((step.end_s for step in steps if step.is_certain), default=-math.inf)
+    renewing = [step for step in steps if step.operation.action in LIFE and step.need is Need.NOT]
+    giving = [*renewing, *(step for step in steps if step.writes)]
+    first_of_kind: dict[tuple[int, float | None], Operation] = {}
+    for step in giving:
+        one = step.operation
+        if step.amount:  # the search takes equal unknown increments as interchangeable
+            one = first_of_kind.setdefault((one.amount, one.ttl_s), one)
+        if (earliest_s := _earliest_s(one, clock_error_s)) <= last_s:
+            step.earliest_s = earliest_s
+    can_expire = any(step.is_mortal for step in giving if step.operation.action is not Action.TOUCH)
+    for step in renewing:
+        if can_expire:
+            step.expiry = Expiry.PROLONGS if step.operation.action is Action.TOUCH else Expiry.SETS
+        else:
+            step.earliest_s = math.inf
+    for step in steps:
+        step.clock_error_s = clock_error_s
 
-    A touch never shortens a time to live.
-    """
-    possible = [one for one in operations if one.outcome is not OperationOutcome.FAILED]
-    given = [one for one in possible if one.action is Action.EXPIRE and one.ttl_s is not None]
-    given = [one for one in given if one.found is not False]
-    written = [one for one in possible if one.action in WRITERS and one.is_write]
-    ends: dict[str, float] = {}
-    for one in written:
-        end_s = min(
-            (_end_s(each) for each in given if each.effect_end_s > one.invoke_s), default=math.inf
-        )
-        end_s = max(min(end_s, _end_s(one)) - clock_error_s, one.invoke_s)
-        if end_s < math.inf:
-            ends[one.value or ""] = end_s
-    if given and any(one.action is Action.INCR for one in possible):
-        ends[NOTHING] = min(map(_end_s, given)) - clock_error_s
-    return ends
 
-
-def _end_s(one: Operation) -> float:
-    return math.inf if one.ttl_s is None else one.invoke_s + one.ttl_s
+def _earliest_s(one: Operation, clock_error_s: float) -> float:
+    return math.inf if one.ttl_s is None else one.invoke_s + one.ttl_s - clock_error_s

@@ -4,33 +4,20 @@ Unknown writes pile up in a long history, and each may come at any time after it
 matters to try few:
 
 * of interchangeable steps only the one that has to come first: that holds for deletes, for
-  increments by the same amount, and for sets whose values no step needs and that do not expire;
-* if a certain value is needed, only steps that lead to it.
+  equal increments, and for sets whose values no step needs and that do not expire;
+* if a certain value is needed, only steps that lead to it;
+* a touch or expire only if it ends the value now, or saves it from ending now.
 
 Used-up steps are the bits of an int. A step that needs a value which never comes again has no bit:
 it cannot come twice.
 """
 
-import math
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-import attrs
-
-from chaos.checkers.linearizable.steps import Need, SearchStep
+from chaos.checkers.linearizable.held import Held
+from chaos.checkers.linearizable.steps import Expiry, Need, SearchStep
 from chaos.history.counter_values import NOTHING, is_countable, origin_of, recurs, sum_of
-
-
-@attrs.frozen
-class Span:
-    """When a step may come: no later than `until_s`, and not before `since_s`."""
-
-    since_s: float
-    until_s: float
-
-    def allows(self, step: SearchStep) -> bool:
-        """Whether a step may take effect in this span."""
-        return step.invoke_s <= self.until_s and step.end_s >= self.since_s
 
 
 class Uncertain:
@@ -50,32 +37,40 @@ class Uncertain:
         self._sources: dict[str | None, list[str | None]] = {}
         """For each value, the values from which a step leads to it."""
         self._replacing: list[int] = []
-        """Steps that need any value."""
-        self._deletes = self._alike = self._special = 0
-        """Bits of steps that need no certain value: deletes, interchangeable sets, and the rest."""
-        self._counting: dict[int, int] = {}
-        """Bits of increments, by their amount."""
+        """Steps that replace any value, or keep its expiry."""
+        self._renewing: list[int] = []
+        """Touches and expires."""
+        self._special: list[int] = []
+        """Sets that are not interchangeable."""
+        self._deletes = self._alike = 0
+        """Bits of deletes without a condition, and of interchangeable sets."""
+        self._counting: dict[tuple[int, float | None], int] = {}
+        """Bits of increments, by their amount and time to live."""
         for index, step in enumerate(self.steps):
-            if step.amount:
-                self._counting[step.amount] = self._counting.get(step.amount, 0) | 1 << index
-                continue
-            if step.need is Need.IS:
-                self._following.setdefault(step.needed, []).append(index)
-                self._sources.setdefault(step.leaves, []).append(step.needed)
-                continue
-            if step.need is Need.NOT:
-                self._replacing.append(index)
-                # An increment may have been the first to leave something to replace.
-                before = [sum_of(None, x.amount) if x.amount else x.leaves for x in self.steps]
-                self._sources.setdefault(step.leaves, []).extend([None, *before])
-            if step.leaves is None:
-                self._deletes |= 1 << index
-            elif step.need is Need.ANY and not (
-                step.leaves in asked_for or step.may_be_over(step.leaves, math.inf)
-            ):
-                self._alike |= 1 << index
-            else:
-                self._special |= 1 << index
+            self._register(index, step, asked_for)
+
+    def _register(self, index: int, step: SearchStep, asked_for: set[str | None]) -> None:
+        if step.is_mortal and step.leaves is not None:
+            self._sources.setdefault(None, []).append(step.leaves)
+        if not step.writes:
+            self._renewing.append(index)
+        elif step.amount:
+            kind = (step.amount, step.operation.ttl_s)
+            self._counting[kind] = self._counting.get(kind, 0) | 1 << index
+        elif step.need is Need.IS:
+            self._following.setdefault(step.needed, []).append(index)
+            self._sources.setdefault(step.leaves, []).append(step.needed)
+        elif step.need is Need.NOT or step.expiry is Expiry.KEEPS:
+            self._replacing.append(index)
+            # An increment may have been the first to leave something to replace.
+            before = [sum_of(None, x.amount) if x.amount else x.leaves for x in self.steps]
+            self._sources.setdefault(step.leaves, []).extend([None, *before])
+        elif step.leaves is None:
+            self._deletes |= 1 << index
+        elif step.leaves in asked_for or step.is_mortal:
+            self._special.append(index)
+        else:
+            self._alike |= 1 << index
 
     def use(self, index: int, used: int) -> int:
         """Return the bits of all steps that are used up once this step, too, has taken effect."""
@@ -83,25 +78,43 @@ class Uncertain:
         is_once = step.need is Need.IS and not recurs(step.needed)
         return used if is_once else used | 1 << index
 
-    def after(self, value: str | None, used: int, span: Span) -> Iterator[int]:
-        """Yield the steps that may come while the key holds this value."""
-        yield from self._needing(value, used, span)
-        for bits in (self._deletes & ~used, self._alike & ~used):
-            yield from self._first(bits, span)
-        yield from self._counts(used, span)
-        bits = self._special & ~used
-        while bits:
-            yield _lowest(bits)
-            bits &= bits - 1
+    def moves(
+        self, before: Held | None, held: Held, used: int, until_s: float
+    ) -> Iterator[tuple[int, Held]]:
+        """Yield the steps that are worth trying next, each with a state that it may leave.
 
-    def made_possible(
-        self, before: str | None, value: str | None, used: int, span: Span
+        Args:
+            before: the state before the last step, if that was uncertain, too. Then steps are left
+                out that would have done the same without it.
+            held: the state of the key.
+            used: the steps that are used up.
+            until_s: the step takes effect no later.
+        """
+        for index in self._candidates(before, held, used, until_s):
+            step = self.steps[index]
+            if step.invoke_s <= until_s and not used >> index & 1:
+                for left in step.after(held, until_s):
+                    if left != held and (step.writes or _matters_now(held, left, until_s)):
+                        yield index, left
+
+    def _candidates(
+        self, before: Held | None, held: Held, used: int, until_s: float
     ) -> Iterator[int]:
-        """Yield the steps that this value allows, and that the value before it did not."""
-        yield from self._needing(value, used, span)
+        yield from self._following.get(held.value, ())
+        if held.value is not None and held.may_be_absent(until_s):
+            yield from self._following.get(None, ())
         if before is None:
-            yield from self._left(self._replacing, used)
-        yield from self._counts(used, span)
+            yield from _lowest(self._deletes & ~used)
+            yield from _lowest(self._alike & ~used)
+        for bits in self._counting.values():
+            yield from _lowest(bits & ~used)
+        yield from self._renewing
+        if before is None:
+            yield from self._special
+        if before is None or before.may_be_absent(until_s):
+            yield from self._replacing
+        elif before.latest_s != held.latest_s or before.earliest_s != held.earliest_s:
+            yield from (at for at in self._replacing if self.steps[at].expiry is Expiry.KEEPS)
 
     def leading_to(self, values: Iterable[str | None]) -> set[str | None]:
         """Return these values and all values from which steps lead to them."""
@@ -119,40 +132,23 @@ class Uncertain:
                 least = int(origin_of(value))
                 left += [
                     (sum_of(value, -amount), count - 1)
-                    for amount in self._counting
+                    for amount, _ in self._counting
                     if int(value) - amount >= least
                 ]
         return set(found)
 
-    def _needing(self, value: str | None, used: int, span: Span) -> Iterator[int]:
-        yield from self._left(self._following.get(value, ()), used)
-        if value is not None and self.steps and self.steps[0].may_be_over(value, span.until_s):
-            yield from self._left(self._following.get(None, ()), used)
 
-    def _counts(self, used: int, span: Span) -> Iterator[int]:
-        for bits in self._counting.values():
-            yield from self._first(bits & ~used, span)
-
-    def _first(self, bits: int, span: Span) -> Iterator[int]:
-        """Yield, of several interchangeable steps, the one that must take effect first."""
-        found = -1
-        while bits:
-            index = _lowest(bits)
-            step = self.steps[index]
-            if step.invoke_s > span.until_s:
-                break
-            if span.allows(step) and (found < 0 or step.end_s < self.steps[found].end_s):
-                found = index
-            bits &= bits - 1
-        if found >= 0:
-            yield found
-
-    def _left(self, indices: Iterable[int], used: int) -> Iterator[int]:
-        return (index for index in indices if not used >> index & 1)
+def _matters_now(held: Held, renewed: Held, until_s: float) -> bool:
+    """Whether a new expiry lets a step find something else by this time; if not, it can wait."""
+    if held.latest_s < until_s:
+        return renewed.latest_s > held.latest_s or held.is_expired
+    return renewed.may_be_absent(until_s) and not held.may_be_absent(until_s)
 
 
-def _lowest(bits: int) -> int:
-    return (bits & -bits).bit_length() - 1
+def _lowest(bits: int) -> Iterator[int]:
+    """Yield, of several interchangeable steps, the one that was invoked first."""
+    if bits:
+        yield (bits & -bits).bit_length() - 1
 
 
 def _asked_for(steps: Iterable[SearchStep]) -> set[str | None]:
@@ -165,17 +161,12 @@ def _asked_for(steps: Iterable[SearchStep]) -> set[str | None]:
 def _useful(steps: Sequence[SearchStep]) -> list[SearchStep]:
     """Return the uncertain steps that can leave, in time, a value that others need."""
     needed = _asked_for(steps)
-    is_any_useful = any(step.need is Need.NOT for step in steps)
+    is_any_useful = any(step.need is Need.NOT or step.is_mortal for step in steps)
     last_s = max((step.end_s for step in steps if step.is_certain), default=0.0)
     return [
         step
         for step in steps
         if not step.is_certain
         and step.invoke_s <= last_s
-        and (
-            is_any_useful
-            or step.amount
-            or step.leaves in needed
-            or (None in needed and step.may_be_over(step.leaves, last_s))
-        )
+        and (is_any_useful or step.amount or step.leaves in needed)
     ]

@@ -72,7 +72,7 @@ class Zones:
     def __init__(self, steps: Sequence[SearchStep]) -> None:
         """Arrange the steps of one key."""
         self._recurs: Final = any(
-            (step.writes and step.leaves is None) or step.ends for step in steps
+            (step.writes and step.leaves is None) or step.is_mortal for step in steps
         )
         self._writers: Final[dict[str | None, SearchStep]] = {
             step.leaves: step for step in steps if step.writes and step.leaves is not None

@@ -2,7 +2,8 @@
 
 If the condition was met, the operation has written. If not, it becomes a failed write: the value
 that it would have written must never be seen. `linearizability` judges what these operations show
-about the value they found, and everything about counters, which are left out here.
+about the value they found, and everything about the keys that are left out here: counters, and keys
+on which a value takes over the expiry of the one before it.
 """
 
 from collections.abc import Iterable
@@ -15,8 +16,8 @@ from chaos.history.operations import Action, Operation, OperationOutcome
 def plain(operations: Iterable[Operation]) -> list[Operation]:
     """Turn operations into gets, sets, deletes and touches, in the same order."""
     some = list(operations)
-    counters = {one.key for one in some if one.action is Action.INCR}
-    return [_plain(one) for one in some if one.key not in counters]
+    left_out = {one.key for one in some if one.action is Action.INCR or one.keep_ttl}
+    return [_plain(one) for one in some if one.key not in left_out]
 
 
 def _plain(one: Operation) -> Operation:

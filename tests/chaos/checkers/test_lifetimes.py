@@ -151,6 +151,8 @@ def test_equal_clocks_leave_little_room():
     assert kinds(check_history(history_of(make))) == [REGULAR_READS]
     make.operations.pop()
     make.get("c2", None, (0.2, 0.41))
+    assert check_history(history_of(make)) == []
+    make.operations.pop()
     make.get("c3", "v", (0.6, 0.7), "10")
     assert check_history(history_of(make)) == []
     make.operations.pop()

@@ -13,33 +13,27 @@ from tests.chaos.checkers.kit.histories import Maker, kinds, numbers
 HISTORIES = 6000
 
 
-def linearizable(operations, ends=None):
-    """Try all orders, with every choice of the unknown writes.
-
-    Some values may expire from a moment on; then one operation may find them and another not.
-    """
+def linearizable(operations):
+    """Try all orders, with every choice of the unknown writes."""
     certain = [one for one in operations if one.outcome is OperationOutcome.OK]
     unknown = [
         one for one in operations if one.outcome is OperationOutcome.UNKNOWN and one.is_write
     ]
     for count in range(len(unknown) + 1):
         for some in itertools.combinations(unknown, count):
-            if explains(None, [*certain, *some], ends or {}):
+            if explains(None, [*certain, *some]):
                 return True
     return False
 
 
-def explains(held, left, ends):
+def explains(held, left):
     """Whether the remaining operations can follow, in some order."""
     least_s = min((one.effect_end_s for one in left), default=0)
     for at, one in enumerate(left):
         if one.invoke_s <= least_s:
-            is_over = ends.get(held, least_s + 1) <= least_s
-            for found in (held, None) if is_over else (held,):
-                fits, after = effect(one, found)
-                after = held if after == found else after
-                if fits and explains(after, left[:at] + left[at + 1 :], ends):
-                    return True
+            fits, after = effect(one, held)
+            if fits and explains(after, left[:at] + left[at + 1 :]):
+                return True
     return not left
 
 

@@ -5,7 +5,6 @@ import random
 import attrs
 import pytest
 
-from chaos.checkers.key_history import CLOCK_ERROR_S
 from chaos.checkers.linearizable import linearizability
 from chaos.history.counter_values import COUNT_SPAN
 from chaos.history.violation import LINEARIZABLE
@@ -21,7 +20,7 @@ def check(make):
     return linearizability.check(make.ordered())
 
 
-def counting_operations(rng, *, ttls):
+def counting_operations(rng):
     """Return a few operations of level LINEARIZABLE on a number, with random answers."""
     count = rng.randrange(2, 7)
     certain = rng.choice((1, 3))
@@ -36,7 +35,6 @@ def counting_operations(rng, *, ttls):
             value = str((number + 1) * COUNT_SPAN)
             sums += [value, str(int(value) + 1)]
             how = {"applied": rng.random() < 0.7} if is_ok and kind == "add" else {}
-            how["ttl_s"] = rng.choice((None, None, 1, 5)) if ttls else None
             make.add(kind, "c1", at, value=value, outcome="ok" if is_ok else "unknown", **how)
         elif kind == "delete":
             make.delete("c1", at, outcome="ok" if is_ok else "unknown")
@@ -48,19 +46,12 @@ def counting_operations(rng, *, ttls):
 
 
 @pytest.mark.swarm
-@pytest.mark.parametrize("ttls", [False, True])
-def test_agrees_with_trying_all_orders_of_what_is_set_and_counted(ttls):
+def test_agrees_with_trying_all_orders_of_what_is_set_and_counted():
     rng = random.Random(1)
     bad = 0
     for _ in range(HISTORIES):
-        operations = counting_operations(rng, ttls=ttls)
-        ends = {
-            str(int(one.value) + count): one.invoke_s + one.ttl_s - CLOCK_ERROR_S
-            for one in operations
-            for count in range(7)
-            if one.ttl_s
-        }
-        expected = linearizable(operations, ends)
+        operations = counting_operations(rng)
+        expected = linearizable(operations)
         found = linearizability.check(operations)
         assert (not found) == expected, "\n".join(map(str, [*operations, *found]))
         bad += not expected
