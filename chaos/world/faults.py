@@ -105,6 +105,8 @@ class Faults(WorldBase):
         self._handles: Final[dict[FaultHandle, int]] = {}
         self._network_faults: Final[dict[FaultHandle, NetworkFault]] = {}
         self._skews: Final[dict[str, int]] = {}
+        self._all_skews: Final = {0}
+        """Each error that a clock has had so far, in milliseconds."""
         self._wrong_ms: Final[dict[str, int]] = {}
 
     # ------------------------------------------------------------------ frames
@@ -321,6 +323,7 @@ class Faults(WorldBase):
 
         def move(by_ms: int) -> None:
             self._skews[node] = self._skews.get(node, 0) + by_ms
+            self._all_skews.add(self._skews[node])
             self.clock_error_ms = max(self.clock_error_ms, abs(self._skews[node]))
             if self.states[node] in (UP, PAUSED):
                 self._set_skew(node, self._skew_of(node))
