@@ -42,7 +42,7 @@ CLOCK_ERROR_S: Final = 0.1
 Expiries are whole milliseconds of a wall clock, and moments of the history come from a clock that
 is never set. If the machine's wall clock is slewed, by 500 ppm at most, they drift apart by 0.1 s
 in 200 s, which is longer than the life of nearly all values. A scenario that sets clocks wrong adds
-twice the largest error: one node may be early by that much and another one late."""
+the difference between the clock that was furthest ahead and the one furthest behind."""
 
 UNKNOWN_STAMP: Final = "~"
 """Stands for an unknown version; as text it is above every version."""

@@ -1,12 +1,16 @@
 """A client of HyperCache that records its operations; see `chaos.clients.recorder`."""
 
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import ExitStack
 from typing import Any, Final
 
 from chaos.clients.recorder import ATOMIC, RecordedCall, Recorder, RecordingClient, text_of
 from chaos.errors import ScenarioError
 from chaos.history.operations import Action
+from chaos.history.violation import RATE_LIMITS, Violation
 from cluster.client import Cache, Entry, Stamp
+from cluster.client.limiting import RateLimit
+from cluster.errors import Contended
 
 
 class Client(RecordingClient):
@@ -173,12 +177,58 @@ class Client(RecordingClient):
             stamp = await self.cache.delete(key, expected=seen, timeout=call.timeout_s)
             return self._decided(call, key, None, stamp)
 
-    async def incr(self, key: str, amount: int = 1, *, timeout_s: float = 0.0) -> int:
-        """Add to a key that is absent or holds a number of `new_number`, and return the sum."""
-        with self._calls(Action.INCR, [key], ATOMIC, timeout_s, amount=amount) as call:
-            total = await self.cache.incr(key, amount, timeout=call.timeout_s)
+    async def incr(
+        self, key: str, amount: int = 1, ttl_s: float | None = None, *, timeout_s: float = 0.0
+    ) -> int:
+        """Add to a key that is absent or holds a number of `new_number`, and return the sum.
+
+        Only an absent key gets the time to live.
+        """
+        with self._calls(Action.INCR, [key], ATOMIC, timeout_s, amount=amount, ttl_s=ttl_s) as call:
+            total = await self.cache.incr(key, amount, ttl_s, timeout=call.timeout_s)
             call.ok(key, value=str(total))
         return total
+
+    async def update(self, key: str, new_value: Callable[[], str], ttl_s: float) -> None:
+        """Write a key by `update` with `keep_ttl`; only an absent key gets the time to live.
+
+        Each attempt writes a new value, and is an operation of the history.
+        """
+        attempts: list[RecordedCall] = []
+
+        def attempt(found: Any) -> str | int:
+            if attempts:
+                attempts[-1].failed(key, Contended("the key has changed since it was read"))
+            value = new_value()
+            action = Action.ADD if found is None else Action.REPLACE
+            expiry: dict[str, Any] = {"ttl_s": ttl_s} if found is None else {"keep_ttl": True}
+            recording = self._calls(
+                action, [key], ATOMIC, values=[value], expected=text_of(found), **expiry
+            )
+            attempts.append(stack.enter_context(recording))
+            return _stored(value)
+
+        with ExitStack() as stack:
+            await self.cache.update(key, attempt, ttl_s, keep_ttl=True, timeout=self._timeout_s)
+            attempts[-1].ok(key, applied=True)
+
+    async def hit(self, name: str, limit: int, per_s: float) -> bool:
+        """Count a hit of a `RateLimit`, and return whether it is allowed.
+
+        The history gets an increment that begins a window of `per_s`. A refused hit does not tell
+        its count, so the limit works on a cache that notes it.
+        """
+        key = f"{name}:-:rate"
+        noting = _NotingCache(self.cache)
+        with self._calls(Action.INCR, [key], ATOMIC, amount=1, ttl_s=per_s) as call:
+            limited = RateLimit(noting, name, limit, per_s, strict=True, timeout=call.timeout_s)
+            hit = await limited.hit()
+            count = noting.count
+            call.ok(key, value=str(count))
+        if hit.is_allowed != (count <= limit) or hit.left != max(0, limit - count):
+            text = f"{self.name} got {hit} for hit {count} of a window that allows {limit}."
+            self._recorder.wrong.append(Violation(RATE_LIMITS, text, key, self._recorder.now_s()))
+        return hit.is_allowed
 
     def seen(self, key: str) -> str | None:
         """Return the last value that this client has read or written by a single-key call.
@@ -249,6 +299,18 @@ class Client(RecordingClient):
     def _near_s_at(self, level: str) -> float:
         """Return how old the answer to a read at this level may be."""
         return 0.0 if (level or self._level) == ATOMIC else self._near_s
+
+
+class _NotingCache(Cache):
+    """Shares the session of another cache, and notes the sum of its own last increment."""
+
+    def __init__(self, cache: Cache) -> None:
+        vars(self).update(vars(cache))
+        self.count = 0
+
+    async def incr(self, *arguments: Any, **options: Any) -> int:
+        self.count = await super().incr(*arguments, **options)
+        return self.count
 
 
 def _stored(value: str) -> str | int:

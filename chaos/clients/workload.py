@@ -10,6 +10,7 @@ import math
 import random
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
+from functools import partial
 from typing import Any, Final, Self
 
 import attrs
@@ -27,12 +28,15 @@ from cluster.errors import ClusterError
 AnyClient = Client | RedisClient
 
 DEFAULT_MIX: Final[Mapping[str, float]] = {"get": 5, "set": 4, "delete": 1}
+ATOMIC_KINDS: Final = ("add", "add_ttl", "replace", "keep_ttl", "incr", "incr_ttl", "hit")
+"""Kinds of operations at level LINEARIZABLE, whatever the level of the client."""
 KINDS: Final = (
     "get", "set", "set_ttl", "delete", "touch", "expire", "get_many", "set_many", "delete_many",
-    "add", "replace", "incr",
+    *ATOMIC_KINDS,
 )  # fmt: skip
-ATOMIC_KINDS: Final = ("add", "replace", "incr")
-"""Kinds of operations at level LINEARIZABLE, whatever the level of the client."""
+COUNTING_KINDS: Final = ("incr", "incr_ttl")
+HITS_MAX: Final = 3
+"""The hits that a rate limit allows in a window."""
 REGISTER_PREFIX: Final = "register-"
 COUNTER_PREFIX: Final = "counter-"
 """Prefixes of keys that are used at LINEARIZABLE only, unless a workload is mixed."""
@@ -58,10 +62,11 @@ class WorkloadPlan:
         keys: how many keys they share, `k1`, `k2`, ...
         rate: operations per second, all clients together.
         mix: kinds of operations and their relative frequency: get, set, set_ttl, delete, touch,
-            expire, get_many, set_many, delete_many, add, replace, incr.
+            expire, get_many, set_many, delete_many, add, add_ttl, replace, keep_ttl, incr,
+            incr_ttl, and hit, which counts against a rate limit.
         levels: each client has one of these, in turn; one such as `ONE+QUORUM` draws a level for
             each operation. Adds, replaces and increments are of level LINEARIZABLE.
-        ttl_s: lowest and highest ttl of set_ttl, touch and expire, in seconds.
+        ttl_s: lowest and highest ttl in seconds. Counters and rate limits get the highest.
         batch: lowest and highest number of keys of a batch.
         timeout_s: timeout of every operation.
         key_prefix: beginning of the names of keys.
@@ -74,7 +79,7 @@ class WorkloadPlan:
         burst_s: operations begin only at multiples of this time, so that many of them begin at the
             same moment; 0: at any time.
         redis: whether they are Redis clients; see `redis.client`. These have no levels, near
-            cache, tasks or touch.
+            cache, tasks, touch or hit.
         subscribers: how many further Redis clients listen to what these publish.
         readonly: whether Redis clients mostly ask for the copy of their node, by READONLY, and
             often read a key right after they have written it.
@@ -110,6 +115,8 @@ class WorkloadPlan:
             )
         if self.redis and (self.near_s or self.tasks > 1 or "touch" in self.mix):
             raise ScenarioError("workload: Redis clients have no near_s, tasks or touch")
+        if self.redis and "hit" in self.mix:
+            raise ScenarioError("workload: Redis clients have no hit; use incr_ttl")
         if self.subscribers and not self.redis:
             raise ScenarioError("workload: subscribers need redis=True")
         if self.readonly and not self.redis:
@@ -122,7 +129,7 @@ class WorkloadPlan:
     @property
     def counts(self) -> bool:
         """Whether keys are incremented."""
-        return "incr" in self.mix
+        return any(kind in self.mix for kind in COUNTING_KINDS)
 
     def new_value(self, client: AnyClient) -> str:
         """Return a value that no other operation writes."""
@@ -298,7 +305,9 @@ async def _perform(
     if kind.endswith("_many"):
         await _perform_many(plan, client, kind, plan.draw_keys(keys, prefix, first), level)
         return
-    if is_apart and (kind == "incr" or (kind == "get" and plan.counts and choices.random() < HALF)):
+    if is_apart and (
+        kind in COUNTING_KINDS or (kind == "get" and plan.counts and choices.random() < HALF)
+    ):
         prefix = COUNTER_PREFIX
     key = plan.draw_key(keys, prefix, first)
     if level != ATOMIC or not await _perform_atomic(plan, client, choices, kind, key):
@@ -335,6 +344,15 @@ async def _perform_atomic(
     match kind:
         case "incr":
             await client.incr(key)
+        case "incr_ttl":
+            await client.incr(key, ttl_s=plan.ttl_s[1])
+        case "hit":
+            assert isinstance(client, Client), "checked by the plan"
+            await client.hit(key, HITS_MAX, plan.ttl_s[1])
+        case "add_ttl":
+            await client.add(key, plan.new_value(client), plan.draw_ttl_s(choices))
+        case "keep_ttl":
+            await client.update(key, partial(plan.new_value, client), plan.draw_ttl_s(choices))
         case "add":
             await client.add(key, plan.new_value(client))
         case "replace":

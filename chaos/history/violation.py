@@ -29,6 +29,10 @@ APPLIED_ONCE: Final = "applied once"
 """A write is read under one version, which is not above the one that its writer has got."""
 FENCING: Final = "fencing"
 """Each write of a key at level LINEARIZABLE has a higher stamp than all earlier ones."""
+EXCLUSION: Final = "exclusion"
+"""The blocks of two holders of a lock do not run at the same time."""
+RATE_LIMITS: Final = "rate limits"
+"""A hit is allowed exactly if the count of its window is within the limit."""
 WATCH: Final = "watch"
 """A transaction of a Redis client fails if its watched key was written."""
 SERIALIZABLE: Final = "strictly serializable"
@@ -71,6 +75,8 @@ PROPERTIES: Final = (
     WATCHED_KEYS,
     LINEARIZABLE,
     FENCING,
+    EXCLUSION,
+    RATE_LIMITS,
     WATCH,
     SERIALIZABLE,
     QUEUES,

@@ -23,6 +23,7 @@ from chaos.swarm.loads.bursts import (
     steady_burst,
     uneven_steps,
 )
+from chaos.swarm.loads.expiry import EXPIRY, TOKENS, expiring_loads
 from chaos.swarm.loads.large import (
     LARGE_LIKELY,
     LARGE_LOAD_SHARE,
@@ -95,6 +96,7 @@ LIKELY: Final = {
     "lost_writes": 0.0,
     BURST: 1.0,
     UNEVEN: 0.8,
+    EXPIRY: 0.6,
     ORDERED: 0.25,
     FULL_MEMORY: 0.08,
     "ordered_small_pages": 0.8,
@@ -240,7 +242,19 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Pla
         sites=_sites(seed, likely, is_ordered=not WITH_ORDERED.isdisjoint(on)),
         outcast=outcast,
     )
-    return _with_contention(plan, moments, may_have_redis="redis" in kinds)
+    plan = _with_contention(plan, moments, may_have_redis="redis" in kinds)
+    return _with_expiry(plan) if ALONE.isdisjoint(on) else plan
+
+
+def _with_expiry(plan: Plan) -> Plan:
+    """Add the clients of locks and of other keys that expire, after all other loads."""
+    loads = [load.options for load in plan.loads]
+    if "data_dir" in plan.options:
+        loads.append(TOKENS)
+    if EXPIRY in plan.kinds:
+        rng = random_stream(plan.seed, "plan/expiry")
+        loads += expiring_loads(rng, has_redis="resp" in plan.options)
+    return attrs.evolve(plan, loads=_numbered(loads))
 
 
 def _with_contention(plan: Plan, moments: Sequence[float], *, may_have_redis: bool) -> Plan:

@@ -15,6 +15,7 @@ from typing import Any, Final
 import attrs
 
 from chaos.swarm.loads.bursts import BURST, UNEVEN
+from chaos.swarm.loads.expiry import EXPIRY
 from chaos.swarm.loads.ordered import FULL_MEMORY, ONLY_ORDERED, ORDERED
 from chaos.swarm.outage import EMPTY, LATE, NEVER, OLD
 from chaos.swarm.plan import ENDS_A_NODE, PlanStep
@@ -435,6 +436,7 @@ KINDS: Final[Mapping[str, Callable[[Scene], list[PlanStep]]]] = {
     UNEVEN: lambda _: [],
     ORDERED: _ordered,
     FULL_MEMORY: lambda _: [],
+    EXPIRY: lambda _: [],
     ONLY_ORDERED: lambda _: [],
 }
 """Functions that draw a fault, by kind, in the order in which they are called."""

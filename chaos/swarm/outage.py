@@ -15,7 +15,7 @@ from typing import Final
 import attrs
 import trio
 
-from chaos.history.violation import FENCING, LIVENESS, Violation
+from chaos.history.violation import LIVENESS, Violation
 from chaos.world import World
 from chaos.world.base import CRASHED
 from cluster.errors import ClusterError
@@ -34,7 +34,6 @@ READ_BACK_S: Final = 2.0
 """The keys that were written within this time before a cut are read after it."""
 
 READ_BACK_MAX: Final = 30
-LOCK_PAUSE_S: Final = 0.25
 
 
 @attrs.frozen(kw_only=True)
@@ -166,18 +165,3 @@ async def _read_back(world: World, cut_s: float) -> None:
         async with world.client(patience_s=1.0, timeout_s=1.0) as client:
             for key in keys:
                 await client.get(key)
-
-
-async def take_locks(world: World) -> None:
-    """Take and release a lock until cancelled, and report a token that is not the highest yet."""
-    highest = b""
-    async with world.client(timeout_s=1.0, patience_s=float("inf")) as client:
-        while True:
-            with suppress(ClusterError):  # faults are in the way, or a lost release is
-                async with client.cache.lock("token", ttl=1.0, timeout=1.0) as lock:
-                    token = bytes(lock.token)
-                    if token <= highest:
-                        text = f"the token of a lock fell from {highest.hex()} to {token.hex()}."
-                        world.found([Violation(FENCING, text, "token", world.now_s())])
-                    highest = max(highest, token)
-            await trio.sleep(LOCK_PAUSE_S)

@@ -86,7 +86,8 @@ class PlanStep:
 class Load:
     """Clients that work throughout the first phase.
 
-    `options` are those of `World.workload`, or with a `database` those of `World.transactions`.
+    `options` are those of `World.workload`; with a `database` those of `World.transactions`, and
+    with a `lock` those of `LockLoad`.
     """
 
     number: int

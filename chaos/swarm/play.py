@@ -30,8 +30,9 @@ from chaos.history.violation import LIVENESS, Violation
 from chaos.runner.scenario import Scenario
 from chaos.swarm.cached_calls import CachedCalls
 from chaos.swarm.loads.bursts import BURST, STEADY_BUSY_MS
+from chaos.swarm.loads.locks import LockLoad
 from chaos.swarm.loads.ordered import ALONE, FULL_MEMORY, WITH_ORDERED, catches_up
-from chaos.swarm.outage import BACK_S, NEVER, Outage, play_outage, play_partial_cut, take_locks
+from chaos.swarm.outage import BACK_S, NEVER, Outage, play_outage, play_partial_cut
 from chaos.swarm.plan import (
     DEMAND_S,
     ENDS_A_NODE,
@@ -101,7 +102,8 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
     async def play(world: World) -> None:
         """Play both phases, then let the cluster come to rest."""
         cached_calls = CachedCalls(world, plan)
-        watcher = await _safety(world, plan, cached_calls)
+        locks = [LockLoad(world=world, **x.options) for x in plan.loads if "lock" in x.options]
+        watcher = await _safety(world, plan, cached_calls, locks)
         await _liveness(world, plan, watcher)
         buggify_sites.stop()
         await _steady_burst(world, plan)
@@ -113,23 +115,29 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
         await world.settle(timeout=SETTLE_S, idle_s=IDLE_S if ALONE.isdisjoint(plan.kinds) else 0.0)
         await world.demand_one_leader()
         cached_calls.judge()
+        for lock in locks:
+            await lock.judge()
 
     return Scenario("swarm", play)
 
 
-async def _safety(world: World, plan: Plan, cached_calls: CachedCalls) -> KeyWatcher | None:
+async def _safety(
+    world: World, plan: Plan, cached_calls: CachedCalls, locks: list[LockLoad]
+) -> KeyWatcher | None:
     async with AsyncExitStack() as stack:
         for load in plan.loads:
+            if "lock" in load.options:
+                continue
             start = world.transactions if "database" in load.options else world.workload
             await stack.enter_async_context(start(**load.options))
         has_near = any("near_s" in load.options for load in plan.loads)
         watcher = KeyWatcher(world) if has_near else None
         steps = _Steps(world, plan)
         async with trio.open_nursery() as nursery:
-            if world.has_disks and ALONE.isdisjoint(plan.kinds):
-                nursery.start_soon(take_locks, world)
             if ALONE.isdisjoint(plan.kinds):
                 nursery.start_soon(cached_calls.run)
+            for lock in locks:
+                nursery.start_soon(lock.run)
             await steps.run()
             await steps.end()
             if catches_up(plan.kinds):

@@ -245,12 +245,17 @@ class World(Bursts, Changes, Settling):
 
     # ------------------------------------------------------------------ what must hold
 
+    @property
+    def clocks_apart_s(self) -> float:
+        """Seconds between the clock that was furthest ahead so far and the one furthest behind."""
+        return (max(self._all_skews) - min(self._all_skews)) / MS_PER_S
+
     def check_all(self) -> None:
         """Check everything that has happened so far, and record violations.
 
         It may be called at any time: operations under way then count as unknown.
         """
-        error_s = CLOCK_ERROR_S + 2 * self.clock_error_ms / MS_PER_S
+        error_s = CLOCK_ERROR_S + self.clocks_apart_s
         so_far = self.history.closed_copy(self.now_s())
         evictions = self.evictions.operations
         restarts_s = sorted([*self._restarts_s(), *self._dropped_s])

@@ -167,7 +167,7 @@ class _Search:
     def _uncertain(self, state: _State, window: list[int], least_s: float) -> Iterator[_State]:
         """Yield the states after some uncertain steps and a certain one that depends on them.
 
-        Several follow each other only if each depends on the one before it. Short chains come first.
+        In a chain of them, each depends on the one before it. Short chains come first.
         """
         first, done, others_done, start = state
         others = self._others
@@ -202,7 +202,7 @@ class _Search:
         ]
 
     def _passes_on(self, step: SearchStep) -> bool:
-        """Whether a step changes only one of value and expiry, and keeps the other as it finds it."""
+        """Whether a step changes only one of value and expiry, and keeps the other."""
         return self._is_mortal and step.writes is (step.expiry is Expiry.KEEPS)
 
     def _gains(self, index: int, other: SearchStep, held: Held, left: Held, least_s: float) -> bool:

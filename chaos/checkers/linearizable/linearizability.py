@@ -15,8 +15,8 @@ Three ways to decide that:
 A write whose outcome is unknown may take effect at any time, or never. An unknown read proves
 nothing. A failed operation did not happen.
 
-**Expiry** is part of the order (see `held` and `steps`): a value goes neither early nor late, by the
-last time to live that the order gives it.
+**Expiry** is part of the order (see `held` and `steps`): a value goes neither early nor late, by
+the last time to live that the order gives it.
 
 **Levels in any mix.** QUORUM, ALL and LINEARIZABLE count alike. A write at ONE may take effect at
 any time, or never; a read at ONE proves nothing. No write takes effect twice. The order follows

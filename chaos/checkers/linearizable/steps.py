@@ -16,8 +16,8 @@ An expired value counts as no value (see `held`). A touch or expire below LINEAR
 and writes later. So it may restore a value that has expired since it began.
 
 A step is **certain** if it was answered: it took effect between its invocation and its completion.
-Others may take effect once, at any time after their invocation, or never: evictions, and changes that
-have an unknown outcome or level ONE.
+Others may take effect once, at any time after their invocation, or never: evictions, and changes
+that have an unknown outcome or level ONE.
 
 Failed operations make no step, and neither do reads at ONE or reads whose answer is unknown.
 """
@@ -237,8 +237,6 @@ def _step(one: Operation) -> SearchStep:
         step.need = _HELD[not one.is_write]
     elif one.existed is not None:
         step.need = _HELD[not one.existed]
-    if one.is_write and one.action is not Action.INCR and not one.keep_ttl:
-        step.expiry = Expiry.SETS
     if one.is_write and (one.action in WRITERS or one.action is Action.INCR):
         step.leaves = one.value
     return step
@@ -252,6 +250,8 @@ def _add_expiries(steps: Sequence[SearchStep], clock_error_s: float) -> None:
     first_of_kind: dict[tuple[int, float | None], Operation] = {}
     for step in giving:
         one = step.operation
+        if step.writes and one.action is not Action.INCR and not one.keep_ttl:
+            step.expiry = Expiry.SETS
         if step.amount:  # the search takes equal unknown increments as interchangeable
             one = first_of_kind.setdefault((one.amount, one.ttl_s), one)
         if (earliest_s := _earliest_s(one, clock_error_s)) <= last_s:

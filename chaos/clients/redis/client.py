@@ -66,6 +66,12 @@ _ADD: Final = (
     f"{_ANNOUNCE} redis.call('incrby', KEYS[1], ARGV[2]) return redis.call('get', KEYS[1])"
 )
 """Scripts. The first argument of those that write is their message, or empty."""
+_COUNT_IN_WINDOW: Final = (
+    "local count = redis.call('incr', KEYS[1]) "
+    "if count == 1 then redis.call('pexpire', KEYS[1], ARGV[1]) end "
+    "return count"
+)
+"""The usual script of a rate limit. Its argument is the window in milliseconds."""
 
 
 class RedisClient(RecordingClient):
@@ -151,36 +157,39 @@ class RedisClient(RecordingClient):
     async def set(self, key: str, value: str, ttl_s: float | None = None, **_: Any) -> None:
         """Write a key."""
         way = await self._begin(PLAIN, TRANSACTION)
-        expiry: Command = [] if ttl_s is None else ["PX", _ms(ttl_s)]
         with self._calls(Action.SET, [key], values=[value], ttl_s=ttl_s) as call:
-            self._expect(await self._write(way, ["SET", key, value, *expiry], call), "OK")
+            self._expect(await self._write(way, ["SET", key, value, *_expiry(ttl_s)], call), "OK")
             call.ok(key)
 
     async def delete(self, key: str, **_: Any) -> None:
         """Delete a key, whether or not it exists."""
         way = await self._begin(PLAIN, TRANSACTION)
         with self._calls(Action.DELETE, [key], ATOMIC) as call:
-            self._expect(await self._write(way, ["DEL", key], call), 0, 1)
-            call.ok(key)
+            count = await self._write(way, ["DEL", key], call)
+            call.ok(key, existed=bool(self._expect(count, 0, 1)))
 
     async def expire(self, key: str, ttl_s: float | None, **_: Any) -> None:
         """Set the time to live of a key, or remove it with None."""
-        await self._begin(PLAIN)
+        way = await self._begin(PLAIN, TRANSACTION)
         change: Command = ["PERSIST", key] if ttl_s is None else ["PEXPIRE", key, _ms(ttl_s)]
         with self._calls(Action.EXPIRE, [key], ATOMIC, ttl_s=ttl_s) as call:
-            _, count = await self._transaction([change, ["EXISTS", key]])
+            if way == PLAIN and ttl_s is not None:
+                count = await self._one(change)
+            else:  # PERSIST answers 0 also for a value without expiry
+                _, count = await self._transaction([change, ["EXISTS", key]])
             call.ok(key, found=bool(self._expect(count, 0, 1)))
 
-    async def add(self, key: str, value: str) -> None:
+    async def add(self, key: str, value: str, ttl_s: float | None = None) -> None:
         """Write a key if it is absent."""
-        way = await self._begin(PLAIN, TRANSACTION, SCRIPT, WATCH)
+        more_ways = (SCRIPT, WATCH) if ttl_s is None else ()
+        way = await self._begin(PLAIN, TRANSACTION, *more_ways)
         if way == WATCH:
             await self._watch_and_set({key: value})
         elif way == SCRIPT:
             await self._swap(key, None, value)
         else:
-            with self._calls(Action.ADD, [key], ATOMIC, values=[value]) as call:
-                answer = await self._write(way, ["SET", key, value, "NX"])
+            with self._calls(Action.ADD, [key], ATOMIC, values=[value], ttl_s=ttl_s) as call:
+                answer = await self._write(way, ["SET", key, value, "NX", *_expiry(ttl_s)])
                 call.ok(key, applied=self._expect(answer, "OK", None) is not None)
 
     async def replace(self, key: str, value: str, *, expected: str | None) -> None:
@@ -195,8 +204,24 @@ class RedisClient(RecordingClient):
         await self._begin(SCRIPT)
         await self._swap(key, self._seen[key], None)
 
-    async def incr(self, key: str) -> None:
-        """Add to a key that is absent or holds a number of `new_number`."""
+    async def update(self, key: str, new_value: Callable[[], str], ttl_s: float) -> None:
+        """Write a key and keep its expiry; if it is absent, add it with this time to live."""
+        way = await self._begin(PLAIN, TRANSACTION)
+        value = new_value()
+        with self._calls(Action.REPLACE, [key], ATOMIC, values=[value], keep_ttl=True) as call:
+            answer = await self._write(way, ["SET", key, value, "XX", "KEEPTTL"])
+            call.ok(key, applied=self._expect(answer, "OK", None) is not None)
+        if answer is None:
+            await self.add(key, new_value(), ttl_s)
+
+    async def incr(self, key: str, ttl_s: float | None = None) -> None:
+        """Add to a key that is absent or holds a number of `new_number`.
+
+        Only an absent key gets the time to live.
+        """
+        if ttl_s is not None:
+            await self._incr_in_window(key, ttl_s)
+            return
         way = await self._begin(PLAIN, TRANSACTION, SCRIPT, WATCH, PIPELINE)
         if way == WATCH:
             found, watched_s = await self._watch([key])
@@ -216,6 +241,17 @@ class RedisClient(RecordingClient):
                 with self._message(is_wanted=bool(script)) as text:
                     total = await self._one([*script, text, 1] if script else ["INCR", key])
                 call.ok(key, value=str(int(total)))
+
+    async def _incr_in_window(self, key: str, ttl_s: float) -> None:
+        way = await self._begin(TRANSACTION, SCRIPT)
+        script = await self._script(_COUNT_IN_WINDOW, key) if way == SCRIPT else ()
+        with self._calls(Action.INCR, [key], ATOMIC, amount=1, ttl_s=ttl_s) as call:
+            if script:
+                total = await self._one([*script, _ms(ttl_s)])
+            else:
+                begin: Command = ["SET", key, 0, "NX", *_expiry(ttl_s)]
+                _, total = await self._transaction([begin, ["INCR", key]])
+            call.ok(key, value=str(total))
 
     async def _incr_in_pipeline(self, key: str) -> None:
         with ExitStack() as stack:
@@ -464,6 +500,10 @@ def _prove(calls: Sequence[RecordedCall], answer: Mapping[str, Any]) -> Callable
 
 def _outcome_of(error: ClusterError) -> OperationOutcome:
     return OperationOutcome.FAILED if error.executed is False else OperationOutcome.UNKNOWN
+
+
+def _expiry(ttl_s: float | None) -> Command:
+    return [] if ttl_s is None else ["PX", _ms(ttl_s)]
 
 
 def _ms(seconds: float) -> int:

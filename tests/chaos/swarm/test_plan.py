@@ -6,6 +6,7 @@ import pytest
 from chaos.clients.workload import KINDS as KINDS_OF_OPERATIONS
 from chaos.swarm.draw import SITES, draw
 from chaos.swarm.kinds import DEFAULT_KINDS, KINDS, chosen_kinds, text_of
+from chaos.swarm.loads.expiry import EXPIRY
 from chaos.swarm.loads.large import large_size
 from chaos.swarm.loads.ordered import WITH_ORDERED
 from chaos.swarm.plan import ENDS_A_NODE, SAFETY_S, PlanSelection
@@ -16,7 +17,7 @@ ALL_KINDS = tuple(kind for kind in KINDS if kind != "only_ordered")
 SEEDS = range(300)
 SMALL_SEEDS = [seed for seed in SEEDS if not large_size(seed)]
 """Seeds whose plans have all the usual loads; see `test_large` for the others."""
-ORDINARY = tuple(kind for kind in DEFAULT_KINDS if kind not in WITH_ORDERED)
+ORDINARY = tuple(kind for kind in DEFAULT_KINDS if kind not in (*WITH_ORDERED, EXPIRY))
 
 
 def test_a_seed_always_draws_the_same_plan():
@@ -105,7 +106,7 @@ def test_the_sites_are_those_that_the_product_asks_for():
 
 def is_atomic(load):
     """Whether a load has keys of its own, at level LINEARIZABLE."""
-    return load.options["levels"] == ("LINEARIZABLE",)
+    return load.options.get("levels") == ("LINEARIZABLE",)
 
 
 def is_mixed(load):
@@ -117,8 +118,17 @@ def is_for_redis(load):
 
 
 def is_cold(load):
-    """Whether a load has keys of its own that are rarely written, for worlds with disks."""
-    return load.options.get("key_prefix") == "cold"
+    """Whether a load is for worlds with disks: keys that are rarely written, or a lock."""
+    return load.options.get("key_prefix") == "cold" or load.options.get("lock") == "token"
+
+
+def test_in_half_of_the_plans_locks_counters_and_sessions_expire():
+    loads = [load.options for seed in range(100) for load in draw(seed).loads]
+    assert 40 < sum(load.get("lock") == "job" for load in loads) < 70
+    kinds = {(kind, load.get("redis", False)) for load in loads for kind in load.get("mix", ())}
+    assert ("hit", False) in kinds
+    for kind in ("add_ttl", "keep_ttl", "incr_ttl", "expire", "delete"):
+        assert {(kind, False), (kind, True)} <= kinds
 
 
 @pytest.mark.slow
@@ -142,7 +152,8 @@ def test_in_the_other_plans_all_levels_meet_on_the_same_keys():
     levels = {level for load in mixed for several in load["levels"] for level in several.split("+")}
     assert levels == {"ONE", "QUORUM", "ALL", "LINEARIZABLE"}
     assert 0.4 < sum("incr" in load["mix"] for load in mixed) / len(mixed) < 0.6
-    assert {kind for load in mixed for kind in load["mix"]} == set(KINDS_OF_OPERATIONS)
+    unused = set(KINDS_OF_OPERATIONS) - {kind for load in mixed for kind in load["mix"]}
+    assert unused == {"add_ttl", "keep_ttl", "incr_ttl", "hit"}, "they have loads of their own"
 
 
 @pytest.mark.slow
@@ -177,7 +188,7 @@ def test_three_plans_in_ten_use_ordered_databases_and_the_others_stay_as_they_ar
     plans = [draw(seed) for seed in SEEDS]
     others = [plan for plan in plans if all("database" not in one.options for one in plan.loads)]
     assert 0.6 < len(others) / len(plans) < 0.8
-    assert all(plan == draw(plan.seed, ORDINARY) for plan in others)
+    assert all(plan == draw(plan.seed, (*ORDINARY, EXPIRY)) for plan in others)
 
 
 @pytest.mark.slow

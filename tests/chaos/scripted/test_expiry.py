@@ -1,0 +1,67 @@
+"""Scripts for the planted bugs of expiry, locks and rate limits."""
+
+import pytest
+
+from chaos.history.violation import EXCLUSION, FENCING, LINEARIZABLE, LIVENESS, RATE_LIMITS
+from chaos.swarm.loads.locks import LockLoad
+from tests.chaos.planted.expiry import expiry_bugs as bugs
+from tests.chaos.scripted.kit import attempt, shows, under_way
+
+pytestmark = pytest.mark.swarm
+
+
+@shows(
+    {
+        bugs.counters_never_expire: LINEARIZABLE,
+        bugs.increments_prolong_the_window: LINEARIZABLE,
+        bugs.limits_allow_one_more: RATE_LIMITS,
+    }
+)
+async def test_hits_in_two_windows(world):
+    async with world.client() as client:
+        for _ in range(4):
+            await client.hit("logins", 2, 1.0)
+            await world.sleep(0.4)
+
+
+@shows({bugs.keep_ttl_is_ignored: LINEARIZABLE, bugs.expired_values_block_add: LINEARIZABLE})
+async def test_an_add_after_an_updated_value_has_expired(world):
+    async with world.client() as client:
+        await client.update("key", client.new_value, 0.5)
+        await client.update("key", client.new_value, 60)
+        await world.sleep(1)
+        await client.add("key", "next")
+
+
+@shows({bugs.expire_changes_nothing: LINEARIZABLE})
+async def test_an_add_meets_a_renewed_lease(world):
+    async with world.client(level="LINEARIZABLE") as client:
+        await client.add("key", "mine", 0.5)
+        await client.expire("key", 500)
+        await world.sleep(1)
+        await client.add("key", "yours")
+
+
+async def hold(load, client, for_s, is_cut_off=False):
+    async with load.held_by(client, wait_s=5):
+        if is_cut_off:
+            load.world.partition(client.name, load.world.nodes)
+        await load.world.sleep(for_s)
+
+
+@shows({bugs.holders_outstay_their_lease: EXCLUSION, bugs.added_values_never_expire: LIVENESS})
+async def test_the_holder_of_a_lock_is_cut_off(world):
+    load = LockLoad(world=world, lock="job", ttl_s=2.0)
+    async with world.client() as first, world.client() as second:
+        async with under_way(hold, load, first, 5, True, for_s=0.2):
+            await attempt(hold, load, second, 0.1)
+        await load.judge()
+
+
+@shows({bugs.tokens_are_random: FENCING, bugs.renewals_keep_the_expiry: LIVENESS})
+async def test_a_lock_is_taken_often_and_then_for_long(world):
+    load = LockLoad(world=world, lock="job", long_share=1.0)
+    async with world.client() as client:
+        for _ in range(12):
+            await hold(load, client, 0)
+    await load.judge()
