@@ -40,10 +40,11 @@ async def test_every_method_stays_behind_the_prefix(near):
         "add_many": ({"k": 7},), "incr_many": ({"k": 1},), "set_many": ({b"x": 9},),
     }  # fmt: skip
     public = {name for name in dir(Cache) if not name.startswith("_")}
-    assert public - calls.keys() == {"keys", "lock", "control", "last_chain", "statistics"}
+    assert public - calls.keys() == {"keys", "lock", "control", "last_chain", "statistics", "watch"}
 
     async def results(cache):
         got = {name: await getattr(cache, name)(*given) for name, given in calls.items()}
+        got["watch"] = (await anext(cache.watch("k"))).value
         got["get_entry"] = got["get_entry"].value
         for name in ("set", "replace", "delete", "add"):
             got[name] = bool(got[name])
