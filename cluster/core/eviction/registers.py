@@ -12,7 +12,8 @@ dropped it (`retired_register_gc`), since it outranks every ordinary write of it
 some minutes, or as long as an owner is unreachable. For a counter it takes as much memory as the
 counter did. So room is reserved in advance, a fifth of the limit if all records are registers, and
 only as many registers are evicted as fit into it. Otherwise a single write that waits for room
-would evict all registers, and still wait.
+would evict all registers, and still wait. Larger registers, such as most results of cached
+functions, free more than their markers take, and need no such room.
 """
 
 from collections.abc import Callable
@@ -109,9 +110,11 @@ class RegisterEvictions:
                 break
         self._share = sum(live) / max(len(live), 1)
 
-    def may_evict(self, partition: int) -> bool:
-        """Whether registers of a partition may be evicted now."""
-        if self._marker_bytes >= self._reserve_bytes or len(self.under_way) >= UNDER_WAY_MAX:
+    def may_evict(self, partition: int, record: bytes) -> bool:
+        """Whether a register of a partition may be evicted now."""
+        if len(self.under_way) >= UNDER_WAY_MAX:
+            return False
+        if len(record) < 2 * MARKER_BYTES and self._marker_bytes >= self._reserve_bytes:
             return False
         routes = self._context.routes
         return routes.route(routes.groups[partition]).serves[Level.LINEARIZABLE]

@@ -71,7 +71,7 @@ class VictimSampler:
         table: RecordTable,
         popularity: Popularity,
         rng: random.Random,
-        registers_end: Callable[[int], bool],
+        may_evict: Callable[[int, bytes], bool],
         under_way: Container[bytes],
     ) -> None:
         """Draw from this table.
@@ -80,13 +80,13 @@ class VictimSampler:
             table: holds the records.
             popularity: of the keys.
             rng: draws partitions and keys.
-            registers_end: whether registers of a partition may be evicted now.
+            may_evict: whether a register of a partition may be evicted now.
             under_way: keys of registers whose eviction is under way.
         """
         self._table: Final = table
         self._popularity: Final = popularity
         self._rng: Final = rng
-        self._registers_end: Final = registers_end
+        self._may_evict: Final = may_evict
         self._under_way: Final = under_way
 
     def victims(
@@ -135,13 +135,14 @@ class VictimSampler:
             keys = self._some_of(list(records))
             if any_reserved(keys):
                 keys = self._some_of([key for key in records if not key.startswith(PREFIX)])
-            registers_end = self._registers_end(partition)
             for key in keys:
                 record = records[key]
                 if not record[rec.FLAGS_AT] & rec.ENCODING_MASK:
                     continue
                 if is_ballot(record) and (
-                    not registers_end or key in under_way or rec.is_lease(record)
+                    key in under_way
+                    or rec.is_lease(record)
+                    or not self._may_evict(partition, record)
                 ):
                     continue
                 found[key] = record

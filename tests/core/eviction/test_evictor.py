@@ -92,7 +92,7 @@ def test_only_what_has_a_value_is_drawn():
     table.apply_many(live, [record(1)] * 50)
     table.apply_many([b"dead"], [rec.tombstone(stamp(1, 1))])
     table.apply_many([b"gone"], [rec.expiry_marker(record(1, expiry_ms=5))])
-    draw = VictimSampler(table, table.popularity, random.Random(1), lambda _: True, ())
+    draw = VictimSampler(table, table.popularity, random.Random(1), lambda *_: True, ())
     found = draw.some(range(256), 1000)
     assert set(found) <= set(live)
     assert found

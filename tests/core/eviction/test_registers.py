@@ -245,3 +245,12 @@ def test_few_are_under_way_at_a_time(full):
     assert 0 < len(cluster.evictors["n1"]._registers.under_way) <= UNDER_WAY_MAX
     cluster.run(6)
     assert not cluster.evictors["n1"]._registers.under_way
+
+
+def test_large_registers_are_evicted_when_the_room_for_markers_is_used_up():
+    cluster = FullCluster()
+    for number in range(120):
+        request = cluster.atomic("n1", AtomicKind.ADD, [b"page %d" % number], b"\1" * 1000)
+        cluster.make_room(0.1)
+        assert cluster.reply(request).stamps != [b""]
+    assert cluster.nodes["n1"].table.gone_registers * MARKER_BYTES > LIMIT / 4
