@@ -206,10 +206,10 @@ class Evictor:
         self.free_markers()
         held = memory_limit.held_bytes
         taken = held + self._registers.to_keep_free
-        if wanted and held + wanted > memory_limit.begins_max:
-            found += self._evict(
-                [*self._own, *self._others], held + wanted - memory_limit.begins_max
-            )[0]
+        # A write of a register waits even if it would only just make eviction begin.
+        wanted_max = memory_limit.begins_max if taken > self._start_at else self._start_at
+        if wanted and held + wanted > wanted_max:
+            found += self._evict([*self._own, *self._others], held + wanted - wanted_max)[0]
         elif taken > self._low:
             found += self._make_room(taken)
         else:

@@ -251,6 +251,7 @@ def test_large_registers_are_evicted_when_the_room_for_markers_is_used_up():
     cluster = FullCluster()
     for number in range(120):
         request = cluster.atomic("n1", AtomicKind.ADD, [b"page %d" % number], b"\1" * 1000)
-        cluster.make_room(0.1)
+        while cluster.reply(request) is None:
+            cluster.make_room(0.01)
         assert cluster.reply(request).stamps != [b""]
     assert cluster.nodes["n1"].table.gone_registers * MARKER_BYTES > LIMIT / 4
