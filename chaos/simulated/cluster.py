@@ -183,6 +183,7 @@ class SimulatedCluster:
         boots_max: int = 1,
         on_crash: Callable[[str, CrashReport], None] | None = None,
         on_end: Callable[[str, Exception], None] | None = None,
+        network: MemoryNetwork | None = None,
     ) -> None:
         """Create a network without nodes.
 
@@ -196,6 +197,7 @@ class SimulatedCluster:
                 it.
             on_crash: called for each crash of an actor with node and report.
             on_end: called for each node that ends by itself with node and reason.
+            network: that of another cluster; None: a new one.
         """
         clock = trio.lowlevel.current_clock()
         assert isinstance(clock, VirtualClock), "a simulated cluster lives in virtual time"
@@ -222,7 +224,7 @@ class SimulatedCluster:
         self._on_crash = on_crash
         self._on_end = on_end
         rng = random_stream(seed, "network")
-        self.network: Final = MemoryNetwork(
+        self.network: Final = network or MemoryNetwork(
             clock, rng, on_frame=self._on_frame, on_lost=self._on_lost
         )
 

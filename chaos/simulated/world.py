@@ -19,7 +19,7 @@ from actors import AskError, CrashReport, NoSuchActor
 from chaos.checkers.power_cuts import Doubt
 from chaos.clients.redis.link import RedisLink
 from chaos.errors import NotPossible, ScenarioError
-from chaos.simulated import pages
+from chaos.simulated import clone, pages
 from chaos.simulated.cluster import ASK_TIMEOUT_S, POLL_S, WALL_START_MS, Life, SimulatedCluster
 from chaos.simulated.watch import (
     PERIOD_S,
@@ -31,7 +31,7 @@ from chaos.simulated.watch import (
 )
 from chaos.world import World
 from chaos.world.base import CRASHED, STOPPED, UNREACHABLE, UP, DiskFault, HeldPages, Stop
-from chaos.world.faults import MS, NetworkFault
+from chaos.world.faults import MS, FaultHandle, NetworkFault
 from chaos.world.forgetting import Forgetting
 from chaos.world.gauges import FRAMES, REPAIR_COUNTERS, REPAIRED
 from chaos.world.names import EVERYONE, Selection
@@ -41,7 +41,7 @@ from cluster.config import Config
 from cluster.core.storage import record as records
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.values import Level, quorum
-from cluster.environment import SimulatedEnvironment
+from cluster.environment import SimulatedEnvironment, random_stream
 from cluster.errors import InternalError, NodeFailed
 from cluster.net.simulation.fault_rules import FaultRule, Host
 from cluster.parsing.option_table import Option, options_of
@@ -426,6 +426,31 @@ class SimulatedWorld(World):
     def restore_disk(self, node: str) -> None:
         """Give a node that is down the last copy of its disk; an empty disk if there is none."""
         self._put_in_disk(node, self._disk_copies.pop(node, None), f"{node} gets an old disk")
+
+    def clone(self) -> FaultHandle:
+        """Start copies of the disks on other hosts, with clients that delete the keys in use."""
+        if not self.has_disks:
+            return super().clone()
+        names = list(self.cluster.disks)[: clone.NODES_MAX]
+        disks = {name: self.cluster.copy_of_disk(name) for name in names}
+        scope = trio.CancelScope()
+        self.spawn(self._run_clone, f"staging{len(self.events)}-", disks, scope)
+        return self._handle("copies of the disks run on other hosts", scope.cancel)
+
+    async def _run_clone(
+        self, prefix: str, disks: Mapping[str, MemoryFiles], scope: trio.CancelScope
+    ) -> None:
+        def keys() -> list[str]:
+            return sorted({each.key for each in self.history.operations[-clone.KEYS_MAX :]})
+
+        seed = random_stream(self.seed, prefix).getrandbits(64)
+        async with trio.open_nursery() as nursery:
+            copy = SimulatedCluster(
+                nursery, seed, on_crash=self.actor_crashed, network=self.cluster.network
+            )
+            copy.disks.update(disks)
+            with scope:
+                await clone.run_clone(copy, prefix, self._options, keys)
 
     def _put_in_disk(self, node: str, disk: MemoryFiles | None, text: str) -> None:
         if self.node(node, CRASHED, STOPPED) not in self.cluster.disks:

@@ -405,6 +405,12 @@ def _bad_disks(scene: Scene) -> list[PlanStep]:
     ]
 
 
+def _clone(scene: Scene) -> list[PlanStep]:
+    """Start copies of the disks on other hosts, in plans that have disks."""
+    has_disks = bool(scene.victim)
+    return [PlanStep(method="clone", subjects=(), for_s=scene.span(1.0, 4.0))] if has_disks else []
+
+
 KINDS: Final[Mapping[str, Callable[[Scene], list[PlanStep]]]] = {
     "drop": _drop,
     "delay": _delay,
@@ -430,6 +436,7 @@ KINDS: Final[Mapping[str, Callable[[Scene], list[PlanStep]]]] = {
     "duplicate_requests": _duplicate_requests,
     "outage": _outage,
     "bad_disks": _bad_disks,
+    "clone": _clone,
     "redis": _redis,
     "lost_writes": _lost_writes,
     BURST: lambda _: [],

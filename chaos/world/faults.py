@@ -281,6 +281,10 @@ class Faults(WorldBase):
         fault = DiskFault(error=errno.EIO, is_lost=True)
         return self._on_disk(node, f"lose the disk of {node}", fault)
 
+    def clone(self) -> FaultHandle:
+        """Start copies of the disks on other hosts, with clients that delete the keys in use."""
+        raise NotPossible("the nodes have no simulated disks")
+
     def _on_disk(self, node: str, text: str, fault: DiskFault) -> FaultHandle:
         self.node(node, UP, PAUSED)
         end = self._break_disk(node, fault)

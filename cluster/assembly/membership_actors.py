@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Final
 
 from actors import ChildSpec, MailboxSpec, Overflow, SupervisorSpec
-from cluster.assembly.wiring import Wiring
+from cluster.assembly.wiring import Wiring, advertised
 from cluster.config import Config
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.membership.members import SwimSettings
@@ -12,6 +12,7 @@ from cluster.core.membership.peer_directory import MemberEntry
 from cluster.core.ring.ring_consensus import RingConsensus
 from cluster.core.ring.ring_spec import RingMember, RingSpec
 from cluster.core.ring.ring_tracker import RingTracker
+from cluster.core.ring.roots import NodePlace, Roots
 from cluster.core.values import BootId
 from cluster.net.addresses import parse_address
 from cluster.net.tcp.dns import is_name
@@ -42,6 +43,7 @@ def members_spec(
             peer refuses this one.
         look_up: finds the machines behind a name; None: each name is one machine, as in simulation.
     """
+    roots = () if journal is None else _saved_roots(wiring, journal)
     used = None if journal is None else journal.ring_found
     register = RingConsensus(
         wiring.config.node_id, wiring.boot, None if journal is None else journal.vote_found
@@ -55,7 +57,7 @@ def members_spec(
         "",
         (
             ChildSpec("ring_keeper", lambda: _ring_keeper(wiring, register, used)),
-            ChildSpec("peers", lambda: _peers(wiring, on_outdated)),
+            ChildSpec("peers", lambda: _peers(wiring, on_outdated, roots)),
             *seed_names,
         ),
     )
@@ -78,6 +80,22 @@ def is_first(config: Config) -> bool:
     """
     places = [parse_address(each)[1] for each in (config.advertise, config.bind) if each]
     return config.bootstrap_expect is None and not config.seeds and any(places[:1])
+
+
+def _saved_roots(wiring: Wiring, journal: JournalLedger) -> Roots:
+    """Return the roots from the disk; a node that has moved forgets them, and logs that."""
+    config = wiring.config
+    seeds = () if any(map(is_name, config.seeds)) else tuple(sorted(config.seeds))
+    place = NodePlace(advertised(config.advertise, config.bind), seeds)
+    has_moved = journal.start_at(config.node_id, place)
+    ring = journal.ring_found
+    if has_moved and ring is not None and len(ring.everyone()) > 1:
+        wiring.say(
+            "info" if config.seeds else "warning",
+            "--data-dir: it was written at another address, and may be a copy. So this node finds "
+            "the other members only by --seed: its own, or theirs",
+        )
+    return journal.roots.roots
 
 
 def _ring_keeper(wiring: Wiring, register: RingConsensus, used: RingSpec | None) -> RingKeeper:
@@ -105,7 +123,7 @@ def _ring_keeper(wiring: Wiring, register: RingConsensus, used: RingSpec | None)
     )
 
 
-def _peers(wiring: Wiring, on_outdated: Callable[[BootId, str], None]) -> Peers:
+def _peers(wiring: Wiring, on_outdated: Callable[[BootId, str], None], roots: Roots) -> Peers:
     config, node, local, limits = wiring.config, wiring.node, wiring.local, wiring.limits
     credential = wiring.access_control.node_credential
 
@@ -129,6 +147,7 @@ def _peers(wiring: Wiring, on_outdated: Callable[[BootId, str], None]) -> Peers:
         options,
         clock_offset_max_ms=config.clock_offset_max_ms,
         log_held=wiring.say_held,
+        roots=roots,
     )
 
 

@@ -15,7 +15,7 @@ import trio
 from cluster.cli.shell import ClientOptions, Shell
 from cluster.cli.terminal.output import Printer
 from cluster.client import connect
-from cluster.client.control.link import ask_node
+from cluster.client.control.link import TargetsAsker
 from cluster.errors import ConfigError
 from cluster.net.tls.files import TlsFiles, dialling_context
 from cluster.net.tls.trust import ClientTrust
@@ -46,7 +46,7 @@ def run(
             for_people=sys.stdout is not None and sys.stdout.isatty(),
         ),
         connect=partial(connect, tls=context, token=options.token),
-        ask_node=partial(ask_node, trust=trust, token=options.token),
+        ask_node=TargetsAsker(options.targets, trust=trust, token=options.token),
         open_input=_standard_input,
         wall_s=time.time,  # noqa: TID251 - a program for people, never simulated
     )

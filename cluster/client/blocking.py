@@ -13,7 +13,6 @@ gets its own connections and session at its first call.
 
 import inspect
 import os
-import sys
 import threading
 import weakref
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
@@ -50,6 +49,7 @@ from cluster.client.methods.cache import LOCK_TTL_S, WAIT_S, WATCH_EVERY_S
 from cluster.client.methods.lock import Lock, LockBlock
 from cluster.client.near.options import Near
 from cluster.client.values import ConsistencyOrName, Duration, Key, Serializer
+from cluster.core.membership.home import Home
 from cluster.errors import InvalidValue
 from cluster.net.tcp import dns_threads
 
@@ -120,17 +120,6 @@ class _Items(Iterator[T]):
         return item
 
 
-class _Session:
-    """Begins a session for a cache that has none, for instance in a forked process.
-
-    This waits until the first call, because the session's lock and files must suit the program that
-    calls: a worker may be patched for gevent after the fork, and a daemon closes all open files.
-    """
-
-    def __get__(self, cache: "Cache", kind: type | None = None) -> _cache.Cache:
-        return cache._begin()  # noqa: SLF001 - it is a part of it
-
-
 class Cache:
     """A connected client, made by `connect`; any number of threads may share it.
 
@@ -161,7 +150,8 @@ class Cache:
     delete = _plain(_cache.Cache.delete)
 
     __reduce__ = _cache.Cache.__reduce__
-    _session = _Session()
+    _process = os.getpid()
+    """Id of the process that the sessions of all caches belong to."""
 
     def __init__(
         self,
@@ -173,13 +163,29 @@ class Cache:
         self._arguments: Final = seeds, codec, settings, access
         self._members: Mapping[str, tuple[str, ...]] = {}
         """Addresses of the nodes by id, as the parent process knew them."""
+        self._home: Home | None = None
+        """The cluster of the parent process."""
         self._begin()
         _caches.add(self)
+
+    @property
+    def _session(self) -> _cache.Cache:
+        """The session of this process. Programs such as uWSGI fork without telling Python.
+
+        After a fork it begins with the first call, because its lock and files must suit the program
+        that calls: a worker may be patched for gevent, and a daemon closes all open files.
+        """
+        if os.getpid() != self._process:
+            with _parting:
+                if os.getpid() != self._process:  # no other thread was faster
+                    dns_threads.forked()
+                    _part_from_parent()
+        return self.__dict__.get("_session") or self._begin()
 
     def _begin(self) -> _cache.Cache:
         """Begin a session; nothing is sent before the first call."""
         seeds, codec, settings, access = self._arguments
-        driver = ThreadsDriver(seeds, codec, access, self._members)
+        driver = ThreadsDriver(seeds, codec, access, self._members, self._home)
         held = near_cache(settings, driver, driver.now, rest_every=0, catch_up=driver.catch_up)
         begun = _cache.Cache(driver, settings, held)
         session: _cache.Cache = self.__dict__.setdefault("_session", begun)
@@ -293,6 +299,7 @@ class Cache:
             return
         driver = left._driver  # noqa: SLF001 - as above
         self._members = driver.core.members
+        self._home = driver.core.home
         if not driver.is_closed:
             del self.__dict__["_session"]
         self._at_end.detach()
@@ -302,25 +309,6 @@ class Cache:
         """Return the watch over idle connections; None if there is no session."""
         session = self.__dict__.get("_session")
         return None if session is None else session._driver.watch  # noqa: SLF001 - as above
-
-
-class _UwsgiCache(Cache):
-    """A client that checks at each call whether its process was forked.
-
-    uWSGI forks without running the hooks that Python calls after a fork.
-    """
-
-    process = os.getpid()
-    """Id of the process that the sessions of all caches belong to."""
-
-    @property
-    def _session(self) -> _cache.Cache:  # type: ignore[override]
-        if os.getpid() != self.process:
-            with _parting:
-                if os.getpid() != self.process:  # no other thread was faster
-                    dns_threads.forked()
-                    _part_from_parent()
-        return self.__dict__.get("_session") or self._begin()
 
 
 def connect(
@@ -380,8 +368,7 @@ def connect(
     if required and loop_here() is not LoopKind.NONE:
         raise elsewhere("the client of threads")
     seeds, access = locate(seeds, token=token, tls=tls, direct=direct, mutual_auth=mutual_auth)
-    kind = _UwsgiCache if "uwsgi" in sys.modules else Cache  # a module that uWSGI provides
-    cache = kind(seeds, codec, settings, access)
+    cache = Cache(seeds, codec, settings, access)
     if required:
         try:
             cache._driver.start(settings.timeout_s)  # noqa: SLF001 - the other half of its making
@@ -422,7 +409,7 @@ _parting: Final = threading.Lock()
 def _part_from_parent() -> None:
     for cache in list(_caches):
         cache._forked()  # noqa: SLF001 - of this module
-    _UwsgiCache.process = os.getpid()
+    Cache._process = os.getpid()  # noqa: SLF001 - as above
 
 
 def _watches() -> list[IdleWatch]:

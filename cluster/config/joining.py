@@ -25,8 +25,8 @@ class JoiningOptions:
     process id in place of the port."""
 
     cluster_name: str = option("cluster-name", name, "NAME", "default", "name of the cluster")
-    """The handshake refuses nodes and clients with another cluster name, so that a mistyped seed
-    never merges two clusters."""
+    """The handshake refuses nodes with another cluster name, so that a mistyped seed never merges
+    two clusters. A client keeps to the name that it has found first."""
 
     bind: str = option(
         "bind",

@@ -44,12 +44,13 @@ class RingState:
 
     Only a receiver that adopts the view checks it thoroughly. `founding` holds the boots of its
     members at bootstrap, as far as the sender knows. `driver` is the change driver of the ring
-    change under way.
+    change under way. `roots` are those of `Welcome`, for clients.
     """
 
     view: list[Any]
     founding: list[tuple[str, int]] = attrs.field(factory=list)
     driver: str = ""
+    roots: list[int] = attrs.field(factory=list)
 
 
 @attrs.frozen

@@ -6,7 +6,8 @@ version that both support, so neighbouring releases work together, and a cluster
 node. Handshake messages themselves always travel in frames of version 1.
 
 A peer must agree on everything that decides where data is placed: cluster name, number of
-partitions, replication factor. A client learns these from the `Welcome`.
+partitions, replication factor. A client learns these from the `Welcome`. Clusters that agree on all
+of that are told apart by their roots, see `core.ring.roots`.
 
 A node that wants to authenticate the dialler sends a `Challenge` in between, and gets a `Proof`;
 see `credentials`. Only diallers that have sent a nonce know these two messages.
@@ -18,6 +19,7 @@ from typing import Any, Final
 import attrs
 
 from cluster.core.ring.ring_spec import check_address
+from cluster.core.ring.roots import Introduction, are_strangers
 from cluster.core.values import CoreError, check_node_id
 
 PROTOCOL_VERSION_MIN: Final = 1
@@ -62,6 +64,11 @@ class Hello:
         has_ordered: whether a node knows ordered databases. Nodes that do not must not be sent
             `OrderedPart`.
         tag_max: the highest tag of messages that a node knows; 0 up to release 0.2.0.
+        roots: the roots of a node, and the boot in which it knows the member that it dials; empty
+            up to release 0.3.0.
+        sought: id of that member; empty if the node knows of none at this address.
+        is_to_seed: whether a node dials one of its seeds.
+        ticket: drawn by a client for this connection; 0: none. See `core.membership.tickets`.
     """
 
     version_min: int
@@ -81,6 +88,14 @@ class Hello:
     journal_end_ms: int = 0
     has_ordered: bool = False
     tag_max: int = 0
+    roots: list[int] = attrs.field(factory=list)
+    sought: str = ""
+    is_to_seed: bool = False
+    ticket: int = 0
+
+    def introduced(self, by: Introduction) -> "Hello":
+        """Return the `Hello` of a node for one address."""
+        return attrs.evolve(self, roots=list(by.roots), sought=by.sought, is_to_seed=by.is_to_seed)
 
 
 @attrs.frozen
@@ -158,6 +173,8 @@ class Welcome:
         takes_any_keys: whether a client may send it a whole batch, whichever nodes own the keys.
             False from releases that need a round for each set of owners, and from nodes that refuse
             writes when they are full: only an owner can do that before anything is written.
+        roots: its roots and its boot; empty up to release 0.3.0.
+        ticket_before: the ticket with which a client's session came to it last; 0: none is known.
     """
 
     version: int
@@ -174,6 +191,8 @@ class Welcome:
     seal: bytes = b""
     compression: str = ""
     takes_any_keys: bool = False
+    roots: list[int] = attrs.field(factory=list)
+    ticket_before: int = 0
 
 
 @attrs.frozen
@@ -247,7 +266,9 @@ class LocalNode:
         )
 
 
-def client_hello(session_id: int, cluster: str = "", compression: str = "") -> Hello:
+def client_hello(
+    session_id: int, cluster: str = "", compression: str = "", ticket: int = 0
+) -> Hello:
     """The `Hello` of a client; `session_id` is 64 random bits, `cluster` is empty for any."""
     return Hello(
         version_min=PROTOCOL_VERSION_MIN,
@@ -260,6 +281,7 @@ def client_hello(session_id: int, cluster: str = "", compression: str = "") -> H
         replication_factor=0,
         address="",
         compression=compression,
+        ticket=ticket,
     )
 
 
@@ -271,6 +293,8 @@ def judge(
     without_journal: int = 0,
     *,
     stops: bool = False,
+    roots: Sequence[int] = (),
+    is_new: bool = False,
 ) -> Welcome | Reject:
     """Decide whether to accept a `Hello`.
 
@@ -281,7 +305,14 @@ def judge(
         known_boot: the highest boot in which the dialling node was ever connected; 0 for never.
         without_journal: a boot in which it ran without the journal that it has loaded; 0 for none.
         stops: whether this node is about to stop, so that another node may take its id.
+        roots: the roots of this node and its boot.
+        is_new: whether it has started empty, and shares no ring with other nodes yet.
     """
+    if _is_stranger(hello, mine, roots, is_new=is_new):
+        return Reject(
+            f"node {mine.node_id} at {mine.address} is of another cluster with the same name; "
+            "if the two nodes belong together, give one of them the other as --seed"
+        )
     keeps_id = not stops and (ring is not None or mine.address < hello.address)
     refusal = _refusal(hello, mine, known_boot, without_journal, keeps_id=keeps_id)
     if refusal is not None:
@@ -300,6 +331,7 @@ def judge(
         request_tag_max=REQUEST_TAG_MAX,
         compression=mine.compression if hello.compression == mine.compression else "",
         takes_any_keys=mine.takes_any_keys,
+        roots=list(roots),
     )
 
 
@@ -318,6 +350,16 @@ def objection(welcome: Welcome, hello: Hello) -> str | None:
             f"this one has {hello.virtual_nodes}"
         )
     return None
+
+
+def _is_stranger(hello: Hello, mine: LocalNode, roots: Sequence[int], *, is_new: bool) -> bool:
+    """Whether a node has come by an address that its cluster no longer has.
+
+    A member that has restarted empty has lost its roots, so its id has to be enough.
+    """
+    if hello.is_to_seed or (is_new and hello.sought == mine.node_id):
+        return False
+    return hello.cluster == mine.cluster and are_strangers(hello.roots, roots)
 
 
 def _refusal(

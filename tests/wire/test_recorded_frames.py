@@ -18,6 +18,8 @@ from tests.wire.strategies import COLUMNS
 LINES = Path(__file__).with_name("recorded_frames.txt").read_text().splitlines()
 ROW_AT = 7
 """The byte at which the fields of the first message start."""
+LONG_ROW = 0xDC
+"""In msgpack it begins a row of more than 15 items, and two bytes with their number follow."""
 
 
 @pytest.mark.parametrize("line", LINES, ids=[line.partition("(")[0] for line in LINES])
@@ -32,7 +34,8 @@ def test_a_recorded_frame_is_read_and_written_as_ever(line):
         assert written.hex(" ") == frame.hex(" ")
     else:  # it has got more fields since
         assert repr(message).startswith(text.removesuffix(")") + ", ")
-        assert written[ROW_AT:].startswith(frame[ROW_AT:])
+        row_at = ROW_AT + (2 if written[ROW_AT - 1] == LONG_ROW else 0)
+        assert written[row_at:].startswith(frame[ROW_AT:])
 
 
 @pytest.mark.parametrize("kind", COLUMNS, ids=lambda kind: kind.__name__)

@@ -5,13 +5,16 @@ particular node. This module dials it, does the handshake, asks, reads the answe
 connection.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
 import trio
 
 from cluster.client.drivers.access import ClientAccess
 from cluster.core.messages.operations import Refused
+from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS
+from cluster.core.ring.roots import are_strangers
 from cluster.environment import Environment, RealEnvironment
 from cluster.errors import (
     ClusterError,
@@ -35,7 +38,7 @@ from cluster.wire.client_messages import FrameHeader, ProtocolFailure
 from cluster.wire.codec import Codec
 from cluster.wire.control import ControlReply, ControlRequest
 from cluster.wire.credentials import Token
-from cluster.wire.handshake import client_hello
+from cluster.wire.handshake import Welcome, client_hello
 
 REQUEST_ID: Final = 1
 SESSION_BITS: Final = 64
@@ -59,11 +62,13 @@ async def ask_node(
     trust: Trust | None = None,
     token: Token = None,
     node_id: str = "",
+    accepts: Callable[[Welcome], bool] = lambda _: True,
 ) -> Any:
     """Send a control request to the node at `address`; with TLS if `trust` is given.
 
     `token` identifies the client; None: it is anonymous. `node_id` is the node that should answer,
-    for an address that may lead to several; empty: any node.
+    for an address that may lead to several; empty: any node. `accepts` tells whether the node is of
+    the right cluster.
 
     Raises:
         OtherNode: the address leads to another node, which got no request.
@@ -73,6 +78,8 @@ async def ask_node(
         Timeout: the node did not answer in time.
         InvalidValue: the node refused the request. Other refusals raise their own errors.
     """
+    if address == UNKNOWN_ADDRESS:
+        raise Unavailable("its address is unknown: no --seed has led to it since the nodes moved")
     world = environment or RealEnvironment(None, WebSocketTransport(trust=trust))
     deadline = trio.current_time() + timeout_s
     try:
@@ -85,6 +92,8 @@ async def ask_node(
                 found = await dial_handshake(connection, hello, codec, timeout_s, credential)
                 if node_id not in ("", found.node_id):
                     raise OtherNode(f"{address} leads to {found.node_id}, not to {node_id}")
+                if not accepts(found):
+                    raise OtherNode(f"{address} leads to {found.node_id} of another cluster")
                 request = ControlRequest(REQUEST_ID, deadline, topic, dict(arguments))
                 now = trio.current_time()
                 await connection.send(codec.encode(_NO_HEADER, [request], now))
@@ -95,6 +104,53 @@ async def ask_node(
         raise Unavailable(str(error)) from error
     except trio.TooSlowError:
         raise Timeout(f"{address} did not answer within {timeout_s:g} s") from None
+
+
+def is_stranger(found: Welcome, roots: Sequence[int]) -> bool:
+    """Whether a node serves another cluster than the one with these roots.
+
+    A node without a ring serves none. It may be a member that can say why it waits.
+    """
+    return found.ring is not None and are_strangers(found.roots, roots)
+
+
+class TargetsAsker:
+    """Asks the nodes that a user has named, and other nodes only if they are of their clusters."""
+
+    def __init__(
+        self,
+        targets: Sequence[str],
+        environment: Environment | None = None,
+        trust: Trust | None = None,
+        token: Token = None,
+    ) -> None:
+        self._targets: Final = targets
+        self._ask: Final = partial(ask_node, environment=environment, trust=trust, token=token)
+        self._answered: Final[dict[str, Welcome]] = {}
+        """By target: how it has described itself last."""
+
+    async def __call__(
+        self,
+        address: str,
+        topic: str,
+        arguments: Mapping[str, str | int],
+        timeout_s: float,
+        *,
+        node_id: str = "",
+    ) -> Any:
+        """Send a control request; see `ask_node`."""
+        accepts = partial(self._accepts, address)
+        return await self._ask(
+            address, topic, arguments, timeout_s, node_id=node_id, accepts=accepts
+        )
+
+    def _accepts(self, address: str, found: Welcome) -> bool:
+        if address in self._targets:
+            self._answered[address] = found
+        return any(
+            found.cluster == target.cluster and not is_stranger(found, target.roots)
+            for target in self._answered.values()
+        )
 
 
 async def _answer(connection: Connection, codec: Codec) -> Any:

@@ -44,7 +44,7 @@ class Driver(Protocol):
     Attributes:
         core: the machine; callers may read its plain attributes, but change nothing, except that a
             node's own client may `seek` before it runs an operation.
-        rng: randomness of this client.
+        rng: randomness that no copy of this process shares, as the tokens of locks need it.
         now: seconds on the client's clock.
     """
 

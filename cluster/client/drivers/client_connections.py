@@ -24,6 +24,7 @@ from cluster.client.machine.in_flight.explain import no_node
 from cluster.client.machine.links import NotAccepted
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.machine.output import Flush
+from cluster.core.membership.tickets import NO_TICKET, TICKET_BITS, OwnTickets
 from cluster.errors import HandshakeRefused, ProtocolError, Unauthorized
 from cluster.net.close_codes import CLOSE_NORMAL, CLOSE_PROTOCOL_ERROR
 from cluster.net.dialler_handshake import DiallerHandshake
@@ -35,6 +36,15 @@ from cluster.wire.handshake import client_hello
 
 if TYPE_CHECKING:
     from cluster.wire.formats.frame_compression import FrameCompressor
+
+SESSION_COPIED: Final = (
+    "a copy of this process, as from a snapshot of memory, has used the same session; "
+    "this client begins a new one"
+)
+NEW_CLUSTER: Final = (
+    "the cluster of this client does not answer, and its seed %s leads to one that was "
+    "bootstrapped again or has moved: the client uses that one from now on"
+)
 
 
 class Sockets(Protocol):
@@ -69,6 +79,7 @@ class _Channel:
         "handshake",
         "has_shaken_hands",
         "is_full",
+        "ticket",
         "websocket",
     )  # fmt: skip
 
@@ -76,14 +87,15 @@ class _Channel:
         self,
         websocket: ClientWebSocket | WholeFrames,
         codec: Codec,
-        handshake: DiallerHandshake,
         give_up_at: float,
     ) -> None:
         self.websocket = websocket
         self.codec = codec
-        self.handshake = handshake
+        self.handshake: DiallerHandshake | None = None
+        """None until the client has sent its `Hello`."""
         self.give_up_at = give_up_at
         """When the attempt fails, unless the connection is open or the handshake complete."""
+        self.ticket = NO_TICKET
         self.has_shaken_hands = False
         self.compressor: FrameCompressor | None = None
         """Compresses frames; None: one of the two sides does not support it."""
@@ -97,7 +109,7 @@ class ClientConnections:
     Args:
         seeds: addresses to dial first.
         codec: format of frames.
-        rng: randomness of this client.
+        rng: randomness for jitter and masks.
         now: returns the seconds on the client's clock.
         sockets: the driver's sockets.
         access: how the client encrypts connections and identifies itself.
@@ -120,7 +132,8 @@ class ClientConnections:
         entropy: Callable[[int], bytes] = host.entropy,
         **options: Any,
     ) -> None:
-        session_id = rng.getrandbits(SESSION_ID_BITS)
+        self._unique: Final = host.UniqueRandom(entropy)
+        session_id = self._unique.getrandbits(SESSION_ID_BITS)
         options = {"direct": access.direct, "session_id": session_id} | options
         self.core: Final = ClientCore(seeds, rng, now(), **options)
         self.has_answered = False
@@ -143,9 +156,9 @@ class ClientConnections:
         self._access: Final = access
         self._last: tuple[Any, FrameHeader | None, float, list[bytes]] = None, None, 0.0, []
         """The last message that was sent alone, with its header, the time and its frame."""
-        self._hello = client_hello(session_id, compression=offered())
         self._credential = access.credential(entropy)
         self._channels: dict[str, _Channel] = {}
+        self._tickets: Final = OwnTickets()
         self._unrefused = set(seeds)
         """The seeds that have not refused the handshake."""
         self._give_up_at = inf
@@ -203,7 +216,7 @@ class ClientConnections:
         channel.give_up_at = self._now() + HANDSHAKE_TIMEOUT_S
         self._give_up_by(channel.give_up_at)
         if channel.websocket.is_open:
-            self._send(address, channel, channel.handshake.begin(self._now()))
+            self._greet(address, channel, self._now())
         else:
             self._send_control_frames(address, channel)
 
@@ -234,7 +247,7 @@ class ClientConnections:
         if websocket.outgoing:
             self._send_control_frames(address, channel)
         if websocket.is_open and not was_open:
-            self._send(address, channel, channel.handshake.begin(now))
+            self._greet(address, channel, now)
         if broken:
             self._end(address, broken, CLOSE_PROTOCOL_ERROR)
         elif websocket.ended:
@@ -314,10 +327,22 @@ class ClientConnections:
         )
         self.dialled_at = now = self._now()
         give_up_at = now + DIAL_TIMEOUT_S
-        codec = self._handshake_codec
-        handshake = DiallerHandshake(self._hello, codec, address, self._credential)
-        self._channels[address] = _Channel(websocket, codec, handshake, give_up_at)
+        self._channels[address] = _Channel(websocket, self._handshake_codec, give_up_at)
         self._give_up_by(give_up_at)
+
+    def _greet(self, address: str, channel: _Channel, now: float) -> None:
+        """Send the `Hello`; with a new session id, if no other connection has the present one.
+
+        This process may be one of several copies of the same memory. Nodes would answer the write
+        of one copy with the outcome of another's, if they had the same id.
+        """
+        if all(each.handshake is None for each in self._channels.values()):
+            self.core.renew_session(self._unique.getrandbits(SESSION_ID_BITS))
+        channel.ticket = self._unique.getrandbits(TICKET_BITS)
+        self._tickets.sent(channel.ticket)
+        hello = client_hello(self.core.session_id, compression=offered(), ticket=channel.ticket)
+        channel.handshake = DiallerHandshake(hello, channel.codec, address, self._credential)
+        self._send(address, channel, channel.handshake.begin(now))
 
     def _give_up_by(self, when: float) -> None:
         """Check at this time at the latest which attempts to connect have failed."""
@@ -337,9 +362,14 @@ class ClientConnections:
 
     def _welcomed(self, address: str, channel: _Channel, frame: bytes, now: float) -> None:
         """Handle the answer to the client's `Hello`, or to its proof of identity."""
+        if channel.handshake is None:
+            raise ProtocolError(f"{address} sent a frame before the client's Hello")
         welcome = channel.handshake.answered(frame, now)
         if isinstance(welcome, bytes):
             self._send(address, channel, welcome)
+            return
+        if not self._tickets.accepted(welcome.boot, channel.ticket, welcome.ticket_before):
+            self.core.end_session(SESSION_COPIED)
             return
         limits = FrameLimits(frame_bytes_max=min(welcome.frame_max, FRAME_BYTES_MAX))
         if self._codec.limits != limits:
@@ -352,7 +382,10 @@ class ClientConnections:
                 limits.frame_bytes_max
             )
         channel.has_shaken_hands = self.has_answered = True
-        self.core.connected(address, welcome, now)
+        if self.core.connected(address, welcome, now):
+            import logging  # noqa: PLC0415 - rarely needed, and slow to load
+
+            logging.getLogger("cluster.client").warning(NEW_CLUSTER, address)
 
     def _flush(self, address: str) -> None:
         """Send the waiting messages, until there are none or the socket is full."""

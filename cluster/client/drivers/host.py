@@ -11,6 +11,7 @@ from functools import partial
 from typing import Final
 
 _SEED_BYTES: Final = 16
+_FLOAT_BITS: Final = 53
 
 
 def new_clock() -> Callable[[], float]:
@@ -36,4 +37,24 @@ entropy: Final = os.urandom
 
 def new_random() -> random.Random:
     """Return a random generator with a seed of its own."""
-    return random.Random(os.urandom(_SEED_BYTES))  # noqa: S311 - jitter, and ids that only differ
+    return random.Random(os.urandom(_SEED_BYTES))  # noqa: S311 - for jitter and masks
+
+
+class UniqueRandom(random.Random):
+    """A generator without state, for ids and tokens: copies of a process draw different numbers.
+
+    Args:
+        source: returns so many unpredictable bytes.
+    """
+
+    def __init__(self, source: Callable[[int], bytes]) -> None:
+        super().__init__(0)
+        self._source: Final = source
+
+    def getrandbits(self, bits: int, /) -> int:
+        """Return a number of so many random bits."""
+        return int.from_bytes(self._source((bits + 7) // 8)) >> (-bits % 8)
+
+    def random(self) -> float:
+        """Return a number from 0 to below 1."""
+        return self.getrandbits(_FLOAT_BITS) / (1 << _FLOAT_BITS)

@@ -170,11 +170,13 @@ class AsyncioDriver:
 
     def __init__(self, seeds: Sequence[str], codec: CodecName, access: ClientAccess) -> None:
         self.now: Final = host.now
-        self.rng: Final = host.new_random()
+        self.rng: Final = host.UniqueRandom(host.entropy)
         self.sleep: Final = asyncio.sleep
         self.new_event: Final = _Event
         self.new_block: Final = _Block
-        self.connections: Final = ClientConnections(seeds, codec, self.rng, self.now, self, access)
+        self.connections: Final = ClientConnections(
+            seeds, codec, host.new_random(), self.now, self, access
+        )
         self.core: Final[ClientCore] = self.connections.core
         self._trust: Final = access.tls
         self._loop: Final = asyncio.get_running_loop()

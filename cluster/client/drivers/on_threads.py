@@ -35,6 +35,7 @@ from cluster.client.machine.call_log import begin
 from cluster.client.machine.core import ClientCore
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.machine.statistics import Statistics
+from cluster.core.membership.home import Home
 from cluster.errors import Timeout, Unavailable, WrongContext
 from cluster.wire.codec import CodecName
 
@@ -106,6 +107,7 @@ class ThreadsDriver:
         codec: format of frames.
         access: how the client encrypts connections and identifies itself.
         members: addresses of the nodes by id, as the parent process knew them.
+        home: the cluster of the parent process.
     """
 
     def __init__(
@@ -114,9 +116,10 @@ class ThreadsDriver:
         codec: CodecName,
         access: ClientAccess,
         members: Mapping[str, tuple[str, ...]] = MappingProxyType({}),
+        home: Home | None = None,
     ) -> None:
         self.now: Final = host.now
-        self.rng: Final = host.new_random()
+        self.rng: Final = host.UniqueRandom(host.entropy)
         self._seeds, self._codec, self._access = seeds, codec, access
         self._background: Final = Background()
         self.new_event: Final = self._background.new_event
@@ -144,7 +147,7 @@ class ThreadsDriver:
         self._waits_until: float | None = None
         """Until when the leader waits on the sockets; None: it does not wait there."""
         self._checked_at = self.now()
-        self._sockets, self._connections = self._new_connections(members)
+        self._sockets, self._connections = self._new_connections(members, home)
         self.watch: Final = IdleWatch(self._check_while_idle)
         """Its thread checks idle connections while there are no calls."""
         self._is_abandoned = False
@@ -346,7 +349,7 @@ class ThreadsDriver:
                 self.close()
 
     def _new_connections(
-        self, members: Mapping[str, tuple[str, ...]]
+        self, members: Mapping[str, tuple[str, ...]], home: Home | None
     ) -> tuple[PlainSockets, ClientConnections]:
         """Make the connections with their sockets; they are dialled at the first operation.
 
@@ -355,7 +358,14 @@ class ThreadsDriver:
         sockets = PlainSockets(self._access.tls)
         self.dial, self.send, self.hang_up = sockets.dial, sockets.send, sockets.hang_up
         return sockets, ClientConnections(
-            self._seeds, self._codec, self.rng, self.now, self, self._access, members=members
+            self._seeds,
+            self._codec,
+            host.new_random(),
+            self.now,
+            self,
+            self._access,
+            members=members,
+            home=home,
         )
 
     def _wait_for_nodes(self, connections: ClientConnections, until: float) -> None:
@@ -389,7 +399,7 @@ class ThreadsDriver:
         self._wake_all()
         self._sockets.wake_waiter()
         self._sockets.close()
-        self._sockets, self._connections = self._new_connections(self.core.members)
+        self._sockets, self._connections = self._new_connections(self.core.members, self.core.home)
 
     # ---------------------------------------------------------------- one thread waits for all
 

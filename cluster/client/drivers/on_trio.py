@@ -19,6 +19,7 @@ import trio
 from cluster.client.drivers.access import ClientAccess
 from cluster.client.drivers.client_connections import ClientConnections
 from cluster.client.drivers.framing import WholeFrames
+from cluster.client.drivers.host import UniqueRandom
 from cluster.client.drivers.limits import DIAL_TIMEOUT_S
 from cluster.client.drivers.loops import elsewhere
 from cluster.client.machine.call_log import begin
@@ -89,13 +90,13 @@ class TrioDriver:
         codec: CodecName,
         access: ClientAccess,
     ) -> None:
-        self.rng: Final = environment.random("client")
+        self.rng: Final = UniqueRandom(environment.entropy)
         self.now: Final = environment.now
         self.sleep: Final = trio.sleep
         self.new_event: Final = _Event
         self.new_block: Final = trio.CancelScope
         self._connections: Final = ClientConnections(
-            seeds, codec, self.rng, self.now, self, access, environment.entropy,
+            seeds, codec, environment.random("client"), self.now, self, access, environment.entropy,
             **_buggified_options(environment),
         )  # fmt: skip
         self.core: Final[ClientCore] = self._connections.core

@@ -121,7 +121,7 @@ class CallLog:
         self.pending: Final = deque[Call]()
         self.due_at = inf
         self.unreported = 0
-        self._session_id: Final = session_id
+        self.session_id = session_id
         self._numbers: Final = count(-1, -1)  # those of requests count up
         self._last: Call | None = None
         self._is_last_known = False
@@ -179,7 +179,7 @@ class CallLog:
         if not has_room and self.on_call is None:
             self.unreported += 1
             call.chain = call.chain or call.first_request  # nodes know that one
-        call.chain = call.chain or chain_of(self._session_id, next(self._numbers))
+        call.chain = call.chain or chain_of(self.session_id, next(self._numbers))
         if self.on_call is not None:
             self.on_call(call)
         elif has_room:

@@ -36,6 +36,7 @@ from cluster.client.machine.output import Actions, Flush
 from cluster.client.machine.routing import Router
 from cluster.client.machine.seen_stamps import SeenStamps
 from cluster.client.machine.statistics import Statistics, of_link
+from cluster.core.membership.home import Home
 from cluster.core.messages.following import Changed
 from cluster.core.messages.operations import CallReport, Settled
 from cluster.core.ring.ring_spec import RingSpec
@@ -56,6 +57,9 @@ KEYS_BEFORE_DIRECT: Final = 32
 
 REPORT_TAG: Final = 18
 """The tag of `CallReport`, which nodes up to release 0.2.0 do not know."""
+
+TRACED_BITS: Final = 0xFFFFFFFF
+"""The part of a session id that names the client in traces; see `chain_of`."""
 
 SETTLED_EVERY: Final = 256
 """Requests to a node after which the client tells it which outcomes to drop from its reply
@@ -79,6 +83,7 @@ class ClientCore:
         session_id: 64 random bits that identify this client to nodes.
         members: addresses of the nodes by id, from an earlier session; they are dialled besides the
             seeds.
+        home: the cluster of that session.
     """
 
     def __init__(
@@ -93,6 +98,7 @@ class ClientCore:
         direct: bool | None = False,
         session_id: int = 0,
         members: Mapping[str, tuple[str, ...]] = MappingProxyType({}),
+        home: Home | None = None,
     ) -> None:
         self.session = session = SeenStamps()
         self.actions: Final = Actions()
@@ -101,7 +107,7 @@ class ClientCore:
         """Receives invalidations for the near cache and watches; None: there were none."""
         self.value_bytes_max = inf
         """Largest value in bytes that the nodes store; infinite until a node has sent its limit."""
-        self._links = Links(seeds, rng, members)
+        self._links = Links(seeds, rng, members, home)
         self._router = Router(
             prefer_owners=prefer_owners,
             order=rng.getrandbits(64),
@@ -130,7 +136,6 @@ class ClientCore:
             on_goodbye=self._part_with,
             on_contended=self._share,
         )
-        self.session_id: Final = session_id
         self._direct: DirectQuorums | None = None
         """The direct path; None: it is not used, or not yet."""
         self._keys_before_direct = KEYS_BEFORE_DIRECT
@@ -156,6 +161,35 @@ class ClientCore:
         return self._links.members
 
     @property
+    def home(self) -> Home | None:
+        """The cluster of this client; None until a node has sent a ring."""
+        return self._links.home
+
+    @property
+    def session_id(self) -> int:
+        """The 64 random bits that identify this client to nodes."""
+        return self._requests.session_id
+
+    def renew_session(self, session_id: int) -> None:
+        """Take another session id, unless a write can be completed only with the present one."""
+        assert not self._links.up, "all nodes know a client by the same id"
+        if self._operations.needs_session:
+            return
+        if self._requests.last_id or self.calls.pending:  # its calls may still be reported
+            session_id = (session_id & ~TRACED_BITS) | (self.session_id & TRACED_BITS)
+        self._requests.session_id = self.calls.session_id = session_id
+        if self._direct is not None:
+            self._direct.renew_session(session_id)
+
+    def end_session(self, reason: str) -> None:
+        """Fail all operations and end all connections, so that the session id can be renewed."""
+        for link in self._links.by_address.values():
+            if link.state is LinkState.DIALLING:
+                self._refuse(link, reason)
+            self._close(link, reason)
+        self._operations.close(reason)
+
+    @property
     def all_away(self) -> bool:
         """Whether no node is connected, and connecting has failed at every address."""
         return self._links.all_away
@@ -166,9 +200,44 @@ class ClientCore:
 
     # ---------------------------------------------------------------- connections
 
-    def connected(self, address: str, welcome: Welcome, now: float) -> None:
-        """Handle a completed handshake with the node at an address."""
+    def connected(self, address: str, welcome: Welcome, now: float) -> bool:
+        """Handle a completed handshake with the node at an address.
+
+        Returns:
+            Whether the client has gone over to a new cluster.
+        """
         link = self._links.by_address[address]
+        try:
+            ring = None if welcome.ring is None else RingSpec.from_wire(welcome.ring)
+        except CoreError as error:
+            self._refuse(link, f"node {welcome.node_id} sent a bad ring: {error}")
+            return False
+        objection = self._objection(welcome.cluster, welcome.roots, ring)
+        if not objection:
+            self._use(link, welcome, ring, now)
+            return False
+        if ring is not None and self._links.leads_to_new_home(address, welcome.cluster):
+            self._links.leave_home()
+            self._use(link, welcome, ring, now)
+            return True
+        if ring is not None:
+            self._ring_conflicts += 1
+            link.is_second_way = bool(self._links.up)
+            objection += "; only a new client can use that one"
+        self._refuse(link, f"node {welcome.node_id} {objection}")
+        return False
+
+    def _objection(self, name: str, roots: Sequence[int], ring: RingSpec | None) -> str:
+        """Why a node is a stranger to this client; empty if it is none."""
+        return "" if self.home is None else self.home.objection(name, roots, ring)
+
+    def _refuse(self, link: ClientLink, reason: str) -> None:
+        """End a connection before it is used, so that it counts as a failed attempt."""
+        self.actions.closes.append((link.address, reason))
+        self.actions.dirty = True
+
+    def _use(self, link: ClientLink, welcome: Welcome, ring: RingSpec | None, now: float) -> None:
+        """Send requests to a node from now on."""
         first = not self._links.up
         superfluous = self._links.welcomed(link, welcome)
         link.heard_at = now
@@ -178,8 +247,8 @@ class ClientCore:
             link.bundle_bytes_max = min(BYTES_MAX, welcome.frame_max // FRAME_SHARE)
         if superfluous is not None:
             self._close(superfluous, f"node {welcome.node_id} has another connection")
-        if welcome.ring is not None:
-            self._adopt(link, welcome.ring, now, anew=first)
+        if ring is not None:
+            self._adopt(link, ring, welcome.roots, now, anew=first)
         self._dial(now)
         self._reroute(now)
         if link.is_up:
@@ -220,7 +289,7 @@ class ClientCore:
         if not link.outbox and not link.direct:
             return None
         if link.heard_at + ASLEEP_S <= now and is_forgotten(link, now):
-            self._forget(link)
+            self._forget_idle(now)
             return None
         messages: list[Any] = []
         if link.outbox:
@@ -310,10 +379,7 @@ class ClientCore:
     def _hear(self, link: ClientLink, message: Any, now: float) -> None:
         """Handle a message that answers no request."""
         if type(message) is RingState:
-            link.tells_ring = True
-            if self._adopt(link, message.view, now, anew=False):
-                self._dial(now)
-                self._reroute(now)
+            self._hear_ring(link, message, now)
         elif type(message) is Changed:
             if self.feed is not None:
                 self.feed.heard(link, message)
@@ -321,6 +387,21 @@ class ClientCore:
             self._close(link, f"node {link.node_id} says: {message.reason}")
         else:
             self._close(link, f"a client takes no {type(message).__name__}")
+
+    def _hear_ring(self, link: ClientLink, message: RingState, now: float) -> None:
+        """Handle the ring of a connected node. Its first ring shows which cluster it has found."""
+        try:
+            ring = RingSpec.from_wire(message.view)
+        except CoreError as error:
+            self._close(link, f"node {link.node_id} sent a bad ring: {error}")
+        else:
+            is_first = not link.tells_ring
+            link.tells_ring = True
+            if is_first and (objection := self._objection(link.cluster, message.roots, ring)):
+                self._close(link, f"node {link.node_id} {objection}")
+            elif self._adopt(link, ring, message.roots, now, anew=False):
+                self._dial(now)
+                self._reroute(now)
 
     def send_now(self, address: str) -> None:
         """Send the requests that have waited for an answer of this node."""
@@ -457,40 +538,36 @@ class ClientCore:
         if self._router.coordinators.contended(keys, now):
             self._reroute(now)
 
-    def _adopt(self, link: ClientLink, wire: Any, now: float, *, anew: bool) -> bool:
+    def _adopt(
+        self, link: ClientLink, ring: RingSpec, roots: Sequence[int], now: float, *, anew: bool
+    ) -> bool:
         """Adopt a ring if it is newer than the known one, or in any case if `anew` is set.
 
         A cluster that was lost completely may have been bootstrapped again, from epoch 1.
         """
         known = self._router.ring
-        try:
-            ring = RingSpec.from_wire(wire)
-            if known is not None and not anew:
-                is_apart = ring.epoch == known.epoch and ring.digest != known.digest
-                if is_apart or ring.lineage != known.lineage:
-                    self._ring_conflicts += 1
-                    link.is_second_way = True
-                    self._close(
-                        link, f"node {link.node_id} is of another cluster: its ring differs"
-                    )
-                    return False
-                if ring.epoch < known.epoch:
-                    return False
-            if known is None or ring.digest != known.digest:
-                # Only current owners send invalidations, so a client with a near cache must ask
-                # these at once.
-                self._router.set_ring(ring, now if self.feed is None else None)
-                self._header = FrameHeader(0, ring.epoch, ring.digest)
-                if self.feed is not None:
-                    self.feed.moved(ring)
-                if self._direct is not None:
-                    if unheard := self._direct.unheard(now):  # they must not take the rounds over
-                        self._links.adopt(ring.everyone())
-                        self._avoid(unheard, now)
-                    self._direct.restart()
-        except CoreError as error:
-            self._close(link, f"node {link.node_id} sent a bad ring: {error}")
-            return False
+        if known is not None and not anew:
+            is_apart = ring.epoch == known.epoch and ring.digest != known.digest
+            if is_apart or ring.lineage != known.lineage:
+                self._ring_conflicts += 1
+                link.is_second_way = True
+                self._close(link, f"node {link.node_id} is of another cluster: its ring differs")
+                return False
+            if ring.epoch < known.epoch:
+                return False
+        if known is None or ring.digest != known.digest:
+            # Only current owners send invalidations, so a client with a near cache must ask
+            # these at once.
+            self._router.set_ring(ring, now if self.feed is None else None)
+            self._header = FrameHeader(0, ring.epoch, ring.digest)
+            if self.feed is not None:
+                self.feed.moved(ring)
+            if self._direct is not None:
+                if unheard := self._direct.unheard(now):  # they must not take the rounds over
+                    self._links.adopt(ring.everyone())
+                    self._avoid(unheard, now)
+                self._direct.restart()
+        self._links.note_home(link.cluster, roots, ring)
         self._links.adopt(ring.everyone())
         return True
 
@@ -559,8 +636,7 @@ class ClientCore:
 
     def _keep_in_touch(self, now: float) -> None:
         """Check idle connections, and ask where ring members are that are not connected."""
-        for link in [link for link in self._links.up.values() if is_forgotten(link, now)]:
-            self._forget(link)
+        self._forget_idle(now)
         self._ask_for_signs(self._heartbeat.due(list(self._links.up.values()), now))
 
     def _ask_for_signs(self, links: Sequence[ClientLink]) -> None:
@@ -587,10 +663,11 @@ class ClientCore:
             self.actions.dirty = True
         self.actions.wake_by(self._links.dial_at)
 
-    def _forget(self, link: ClientLink) -> None:
-        """Close and replace a connection that was idle for too long."""
-        link.was_forgotten = True
-        self._close(link, FORGOTTEN)
+    def _forget_idle(self, now: float) -> None:
+        """Close and replace the connections that were idle for too long."""
+        for link in [link for link in self._links.up.values() if is_forgotten(link, now)]:
+            link.was_forgotten = True
+            self._close(link, FORGOTTEN)
 
     def _close(self, link: ClientLink, reason: str) -> None:
         if link.is_up:

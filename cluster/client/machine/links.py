@@ -8,6 +8,9 @@ Id and boot identify a node. An address does not: two addresses may lead to the 
 address may later lead to another node. So each connection has a link of its own, and the link of a
 broken connection does not change any more. A node may also restart at another address. Its peers
 send the new address with the ring, some earlier than others, so older addresses are kept as well.
+
+Any of these addresses may lead to another cluster by now. The client stays with its `Home`, unless
+that is gone and a seed leads to a new cluster of the same name.
 """
 
 import enum
@@ -21,7 +24,8 @@ from typing import Any, Final
 import attrs
 
 from cluster.core.backoff import RetryDelays
-from cluster.core.ring.ring_spec import RingMember
+from cluster.core.membership.home import Home
+from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS, RingMember, RingSpec
 from cluster.core.values import Level
 from cluster.wire.handshake import Welcome
 
@@ -96,6 +100,7 @@ class ClientLink:
     """Whether it was closed because it was idle for too long, and not after a failure."""
     is_second_way: bool = False
     """Whether the node there has another connection, or is of another cluster."""
+    cluster: str = ""
     node_id: str = ""
     boot: int = 0
     avoided_until: float = -inf
@@ -174,6 +179,7 @@ class Links:
         seeds: Sequence[str],
         rng: random.Random,
         members: Mapping[str, tuple[str, ...]] = MappingProxyType({}),
+        home: Home | None = None,
     ) -> None:
         assert seeds, "a client needs a seed"
         self.by_address: Final[dict[str, ClientLink]] = {}
@@ -191,6 +197,8 @@ class Links:
         """The addresses of each ring member by id, the newest first. This mapping is replaced,
         never changed, so that other threads and forked processes may read it.
         """
+        self.home = home
+        """The cluster of this client; None until a node has sent a ring."""
         self.outsiders: Final[dict[str, str]] = {}
         """By id, the addresses of nodes outside the ring that get control requests. Each stays
         until a dial fails."""
@@ -234,6 +242,31 @@ class Links:
         """Whether every ring member is connected."""
         return self.members.keys() <= self.up.keys()
 
+    def note_home(self, name: str, roots: Sequence[int], ring: RingSpec) -> None:
+        """Take the latest description of this client's cluster."""
+        seeds = frozenset(each.address for each in ring.everyone()).intersection(self._seeds)
+        if self.home is not None:
+            seeds |= self.home.known_seeds
+        self.home = Home(name, tuple(roots), ring, seeds)
+
+    def leads_to_new_home(self, address: str, name: str) -> bool:
+        """Whether the client goes over to another cluster, which has answered at this address.
+
+        It waits until all its other seeds have failed: its own cluster may only be slower.
+        """
+        assert self.home is not None, "else no cluster is another one"
+        if self.up or name != self.home.name:
+            return False
+        others = (self.by_address[seed] for seed in self._seeds if seed != address)
+        is_leading = address in self.home.leading_seeds(self._seeds)
+        return is_leading and all(link.is_away for link in others)
+
+    def leave_home(self) -> None:
+        """Forget the cluster of this client, with all its addresses."""
+        self.home = None
+        self.members = {}
+        self.outsiders.clear()
+
     def adopt(self, members: Iterable[RingMember]) -> None:
         """Connect to the members of a new ring from now on."""
         known = self.members
@@ -254,6 +287,7 @@ class Links:
         link.is_away = self.all_away = False
         link.node_id = node_id = welcome.node_id
         link.boot = welcome.boot
+        link.cluster = welcome.cluster
         link.request_tag_max = welcome.request_tag_max
         link.takes_any_keys = welcome.takes_any_keys
         link.tells_ring = welcome.ring is not None
@@ -357,6 +391,8 @@ class Links:
 
 
 def _with_first(address: str, others: Iterable[str]) -> tuple[str, ...]:
+    if address == UNKNOWN_ADDRESS:
+        return tuple(others)
     return (address, *(other for other in others if other != address))[:ADDRESSES_MAX]
 
 

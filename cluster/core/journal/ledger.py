@@ -22,10 +22,12 @@ from cluster.core.journal.turns import (
 from cluster.core.journal.upkeep import is_due, next_partitions, saved_at_once
 from cluster.core.owners.known_boots import KnownBoots
 from cluster.core.ring.ring_spec import RingSpec
+from cluster.core.ring.roots import NodePlace, Roots, SavedRoots, merged
 from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.table import RecordTable
 from cluster.core.storage.unsaved import Portion, Unsaved, next_portions
+from cluster.core.values import NodeId
 
 BEHIND_S: Final = 30.0
 """A journal that is further behind than this keeps owners from purging.
@@ -58,6 +60,7 @@ class JournalLedger:
         ring: the ring that the replicator uses, as `RingSpec.as_wire` gives it.
         copies: returns the states of the replicator's copies.
         vote: the ring keeper's last `VoteCast`; see `SavedState`.
+        roots: the roots of this node, and its place.
         next_ceiling: returns the ceiling to save now; 0 while the clock cannot be trusted.
         saved: the journal's last report.
         has_dropped: whether copies were dropped since the last turn began.
@@ -79,6 +82,7 @@ class JournalLedger:
     ring: Sequence[Any] = ()
     copies: Callable[[], SavedCopies] = SavedCopies
     vote: Sequence[Any] = ()
+    roots: SavedRoots = attrs.field(factory=SavedRoots)
     next_ceiling: Callable[[], int] = int
     saved: ChangesSaved = attrs.field(factory=ChangesSaved)
     has_dropped: bool = False
@@ -139,7 +143,7 @@ class JournalLedger:
         unsaved.begin()
         self.turn, self.has_dropped, self._portions = self.turn + 1, False, unsaved.portions(table)
         fences = tuple(boots.fences.items())
-        state = SavedState(self.ring, self.copies(), self.vote, boots.changes, fences)
+        state = SavedState(self.ring, self.copies(), self.vote, boots.changes, fences, self.roots)
         return TurnStart(self.turn, state, begins_again, again_from, sets_aside)
 
     def note_saved(self, report: ChangesSaved) -> None:
@@ -178,6 +182,41 @@ class JournalLedger:
         rows = found.state[1:2] if found is not None and found.is_whole else ()
         return rows[0] if rows else ()
 
+    def start_at(self, node: NodeId, place: NodePlace) -> bool:
+        """Take over the saved roots, before any actor runs. Returns whether the node has moved.
+
+        A node that has moved forgets its roots, and all addresses in its rings: see `roots`.
+        """
+        found = self.found
+        ring = self.ring_found
+        self.roots = SavedRoots(place)
+        if found is None:
+            return False
+        saved = self._roots_found(found, ring, node)
+        if place.continues(saved.place):
+            self.roots = SavedRoots(place, saved.roots)
+            return False
+        found.ring = _without_addresses(found.ring)
+        if self.vote_found:
+            voted_in, promised, ballot, accepted, *_ = self.vote_found
+            vote = _without_addresses(voted_in), promised, ballot, _without_addresses(accepted)
+            found.state = [found.state[0], vote]
+        return True
+
+    def _roots_found(self, found: Replay, ring: RingSpec | None, node: NodeId) -> SavedRoots:
+        """Read the saved roots. In journals up to 0.3.0, the members' last boots stand for them."""
+        if rows := found.state[2:]:
+            return SavedRoots.from_row(rows[0])
+        if ring is None or (own := ring.member(node)) is None:
+            return SavedRoots()
+        boots = (self.known_boots.latest(member.id) for member in ring.everyone())
+        return SavedRoots(NodePlace(own.address), merged((found.boot,), filter(None, boots)))
+
+    def note_roots(self, address: str, roots: Roots) -> None:
+        """Save these roots from now on, with the address that the node has bound."""
+        place = attrs.evolve(self.roots.place, address=address)
+        self.roots = SavedRoots(place, merged(self.roots.roots, roots))
+
     def attach(self, table: RecordTable, clock: HybridClock) -> None:
         """Restore the state `found` to an empty table and its clock, and follow their changes.
 
@@ -197,6 +236,10 @@ class JournalLedger:
                     table.watermarks.restore(partition, readings)
         self.table, self.clock = table, clock
         table.unsaved = self.unsaved
+
+
+def _without_addresses(ring: Sequence[Any]) -> Sequence[Any]:
+    return RingSpec.from_wire(ring).without_addresses().as_wire() if ring else ()
 
 
 def _frozen(row: Any) -> Any:

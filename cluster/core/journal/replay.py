@@ -77,8 +77,7 @@ class Moment:
         goes_on: whether the next frame belongs to the same turn. A turn counts as a whole: a part
             of it could void a partition, and lack what the partition holds since.
         began_ms: wall clock when the turn began: it has all earlier changes.
-        state: the rows of `SavedState.copies` and `SavedState.vote`; empty: those of the frame
-            before.
+        state: `SavedState.as_rows`; empty: those of the frame before.
         ceiling: a clock reading that the tokens of locks stay below, until the next one is on the
             disk; 0: that of the frame before. It counts even if its turn does not.
         aside: the numbers and endings of earlier segments that are still to be set aside.

@@ -10,6 +10,7 @@ from typing import Any
 import attrs
 
 from cluster.core.messages.copies import CopyState
+from cluster.core.ring.roots import SavedRoots
 from cluster.core.values import BootId, NodeId
 
 
@@ -66,6 +67,7 @@ class SavedState:
             know its vote.
         boots: how often the known boots of other nodes had changed, see `KnownBoots.changes`.
         fences: the fences among these boots, with their nodes.
+        roots: by which it recognises its cluster.
     """
 
     ring: Sequence[Any] = ()
@@ -73,6 +75,11 @@ class SavedState:
     vote: Sequence[Any] = ()
     boots: int = -1
     fences: tuple[tuple[NodeId, BootId], ...] = ()
+    roots: SavedRoots = attrs.field(factory=SavedRoots)
+
+    def as_rows(self) -> tuple[Sequence[Any], ...]:
+        """Return the rows of the copies, the vote and the roots."""
+        return self.copies.as_row(), self.vote, self.roots.as_row()
 
 
 def _packed(bits: int) -> bytes:

@@ -1,1 +1,1 @@
-"""Cluster membership and failure detection: SWIM with Lifeguard."""
+"""Which nodes and clients belong to a cluster, and failure detection: SWIM with Lifeguard."""

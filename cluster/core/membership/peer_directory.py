@@ -24,7 +24,8 @@ from typing import Final
 
 import attrs
 
-from cluster.core.ring.ring_spec import MEMBERS_MAX, RingMember
+from cluster.core.ring.ring_spec import MEMBERS_MAX, UNKNOWN_ADDRESS, RingMember
+from cluster.core.ring.roots import Introduction, Roots
 from cluster.core.storage.clock import OFFSET_MAX_MS_DEFAULT
 from cluster.core.values import COUNTER_BITS, BootId, CoreError, NodeId
 
@@ -114,6 +115,12 @@ class _Peer:
         boot, state, _ = self.verdict
         return self.link if state == ALIVE or boot != self.session else None
 
+    def is_outdated_by(self, heard: MemberEntry) -> bool:
+        """Whether a second-hand entry replaces the known one."""
+        if self.entry.address == UNKNOWN_ADDRESS:
+            return True
+        return heard.boot > self.entry.boot and self.usable_link is None
+
     def status(self) -> PeerStatus:
         """Return the peer as this node sees it."""
         boot, state, counter = self.verdict
@@ -139,6 +146,8 @@ class PeerDirectory:
         """By seed: the addresses that it resolves to, which are dialled."""
         self._peers: dict[NodeId, _Peer] = {}
         self._seed_of: dict[str, NodeId] = {}
+        self._left_seeds: set[str] = set()
+        """Seeds whose member has moved away, so that any node may have that address by now."""
         self._own_addresses: set[str] = {own.address}
         self._answering: Final[dict[str, tuple[NodeId, BootId]]] = {}
         """By address with an open link: the node and boot at its other end."""
@@ -189,14 +198,18 @@ class PeerDirectory:
             peer.verdict = self._verdicts.pop(entry.id, peer.verdict)
             self._changed[entry.id] = entry
             return True
+        was_first_hand = peer.self_described_boot == peer.entry.boot
         if first_hand:
             if peer.self_described_boot is not None and entry.boot < peer.self_described_boot:
                 return False
             peer.self_described_boot = entry.boot
-        elif entry.boot <= peer.entry.boot or peer.usable_link is not None:
+        elif not peer.is_outdated_by(entry):
             return False
         if entry == peer.entry:
             return False
+        if was_first_hand:  # else the address may be a seed that is another name of the member
+            self._left_seeds = {*self._left_seeds, peer.entry.address}.intersection(self.seeds)
+        self._left_seeds.discard(entry.address)
         self._changed[entry.id] = peer.entry = entry
         return True
 
@@ -335,6 +348,15 @@ class PeerDirectory:
             seed for seed, behind in self._behind.items() if self._own_addresses.issuperset(behind)
         ]
 
+    def introduction(self, address: str, roots: Roots) -> Introduction:
+        """Return how this node, which has these roots, introduces itself at an address."""
+        is_to_seed = address in self.seeds and address not in self._left_seeds
+        entries = (self._peers[node].entry for node in self.members_at(address))
+        sought = max(entries, key=lambda entry: entry.boot, default=None)
+        if sought is None:
+            return Introduction(roots, "", is_to_seed)
+        return Introduction((*roots, sought.boot) if sought.boot else roots, sought.id, is_to_seed)
+
     def members_at(self, address: str) -> list[NodeId]:
         """List the members whose entry has this address."""
         return [node for node, peer in self._peers.items() if peer.entry.address == address]
@@ -386,7 +408,7 @@ class PeerDirectory:
             peer = self._peers.get(self._seed_of.get(seed, ""))
             if peer is None or peer.link is None or peer.link[0] == seed:
                 wanted[seed] = None
-        for address in sorted(self._own_addresses):
+        for address in (UNKNOWN_ADDRESS, *sorted(self._own_addresses)):
             wanted.pop(address, None)
         return wanted
 

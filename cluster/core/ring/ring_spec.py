@@ -29,6 +29,10 @@ HOST_CHARS_MAX: Final = 253
 PORT_MAX: Final = 65_535
 ZONE_CHARS_MAX: Final = 64
 
+UNKNOWN_ADDRESS: Final = "unknown.invalid:1"
+"""The address of a member that a node has not found since it has moved. It is never dialled. For
+earlier releases it is well-formed, and leads nowhere (RFC 6761)."""
+
 _ADDRESS: Final = re.compile(
     r"(\[[0-9A-Fa-f:.]+(?:%[A-Za-z0-9_.-]+)?\]|[A-Za-z0-9._-]+):([0-9]{1,5})"
 )
@@ -200,6 +204,14 @@ class RingSpec:
         if not self.target:
             return self.members
         return _by_id(self._named.values())
+
+    def without_addresses(self) -> "RingSpec":
+        """Return the same ring, with `UNKNOWN_ADDRESS` for every member."""
+        return attrs.evolve(
+            self,
+            members=[attrs.evolve(each, address=UNKNOWN_ADDRESS) for each in self.members],
+            target=[attrs.evolve(each, address=UNKNOWN_ADDRESS) for each in self.target],
+        )
 
     def as_wire(self) -> RingWire:
         """Describe the ring by tuples, strings and numbers."""

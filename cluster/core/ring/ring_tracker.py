@@ -24,7 +24,13 @@ from collections.abc import Iterable
 import attrs
 
 from cluster.core.ring.ring import RingView
-from cluster.core.ring.ring_spec import FIRST_EPOCH, MEMBERS_MAX, RingMember, RingSpec
+from cluster.core.ring.ring_spec import (
+    FIRST_EPOCH,
+    MEMBERS_MAX,
+    UNKNOWN_ADDRESS,
+    RingMember,
+    RingSpec,
+)
 from cluster.core.values import BootId, NodeId
 
 NO_EPOCH = 0
@@ -263,8 +269,9 @@ class RingTracker:
         if self.view is None or doubt:
             self.founding = founded
         self._others = {d: each for d, each in self._others.items() if each.lineage != ring.lineage}
+        before = self.view
         self.view = RingView.of(ring)
-        return RingOutput(changed=self._readdressed() or self.view, doubt=doubt)
+        return RingOutput(changed=self._readdressed(before) or self.view, doubt=doubt)
 
     def _is_followed_by(self, ring: RingSpec) -> bool:
         """Whether a ring came from this node's ring by later decisions."""
@@ -327,20 +334,24 @@ class RingTracker:
         self.founding = {member.id: self._boots[member.id] for member in members}
         return self.view
 
-    def _readdressed(self) -> RingView | None:
-        """Put the addresses that members have reported into the view; None if it stays the same."""
+    def _readdressed(self, before: RingView | None = None) -> RingView | None:
+        """Put the addresses that members have reported into the view; None if it stays the same.
+
+        Addresses that the view lacks are taken from the view `before` it.
+        """
         if self.view is None:
             return None
-        members, target = (
-            tuple(map(self._at_its_address, each)) for each in (self.view.members, self.view.target)
-        )
+        members = tuple(self._at_its_address(each, before) for each in self.view.members)
+        target = tuple(self._at_its_address(each, before) for each in self.view.target)
         if (members, target) == (self.view.members, self.view.target):
             return None
         self.view = attrs.evolve(self.view, members=members, target=target)
         return self.view
 
-    def _at_its_address(self, member: RingMember) -> RingMember:
+    def _at_its_address(self, member: RingMember, before: RingView | None) -> RingMember:
         address = self._met.get(member.id, member).address
+        if address == UNKNOWN_ADDRESS and before is not None:
+            address = (before.member(member.id) or member).address
         return member if address == member.address else attrs.evolve(member, address=address)
 
     def _differs(self, member: RingMember) -> str | None:

@@ -8,13 +8,14 @@ import base64
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final, TypeAlias
 
-from cluster.client.control.link import ask_node
+from cluster.client.control.link import ask_node, is_stranger
 from cluster.core.identity.identity import Identity, Scope
 from cluster.errors import Forbidden, InvalidValue, Unavailable
 from cluster.gateway.access.permissions import Keys, permission_of_topic
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.control.topics import ROWS_DEFAULT, ROWS_MAX
 from cluster.services.asking import ask
+from cluster.services.messages.link import GetIntroduction
 from cluster.services.messages.peers import STATE_ALIVE, GetMembers
 from cluster.services.node_context import NodeContext
 
@@ -42,8 +43,16 @@ async def ask_member(
     timeout_s: float,
 ) -> Any:
     """The answer of another member, which this node asks with its own credentials."""
+    roots = (await ask(node, "peers", GetIntroduction(address), timeout_s)).roots
     return await ask_node(
-        address, topic, arguments, timeout_s, node.environment, token=node.token(), node_id=wanted
+        address,
+        topic,
+        arguments,
+        timeout_s,
+        node.environment,
+        token=node.token(),
+        node_id=wanted,
+        accepts=lambda found: not is_stranger(found, roots),
     )
 
 

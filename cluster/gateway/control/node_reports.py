@@ -10,13 +10,13 @@ from typing import Any, Final
 import attrs
 import trio
 
-from cluster.client.control.link import ask_node
 from cluster.core.ring.change_request import NodeReport
 from cluster.core.ring.placement.limits import PLACEMENT_VERSION
 from cluster.core.ring.ring_spec import RingMember
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.values import NodeId
 from cluster.errors import ClusterError
+from cluster.gateway.control.forwarding import ask_member
 from cluster.services.asking import ask
 from cluster.services.messages.peers import STATE_ALIVE, GetMembers, GetUnreachable
 from cluster.services.node_context import NodeContext
@@ -62,9 +62,7 @@ async def reports_of(
             if each == node.node_id:
                 status = await own_status(timeout_s)
             else:
-                status = await ask_node(
-                    address, "status", {}, limit_s, node.environment, token=node.token()
-                )
+                status = await ask_member(node, each, address, "status", {}, limit_s)
         except ClusterError as error:
             reports[each] = attrs.evolve(reports[each], silent=str(error))
         else:

@@ -8,13 +8,13 @@ plan only names the epoch for which it was made.
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final
 
-from cluster.client.control.link import ask_node
 from cluster.core.ring.change_request import ChangeRefusedError, ChangeRequest, NotNowError
 from cluster.core.ring.plan import RingPlan, check_ready, planning, ring_spec_of
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import EPOCH_MAX
 from cluster.errors import InvalidValue, Unavailable
 from cluster.gateway.arguments import Arguments
+from cluster.gateway.control.forwarding import ask_member
 from cluster.gateway.control.node_reports import reports_of
 from cluster.gateway.control.ring_bodies import partitions_body, plan_body, ring_body
 from cluster.gateway.control.topics import Topic
@@ -144,13 +144,8 @@ class RingTopics:
         if not there:
             raise Unavailable("no member of the ring can be reached")
         node, arguments = self._node, given.as_scalars()
-        return await ask_node(
-            there[0].address,
-            given.topic,
-            arguments,
-            timeout_s,
-            node.environment,
-            token=node.token(),
+        return await ask_member(
+            node, there[0].id, there[0].address, given.topic, arguments, timeout_s
         )
 
 

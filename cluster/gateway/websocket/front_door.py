@@ -33,8 +33,10 @@ from actors import (
 )
 from cluster.client.drivers.access import ClientAccess
 from cluster.core.identity.usage import InFlight
+from cluster.core.membership.tickets import LastTickets
 from cluster.core.owners.known_boots import KnownBoots
 from cluster.core.ring.ring_spec import MEMBERS_MAX
+from cluster.core.ring.roots import merged
 from cluster.core.telemetry.metrics import Counter
 from cluster.environment import Environment
 from cluster.errors import ClusterError, ConnectionLost
@@ -62,6 +64,7 @@ from cluster.services.messages.front_door import (
     GetHotKeys,
     KeysUsed,
     PeerConnection,
+    RootsChanged,
 )
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
 from cluster.services.messages.replicator import BootsKnown, ClientGone
@@ -220,6 +223,7 @@ class FrontDoor(Behaviour[Any]):
         self._pending_handshakes: Final = PendingHandshakes(PENDING_HANDSHAKES_MAX)
         self._boots: dict[str, int] = {}
         self._accepted = 0
+        self._tickets: Final = LastTickets(2 * options.clients_max)
 
     async def started(self, ctx: Context[Any]) -> None:
         """Listen; ask the ring keeper and the peers actor to publish their state again."""
@@ -245,6 +249,8 @@ class FrontDoor(Behaviour[Any]):
             reader_context.links.pop(message.node_id, None)
         elif isinstance(message, PeersReset):
             reader_context.links.clear()
+        elif isinstance(message, RootsChanged):
+            reader_context.roots = merged(reader_context.roots, message.roots)
         elif isinstance(message, BootsKnown):
             self._options.known_boots.restore(message.rows)
         elif isinstance(message, _Listening):
@@ -295,8 +301,15 @@ class FrontDoor(Behaviour[Any]):
     def _tell_again(self, ctx: Context[Any], to: Ref[Any]) -> None:
         if self._local is not None:
             to.tell_control(Bound(self._local.address), cause=ctx.message_id)
+            if to == self._node.actor("peers"):
+                self._tell_roots()
         for session in self._peer_sessions.values():
             to.tell_control(session, cause=ctx.message_id)
+
+    def _tell_roots(self) -> None:
+        assert self._local is not None, "the node listens"
+        changed = RootsChanged(self._local.address, self._reader_context.roots)
+        self._node.actor("peers").tell_control(changed)
 
     # ------------------------------------------------------------------ connections
 
@@ -312,7 +325,8 @@ class FrontDoor(Behaviour[Any]):
             connection = compressed(accepted, answer.compression, limit)
             if hello.role == ROLE_CLIENT:
                 accepted.keep = self._keep(number)
-                with self._client(ctx, connection, codec, hello, number) as (session, reader):
+                client = self._client(ctx, connection, codec, hello, answer, number)
+                with client as (session, reader):
                     with self._clients.reading(number, reader):
                         await reader.run()
                     is_exact = not self._principals.may_get_older_answers(number)
@@ -334,9 +348,10 @@ class FrontDoor(Behaviour[Any]):
 
         async def admitted(hello: Hello, ask: Ask) -> Seal | Reject:
             seal = await admit(hello, ask)
-            if not isinstance(seal, Reject):
-                self._pending_handshakes.leave(greeting)
-            return seal
+            if isinstance(seal, Reject):
+                return seal
+            self._pending_handshakes.leave(greeting)
+            return lambda welcome: seal(self._with_ticket(hello, welcome))
 
         def judged(hello: Hello) -> Welcome | Reject:
             answer = self._answer(hello, number)
@@ -359,13 +374,20 @@ class FrontDoor(Behaviour[Any]):
             f"closed {connection.remote} during the handshake: others needed its place"
         )
 
+    def _with_ticket(self, hello: Hello, welcome: Welcome) -> Welcome:
+        """Keep the ticket of a client that is accepted, and tell it the one before."""
+        before = self._tickets.exchange(hello.boot, hello.ticket)
+        return attrs.evolve(welcome, ticket_before=before)
+
     def _answer(self, hello: Hello, number: int) -> Welcome | Reject:
         if self._local is None:
             return Reject("the node is starting: try again")
         if hello.role == ROLE_CLIENT and self._clients.is_closed:
             return Reject("the node stops: ask another one")
         reader_context = self._reader_context
-        wire = None if reader_context.view is None else list(reader_context.view.as_wire())
+        view = reader_context.view
+        wire = None if view is None else list(view.as_wire())
+        is_alone = view is None or [each.id for each in view.everyone()] == [self._node.node_id]
         known_boot = self._boots.get(hello.id, 0)
         answer = judge(
             hello,
@@ -376,6 +398,8 @@ class FrontDoor(Behaviour[Any]):
                 hello.id, hello.boot, hello.journal_boots, hello.journal_end_ms
             ),
             stops=reader_context.draining,
+            roots=reader_context.roots_told,
+            is_new=is_alone and not self._local.journal_boots,
         )
         if isinstance(answer, Reject):
             later = self._other_boot(hello) if answer.known_boot else None
@@ -427,7 +451,13 @@ class FrontDoor(Behaviour[Any]):
 
     @contextmanager
     def _client(
-        self, ctx: Context[Any], connection: Connection, codec: Codec, hello: Hello, number: int
+        self,
+        ctx: Context[Any],
+        connection: Connection,
+        codec: Codec,
+        hello: Hello,
+        welcome: Welcome,
+        number: int,
     ) -> Iterator[tuple[Ref[Any], ClientReader]]:
         """Provide the session and the reader of a client while its connection is served."""
         principal, flight = self._principals[number], self._client_slots[number]
@@ -453,26 +483,26 @@ class FrontDoor(Behaviour[Any]):
         reader_context = self._reader_context
         self._connected[number] = principal, flight, ctx.now()
         grown = (ctx.incarnation << CONNECTION_BITS) + number
+        reader = ClientReader(
+            reader_context,
+            connection,
+            codec,
+            hello.boot,
+            grown,
+            session,
+            self._metrics.clients,
+            principal,
+            flight,
+        )
         try:
-            yield (
-                session,
-                ClientReader(
-                    reader_context,
-                    connection,
-                    codec,
-                    hello.boot,
-                    grown,
-                    session,
-                    self._metrics.clients,
-                    principal,
-                    flight,
-                ),
-            )
+            yield session, reader
         finally:
             del self._connected[number]
             self._clients.connection_ended(number)
             session.tell_control(HangUp())
-            reader_context.replicator.tell_control(ClientGone(hello.boot, grown))
+            # A client that finds its session in use leaves at once. That must not end the session.
+            if not welcome.ticket_before or reader.heard_at > -math.inf:
+                reader_context.replicator.tell_control(ClientGone(hello.boot, grown))
 
     def _connected_clients(self, now: float) -> list[ConnectedClient]:
         return [
@@ -495,6 +525,10 @@ class FrontDoor(Behaviour[Any]):
         """Provide the reader of a peer while its connection is served."""
         reader_context = self._reader_context
         self._note_boot(hello.id, hello.boot)
+        roots = merged(reader_context.roots, (*hello.roots, hello.boot))
+        if roots != reader_context.roots:
+            reader_context.roots = roots
+            self._tell_roots()
         # Without a journal, the node shows that no earlier journal of it is current any more.
         proven = max(hello.journal_boots, default=hello.boot)
         self._options.known_boots.note_proven(hello.id, proven)

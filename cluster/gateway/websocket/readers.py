@@ -62,6 +62,7 @@ from cluster.core.messages.swim import (
 from cluster.core.requests.fair_scheduling import ClientLoad
 from cluster.core.ring.messages import RingAccept, RingAccepted, RingPrepare, RingPromise
 from cluster.core.ring.ring import RingView
+from cluster.core.ring.roots import Roots
 from cluster.core.transfer.source import TransferReply
 from cluster.errors import Forbidden, ProtocolError, Unauthorized
 from cluster.gateway.access.access_control import AccessControl, Principal
@@ -140,6 +141,12 @@ class ReaderContext:
     links: dict[str, Ref[Any]] = attrs.field(factory=dict)
     """By node id: the links for answers that readers give themselves."""
     draining: bool = False
+    roots: Roots = ()
+
+    @property
+    def roots_told(self) -> list[int]:
+        """The boots by which others recognise this node: its roots, and its own."""
+        return [*self.roots, self.node.boot]
 
 
 def _slice_keys(context: ReaderContext) -> int:
@@ -273,7 +280,8 @@ class ClientReader:
         if view is not None and view.digest not in (digest, self._ring_told):
             # The client has another ring or none: send it each ring of this node once.
             self._ring_told = view.digest
-            self._tell_session(SendRing(self._context.header, RingState(list(view.as_wire()))))
+            state = RingState(list(view.as_wire()), roots=self._context.roots_told)
+            self._tell_session(SendRing(self._context.header, state))
         return requests if self._principal.identity.is_free else self._permitted(requests)
 
     def _dispatch(self, message: Any) -> None:

@@ -359,7 +359,7 @@ class Journal(Behaviour[Any]):
             is_last=is_last,
             known_boots=() if is_known else told.known_boots,
             began_ms=began_ms,
-            state=() if state == before else (state.copies.as_row(), state.vote),
+            state=() if state == before else state.as_rows(),
             ceiling=max(told.ceiling, upkeep.saved.ceiling),
             aside=list(upkeep.aside.items()),
         )

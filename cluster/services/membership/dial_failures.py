@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from cluster.core.membership.peer_directory import PeerDirectory
+from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS
 from cluster.services.messages.peers import UnreachableAddress
 
 ONE_WAY_MAX_S: Final = 5.0
@@ -77,6 +78,10 @@ class DialFailures:
         silent, seeds = dict(self._silent), members.seeds
         if not has_ring:
             silent |= dict.fromkeys(members.own_seeds, "it is this node itself") | self._unheard
+        if unknown := members.members_at(UNKNOWN_ADDRESS):
+            silent[UNKNOWN_ADDRESS] = (
+                f"no --seed has led to {', '.join(unknown)} since the address of this node changed"
+            )
         return tuple(
             UnreachableAddress(address, reason, address in seeds)
             for address, reason in silent.items()

@@ -35,16 +35,19 @@ from cluster.core.messages.paxos import (
     RegisterPrepare,
     RegisterPromise,
 )
+from cluster.core.ring.roots import Introduction
 from cluster.core.storage.promises import AWAITED
 from cluster.errors import ClusterError, HandshakeRefused
 from cluster.net.compressed_connection import compressed
 from cluster.net.dialler_handshake import DialledSelfError, DuplicateNodeIdError, OutdatedBootError
 from cluster.net.handshake import dial_handshake
 from cluster.net.interface import Connection
+from cluster.services.asking import ask
 from cluster.services.membership.outbox import Outbox
 from cluster.services.membership.traffic import Traffic
 from cluster.services.messages.link import (
     DialNow,
+    GetIntroduction,
     LinkDown,
     LinkFails,
     LinkIsSelf,
@@ -251,7 +254,7 @@ class Link(Behaviour[Any]):
         dial = options.node.environment.transport.dial
         try:
             async with dial(refusal.namesake, timeout_s=DIAL_TIMEOUT_S) as connection:
-                await self._greet(connection)
+                await self._greet(connection, Introduction(is_to_seed=True))  # as a peer names it
         except DialledSelfError:
             return  # the peer gave this node's own address: its refusal stands
         except HandshakeRefused as answer:
@@ -259,18 +262,21 @@ class Link(Behaviour[Any]):
         except ClusterError:
             return  # the other node has exited
 
-    async def _greet(self, connection: Connection) -> Welcome:
+    async def _greet(self, connection: Connection, introduction: Introduction) -> Welcome:
         options = self._options
+        hello = options.hello.introduced(introduction)
         return await dial_handshake(
-            connection, options.hello, options.codec, DIAL_TIMEOUT_S, options.credential
+            connection, hello, options.codec, DIAL_TIMEOUT_S, options.credential
         )
 
     async def _hold(self, ctx: Context[Any]) -> None:
         options = self._options
         transport = options.node.environment.transport
         async with transport.dial(self._address, timeout_s=DIAL_TIMEOUT_S) as connection:
+            question = GetIntroduction(self._address)
+            introduction = await ask(options.node, "peers", question, DIAL_TIMEOUT_S)
             sent_at = options.node.environment.now()
-            welcome = await self._greet(connection)
+            welcome = await self._greet(connection, introduction)
             options.node.environment.on_reading(welcome.node_id, welcome.wall_ms, sent_at)
             limit = options.codec.limits.frame_bytes_max
             carrier = compressed(connection, welcome.compression, limit)
@@ -294,7 +300,8 @@ class Link(Behaviour[Any]):
         self._reason, self._is_told = "", False
         self._connection = message.connection
         welcome = message.welcome
-        self._tell_peers(ctx, LinkUp(self._address, ctx.ref, welcome.node_id, welcome.boot))
+        up = LinkUp(self._address, ctx.ref, welcome.node_id, welcome.boot, tuple(welcome.roots))
+        self._tell_peers(ctx, up)
 
     def _tell_peers(
         self, ctx: Context[Any], message: LinkUp | LinkDown | LinkFails | LinkIsSelf | NodeIdTaken

@@ -13,12 +13,14 @@ import attrs
 from actors import Behaviour, ChildSpec, Context, MailboxSpec, Overflow, Ref
 from cluster.core.membership.peer_directory import MemberEntry, MembershipOutput, PeerDirectory
 from cluster.core.ring.ring import RingView
+from cluster.core.ring.roots import Introduction, Roots, merged
 from cluster.services.membership.dial_failures import DialFailures
 from cluster.services.membership.link import Link, LinkOptions, weigh
 from cluster.services.messages.failure_detector import ForgetMember, LinkTo, MemberVerdict
-from cluster.services.messages.front_door import Bound, PeerConnection
+from cluster.services.messages.front_door import Bound, PeerConnection, RootsChanged
 from cluster.services.messages.link import (
     DialNow,
+    GetIntroduction,
     LinkDown,
     LinkFails,
     LinkIsSelf,
@@ -89,6 +91,7 @@ class Peers(Behaviour[Any]):
         *,
         clock_offset_max_ms: int,
         log_held: Callable[[], None] = lambda: None,
+        roots: Roots = (),
     ) -> None:
         """Start without peers.
 
@@ -99,6 +102,7 @@ class Peers(Behaviour[Any]):
             link_options: makes the options of all links from that address.
             clock_offset_max_ms: how far clocks of other nodes may be ahead.
             log_held: called every minute, to log lines that were held back.
+            roots: those from the node's disk.
         """
         self._node: Final = node
         self._make_own: Final = own
@@ -106,6 +110,7 @@ class Peers(Behaviour[Any]):
         self._make_options: Final = link_options
         self._clock_offset_max_ms: Final = clock_offset_max_ms
         self._log_held: Final = log_held
+        self._roots = merged(roots, (node.boot,))
         registry = node.registry
         self._transitions: Final = registry.counter(
             "hypercache_dist_member_transitions_total",
@@ -153,13 +158,38 @@ class Peers(Behaviour[Any]):
         elif isinstance(message, SendTo):
             self._send(ctx, message.node_id, message.message)
         elif isinstance(message, Republish):
-            for up in self._up.values():
-                message.to.tell_control(up, cause=ctx.message_id)
-            self._tell_members(ctx)
+            self._tell_again(ctx, message.to)
+        elif isinstance(message, GetIntroduction):
+            ctx.reply(self._introduction(message.address))
         elif isinstance(message, (GetMembers, GetUnreachable)):
             ctx.reply(self._statuses() if isinstance(message, GetMembers) else self._all_silent())
         elif self._members is not None:
             await self._on_event(ctx, self._members, message)
+
+    def _tell_again(self, ctx: Context[Any], to: Ref[Any]) -> None:
+        for up in self._up.values():
+            to.tell_control(up, cause=ctx.message_id)
+        self._tell_members(ctx)
+        if to == self._node.actor("front_door"):
+            self._tell_roots(ctx)
+
+    def _introduction(self, address: str) -> Introduction:
+        if self._members is None:
+            return Introduction(self._roots)
+        return self._members.introduction(address, self._roots)
+
+    def _merge_roots(self, ctx: Context[Any], others: Roots) -> None:
+        roots = merged(self._roots, others)
+        if roots != self._roots:
+            self._roots = roots
+            self._tell_roots(ctx)
+
+    def _tell_roots(self, ctx: Context[Any]) -> None:
+        """Send the roots to the front door for handshakes, and to the replicator for its disk."""
+        if self._members is not None:
+            changed = RootsChanged(self._members.address, self._roots)
+            for actor in self._node.present("front_door", "replicator"):
+                actor.tell_control(changed, cause=ctx.message_id)
 
     async def _locate(self, ctx: Context[Any], message: Bound | SeedStandsFor) -> None:
         """Learn the address of this node, or those of seeds."""
@@ -175,6 +205,7 @@ class Peers(Behaviour[Any]):
         self._options = self._make_options(address)
         own = self._make_own(address)
         self._members = PeerDirectory(own, self._seeds, self._clock_offset_max_ms)
+        self._tell_roots(ctx)
         for seed, addresses in self._behind.items():
             await self._do(ctx, self._members.resolve_seed(seed, addresses))
         await self._do(ctx, self._members.start())
@@ -190,6 +221,8 @@ class Peers(Behaviour[Any]):
                 ctx,
                 members.set_verdict(message.node_id, message.boot, message.state, message.counter),
             )
+        elif isinstance(message, RootsChanged):
+            self._merge_roots(ctx, message.roots)
         elif isinstance(message, NodeIdTaken):
             self._on_name_taken(message)
         elif isinstance(message, _Minute):
@@ -237,6 +270,7 @@ class Peers(Behaviour[Any]):
         if self._links.get(message.address) != message.link:
             return
         self._connected[message.address] = None
+        self._merge_roots(ctx, (*message.roots, message.boot))
         self._dial_failures.succeeded(message.address)
         self._node.log(
             "info", f"link to {message.node_id} at {message.address} is up", peer=message.node_id

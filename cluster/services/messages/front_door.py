@@ -4,6 +4,7 @@ import attrs
 
 from actors import Request
 from cluster.core.messages.operations import ClientReply, ReplicaReply
+from cluster.core.ring.roots import Roots
 from cluster.core.telemetry.hot_keys import HotKey
 from cluster.wire.client_messages import FrameHeader
 
@@ -31,6 +32,14 @@ class PeerConnection:
     """Whether it knows ordered databases."""
     tag_max: int = 0
     """See `Hello`."""
+
+
+@attrs.frozen
+class RootsChanged:
+    """Tells an actor roots of the node at this address, which it merges with those that it has."""
+
+    address: str
+    roots: Roots
 
 
 @attrs.frozen

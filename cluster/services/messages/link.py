@@ -4,7 +4,8 @@ from typing import Any
 
 import attrs
 
-from actors import Ref
+from actors import Ref, Request
+from cluster.core.ring.roots import Introduction, Roots
 from cluster.wire.client_messages import FrameHeader
 
 
@@ -29,6 +30,14 @@ class LinkUp:
     link: "Ref[Any]"
     node_id: str
     boot: int
+    roots: Roots = ()
+
+
+@attrs.frozen
+class GetIntroduction(Request[Introduction]):
+    """Asks `peers` how this node introduces itself at an address."""
+
+    address: str
 
 
 @attrs.frozen

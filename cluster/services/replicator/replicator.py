@@ -43,7 +43,7 @@ from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.memory.limit import make_memory_limit, make_table
 from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.services.messages.failure_detector import ProbeNow
-from cluster.services.messages.front_door import BootProven, CloseSlowClient, Replies
+from cluster.services.messages.front_door import BootProven, CloseSlowClient, Replies, RootsChanged
 from cluster.services.messages.journal import SaveNow
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
@@ -219,6 +219,7 @@ class Replicator(Behaviour[Any]):
             ChangesSaved: self._on_saved,
             **dict.fromkeys((BeginTurn, ContinueTurn, GetCeiling), self._on_question),
             VoteCast: self._on_vote,
+            RootsChanged: self._on_roots,
             BootProven: lambda _, told: self._boots.note_proven(told.node_id, told.boot),
         }
 
@@ -297,6 +298,10 @@ class Replicator(Behaviour[Any]):
     def _on_question(self, ctx: Context[Any], question: JournalQuestion) -> None:
         """Keep the question for `settled`, so that the journal never sees half of a batch."""
         self._question = question, ctx.message_id
+
+    def _on_roots(self, _ctx: Context[Any], message: RootsChanged) -> None:
+        if self._journal is not None:
+            self._journal.note_roots(message.address, message.roots)
 
     def _on_vote(self, ctx: Context[Any], vote: VoteCast) -> None:
         assert self._journal is not None, "else no vote is saved"

@@ -6,6 +6,7 @@ from unittest.mock import PropertyMock, patch
 
 from cluster.core.owners.known_boots import KnownBoots
 from cluster.core.ring.ring_consensus import RingConsensus
+from cluster.core.ring.roots import NodePlace
 from cluster.core.transfer.disk_recovery import DiskRecovery
 from cluster.core.transfer.loaded_copies import LoadedCopies
 from cluster.core.values import COUNTER_BITS
@@ -132,4 +133,11 @@ def owners_answer_unsaved() -> Iterator[None]:
 def own_copies_count_unsaved() -> Iterator[None]:
     """A coordinator counts its copy of such a key before that is on its disk."""
     with patch.object(ReservedReplies, "hold_own", lambda *_: None):
+        yield
+
+
+@contextmanager
+def copies_trust_their_disks() -> Iterator[None]:
+    """A node uses the roots and addresses on its disk, wherever that was written."""
+    with patch.object(NodePlace, "continues", return_value=True):
         yield

@@ -9,6 +9,7 @@ from chaos.history.violation import (
     LIVENESS,
     NO_INVENTED_VALUE,
     PLANNED_SHARES,
+    REGULAR_READS,
 )
 from chaos.swarm.draw import draw
 from tests.chaos.kit.search import search_plans
@@ -17,7 +18,11 @@ from tests.chaos.planted import disk_bugs
 pytestmark = pytest.mark.nightly
 
 
-COMMON = {disk_bugs.everyone_has_to_be_back, disk_bugs.nothing_is_synced}
+COMMON = {
+    disk_bugs.everyone_has_to_be_back,
+    disk_bugs.nothing_is_synced,
+    disk_bugs.copies_trust_their_disks,
+}
 
 
 def words_of(plan):
@@ -40,10 +45,12 @@ def words_of(plan):
         (disk_bugs.nothing_is_synced, {"outage"}, DURABILITY),
         (disk_bugs.loaded_copies_are_given_at_once, {"emptied"}, NO_INVENTED_VALUE),
         (disk_bugs.failed_writes_keep_their_room, {"full_disk"}, BOUNDED_QUEUES),
+        (disk_bugs.copies_trust_their_disks, {"clone"}, REGULAR_READS),
     ],
     ids=lambda each: getattr(each, "__name__", ""),
 )
 def test_the_swarm_finds(bug, needs, violated, seeds, pytestconfig):
-    plans = (draw(seed, ("outage",)) for seed in seeds)
+    kinds = ("outage", "clone") if "clone" in needs else ("outage",)
+    plans = (draw(seed, kinds) for seed in seeds)
     fitting = (plan for plan in plans if needs <= words_of(plan))
     search_plans(bug, fitting, violated, pytestconfig, is_rare=bug not in COMMON)

@@ -110,3 +110,13 @@ async def test_the_power_fails_after_a_change_that_no_disk_has_taken(world):
         await world.sleep(2)
     await world.outage()
     await world.settle(timeout=20, idle_s=0)
+
+
+@shows_on_disks({bugs.copies_trust_their_disks: REGULAR_READS})
+async def test_clients_of_a_clone_delete_a_key(world):
+    await write(world, "kept")
+    await world.sleep(SAVED_S)
+    with during(world.clone()):
+        await world.sleep(3)
+    async with world.client() as client:
+        await client.get("key")

@@ -145,10 +145,8 @@ import ctypes
 import os
 import sys
 import traceback
-import types
 from concurrent.futures import ThreadPoolExecutor
 
-sys.modules["uwsgi"] = types.ModuleType("uwsgi")
 from cluster.client.blocking import connect
 
 def connected():

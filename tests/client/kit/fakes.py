@@ -102,12 +102,13 @@ class FakeNode:
     """The highest tag of requests that it knows; an older release knows fewer."""
     seen: int = 0
     """The highest clock reading that a client, or this node, has sent."""
+    roots: tuple[int, ...] = ()
 
     def accept_handshake(self) -> Welcome:
         ring = None if self.ring is None else list(self.ring.as_wire())
         return Welcome(
             PROTOCOL_VERSION, "default", self.node_id, self.boot, 256, self.value_max,
-            self.frame_max, ring, request_tag_max=self.request_tag_max,
+            self.frame_max, ring, request_tag_max=self.request_tag_max, roots=list(self.roots),
         )  # fmt: skip
 
     def header(self) -> FrameHeader:

@@ -138,6 +138,19 @@ def test_a_node_of_another_cluster_at_the_address_of_a_member_is_not_used():
     assert len(world.dialled) < 20, "it is looked at now and then"
 
 
+@pytest.mark.parametrize("seeds", [("n3",), ("n1", "n2", "n3")])
+def test_a_forked_client_stays_with_its_cluster_although_a_stranger_answers_first(seeds):
+    nodes = cluster("n1", "n2", "n3")
+    for node in nodes:
+        node.roots = (1,)
+    addresses = [address_of(each) for each in seeds]
+    parent = World(nodes, addresses).core
+    stranger = FakeNode("n1", 300, nodes[0].ring, roots=(2,))
+    child = World([stranger, *nodes[1:]], addresses, members=parent.members, home=parent.home)
+    assert child.dialled[0][1] == address_of("n1")
+    assert child.connected == {address_of("n2"), address_of("n3")}
+
+
 def test_a_malformed_ring_ends_the_connection_and_nothing_else():
     nodes = cluster("n1", "n2")
     world = World(nodes, [address_of("n1")])

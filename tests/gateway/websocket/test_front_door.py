@@ -29,7 +29,7 @@ from cluster.gateway.websocket.front_door import CONNECTION_BITS
 from cluster.gateway.websocket.readers import QUEUED_MAX
 from cluster.net.dialler_handshake import OutdatedBootError
 from cluster.net.simulation.connection import MemoryConnection
-from cluster.services.messages.front_door import Bound, Drain, PeerConnection, Replies
+from cluster.services.messages.front_door import Bound, Drain, PeerConnection, Replies, RootsChanged
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import MembersHeard, PeersReset, PeerUp
 from cluster.services.messages.replicator import ClientBatch, ClientGone, PeerBatch
@@ -283,6 +283,7 @@ async def test_republish_repeats_the_bound_address_and_the_peer_connections():
         await trio.sleep(0.1)
         assert world.peers.messages == [
             Bound("n1:7946"),
+            RootsChanged("n1:7946", (5,)),
             PeerConnection("n2", 5, "peer:1", up=True, tag_max=PEER_TAG_MAX),
         ]
 

@@ -11,6 +11,7 @@ from actors import ActorSystem, ChildSpec, SupervisorSpec
 from actors.testing import Probe, virtual
 from cluster.core.messages.operations import Origin, ReplicaWrite, ReplicaWriteReply
 from cluster.core.messages.swim import Ping
+from cluster.core.ring.roots import Introduction
 from cluster.environment import SimulatedEnvironment
 from cluster.errors import ConnectionLost
 from cluster.net.handshake import accept_handshake
@@ -63,6 +64,7 @@ class World:
         clock = trio.lowlevel.current_clock()
         self.network = MemoryNetwork(clock, random.Random(1), latency_s=(0.001, 0.001))
         self.peers, self.log, self.events, self.frames = Probe(), [], [], []
+        introducer = Probe(lambda _: Introduction())
         self.dials = 0
         self.outdated = []
         self.answer = judge
@@ -78,8 +80,8 @@ class World:
             self.traffic,
             lambda boot, reason: self.outdated.append((boot, reason)),
         )
-        link = ChildSpec("link", lambda: Link(PEER, self.system.ref("peers"), options))
-        root = SupervisorSpec("", (self.peers.spec("peers"), link))
+        link = ChildSpec("link", lambda: Link(PEER, self.system.ref("notices"), options))
+        root = SupervisorSpec("", (introducer.spec("peers"), self.peers.spec("notices"), link))
         self.system = ActorSystem("n1", root, rng=random.Random(2))
         self.link = self.system.ref("link")
 

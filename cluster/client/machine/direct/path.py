@@ -125,7 +125,7 @@ class DirectQuorums:
         """How often an operation, or some of its keys, had to be handed over to a coordinator."""
         self.clock: Final = ClusterClock()
         self._always: Final = always
-        self._boot: Final = client_boot(session_id)
+        self._boot = client_boot(session_id)
         self._session: Final = session
         self._router: Final = router
         self._operations: Final = operations
@@ -399,6 +399,10 @@ class DirectQuorums:
         round_.refused[node] = code
         if code in _LASTING:
             self._calm.note_refusal(node, now)
+
+    def renew_session(self, session_id: int) -> None:
+        """Stamp further writes with the id of another session."""
+        self._boot = client_boot(session_id)
 
     def learn_boot(self, node: NodeId, boot: BootId) -> None:
         """Note the boot of a node: answers of older ones do not count any more."""

@@ -144,6 +144,11 @@ class OperationsInFlight:
 
     # ---------------------------------------------------------------- callers
 
+    @property
+    def needs_session(self) -> bool:
+        """Whether nodes may know an open write by the id of this session, or by a stamp with it."""
+        return not self.requests.is_empty or any(each.tried for each in self._deadlines.in_order())
+
     def watch(self, operation: BatchOperation) -> bool:
         """Watch the deadline of an operation; returns False if too many are in flight.
 

@@ -59,12 +59,17 @@ class Requests:
 
     def __init__(self, actions: Actions, session_id: int) -> None:
         self.bundles: Final = Bundles(self.new_id)
-        self.session_id: Final = session_id
+        self.session_id = session_id
         self.last_id = 0
         """Id of the last request; 0: there was none."""
         self._actions = actions
         self._parts: dict[int, NodePart] = {}
         """The parts by request id, in rising order: an id is added only once."""
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether no part is in flight."""
+        return not self._parts
 
     def __contains__(self, part: NodePart) -> bool:
         return part.request_id in self._parts

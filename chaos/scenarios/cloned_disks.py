@@ -1,0 +1,24 @@
+"""Copies of all disks start on other hosts, and their clients delete keys.
+
+The original loses none, also while one of its nodes is down, whose copy could take its place.
+"""
+
+from chaos.world import World
+
+NODES = 3
+OPTIONS = {"data_dir": "disk"}
+
+
+async def scenario(world: World) -> None:
+    """Clone the cluster under load, and restart a node of the original beside the clone."""
+    async with world.workload(clients=5, keys=20, rate=100):
+        await world.sleep(2)
+        clone = world.clone()
+        await world.sleep(2)
+        await world.crash("n3")
+        await world.sleep(2)
+        await world.restart("n3")
+        await world.sleep(2)
+        clone.stop()
+    await world.settle(timeout=30, idle_s=0)
+    world.check_all()
