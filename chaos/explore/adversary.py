@@ -5,6 +5,7 @@ import random
 from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import Final
 
+from chaos.explore.history import ATOMICS, READS, WRITES
 from chaos.explore.moves import Moves
 from chaos.explore.schedule import Setup, Step
 from chaos.explore.world import World, WorldPart
@@ -27,6 +28,9 @@ FOLLOW_UPS: Final = {
     "late": "burst burst write repair",
 }
 """By kind of situation: moves that may turn it into a wrong answer."""
+
+_MAIN_TROUBLES: Final = ("restart", "ring", "meetings")
+"""Their moves are drawn more often than those of other troubles."""
 
 _SMALL_LIMITS: Final = (
     "reply_bytes_max=40", "round_bytes_max=130", "page_bytes=1",
@@ -72,9 +76,7 @@ class Adversary(Moves):
             self._weights |= dict.fromkeys((*self._patterns(), self._shun, self._burst), 0.2)
         for name in troubles:
             if move := getattr(self, "_make_" + name, None):
-                self._weights[move] = (
-                    pick((1, 3)) if name in ("restart", "ring") else pick((0, 1.5))
-                )
+                self._weights[move] = pick((1, 3) if name in _MAIN_TROUBLES else (0, 1.5))
         for part in world.parts:
             if type(part).move is not WorldPart.move:
                 self._weights[functools.partial(part.move, rng)] = pick((4, 8))
@@ -129,6 +131,18 @@ class Adversary(Moves):
 
     def _wait(self) -> Iterator[Step]:
         yield "wait", self._pick(WAITS_MS)
+
+    def _make_meetings(self) -> Iterator[Step]:
+        """Let ordinary writes and calls of any kind meet on a key, while frames are only slow."""
+        hosts = list(self._world.network.hosts)
+        kinds = ["set"] * self._pick((0, 1, 2, 2, 3))
+        kinds += self._rng.choices((*READS, *WRITES, *ATOMICS), k=self._pick((1, 1, 2, 3)))
+        if self._chance(0.3):
+            self._rng.shuffle(kinds)
+        for kind in kinds:
+            yield from self._call(kind, self._pick(hosts), self._pick((0, self._holds, 0.8)))
+            if self._chance(0.2):
+                yield from self._release()
 
     def _make_long(self) -> Iterator[Step]:
         yield "wait", self._pick(LONG_WAITS_MS)

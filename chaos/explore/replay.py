@@ -8,6 +8,7 @@ import attrs
 from chaos.explore.history import Broken
 from chaos.explore.invariants import Invariants
 from chaos.explore.parts import PARTS
+from chaos.explore.parts.health import Health
 from chaos.explore.schedule import Schedule, ScheduleError, Setup, Step
 from chaos.explore.world import PROBES, World, WorldPart
 
@@ -18,7 +19,7 @@ def make_world(setup: Setup | str = "", *more: Callable[[World], WorldPart]) -> 
     names = list(filter(None, setup.parts.split(",")))
     if not PARTS.keys() >= set(names):
         raise ScheduleError(f"{setup.parts!r} names an unknown part: choose of {', '.join(PARTS)}")
-    return World(setup, [Invariants, *(PARTS[name] for name in names), *more])
+    return World(setup, [Invariants, Health, *(PARTS[name] for name in names), *more])
 
 
 def play_out(world: World, steps: Iterable[Step], probes: Sequence[str] = PROBES) -> Broken | None:
