@@ -475,6 +475,9 @@ class ReplicaWrite:
     release 0.2.0 look at it."""
     is_strict: bool = False
     """Whether the sender restamps only after sure refusals; False from release 0.2.0."""
+    is_recount: bool = False
+    """Whether the records are guesses that a register has replaced. The receiver then answers as
+    if that register were an ordinary record. Releases up to 0.3.0 answer with its ballot."""
 
 
 @attrs.define

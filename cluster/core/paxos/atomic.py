@@ -188,12 +188,14 @@ class StepResult:
             `COMMAND` a record that holds the answers; None if the condition was not met.
         problem: why the held value does not allow the step; empty if it does.
         is_unknown: whether it is unknown if an earlier attempt of the step was done.
+        needs_recount: whether the owners can tell that; see `WriteKind.RECOUNT`.
     """
 
     stamp: Stamp
     record: bytes | None
     problem: str = ""
     is_unknown: bool = False
+    needs_recount: bool = False
 
 
 def execute_steps(

@@ -23,7 +23,8 @@ prepare shows it:
 
 A step may also have been tried as an ordinary write, before an owner reported that its key is a
 register (`AtomicStep.tried`). The outcome of that write is looked up in the same way, for each step
-by itself.
+by itself. If the register was made from a newer ordinary record, the owners are asked whether they
+have held that write (`WriteKind.RECOUNT`).
 """
 
 import enum
@@ -361,8 +362,12 @@ def _done_before(steps: Sequence[AtomicStep], newest: Stamp, ancestry: bytes) ->
             found.append((step, StepResult(NOTHING, None)))
         elif step.act is not Act.TOUCH:  # a touch keeps the stamp, which thus proves nothing
             stamp = ordinary_of(step.tried, newest, ancestry)
-            if stamp is not None:
-                found.append((step, StepResult(stamp, None, is_unknown=not stamp)))
+            if stamp:
+                found.append((step, StepResult(stamp, None)))
+            elif stamp is not None:
+                is_below = is_replaced(step.tried[-1], ancestry)
+                unknown = StepResult(NOTHING, None, is_unknown=True, needs_recount=is_below)
+                found.append((step, unknown))
     return found
 
 

@@ -442,6 +442,9 @@ class Proposer:
     def _answer(self, proposal: Proposal, step: AtomicStep, result: StepResult) -> None:
         if not step.open:
             return
+        if result.needs_recount:
+            self._recount(step)
+            return
         if result.is_unknown:
             self._context.counters.register_unknown += 1
             self._fail(proposal, step, FailureCode.TIMEOUT, _UNKNOWN)
@@ -467,6 +470,14 @@ class Proposer:
             self._bring_to_all(proposal, step)
         else:
             self._close(step)
+
+    def _recount(self, step: AtomicStep) -> None:
+        """Return a set or delete to the quorum rules, now that its register is chosen."""
+        assert step.act in (Act.SET, Act.DELETE), "other steps yield to a newer record"
+        stamp = step.tried[-1]
+        guess = rec.make(stamp, step.body, step.expiry_ms) if step.body else rec.tombstone(stamp)
+        self._writes.recount(step.request, step.index, guess)
+        self._close(step)
 
     def _bring_to_all(self, proposal: Proposal, step: AtomicStep) -> None:
         """Push a chosen record of level ALL to all owners; the request waits until each has it."""

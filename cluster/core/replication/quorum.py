@@ -354,7 +354,7 @@ class WriteRound(RequestRound):
         left_out = list(self.left_out.items()) if self.left_out else []
         return ReplicaWrite(
             self.round_id, self.deadline, keys, records, chains, self.origin, [], left_out,
-            may_reread=True, is_strict=True,
+            may_reread=True, is_strict=True, is_recount=self.kind is WriteKind.RECOUNT,
         )  # fmt: skip
 
 

@@ -17,6 +17,9 @@ class WriteKind(Enum):
 
     GUESS = auto()
     """A write that was stamped without asking: a complete write may have a higher stamp."""
+    RECOUNT = auto()
+    """A guess below the ordinary record that a chosen register was made from. It can no longer
+    change the register, which therefore counts like any other newer record."""
     FINAL = auto()
     """A write that keeps its stamp. A newer record at an owner is as good as an ack."""
     READ = auto()
@@ -71,13 +74,13 @@ def verdict(
     """
     assert all(node in owners for node in answers), "only the owners of a key decide about it"
     said = {node: answers[node].content for node in answers.counted(joint)}
-    if kind is not WriteKind.COPY and Said.REGISTER in said.values():
+    if kind not in (WriteKind.COPY, WriteKind.RECOUNT) and Said.REGISTER in said.values():
         return WriteVerdict.REGISTER
     current = owners if joint is None else joint.current
     majority = quorum(len(current))
     votes = [said[node] for node in current if answers.has_vote(node)]
     is_answered = answers.is_quorum(need, joint)
-    if kind is not WriteKind.GUESS:
+    if kind not in (WriteKind.GUESS, WriteKind.RECOUNT):
         if not is_answered:
             return WriteVerdict.WAIT
         is_doubtful = kind is WriteKind.READ and votes.count(Said.HELD) < majority
@@ -88,7 +91,7 @@ def verdict(
     if votes.count(Said.REFUSED) < majority:
         return WriteVerdict.WAIT
     if joint is not None:  # else the guess could be read once the target owners have taken over
-        newer = sum(said.get(node, Said.HELD) is not Said.HELD for node in joint.target)
+        newer = sum(said.get(node) in (Said.REFUSED, Said.UNSURE) for node in joint.target)
         if newer < quorum(len(joint.target)):
             return WriteVerdict.WAIT
     return WriteVerdict.RESTAMP

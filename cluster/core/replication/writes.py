@@ -169,6 +169,11 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         records = self._stamped(request, {at: request.unsent[at] for at in indices}, pack)
         self._submit_some(request, records, kind, Origin.CLIENT, begun=self._evicts)
 
+    def recount(self, request: PendingRequest, index: int, guess: bytes) -> None:
+        """Let the owners decide a guess that a register has replaced; see `WriteKind.RECOUNT`."""
+        reach(Rare.GUESS_RECOUNTED)
+        self._submit_some(request, {index: guess}, WriteKind.RECOUNT, Origin.CLIENT, mixes=False)
+
     @property
     def _evicts(self) -> bool:
         return self._context.memory_limit is not None and self._context.memory_limit.evicts
@@ -366,7 +371,11 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         if origin != Origin.CLIENT:
             context.registers.check_replaced(keys, records)
         refused = ACK
-        if higher := context.promises.apply(keys, records, origin):
+        if round_.kind is WriteKind.RECOUNT:
+            higher = context.promises.recount(keys, records)
+        else:
+            higher = context.promises.apply(keys, records, origin)
+        if higher:
             higher, forgotten = context.table.overwritten.refused_among(keys, records, higher)
             refused = Refusals(dict(round_.located(own, higher) or ()), forgotten)
         return QuorumAnswer(own, context.settings.boot, context.own_uncounted(keys), refused)
@@ -568,9 +577,10 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         for position in positions:
             part, index = locate(round_, position)
             if part.open:
-                record, earlier = round_.records[position], part.request.earlier or {}
-                tried = [*earlier.get(index, ()), *([stamp_of(record)] if was_sent else ())]
-                if tried:
+                record = round_.records[position]
+                tried = [*(part.request.earlier or {}).get(index, ())]
+                if tried or was_sent:
+                    tried.append(stamp_of(record))  # it shows that the others were given up
                     reach(Rare.REGISTER_MET)
                 self._context.registers.continue_as_register(part.request, index, record, tried)
 
@@ -608,7 +618,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         if not late:
             return
         text = why_late(round_, request, late[0])
-        if round_.kind is WriteKind.GUESS and not round_.contested.isdisjoint(late):
+        is_guess = round_.kind in (WriteKind.GUESS, WriteKind.RECOUNT)
+        if is_guess and not round_.contested.isdisjoint(late):
             awaited = [node for node in round_.owners_at(late[0]) if round_.awaits(node)]
             refused = {node: round_.refused[node] for node in awaited if node in round_.refused}
             silent = ", ".join(node for node in awaited if node not in refused)
@@ -668,6 +679,11 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         """
         if round_.done and _asks_for_room(round_):
             self._go_on_done(round_, was_done=True)
+            return
+        if round_.kind is WriteKind.RECOUNT and round_.contested and self._is_hopeless(round_):
+            round_.complete_some()
+            self._settle(round_, self._time_out)
+            self._end(round_)
             return
         super().repeat(round_)
         self._apply_own(round_)

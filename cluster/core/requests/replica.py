@@ -145,7 +145,9 @@ class Replica:
         context = self._context
         if message.left_out:
             context.old_peers.note_write(message, context.now)
-        reply = self._merge(message.round_id, keys, records, message.origin)
+        reply = self._merge(
+            message.round_id, keys, records, message.origin, is_recount=message.is_recount
+        )
         if len(keys) < len(message.keys):
             reply.higher = [(fresh[at], newer) for at, newer in reply.higher]
         if reply.warming or message.origin:
@@ -179,13 +181,22 @@ class Replica:
         return self._merge(request_id, keys, records, Origin.CLIENT)
 
     def _merge(
-        self, round_id: int, keys: Sequence[bytes], records: Sequence[bytes], origin: int
+        self,
+        round_id: int,
+        keys: Sequence[bytes],
+        records: Sequence[bytes],
+        origin: int,
+        *,
+        is_recount: bool = False,
     ) -> ReplicaWriteReply:
         """Merge records that have passed the checks, and make the reply."""
         context, counters = self._context, self.counters
         if origin != Origin.CLIENT:
             context.registers.check_replaced(keys, records)
-        higher = context.promises.apply(keys, records, origin)
+        if is_recount:
+            higher = context.promises.recount(keys, records)
+        else:
+            higher = context.promises.apply(keys, records, origin)
         if higher and origin != Origin.CLIENT and isinstance(context.table, EvictingTable):
             context.table.queue_markers(keys, records, higher)
         counters.replica_records_merged += len(keys) - len(higher)

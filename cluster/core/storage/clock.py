@@ -203,6 +203,11 @@ def above(stamp: bytes, by: int = 1) -> Stamp:
     return (int.from_bytes(stamp[:STAMP_BYTES], "big") + by).to_bytes(STAMP_BYTES, "big")
 
 
+def ordinary_above(*stamps: bytes) -> Stamp:
+    """An ordinary stamp with a later reading than these stamps, ballots or records."""
+    return stamp(highest_reading(stamps) + 1, 0)
+
+
 def just_below(newer: bytes, guess: bytes, room: int) -> Stamp:
     """The stamp to report for a guess that takes its place just before a newer record.
 

@@ -114,27 +114,31 @@ class Overwritten:
                 if is_final(written):
                     reach(Rare.FINAL_BEHIND)
                     continue
-                mark = _mark_of(key_hash, written)
                 if not self._knows(key_hash >> self._shift, written):
                     reach(Rare.OWNER_FORGOT)
                     forgotten = max(forgotten, written)
-                elif written[LAST_BYTE] in (self.marks.get(mark), self._before.get(mark)):
+                elif self._has_held(key_hash, written, held):
                     reach(Rare.OWNER_REMEMBERS)
                     continue
-                elif self._has_renewal(key_hash, written, held):
-                    reach(Rare.GUESS_RENEWED)
-                    forgotten = max(written, forgotten)
             refused.append((at, held))
         return refused, forgotten if refused else b""
 
-    def _has_renewal(self, key_hash: int, written: Stamp, held: Stamp) -> bool:
-        """Whether the value of a record may have been here with a new expiry, and so been read.
+    def _has_held(self, key_hash: int, written: Stamp, held: Stamp) -> bool:
+        """Whether the value of a record has been here, perhaps with a new expiry.
 
-        An `expire` at ONE spreads a guess that only one owner holds, under the next stamp.
+        An `expire` spreads the value under the next stamp, which may arrive before the record.
         """
         last = above(written, RENEWALS_MAX)
-        marks = _mark_of(key_hash, written), _mark_of(key_hash, last)
-        return held <= last or any(each in self.marks or each in self._before for each in marks)
+        stamps = [held]
+        for near in (written, last):
+            mark = _mark_of(key_hash, near)
+            for marks in (self.marks, self._before):
+                if mark in marks:
+                    stamps.append(near[:LAST_BYTE] + bytes((marks[mark],)))  # noqa: PERF401
+        if any(written < each <= last for each in stamps):
+            reach(Rare.GUESS_RENEWED)
+            return True
+        return written in stamps
 
     def _knows(self, partition: int, written: Stamp) -> bool:
         if self.non_voting >> partition & 1:

@@ -15,10 +15,11 @@ for each other. So coordinators have no more proposals under way than all owners
 A retired register (`retired_registers`) blocks ordinary writes in the same way.
 """
 
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from typing import Final
 
 from cluster.core.messages.operations import Origin
+from cluster.core.storage.clock import is_ballot, ordinary_above
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import Stamp, hash_of, partition_shift
 
@@ -120,6 +121,28 @@ class Promises:
             lost = table.apply_many(keys, records)
             self.drop_overtaken(keys)
             return lost
+        return self._apply_unless_blocked(keys, records, promised)
+
+    def recount(self, keys: Sequence[bytes], records: Sequence[bytes]) -> list[tuple[int, Stamp]]:
+        """Merge guesses that a chosen register has replaced; see `WriteKind.RECOUNT`.
+
+        No promise blocks them, since every proposal is made from that register.
+
+        Returns:
+            As `apply`, with an ordinary stamp in place of each ballot.
+        """
+        lost = self._apply_unless_blocked(keys, records, promised={})
+        return [
+            (at, ordinary_above(newer, records[at]) if is_ballot(newer) else newer)
+            for at, newer in lost
+        ]
+
+    def _apply_unless_blocked(
+        self, keys: Sequence[bytes], records: Sequence[bytes], promised: Mapping[bytes, Stamp]
+    ) -> list[tuple[int, Stamp]]:
+        """Merge the records that neither these promises nor retired registers block."""
+        table = self._table
+        given_up = table.retired_registers
         against: dict[int, Stamp] = {}
         for at, (key, record) in enumerate(zip(keys, records, strict=True)):
             ballot = max(promised.get(key, NOTHING), given_up.of(key))
