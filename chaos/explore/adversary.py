@@ -5,7 +5,7 @@ import random
 from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import Final
 
-from chaos.explore.history import ATOMICS, READS, WRITES
+from chaos.explore.history import KINDS
 from chaos.explore.moves import Moves
 from chaos.explore.schedule import Setup, Step
 from chaos.explore.world import World, WorldPart
@@ -136,9 +136,11 @@ class Adversary(Moves):
         """Let ordinary writes and calls of any kind meet on a key, while frames are only slow."""
         hosts = list(self._world.network.hosts)
         kinds = ["set"] * self._pick((0, 1, 2, 2, 3))
-        kinds += self._rng.choices((*READS, *WRITES, *ATOMICS), k=self._pick((1, 1, 2, 3)))
+        kinds += self._rng.choices(KINDS, k=self._pick((1, 1, 2, 3)))
         if self._chance(0.3):
             self._rng.shuffle(kinds)
+        if self._chance(0.3):
+            yield "ttl", self._pick(("0", "50", "600"))
         for kind in kinds:
             yield from self._call(kind, self._pick(hosts), self._pick((0, self._holds, 0.8)))
             if self._chance(0.2):

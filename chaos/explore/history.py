@@ -1,11 +1,12 @@
-"""The operations of a schedule, and their judge. It sees values and the order of calls, no stamps.
+"""The operations of a schedule, and their judge. It sees values and times, no stamps.
 
-Histories have a dozen operations, so the judge tries all orders (Wing and Gong, 1993).
+Histories have a dozen operations, so the judge tries all orders (Wing and Gong, 1993). A time to
+live begins at some moment of its call. Times are milliseconds of the true clock.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from math import inf
-from typing import Final, Literal
+from typing import Final, Literal, NamedTuple
 
 import attrs
 
@@ -14,6 +15,21 @@ WRITES: Final = ("set", "delete")
 ATOMICS: Final = ("incr", "add", "replace", "remove")
 """`replace` and `remove` have the condition that the key holds an expected value."""
 
+VARIANTS: Final = {
+    "update": "replace",
+    "renew": "replace",
+    "release": "remove",
+    "DEL": "remove",
+    "EXPIRE": "expire",
+    "INCR": "incr",
+    "KEEPTTL": "set",
+}
+"""Further calls of level LINEARIZABLE, and what they do to a value. Capitals: commands of Redis."""
+
+KINDS: Final = (*READS, *WRITES, *ATOMICS, *VARIANTS)
+
+_KEEPING_EXPIRY: Final = ("incr", "update", "INCR", "KEEPTTL")
+
 
 class Broken(AssertionError):
     """A promise is broken; `rule` names it in a few words that shrinking must keep."""
@@ -21,6 +37,25 @@ class Broken(AssertionError):
     def __init__(self, rule: str, detail: object = "") -> None:
         super().__init__(f"{rule}: {detail}")
         self.rule: Final = rule
+
+
+class KeyState(NamedTuple):
+    """The value of a key, expired or not, and the times between which it expires."""
+
+    value: int | None = None
+    earliest_ms: float = inf
+    latest_ms: float = inf
+
+
+class ClockError(NamedTuple):
+    """How much too early and too late a value may expire, since clocks differ or were set."""
+
+    early_ms: float = 0
+    late_ms: float = 0
+
+
+_ABSENT: Final = KeyState()
+_EXACT: Final = ClockError()
 
 
 @attrs.define(eq=False)
@@ -43,6 +78,18 @@ class KeyOperation:
     error: str = ""
     stamp: bytes = b""
     """The stamp that the answer named; for invariants and guidance only."""
+    ttl_ms: int = 0
+    """The time to live that it gives; 0: no expiry."""
+    began_ms: float = 0
+    ended_ms: float = inf
+    """No node looks at its clock for this operation later."""
+    expires_ms: float | None = None
+    """The expiry of the value that a `get` has returned; infinite if it has none."""
+
+    @property
+    def action(self) -> str:
+        """What it does to a value: one of `READS`, `WRITES` and `ATOMICS`."""
+        return VARIANTS.get(self.kind, self.kind)
 
     @property
     def is_certain(self) -> bool:
@@ -51,7 +98,8 @@ class KeyOperation:
 
     def apply(self, held: int | None) -> tuple[int | None, int | None]:
         """Return the value of the key after this operation, and the result."""
-        kind, written = self.kind, self.value or None
+        kind = self.action
+        written = self.value or None
         if kind in READS:
             return held, held if kind == "get" else held is not None
         if kind in WRITES:
@@ -62,28 +110,78 @@ class KeyOperation:
         is_met = kind == "add" if held is None else kind != "add" and self.expected in (None, held)
         return written if is_met else held, is_met
 
+    def states_after(self, state: KeyState, error: ClockError) -> Iterator[KeyState]:
+        """Yield each state that it may leave; none if this state cannot explain its result."""
+        findings: list[int | None] = []
+        if state.value is not None and self._may_find_alive(state, error):
+            findings.append(state.value)
+        if state.value is None or state.earliest_ms - error.early_ms < self.ended_ms:
+            findings.append(None)
+        for found in findings:
+            value, result = self.apply(found)
+            if self.is_certain and result != self.result:
+                continue
+            if self.action in READS and found is not None:
+                yield self._with_new_expiry(state)
+            elif self.action in WRITES or result:
+                yield self._written(value, _ABSENT if found is None else state)
+            elif self.action == "remove" and self.expected in (None, state.value):
+                yield _ABSENT  # neither a slower clock nor a late renewal may bring it back
+            else:
+                yield state
+
+    def _may_find_alive(self, state: KeyState, error: ClockError) -> bool:
+        latest_ms = state.latest_ms + error.late_ms
+        if self.began_ms >= latest_ms:
+            return False
+        if self.expires_ms is None:
+            return True
+        return state.earliest_ms - error.late_ms <= self.expires_ms <= latest_ms
+
+    def _with_own_expiry(self, value: int | None) -> KeyState:
+        if value is None or not self.ttl_ms:
+            return KeyState(value)
+        return KeyState(value, self.began_ms + self.ttl_ms, self.ended_ms + self.ttl_ms)
+
+    def _with_new_expiry(self, found: KeyState) -> KeyState:
+        if self.action == "get":
+            return found
+        own = self._with_own_expiry(found.value)
+        if self.action == "expire":
+            return own
+        earliest_ms = max(found.earliest_ms, own.earliest_ms)
+        return KeyState(found.value, earliest_ms, max(found.latest_ms, own.latest_ms))
+
+    def _written(self, value: int | None, found: KeyState) -> KeyState:
+        if self.kind in _KEEPING_EXPIRY and found.value is not None:
+            return found._replace(value=value)
+        return self._with_own_expiry(value)
+
     def __str__(self) -> str:
-        has_result = self.outcome == "ok" and self.kind not in WRITES
+        has_result = self.outcome == "ok" and self.action not in WRITES
         words = (
             self.caller,
             self.kind,
             self.key,
             self.value,
             self.expected and f"if {self.expected}",
+            self.ttl_ms and f"for {self.ttl_ms} ms",
         )
         told = self.result if has_result else f"{self.outcome} {self.error}".strip()
+        if self.expires_ms is not None and self.expires_ms < inf:
+            told = f"{told} for {self.expires_ms - self.ended_ms:.0f} ms"
         return f"{' '.join(map(str, filter(None, words)))} at {self.level} -> {told}"
 
 
-def has_order(operations: Sequence[KeyOperation]) -> bool:
+def has_order(operations: Sequence[KeyOperation], error: ClockError = _EXACT) -> bool:
     """Whether one order explains the operations of a key, given in the order of their calls."""
     steps = [
         (1 << at, each, each.ended if each.is_certain else inf)
         for at, each in enumerate(operations)
-        if each.is_certain or (each.outcome != "failed" and each.kind not in READS)
+        if each.is_certain or (each.outcome != "failed" and each.kind != "get")
     ]
     needed = sum(bit for bit, _, end in steps if end < inf)
-    stack: list[tuple[int, int | None]] = [(0, None)]
+    stack = [(0, _ABSENT)]
     seen = set(stack)
     while stack:
         done, held = stack.pop()
@@ -96,20 +194,21 @@ def has_order(operations: Sequence[KeyOperation]) -> bool:
             if each.began > first_end:
                 break
             first_end = min(first_end, end)
-            after, result = each.apply(held)
-            if end == inf:  # of equal operations that may never take effect, one is enough
-                if after == held or (effect := (each.kind, each.value, each.expected)) in tried:
-                    continue
-                tried.add(effect)
-            if (end == inf or result == each.result) and (state := (done | bit, after)) not in seen:
-                seen.add(state)
-                stack.append(state)
+            for after in each.states_after(held, error):
+                if end == inf:  # of equal operations that may never take effect, one is enough
+                    effect = each.kind, each.value, each.expected, each.began_ms, after
+                    if after == held or effect in tried:
+                        continue
+                    tried.add(effect)
+                if (state := (done | bit, after)) not in seen:
+                    seen.add(state)
+                    stack.append(state)
     return False
 
 
-def judge(history: Sequence[KeyOperation]) -> None:
+def judge(history: Sequence[KeyOperation], error: ClockError) -> None:
     """Raise `Broken` unless every key is linearizable."""
     for key in sorted({each.key for each in history}):
         operations = [each for each in history if each.key == key]
-        if not has_order(operations):
+        if not has_order(operations, error):
             raise Broken("no order explains the results", "; ".join(map(str, operations)))

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 import attrs
 
-from chaos.explore.calls import KEYS, PlayedCall
+from chaos.explore.calls import EPOCH_MS, KEYS, PlayedCall
 from chaos.explore.network import Host, Network, QueuedFrame, Signal
 from chaos.explore.schedule import Setup
 from cluster.core.dispatch import Dispatcher
@@ -28,9 +28,6 @@ from cluster.core.transfer.source import (
     WarmBitsHeard,
 )
 from cluster.wire.client_messages import FrameHeader, RingRequest, RingState
-
-EPOCH_MS: Final = 1_700_000_000_000
-"""The true wall clock at time 0."""
 
 OWN_SESSION: Final = 0
 """The session of calls at the node itself, as its Redis port makes them."""
@@ -94,10 +91,15 @@ class NodeHost:
         self._pulls: Pulls | None = None
         self._pull_clock = 0.0
 
+    @property
+    def wall_ms(self) -> int:
+        """What the wall clock of this node shows now."""
+        return EPOCH_MS + int(self.network.now * 1000) + self.skew_ms - self.network.rewound_ms
+
     def timed(self) -> "NodeHost":
         """Give the cores the current time."""
-        self.context.now = now = self.network.now
-        self.context.wall_ms = EPOCH_MS + int(now * 1000) + self.skew_ms - self.network.rewound_ms
+        self.context.now = self.network.now
+        self.context.wall_ms = self.wall_ms
         return self
 
     def record(self, key: str) -> bytes:

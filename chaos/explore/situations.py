@@ -7,12 +7,12 @@ answer. Nothing here is a verdict.
 from collections.abc import Hashable, Iterator, Mapping
 from typing import Final, TypeAlias, get_args
 
-from chaos.explore.calls import KEYS, PARTITION_OF
+from chaos.explore.calls import EPOCH_MS, KEYS, PARTITION_OF
 from chaos.explore.client import ClientHost
 from chaos.explore.history import READS, KeyOperation
 from chaos.explore.invariants import Invariants
 from chaos.explore.network import QueuedFrame
-from chaos.explore.node import EPOCH_MS, NodeHost
+from chaos.explore.node import NodeHost
 from chaos.explore.world import World, WorldPart
 from cluster.core.rare_branches import REACHED
 from cluster.core.replication.context import NodeReply

@@ -5,15 +5,15 @@ from typing import Any, Final
 
 import attrs
 
-from chaos.explore.calls import KEYS, value_in
+from chaos.explore.calls import EPOCH_MS, KEYS, value_in
 from chaos.explore.history import KeyOperation
 from chaos.explore.network import START_S, QueuedFrame
-from chaos.explore.node import EPOCH_MS
 from chaos.explore.schedule import Step
 from chaos.explore.world import World, WorldPart
 from cluster.core.messages.operations import FailureCode, Origin
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.clock import STAMP_BYTES, boot_of, hlc_of, is_ballot, is_final
+from cluster.core.storage.record import expiry_of
 from cluster.core.transfer.source import WarmBits, WarmBitsHeard
 from cluster.core.values import COUNTER_BITS
 
@@ -25,7 +25,7 @@ _LEFT_OUT: Final = frozenset((
 
 
 class Trace(WorldPart):
-    """Writes the trace. A record reads `ms.counter/writer=value`; `B`: a ballot, `!`: final."""
+    """Writes the trace. A record is `ms.counter/writer=value@expiry`; `B`: ballot, `!`: final."""
 
     def __init__(self, world: World, write: Callable[[str], object] = print) -> None:
         super().__init__(world)
@@ -77,4 +77,7 @@ def _brief_bytes(item: bytes, field: str) -> str:
     writer = f"n{low // 5000}" if boot_ms % (1 << 45) < 2 * EPOCH_MS else "c"
     text = f"{'B' * is_ballot(item)}{ms - EPOCH_MS - int(START_S * 1000)}.{counter}/{writer}"
     text += "!" * (not is_ballot(item) and is_final(item))
-    return f"{text}={value_in(item)}" if field == "records" else text
+    if field != "records":
+        return text
+    expiry_ms = expiry_of(item) - EPOCH_MS - int(START_S * 1000)
+    return f"{text}={value_in(item)}" + (f"@{expiry_ms}" if expiry_ms > 0 else "")

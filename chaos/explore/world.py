@@ -14,11 +14,20 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from types import ModuleType
 from typing import Final
 
-from chaos.explore.calls import KEYS, PARTITION_OF, PARTITIONS, PlayedCall
+from chaos.explore.calls import EPOCH_MS, KEYS, PARTITION_OF, PARTITIONS, TOUCH_MS, PlayedCall
 from chaos.explore.client import ClientHost, address_of
-from chaos.explore.history import ATOMICS, READS, WRITES, Broken, KeyOperation, judge
+from chaos.explore.history import (
+    KINDS,
+    READS,
+    VARIANTS,
+    WRITES,
+    Broken,
+    ClockError,
+    KeyOperation,
+    judge,
+)
 from chaos.explore.network import Network, Signal
-from chaos.explore.node import EPOCH_MS, NodeHost
+from chaos.explore.node import NodeHost
 from chaos.explore.schedule import ScheduleError, Setup, Step, parse_steps
 from cluster.core.messages.operations import FailureCode, Origin
 from cluster.core.ring import decisions
@@ -30,9 +39,12 @@ from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.transfer.source import WarmBitsHeard
 from cluster.core.values import COUNTER_BITS, quorum
 
-CALLS: Final = frozenset((*READS, *WRITES, *ATOMICS))
+CALLS: Final = frozenset(KINDS)
 PROBES: Final = ("get", "set")
 """The calls that have to succeed after the troubles."""
+
+_ROUNDING_MS: Final = 2
+"""Clocks show whole milliseconds, both when an expiry is set and when it is judged."""
 
 
 class WorldPart:
@@ -94,6 +106,12 @@ class World:
         self._reports: Final[set[tuple[int, str]]] = set()
         """Epochs and nodes: a boot that has ended had all its copies for that ring change."""
         self._last_values: Final[dict[str, int | None]] = {}
+        self._leases: Final[dict[tuple[str, str], int]] = {}
+        """By caller and key: the value of its last `add`."""
+        self._ttl_ms: int | None = None
+        """The time to live that the last `ttl` step has set."""
+        self._skews_ms: Final = {0}
+        """All amounts by which a clock has been ahead."""
         self._is_gathering = False
         self.parts: Final[list[WorldPart]] = []
         for make in parts:  # a part may look for earlier ones
@@ -116,6 +134,7 @@ class World:
     def _boot(self, name: str, boot_ms: int, skew_ms: int, view: RingView) -> NodeHost:
         boot = boot_ms << COUNTER_BITS | int(name[1]) * 5000
         node = NodeHost(self.network, self.setup, name, boot, skew_ms, view)
+        self._skews_ms.add(skew_ms)
         self.nodes[name] = self.network.hosts[name] = node
         for part in self.parts:
             part.started(node)
@@ -167,27 +186,63 @@ class World:
         host = self.clients.get(caller) or self.nodes.get(caller)
         if host is None or caller in network.paused:
             return
-        unit = {"set": 1000, "add": 1000, "replace": 1000, "incr": 1}.get(kind, 0)
+        if kind in ("renew", "release"):
+            keys = "".join(key for key in keys if (caller, key) in self._leases)
+        if not keys:
+            return
+        unit = {"set": 1000, "add": 1000, "replace": 1000, "incr": 1}.get(
+            VARIANTS.get(kind, kind), 0
+        )
         number = int(value or unit * (len(self.history) + 1))
-        level, began = "L" if kind in ATOMICS else level, network.new_id()
-        known = self._last_values if kind in ("replace", "remove") else {}
-        some = [
-            KeyOperation(caller, kind, key, level, began, number, known.get(key)) for key in keys
-        ]
-        self.history.extend(some)
+        level = level if kind in READS or kind in WRITES else "L"
+        began = network.new_id()
+        some = [KeyOperation(caller, kind, key, level, began, number) for key in keys]
+        for operation in some:
+            self._begin(operation)
         deadline = network.now + self.setup.timeout_ms / 1000
-        host.submit(PlayedCall(some, deadline, self.setup.ttl_ms, self._on_end))
+        texts = {each.value for each in self.history if each.kind == "KEEPTTL"}
+        host.submit(PlayedCall(some, deadline, texts, self._on_end))
         if self._is_gathering:
             self._is_gathering, host.wake_at = False, network.now
         else:
             host.settle()
 
+    def _begin(self, operation: KeyOperation) -> None:
+        """Give an operation its times and its condition, and add it to the history."""
+        kind = operation.kind
+        operation.began_ms = self.network.now * 1000
+        operation.ttl_ms = self._ttl_ms_of(kind)
+        if kind == "add":
+            self._leases[operation.caller, operation.key] = operation.value
+        elif kind in ("replace", "remove", "update"):
+            operation.expected = self._last_values.get(operation.key)
+        elif kind in ("renew", "release"):
+            operation.expected = self._leases[operation.caller, operation.key]
+            operation.value = operation.expected if kind == "renew" else 0
+        self.history.append(operation)
+
+    def _ttl_ms_of(self, kind: str) -> int:
+        if kind == "touch":
+            return self._ttl_ms or TOUCH_MS
+        if kind in ("expire", "EXPIRE"):
+            return TOUCH_MS if self._ttl_ms is None else self._ttl_ms
+        if kind in ("set", "add", "replace", "renew", "incr"):
+            return self.setup.ttl_ms if self._ttl_ms is None else self._ttl_ms
+        return 0
+
     def _on_end(self, operation: KeyOperation) -> None:
         operation.ended = self.network.new_id()
-        is_told = operation.kind in ("get", "incr")
+        may_be_under_way = operation.outcome == "unknown" and operation.caller in self.clients
+        if not may_be_under_way:
+            operation.ended_ms = self.network.now * 1000
+        is_told = operation.action in ("get", "incr")
         self._last_values[operation.key] = operation.result if is_told else operation.value or None
         for part in self.parts:
             part.ended(operation)
+
+    def do_ttl(self, ms: str) -> None:
+        """Set the time to live that later calls give; 0: no expiry."""
+        self._ttl_ms = int(ms)
 
     def do_gather(self) -> None:
         """Let the next call share its batch of mail with the following event at its caller."""
@@ -236,6 +291,7 @@ class World:
         """Let the wall clock of a node jump, so that it is this far ahead of the true time."""
         if node := self.nodes.get(name):
             node.skew_ms = int(ms)
+            self._skews_ms.add(node.skew_ms)
 
     def do_forget(self, name: str) -> None:
         """Let an owner end a period of its marks of overwritten records, as if it had too many."""
@@ -341,6 +397,7 @@ class World:
         latest_ms = max(node.timed().header().clock for node in self.nodes.values()) >> COUNTER_BITS
         for node in self.nodes.values():
             node.skew_ms += latest_ms - node.context.wall_ms - self.network.rewound_ms
+            self._skews_ms.add(node.skew_ms)
             node.send(node, [self.view])
             for peer in node.links.values():  # comparisons of copies carry clocks between all nodes
                 node.send(peer, [WarmBitsHeard(0)])
@@ -380,7 +437,8 @@ class World:
                     raise Broken("a call fails after the troubles", self.history[-1])
         for part in self.parts:
             part.finish()
-        judge(self.history)
+        apart_ms = max(self._skews_ms) - min(self._skews_ms) + _ROUNDING_MS
+        judge(self.history, ClockError(apart_ms, apart_ms + self.network.rewound_ms))
 
 
 class _NoRoom(MemoryLimit):

@@ -3,12 +3,14 @@
 from typing import Final
 
 from chaos.explore.parts.eviction import Evicting
+from chaos.explore.parts.expiry import Expiring
 from chaos.explore.parts.ordered import Ordered
 from chaos.explore.parts.purging import Purging
 from chaos.explore.world import WorldPart
 
 PARTS: Final[dict[str, type[WorldPart]]] = {
     "eviction": Evicting,
+    "expiry": Expiring,
     "purging": Purging,
     "ordered": Ordered,
 }
@@ -23,6 +25,15 @@ THEMES: Final[dict[str, tuple[str, str]]] = {
     "purging": (
         "parts=purging tombstone_ttl_ms=60000 ttl_ms=0",
         "reorder repair registers restart ring",
+    ),
+    "expiry": ("parts=expiry ttl_ms=600", "quiet reorder repair direct suspect restart ring pause"),
+    "expiring-races": (
+        "parts=expiry ttl_ms=600",
+        "reorder touch repair registers direct one batch",
+    ),
+    "purged-expiry": (
+        "parts=expiry,purging ttl_ms=600 tombstone_ttl_ms=60000",
+        "quiet reorder repair restart",
     ),
     "ordered": ("parts=ordered", "quiet reorder suspect restart ring pause refuse"),
 }

@@ -7,7 +7,7 @@ from chaos.explore.schedule import Step
 from chaos.explore.world import CALLS, World, WorldPart
 
 HARMLESS_STEPS: Final = CALLS | {
-    "connect", "gather", "wait", "repair", "heal", "compare", "purge",
+    "connect", "gather", "wait", "repair", "heal", "compare", "purge", "ttl", "sweep",
     "hold", "free", "park", "overtake", "repeat", "unpark",
 }  # fmt: skip
 """Steps that leave nodes healthy. Frames may come in any order, but none is lost."""

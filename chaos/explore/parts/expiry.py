@@ -1,0 +1,121 @@
+"""Values that expire within a schedule: locks, rate limits, sessions and cached values.
+
+The judge knows of expiry in every schedule. This part draws the calls and waits that test it.
+"""
+
+import random
+from collections.abc import Hashable, Iterator
+from typing import Final
+
+import attrs
+
+from chaos.explore.calls import PARTITION_OF, value_in
+from chaos.explore.node import NodeHost
+from chaos.explore.schedule import Step
+from chaos.explore.world import WorldPart
+from cluster.core.storage import record as rec
+from cluster.core.storage.clock import LOWEST_BALLOT
+
+SHORT_TTLS_MS: Final = ("50", "600", "600", "2500")
+TTLS_MS: Final = (*SHORT_TTLS_MS, "0", "20000", "20000", "3600000")
+
+_WAIT_MAX_MS: Final = 30_000
+_SWEPT_MAX: Final = 10_000
+
+
+@attrs.frozen
+class _Use:
+    """The kinds of calls by which programs create a value, change it or its expiry, and end it."""
+
+    creating: tuple[str, ...]
+    changing: tuple[str, ...]
+    ending: tuple[str, ...]
+
+
+_LOCK: Final = _Use(("add",), ("renew",), ("release", "add"))
+_RATE_LIMIT: Final = _Use(("incr",), ("incr", "INCR", "EXPIRE"), ("incr", "INCR", "DEL"))
+_SESSION: Final = _Use(("set", "add"), ("EXPIRE", "EXPIRE", "KEEPTTL"), ("DEL", "DEL", "KEEPTTL"))
+_CACHED: Final = _Use(("set",), ("touch", "expire", "update"), ("delete", "remove", "DEL", "add"))
+
+
+class Expiring(WorldPart):
+    """Lets `x` expire while calls on it are under way."""
+
+    def do_sweep(self, name: str) -> None:
+        """Let a node replace its expired values by expiry markers."""
+        if node := self.world.awake(name):
+            node.table.expire(node.context.wall_ms, _SWEPT_MAX)
+            node.settle()
+
+    def move(self, rng: random.Random) -> Iterator[Step]:
+        """Play some stages of the life of a value."""
+        use = rng.choice((_LOCK, _RATE_LIMIT, _SESSION, _CACHED))
+        hosts = list(self.world.network.hosts)
+        user = rng.choice(hosts)
+        if not self._lives_ms() or not rng.randrange(3):
+            yield "ttl", rng.choice(SHORT_TTLS_MS)
+            yield rng.choice(use.creating), user, "x"
+        for _ in range(rng.choice((0, 1, 1, 2))):
+            yield "wait", rng.choice(("1", "55", "300"))
+            yield "ttl", rng.choice(TTLS_MS)
+            caller = user if use is _LOCK else rng.choice((user, rng.choice(hosts)))
+            yield from self._hindered(rng, rng.choice(use.changing), caller)
+        if rng.randrange(4):
+            yield from self._approach_expiry(rng)
+        for _ in range(rng.choice((0, 1, 1, 2))):
+            kind = rng.choice((*use.ending, *use.ending, *use.changing, "get"))
+            yield kind, user if kind in ("renew", "release") else rng.choice(hosts), "x"
+            yield "wait", "55"
+        if rng.randrange(2):
+            yield ("heal",)
+            yield "get", rng.choice(hosts), "x", rng.choice("QAL")
+
+    def _hindered(self, rng: random.Random, kind: str, caller: str) -> Iterator[Step]:
+        """Make a call whose first or second round may reach only some nodes, or none."""
+        share = rng.choice((0, 0.5, 1, 1))
+        after = rng.choice("01")
+        cut_off = [name for name in self.world.nodes if name != caller and rng.random() < share]
+        for name in cut_off:
+            yield "hold", caller, name, after
+        yield kind, caller, "x"
+        if cut_off and not rng.randrange(3):
+            yield "wait", str(self.world.setup.timeout_ms + 10)
+            for name in cut_off:
+                yield rng.choice(("lose", "park")), caller, name
+
+    def _approach_expiry(self, rng: random.Random) -> Iterator[Step]:
+        """Wait until about the time at which a copy expires by the clock of its owner."""
+        if lives_ms := self._lives_ms():
+            yield "wait", str(max(1, rng.choice(lives_ms) + rng.choice((-10, 1, 1, 400, 400))))
+        for name in list(self.world.nodes):
+            if not rng.randrange(3):
+                yield "sweep", name
+
+    def _lives_ms(self) -> list[int]:
+        """Return the time that is left to each copy of `x` that expires soon."""
+        left_ms = [
+            rec.expiry_of(node.record("x")) - node.wall_ms
+            for node in self.world.nodes.values()
+            if value_in(node.record("x"))
+        ]
+        return [each for each in left_ms if 0 < each < _WAIT_MAX_MS]
+
+    def situations(self) -> Iterator[tuple[Hashable, int]]:
+        """Name the copies of `x`. It is dangerous if only some of them have expired."""
+        world = self.world
+        owners = [world.nodes[n] for n in world.view.rows[PARTITION_OF["x"]] if n in world.nodes]
+        stages = sorted(map(_stage_at, owners))
+        if "expired" in stages or "swept" in stages:
+            is_register = any(node.record("x") > LOWEST_BALLOT for node in owners)
+            undecided = [each.action for each in world.history if not each.is_certain]
+            danger = 1 + bool(undecided) + 3 * ("alive" in stages)
+            yield ("expired", *stages, is_register, *undecided[-1:]), danger
+
+
+def _stage_at(node: NodeHost) -> str:
+    record = node.record("x")
+    if not record or rec.is_tombstone(record):
+        return "absent"
+    if rec.is_visible(record, node.wall_ms):
+        return "alive"
+    return "expired" if value_in(record) else "swept"
