@@ -45,6 +45,8 @@ class KeyState(NamedTuple):
     value: int | None = None
     earliest_ms: float = inf
     latest_ms: float = inf
+    missed_ms: float = 0
+    """When the last operation began that has found this value expired."""
 
 
 class ClockError(NamedTuple):
@@ -127,12 +129,18 @@ class KeyOperation:
                 yield self._written(value, _ABSENT if found is None else state)
             elif self.action == "remove" and self.expected in (None, state.value):
                 yield _ABSENT  # neither a slower clock nor a late renewal may bring it back
+            elif self.is_certain and found != state.value:
+                yield state._replace(missed_ms=max(state.missed_ms, self.began_ms))
             else:
                 yield state
 
     def _may_find_alive(self, state: KeyState, error: ClockError) -> bool:
         latest_ms = state.latest_ms + error.late_ms
         if self.began_ms >= latest_ms:
+            return False
+        # Below LINEARIZABLE, a new expiry is written some time after the value was read.
+        may_restore = self.kind in ("touch", "expire") and self.level != "L"
+        if state.missed_ms >= latest_ms and not may_restore:
             return False
         if self.expires_ms is None:
             return True

@@ -48,8 +48,37 @@ class Expiring(WorldPart):
             node.settle()
 
     def move(self, rng: random.Random) -> Iterator[Step]:
-        """Play some stages of the life of a value."""
+        """Use `x` in one way."""
         use = rng.choice((_LOCK, _RATE_LIMIT, _SESSION, _CACHED))
+        return self._live(rng, use) if rng.randrange(3) else self._prolong_alone(rng, use)
+
+    def _prolong_alone(self, rng: random.Random, use: _Use) -> Iterator[Step]:
+        """Prolong a value at a node that is cut off. It expires at the others, which use it."""
+        alone, *others = rng.sample(self.world.names, len(self.world.names))
+        yield ("heal",)
+        yield "ttl", "600"
+        yield "set", alone, "x"
+        if use is not _CACHED:
+            yield "DEL", alone, "x"
+            yield rng.choice(use.creating), alone, "x"
+        yield "wait", "55"
+        for name in others:
+            yield "hold", alone, name, "1" if use is _CACHED else "0"
+        yield "ttl", rng.choice(("0", "20000"))
+        yield rng.choice(use.changing), alone, "x"
+        for name in others:
+            yield "hold", alone, name
+        yield "wait", rng.choice(("900", "2100"))
+        for name in rng.sample(others, rng.choice((0, 0, 1, len(others)))):
+            yield "sweep", name
+        yield rng.choice((*use.ending, *use.changing, "get", "remove")), rng.choice(others), "x"
+        yield "wait", "55"
+        yield ("heal",)
+        yield "repair", alone, rng.choice(others), "x"
+        yield "get", alone, "x"
+
+    def _live(self, rng: random.Random, use: _Use) -> Iterator[Step]:
+        """Play some stages of the life of a value."""
         hosts = list(self.world.network.hosts)
         user = rng.choice(hosts)
         if not self._lives_ms() or not rng.randrange(3):
