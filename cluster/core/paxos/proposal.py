@@ -8,6 +8,7 @@ and decides what to do next (`Next`). It uses neither timers nor network.
 * **Prepare, accept** for all other steps, as in `acceptor`. If the steps write nothing after all,
   the newest record is written again, under the new ballot and with the stamp that its value has
   (`record.rewritten_as`). So the record is certainly chosen, and no promise stays open.
+* **Seal.** Steps that find the value expired write that down, once (`storage.sealing`).
 
 **An attempt that failed may succeed later.** If no quorum accepted a proposed record, some owner
 may still have done so, and the next proposer may find that record and make its own from it. So
@@ -46,6 +47,7 @@ from cluster.core.paxos.ancestry import (
 from cluster.core.paxos.atomic import ENDINGS, Act, AtomicStep, StepResult, execute_steps
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import boot_of, hlc_of, is_ballot
+from cluster.core.storage.sealing import is_unsealed, seal
 from cluster.core.values import COUNTER_BITS, SUCCESSOR_MAX_MS, BootId, NodeId, Stamp
 
 NOTHING: Final = b""
@@ -345,7 +347,18 @@ class Proposal:
             before = {step for step, _ in known}
             steps = [step for step in steps if step not in before]
         record, results = execute_steps(steps, held or None, ballot, wall_ms)
+        if record is None and self._must_seal(held, wall_ms):
+            record = seal(ballot, rec.expiry_of(held))
+            for _, result in results:
+                if result.record is held:
+                    result.record = record
         return record, [*known, *results] if known else results
+
+    def _must_seal(self, held: bytes, wall_ms: int) -> bool:
+        """Whether the steps rely on an expiry that a prolongation under way could still undo."""
+        if not held or not is_unsealed(held, wall_ms):
+            return False
+        return is_ballot(held) or any(step.act is not Act.GET for step in self.steps)
 
 
 def _done_before(steps: Sequence[AtomicStep], newest: Stamp, ancestry: bytes) -> Results:

@@ -20,7 +20,7 @@ from cluster.core.messages.paxos import RegisterReply, RegisterRequest
 from cluster.core.owners.calm import Calm
 from cluster.core.owners.release_0_2 import OldPeers
 from cluster.core.owners.routes import Route, Routes
-from cluster.core.replication.request import PendingRequest
+from cluster.core.replication.request import GET, PendingRequest
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.clock import HybridClock, hlc_of
 from cluster.core.storage.memory.limit import MemoryLimit
@@ -375,10 +375,19 @@ class CoordinatorContext:
         """Queue a reply for a session."""
         self.replies.setdefault(session_id, []).append(reply)
 
+    def judged_at_ms(self, request: PendingRequest) -> int:
+        """The wall clock time that decides which records of a request's answer have expired.
+
+        For a read it is the start: a value may have been prolonged since the owners answered.
+        """
+        if request.op != GET:
+            return self.wall_ms
+        return self.wall_ms - int(1000 * (self.now - request.started))
+
     def finish(self, request: PendingRequest) -> ClientReply:
         """Answer a request whose last part is closed."""
         self.pending -= 1
-        reply = request.reply(self.wall_ms, self.settings.reply_bytes_max)
+        reply = request.reply(self.judged_at_ms(request), self.settings.reply_bytes_max)
         self.answer(request.session_id, reply)
         request.took_s = self.now - request.started
         self.effects.finished.append(request)

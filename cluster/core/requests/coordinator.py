@@ -68,9 +68,18 @@ from cluster.core.requests.reply_cache import ReplyCache, SessionReplies
 from cluster.core.requests.undecided_guesses import UndecidedGuesses
 from cluster.core.ring.ring import RingView
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import HybridClock, final_stamp, hlc_of, is_ballot, stamp, stamps_in
+from cluster.core.storage.clock import (
+    LOWEST_BALLOT,
+    HybridClock,
+    final_stamp,
+    hlc_of,
+    is_ballot,
+    stamp,
+    stamps_in,
+)
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.memory.popularity import Popularity
+from cluster.core.storage.sealing import is_unsealed_register
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import COUNTER_BITS, BootId, Level, NodeId, Stamp
 
@@ -350,7 +359,7 @@ class Coordinator:
     def _on_settled(self, request: PendingRequest) -> None:
         """Answer a request whose parts are all closed.
 
-        A touch or an expire may continue with its second stage first.
+        A touch or an expire may continue with its second stage first, and a read with seals.
         """
         context = self._context
         if request.op == DELIVER:
@@ -365,6 +374,8 @@ class Coordinator:
             self._backlog.release(request)
         is_read = request.op in (TOUCH, EXPIRE) and request.level != Level.LINEARIZABLE
         if is_read and not request.writing and write_expiries(context, self._writes, request):
+            return
+        if request.op == GET and seal_expired(context, request):
             return
         if request.failures:
             context.counters.requests_timed_out += request.outcome == "timeout"
@@ -538,6 +549,19 @@ def _records_of(request: Write | Delete, at: Stamp, wall_ms: int) -> list[bytes]
     return [at + body for body in request.bodies]
 
 
+def seal_expired(context: CoordinatorContext, read: PendingRequest) -> bool:
+    """Let a read seal the registers that it has found expired; False: there are none."""
+    if max(filter(None, read.records), default=b"") < LOWEST_BALLOT:
+        return False
+    if read.level == Level.ONE:
+        return False
+    wall_ms = context.judged_at_ms(read)
+    for index, record in enumerate(read.records):
+        if is_unsealed_register(record, wall_ms) and index not in (read.failures or ()):
+            context.registers.continue_as_register(read, index)
+    return read.open_parts > 0
+
+
 def touch_registers(context: CoordinatorContext, request: PendingRequest) -> bool:
     """Touch the keys as registers if all local copies are registers; returns False otherwise."""
     copies = [context.table.get(key) for key in request.keys]
@@ -562,9 +586,11 @@ def write_expiries(
     for index, record in enumerate(request.records):
         if record is None or (request.failures is not None and index in request.failures):
             continue
-        if not rec.is_visible(record, context.wall_ms):
+        is_visible = rec.is_visible(record, context.wall_ms)
+        if not (is_visible or is_unsealed_register(record, context.wall_ms)):
             continue
         if is_ballot(record):
+            request.records[index] = None  # the step of the register decides the answer
             context.registers.continue_as_register(request, index)
             continue
         after = ending(record, request.expiry_ms)

@@ -64,10 +64,11 @@ def test_a_value_that_was_overwritten_and_evicted_does_not_come_back(behind, mon
 
 
 @pytest.mark.parametrize("is_known", [True, False])
-def test_a_write_that_was_read_and_replaced_is_not_written_again(is_known):
+def test_a_write_below_the_start_of_a_register_succeeds(is_known):
     """If one coordinator stamped both writes, their order is known, and the slow one succeeds.
 
-    Otherwise it is unknown which of them began first, and the outcome of the slow one is unknown.
+    Otherwise it is unknown which of them began first, and the owners decide: two never held the
+    slow one, so no read at QUORUM has returned it, and it is written last.
     """
     cluster = RegisterCluster()
     first, *others = cluster.view.owners_of(KEY)
@@ -80,11 +81,9 @@ def test_a_write_that_was_read_and_replaced_is_not_written_again(is_known):
     last = cluster.write(first, {KEY: b"third"}, Level.LINEARIZABLE)
     cluster.run(1.0)
     assert cluster.reply(last).failures == []
-    if is_known:
-        assert cluster.reply(slow).failures == []
-    else:
-        assert cluster.reply(slow).code == FailureCode.TIMEOUT
-    assert {body_of(each) for each in cluster.held(KEY).values()} == {b"\1third"}
+    assert cluster.reply(slow).failures == []
+    expected = b"\1third" if is_known else b"\1first"
+    assert {body_of(each) for each in cluster.held(KEY).values()} == {expected}
 
 
 def test_a_timed_out_read_does_not_turn_another_key_into_a_register():

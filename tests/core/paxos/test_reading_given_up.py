@@ -1,4 +1,4 @@
-"""A read of a register that its owners are retiring finds nothing, and does not write it again."""
+"""A read of a sealed register that its owners are retiring finds nothing, and writes nothing."""
 
 import itertools
 
@@ -6,14 +6,13 @@ import pytest
 
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot
+from cluster.core.storage.sealing import seal
 from cluster.core.values import COUNTER_BITS, Level
 from tests.core.paxos.world import RegisterCluster
 from tests.core.replication.coordination import START_MS
 
 KEY = b"key"
-OVER = rec.expiry_marker(
-    rec.make(ballot(START_MS - 9_000 << COUNTER_BITS, 1), b"\x01v", START_MS - 1_000)
-)
+OVER = seal(ballot(START_MS - 1_000 << COUNTER_BITS, 1), START_MS - 9_000)
 NAMES = ("n1", "n2", "n3")
 SUBSETS = list(itertools.product([False, True], repeat=3))
 

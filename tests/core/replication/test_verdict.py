@@ -107,5 +107,7 @@ def test_only_a_copy_that_owners_pass_on_yields_to_a_register(kind):
     answers = QuorumTally()
     answers.add(QuorumAnswer("a", 1, 0, Said.HELD))
     answers.add(QuorumAnswer("b", 1, 0, Said.REGISTER))
-    expected = WriteVerdict.DONE if kind is WriteKind.COPY else WriteVerdict.REGISTER
+    # Only an owner of an earlier release names a register in a recount, which decides nothing.
+    exceptions = {WriteKind.COPY: WriteVerdict.DONE, WriteKind.RECOUNT: WriteVerdict.WAIT}
+    expected = exceptions.get(kind, WriteVerdict.REGISTER)
     assert verdict(kind, "abc", 2, None, answers) is expected

@@ -80,12 +80,13 @@ def test_records_from_before_the_vote_are_neither_acknowledged_nor_surely_refuse
 
 
 @pytest.mark.parametrize("boot", [1, 255])
-def test_an_owner_that_had_a_value_only_with_a_new_expiry_is_unsure(boot):
+def test_an_owner_that_had_a_value_only_with_a_new_expiry_has_held_it(boot):
     guess = stamp(1, boot)
     table = table_with(rec.make(above(guess), b"\x01v", 1000))
-    assert said(table, guess + b"\x01v") is Said.UNSURE
+    assert said(table, guess + b"\x01v") is Said.HELD
     table.apply(KEY, value(2))
-    assert said(table, guess + b"\x01v") is Said.UNSURE
+    assert said(table, guess + b"\x01v") is Said.HELD
+    assert said(table, above(guess, 2) + b"\x01v") is Said.REFUSED
 
 
 ACTS = st.sampled_from(["write", "write", "delete many", "remove", "forget"])

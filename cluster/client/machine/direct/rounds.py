@@ -31,6 +31,7 @@ from cluster.core.replication.verdict import WriteKind, WriteVerdict
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import hlc_of
 from cluster.core.storage.memory.watermarks import is_watermark
+from cluster.core.storage.sealing import is_unsealed_register
 from cluster.core.telemetry.calls import Step
 from cluster.core.values import COUNTER_BITS, BootId, NodeId, Stamp, quorum
 
@@ -536,9 +537,10 @@ def _seems_expired(record: bytes | None, wall_ms: int) -> bool:
     """Whether a value has expired by the clock of the client; then a coordinator decides.
 
     That clock follows the stamps of the nodes, which stay ahead if their wall clocks are set back.
+    And only a coordinator can seal an expired register.
     """
     if record is None or not rec.flags_of(record) & rec.ENCODING_MASK:
-        return False
+        return is_unsealed_register(record, wall_ms)
     return rec.is_expired(record, wall_ms)
 
 

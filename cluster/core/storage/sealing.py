@@ -1,0 +1,34 @@
+"""Seals: records by which the owners of a key agree that its value has expired.
+
+A clock alone cannot tell that a register is absent. A single owner may have accepted a later expiry
+in time, which would win at the next prepare. And a node whose clock is behind can still prolong the
+value. So the first operation that finds a value expired gets a seal chosen before it answers.
+
+A seal is an expiry marker whose expiry is not after its ballot. The marker that an owner makes by
+itself, to free an expired value, keeps the earlier ballot of that value.
+"""
+
+from typing import TypeGuard
+
+from cluster.core.storage import record as rec
+from cluster.core.storage.clock import OFFSET_MAX_MS_DEFAULT, hlc_of, is_ballot
+from cluster.core.values import COUNTER_BITS, Stamp
+
+
+def seal(ballot: Stamp, expiry_ms: int) -> bytes:
+    """Make the record of a register whose value has ended for good at this time."""
+    return rec.absent(ballot, min(expiry_ms, hlc_of(ballot) >> COUNTER_BITS))
+
+
+def is_unsealed(record: bytes, wall_ms: int) -> bool:
+    """Whether a record has expired only by the clock of some node."""
+    if rec.flags_of(record) & rec.ENCODING_MASK:
+        return rec.is_expired(record, wall_ms)
+    # The owner that has dropped the value may have a clock that is ahead.
+    latest_ms = wall_ms + OFFSET_MAX_MS_DEFAULT
+    return hlc_of(record) >> COUNTER_BITS < rec.expiry_of(record) <= latest_ms
+
+
+def is_unsealed_register(record: bytes | None, wall_ms: int) -> TypeGuard[bytes]:
+    """Whether a read has to seal this record. Reads leave ordinary keys as they are."""
+    return record is not None and is_ballot(record) and is_unsealed(record, wall_ms)
