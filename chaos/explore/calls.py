@@ -24,6 +24,9 @@ TOUCH_MS: Final = 7_200_000
 EPOCH_MS: Final = 1_700_000_000_000
 """The true wall clock at time 0."""
 
+REPLY_FULL: Final = "the reply is full"
+"""The error of a key that a node has left out. Users never see it: clients ask again."""
+
 _VALUE_MAX: Final = 4096
 
 _ATOMIC_KINDS: Final = {
@@ -86,6 +89,8 @@ class PlayedCall:
                 outcomes = dict(enumerate(zip(reply.stamps, reply.records, strict=True)))
         for failure in getattr(reply, "failures", ()):
             outcomes[failure.index] = FailureCode(failure.code)
+            if failure.message.startswith(REPLY_FULL):
+                self.operations[failure.index].error = REPLY_FULL
         for index, outcome in outcomes.items():
             self.end(self.operations[index], outcome)
 
@@ -102,7 +107,8 @@ class PlayedCall:
                 InternalError,
             )
             operation.outcome = "unknown" if is_unknown else "failed"
-            operation.error = cause.name if isinstance(cause, FailureCode) else cause.__name__
+            name = cause.name if isinstance(cause, FailureCode) else cause.__name__
+            operation.error = operation.error or name
         else:
             operation.outcome = "ok"
             _note_result(operation, outcome)

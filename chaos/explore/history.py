@@ -87,6 +87,8 @@ class KeyOperation:
     """No node looks at its clock for this operation later."""
     expires_ms: float | None = None
     """The expiry of the value that a `get` has returned; infinite if it has none."""
+    fence: "KeyOperation | None" = None
+    """A later operation after which this one, whose outcome is unknown, cannot take effect."""
 
     @property
     def action(self) -> str:
@@ -189,6 +191,7 @@ def has_order(operations: Sequence[KeyOperation], error: ClockError = _EXACT) ->
         if each.is_certain or (each.outcome != "failed" and each.kind != "get")
     ]
     needed = sum(bit for bit, _, end in steps if end < inf)
+    bits: dict[KeyOperation | None, int] = {each: bit for bit, each, _ in steps}
     stack = [(0, _ABSENT)]
     seen = set(stack)
     while stack:
@@ -197,7 +200,7 @@ def has_order(operations: Sequence[KeyOperation], error: ClockError = _EXACT) ->
             return True
         first_end, tried = inf, set[object]()
         for bit, each, end in steps:
-            if done & bit:
+            if done & (bit | bits.get(each.fence, 0)):
                 continue
             if each.began > first_end:
                 break

@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from chaos.explore.parts.ballots import Balloting
 from chaos.explore.parts.eviction import Evicting
 from chaos.explore.parts.expiry import Expiring
 from chaos.explore.parts.ordered import Ordered
@@ -9,6 +10,7 @@ from chaos.explore.parts.purging import Purging
 from chaos.explore.world import WorldPart
 
 PARTS: Final[dict[str, type[WorldPart]]] = {
+    "ballots": Balloting,
     "eviction": Evicting,
     "expiry": Expiring,
     "purging": Purging,
@@ -35,6 +37,9 @@ THEMES: Final[dict[str, tuple[str, str]]] = {
         "parts=expiry,purging ttl_ms=600 tombstone_ttl_ms=60000",
         "quiet reorder repair restart",
     ),
+    "ballots": ("parts=ballots nodes=4 ring=123", "quiet registers reorder restart suspect repair"),
+    "five-ballots": ("parts=ballots", "quiet registers five reorder restart ring"),
+    "leaders": ("parts=ordered", "quiet"),
     "ordered": ("parts=ordered", "quiet reorder suspect restart ring pause refuse"),
 }
 """Their searches by name: words to add to each setup, and the troubles to play beside them."""

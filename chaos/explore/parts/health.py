@@ -2,12 +2,14 @@
 
 from typing import Final
 
+from chaos.explore.calls import KEYS, REPLY_FULL
 from chaos.explore.history import Broken, KeyOperation
 from chaos.explore.schedule import Step
 from chaos.explore.world import CALLS, World, WorldPart
 
 HARMLESS_STEPS: Final = CALLS | {
     "connect", "gather", "wait", "repair", "heal", "compare", "purge", "ttl", "sweep",
+    "transact", "sweep_pages",
     "hold", "free", "park", "overtake", "repeat", "unpark",
 }  # fmt: skip
 """Steps that leave nodes healthy. Frames may come in any order, but none is lost."""
@@ -48,11 +50,11 @@ class Health(WorldPart):
 
     def ended(self, operation: KeyOperation) -> None:
         """Check that an operation has succeeded."""
-        if operation.outcome != "ok" and self.is_healthy:
+        if operation.outcome != "ok" and operation.error != REPLY_FULL and self.is_healthy:
             raise Broken("healthy nodes fail a call", operation)
 
     def healed(self) -> None:
         """Check that no call still waits, because a later write could hide that it is stuck."""
-        waiting = [each for each in self.world.history if each.outcome == "open"]
+        waiting = [e for e in self.world.history if e.outcome == "open" and e.key in KEYS]
         if waiting and self.is_healthy:
             raise Broken("healthy nodes leave a call waiting", waiting[0])

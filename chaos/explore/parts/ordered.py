@@ -5,6 +5,7 @@ for one key. Tail and cache are tiny, so that leaders write, load and remove pag
 """
 
 import random
+from collections import deque
 from collections.abc import Hashable, Iterator
 from functools import partial
 from typing import Any, Final
@@ -29,6 +30,8 @@ SESSION: Final = 100
 
 _COUNTERS: Final = (b"a", b"b")
 _TAIL_BYTES: Final = 400
+_REMOVAL_MS: Final = "1100"
+"""Just beyond the time for which unused pages stay."""
 
 
 class Ordered(WorldPart):
@@ -38,6 +41,8 @@ class Ordered(WorldPart):
         super().__init__(world)
         self.counts: Final = OrderedCounts()
         self._databases: Final[dict[str, _Databases]] = {}
+        self._given_up: Final[dict[NodeHost, list[KeyOperation]]] = {}
+        """By boot: its transactions whose outcome is unknown."""
 
     def started(self, node: NodeHost) -> None:
         """Add the databases of a new boot."""
@@ -58,7 +63,8 @@ class Ordered(WorldPart):
                 [b"incrby", key, b"%d" % amount] if amount else [b"get", key] for key in _COUNTERS
             ]
             commands += [[b"set", b"ab", bytes(_TAIL_BYTES)]] * (kind == "large")
-            pending = PendingTransaction(Transaction(commands), partial(self._end, operation))
+            commands += [[b"get", b"ab"]] * (kind == "get")
+            pending = PendingTransaction(Transaction(commands), partial(self._end, node, operation))
             self._databases[name].timed().sender(DATABASE).submit(pending)
             node.settle()
 
@@ -68,24 +74,47 @@ class Ordered(WorldPart):
             self._databases[name].timed().sender(DATABASE).lead_instead(leader)
             node.settle()
 
-    def _end(self, operation: KeyOperation, outcome: TransactionOutcome) -> None:
+    def do_sweep_pages(self, name: str, ms: str = "0") -> None:
+        """Let a leader list all pages now. It gets the list so much later, as all further ones."""
+        if node := self.world.awake(name):
+            self._databases[name].sweep(int(ms) / 1000)
+            node.settle()
+
+    def _end(self, node: NodeHost, operation: KeyOperation, outcome: TransactionOutcome) -> None:
         operation.ended = self.world.network.new_id()
         if outcome.ending is Ending.DONE:
             answers: list[Any] = [decoded(each) for each in outcome.answers]
             if answers[0] != answers[1]:
                 raise Broken("a transaction is torn", answers)
             operation.outcome, operation.result = "ok", answers[0] and int(answers[0])
+            for earlier in self._given_up.get(node, ()):
+                if earlier.fence is None and earlier.ended < operation.began:
+                    earlier.fence = operation
         elif outcome.ending is Ending.REFUSED and not outcome.answers[0].startswith(b"-OOM"):
             raise Broken("an ordered database is damaged", outcome.answers)
         else:
             operation.outcome = "unknown" if outcome.ending is Ending.UNKNOWN else "failed"
             operation.error = outcome.ending.name
+        if operation.outcome == "unknown":
+            self._given_up.setdefault(node, []).append(operation)
+        for part in self.world.parts:
+            part.ended(operation)
 
     def finish(self) -> None:
-        """Read the counters. That must succeed once all nodes are back."""
+        """Read all keys; if there are pages, also through a new leader, which has to load them."""
+        world = self.world
+        self._read(min(world.nodes))
+        leaders = self._leaders()
+        followers = [name for name in world.nodes if name not in leaders]
+        if self.counts.checkpoints and leaders and followers:
+            world.play(f"wait {_REMOVAL_MS}; lead {followers[0]} {leaders[0]}")
+            self._read(followers[0])
+
+    def _read(self, name: str) -> None:
+        """Read through a node. That must succeed once all nodes are back."""
         world = self.world
         for waits in (("60", "300"), ("1000", "8000")):
-            read = world.call(f"transact {min(world.nodes)} get")
+            read = world.call(f"transact {name} get")
             for ms in waits:
                 if read.outcome == "open":
                     world.step(("wait", ms))
@@ -105,11 +134,12 @@ class Ordered(WorldPart):
         leader = rng.choice(leaders or [name])
         if self.counts.checkpoints and not rng.randrange(5):  # pages are removed, and swept
             yield ("heal",)
-            yield "wait", rng.choice(("1100", "11100"))
+            yield "wait", rng.choice((_REMOVAL_MS, "11100"))
             yield "lead", name, leader
             return
-        if not rng.randrange(3):
-            yield from self._displace(rng, leader)
+        if rng.randrange(3):
+            patterns = self._displace, self._delay_batch, self._abandon_batch, self._stall_pages
+            yield from rng.choice(patterns)(rng, leader)
             return
         share = rng.choice((0, 0, 0.5, 1))
         for peer in names:
@@ -132,6 +162,64 @@ class Ordered(WorldPart):
             yield from (("suspect", rival, leader), ("lead", rival, leader), ("wait", "55"))
             yield from (("transact", rival, "large"), ("trust", rival, leader), ("wait", "11100"))
             yield "lead", leader, rival
+
+    def _delay_batch(self, rng: random.Random, leader: str) -> Iterator[Step]:
+        """Deliver a copy of a batch, or of its answer, during or after the node's next batch."""
+        name = rng.choice([each for each in self.world.names if each != leader])
+        link = rng.sample((name, leader), 2)
+        yield "transact", leader, "get"
+        yield "transact", name, "get"
+        yield "hold", *link
+        yield "transact", name, "incr"
+        yield "repeat", *link
+        if not rng.randrange(4):  # the copy meets the next boot's number, or a later term
+            yield from (("kill", name), ("start", name), ("pull", name))
+        elif not rng.randrange(4):
+            yield from (("lead", name, leader), ("wait", "55"))
+            yield from (("lead", leader, name), ("wait", "55"))
+        if rng.randrange(2):
+            yield "hold", *link
+        yield "transact", name, rng.choice(("incr", "large", "get"))
+        yield "unpark", *link
+
+    def _abandon_batch(self, rng: random.Random, leader: str) -> Iterator[Step]:
+        """Let a node give a batch up, and read. The batch arrives later, perhaps in a new term."""
+        name = rng.choice([each for each in self.world.names if each != leader])
+        peers = [each for each in self.world.names if each != name]
+        yield "transact", leader, "get"
+        yield "transact", name, "get"
+        yield from (("hold", name, peer) for peer in peers)
+        yield "transact", name, "incr"
+        yield "wait", str(max(4000, 2 * self.world.setup.timeout_ms) + 100)
+        yield ("overtake",)
+        yield "transact", name, "get"
+        yield "wait", "1500"
+        if rng.randrange(4):
+            yield "hold", name, leader
+            yield "lead", leader, name
+            yield "wait", "210"
+        yield "unpark", name, leader
+
+    def _stall_pages(self, rng: random.Random, leader: str) -> Iterator[Step]:
+        """Stall a leader in some round of a checkpoint. It sweeps then, or loses the lead."""
+        peers = [name for name in self.world.names if name != leader]
+        yield "transact", leader, "large"
+        yield "wait", "55"
+        rounds = rng.choice("0112233")
+        yield from (("hold", leader, peer, rounds) for peer in peers)
+        yield "transact", leader, "large"
+        if rng.randrange(3):
+            yield "sweep_pages", leader, rng.choice(("0", "0", "0", "100", "1500"))
+        if not rng.randrange(3):  # the stalled round fails, and only later ones arrive
+            yield "wait", str(self.world.setup.timeout_ms + 10)
+            yield from (("hold", peer, leader) for peer in peers)
+            yield from (("lose", leader, peer) for peer in peers)
+            yield "wait", "700"
+            yield from (("hold", leader, peer) for peer in peers)
+        if rng.randrange(3):
+            yield "lead", rng.choice(peers), leader
+            yield "wait", "210"
+        yield ("heal",)
 
     def situations(self) -> Iterator[tuple[Hashable, int]]:
         """Name leaders and pages. Rivals and open transactions are dangerous."""
@@ -157,6 +245,9 @@ class _Databases(Extension):
         flows.owners_of = lambda key: () if node.view.is_changing else node.view.owners_of(key)
         self.core: Final = OrderedDatabases(flows)
         self._has_news = False
+        self._listing_s = 0.0
+        self._lists: Final = deque[tuple[float, KeysListed]]()
+        """Lists of keys that are on their way, and when each arrives."""
         node.handlers[OrderedPart] = self._on_part
         node.sessions[SESSION] = self._on_replies
 
@@ -165,6 +256,12 @@ class _Databases(Extension):
         flows, context, self._has_news = self.core.flows, self._node.context, True
         flows.now, flows.wall_ms = context.now, context.wall_ms
         return self.core
+
+    def sweep(self, listing_s: float) -> None:
+        """Begin a sweep, if this node leads. From now on, lists take this time."""
+        self._listing_s = listing_s
+        if space := self.timed().sender(DATABASE)._space:  # noqa: SLF001 - in place of its timer
+            space.sweep_soon(0.0)
 
     def _on_part(self, frame: QueuedFrame, part: OrderedPart) -> None:
         self.timed().on_part(frame.sender.name, part)
@@ -191,10 +288,15 @@ class _Databases(Extension):
         requests, flows.requests, self.wake_at = flows.requests, [], flows.wake_at
         for request in requests:
             if isinstance(request, ListKeys):
-                self._on_replies([KeysListed(request.request_id, self._keys(request.prefix))])
+                listed = KeysListed(request.request_id, self._keys(request.prefix))
+                self._lists.append((flows.now + self._listing_s, listed))
             else:
                 node.coordinator.submit(SESSION, [request], is_ordered=True)
-        return bool(requests)
+        while self._lists and self._lists[0][0] <= flows.now:
+            self._on_replies([self._lists.popleft()[1]])
+        if self._lists:
+            self.wake_at = min(self.wake_at, self._lists[0][0])
+        return bool(requests) or self._has_news
 
     def _keys(self, prefix: bytes) -> list[bytes]:
         tables = [node.table for node in self._world.nodes.values()]
