@@ -47,6 +47,7 @@ from cluster.core.storage.integers import (
     count_of_body,
     integer_of_body,
 )
+from cluster.core.storage.sealing import seal
 from cluster.core.values import Stamp
 
 
@@ -259,9 +260,9 @@ def _after(
         return rec.make(stamp, step.body, expiry_ms), ""
     if act is Act.REMOVE and _meets(held, step.condition):
         # A lease would have expired anyway, and markers are purged hours before tombstones.
-        return (rec.absent(stamp, wall_ms) if rec.is_lease(held) else rec.tombstone(stamp)), ""
+        return (seal(stamp, wall_ms) if rec.is_lease(held) else rec.tombstone(stamp)), ""
     if act is Act.EVICT and rec.stamp_of(held) == step.condition:
-        return rec.expiry_marker(rec.rewritten_as(held, stamp, wall_ms)), ""
+        return seal(stamp, wall_ms), ""
     return held, ""
 
 
@@ -278,7 +279,7 @@ def _after_absent(
     if act is Act.ADD or (act is Act.REPLACE and has_claim):
         return rec.make(stamp, step.body, step.expiry_ms), ""
     if act is Act.REMOVE and has_claim:
-        return rec.absent(stamp, wall_ms), ""
+        return seal(stamp, wall_ms), ""
     return held, ""
 
 

@@ -11,7 +11,8 @@ itself, to free an expired value, keeps the earlier ballot of that value.
 from typing import TypeGuard
 
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import OFFSET_MAX_MS_DEFAULT, hlc_of, is_ballot
+from cluster.core.storage.claims import is_open
+from cluster.core.storage.clock import hlc_of, is_ballot
 from cluster.core.values import COUNTER_BITS, Stamp
 
 
@@ -24,9 +25,9 @@ def is_unsealed(record: bytes, wall_ms: int) -> bool:
     """Whether a record has expired only by the clock of some node."""
     if rec.flags_of(record) & rec.ENCODING_MASK:
         return rec.is_expired(record, wall_ms)
-    # The owner that has dropped the value may have a clock that is ahead.
-    latest_ms = wall_ms + OFFSET_MAX_MS_DEFAULT
-    return hlc_of(record) >> COUNTER_BITS < rec.expiry_of(record) <= latest_ms
+    # An owner whose clock is ahead drops a value early, so the marker's expiry may still lie ahead.
+    is_marker_of_value = hlc_of(record) >> COUNTER_BITS < rec.expiry_of(record)
+    return is_marker_of_value and not is_open(record, wall_ms)
 
 
 def is_unsealed_register(record: bytes | None, wall_ms: int) -> TypeGuard[bytes]:
