@@ -27,7 +27,7 @@ from cluster.client.methods.error_log import warn
 from cluster.client.methods.loading.misses import Miss, begin_miss
 from cluster.client.methods.retry_pauses import PASSING
 from cluster.client.values import Duration, has_value, seconds_of
-from cluster.errors import BatchError, ClusterError, ConfigError, InvalidValue, NodeFailed
+from cluster.errors import BatchError, ClusterError, ConfigError, Effect, InvalidValue, NodeFailed
 
 OLD_VALUES_MAX: Final = 10_000
 """Most old values that are remembered; beyond that the oldest is forgotten."""
@@ -230,6 +230,7 @@ class FrameworkStore:
         except ClusterError as error:
             failed = error.errors if isinstance(error, BatchError) else dict.fromkeys(keys, error)
             self._remember_old(failed, begun_at + margin_s)
+            error.after(Effect.UNKNOWN)  # the old values are deleted, now or later
             raise
         self._forget(keys, begun_at + APART_S)
 

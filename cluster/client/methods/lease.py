@@ -130,8 +130,16 @@ class Lease:
 
         Raises:
             ClusterError: the outcome is unknown, came too late, or no node could be reached. Try
-                again, or give up with `leave`.
+                again, or give up with `leave`. Its effect includes that of earlier attempts.
         """
+        try:
+            return await self._attempt()
+        except ClusterError as error:
+            if self._in_doubt:
+                error.after(Effect.UNKNOWN)
+            raise
+
+    async def _attempt(self) -> bool:
         asked_at = self._now()
         was_in_doubt, self._in_doubt = self._in_doubt, True
         self._taking_until = asked_at + self._call_timeout_s

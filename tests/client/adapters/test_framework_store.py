@@ -21,7 +21,7 @@ from cluster.client.methods import error_log
 from cluster.core.messages.operations import FailureCode, Read, Refused
 from cluster.core.storage import record as rec
 from cluster.core.telemetry.log_throttle import LogThrottle
-from cluster.errors import BatchError, Unavailable, ValueTooLarge
+from cluster.errors import BatchError, Effect, Unavailable, ValueTooLarge
 from tests.client.kit.fake_cluster import PATIENCE_S
 from tests.client.kit.threaded_nodes import nodes_beside, wait_for
 
@@ -107,8 +107,9 @@ def test_a_retried_delete_keeps_a_value_written_since(town, store):
 
 def test_a_value_that_is_too_large_leaves_none(store):
     store.set(KEY, "small", 60)
-    with pytest.raises(ValueTooLarge, match="1001 bytes; the nodes store at most 1000"):
+    with pytest.raises(ValueTooLarge, match="1001 bytes; the nodes store at most 1000") as large:
         store.set(KEY, "n" * 1001, 60)
+    assert large.value.effect is Effect.UNKNOWN, "it does not claim that the key is unchanged"
     assert store.get(KEY, None) is None
     store.set_many({KEY: "small", "other": "small"}, 60)
     with pytest.raises(BatchError) as caught:

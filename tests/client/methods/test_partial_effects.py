@@ -4,6 +4,7 @@ import pytest
 
 from actors.testing import virtual
 from cluster.client.methods import listing
+from cluster.client.methods.lease import Lease
 from cluster.errors import BatchError, Effect, Forbidden, Timeout, Unavailable
 from cluster.gateway.redis.keyspace import Keyspace
 from tests.cluster.kit.memory_cluster import memory_cluster
@@ -77,3 +78,19 @@ async def test_script_flush_says_that_scripts_may_be_deleted(monkeypatch):
         monkeypatch.setattr(Keyspace, "_deleted", refused)
         answer = await say(link, "script flush")
     assert answer.text.startswith("ERR the command was executed in part, so that some scripts")
+
+
+@pytest.mark.parametrize("first", [Timeout, Unavailable])
+@virtual()
+async def test_a_lock_has_the_effect_of_all_attempts_to_take_it(monkeypatch, first):
+    errors = iter([first])
+
+    async def failing(*_, **__):
+        raise next(errors, Unavailable)("too few owners answer")
+
+    monkeypatch.setattr(Lease, "_ask", failing)
+    async with memory_cluster(1) as cluster, cluster.client() as cache:
+        with pytest.raises(Unavailable) as caught:
+            async with cache.lock("job", timeout=1):
+                pytest.fail("it was taken")
+    assert caught.value.effect is first.effect
