@@ -48,6 +48,7 @@ from chaos.swarm.plan import (
 )
 from chaos.swarm.watcher import KEY, KeyWatcher
 from chaos.world import World
+from chaos.world.absent_owners import demand_commands_without
 from chaos.world.base import CRASHED, FAILED, PAUSED, STOPPED, UP
 from chaos.world.faults import FaultHandle
 from cluster.environment import BuggifySites, random_stream
@@ -106,6 +107,7 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
         watcher = await _safety(world, plan, cached_calls, locks)
         await _liveness(world, plan, watcher)
         buggify_sites.stop()
+        await _demand_commands(world, plan)
         await _steady_burst(world, plan)
         world.heal()
         for node in world.nodes:
@@ -385,11 +387,23 @@ async def _demand_keys(world: World, plan: Plan, watcher: KeyWatcher | None) -> 
         world.found([Violation(LIVENESS, text, at_s=world.now_s(), nodes=tuple(world.up()))])
 
 
+async def _outlast_sites(world: World, plan: Plan) -> None:
+    """Wait until the buggify sites, which were stopped, have no more effects."""
+    is_redialling = "link_closes_after_frame" in plan.sites
+    await world.sleep(STEADY_AFTER_S + is_redialling * (REDIAL_MAX_S + BUGGIFIED_REDIAL_S))
+
+
+async def _demand_commands(world: World, plan: Plan) -> None:
+    """Check that no Redis command at a node of the core waits for the outcast."""
+    if plan.outcast and world.has_redis and ALONE.isdisjoint(plan.kinds):
+        await _outlast_sites(world, plan)
+        await demand_commands_without(world, plan.outcast.node)
+
+
 async def _steady_burst(world: World, plan: Plan) -> None:
     """Check that the core serves many writers of one key, while the outcast is still broken."""
     if plan.steady_burst:
-        is_redialling = "link_closes_after_frame" in plan.sites
-        await world.sleep(STEADY_AFTER_S + is_redialling * (REDIAL_MAX_S + BUGGIFIED_REDIAL_S))
+        await _outlast_sites(world, plan)
         busy = world.busy_nodes(STEADY_BUSY_MS)
         away = plan.outcast.node if plan.outcast else next(iter(plan.lost), "")
         await world.burst(away=away, is_steady=True, **plan.steady_burst)
