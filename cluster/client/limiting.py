@@ -26,7 +26,15 @@ from cluster.client.methods import cache as _cache
 from cluster.client.methods.calls import cluster_time_s
 from cluster.client.methods.error_log import warn
 from cluster.client.methods.retry_pauses import PASSING
-from cluster.client.values import Duration, Key, check_timeout, encode_key, seconds_of, ttl_to_ms
+from cluster.client.values import (
+    Duration,
+    Key,
+    check_timeout,
+    encode_key,
+    plain_number,
+    seconds_of,
+    ttl_to_ms,
+)
 from cluster.errors import ClusterError, InvalidValue, StoreFull
 
 __all__ = ["Hit", "RateLimit"]
@@ -114,6 +122,7 @@ class RateLimit(Generic[H]):
         strict: bool = False,
         timeout: Duration = TIMEOUT_S,
     ) -> None:
+        limit = plain_number(limit)
         if type(limit) is not int or limit < 0:
             raise InvalidValue(f"a limit is a number of hits from 0 up, not {limit!r:.80}")
         if not ttl_to_ms(per, "per"):
@@ -134,6 +143,7 @@ class RateLimit(Generic[H]):
             InvalidKey: the name and `who` together are too long for a key.
             InvalidValue: the cost is not allowed.
         """
+        cost = plain_number(cost)
         if type(cost) is not int or cost < 1:
             raise InvalidValue(f"a hit counts as 1 or more, not {cost!r:.80}")
         key = encode_key(self._name + b":" + encode_key(who) + self._suffix)

@@ -1,5 +1,7 @@
 """Limits on how often something may happen, counted over the whole cluster."""
 
+import enum
+
 import pytest
 import trio
 
@@ -75,3 +77,11 @@ def test_a_rate_limit_refuses_invalid_arguments():
         limit.hit("ada", cost=0)
     with pytest.raises(InvalidKey):
         limit.hit("ada" * 1000)
+
+
+@in_time
+async def test_the_numbers_may_be_members_of_an_enumeration(town):
+    plan = enum.IntEnum("Plan", {"LIMIT": 5, "PER": 60, "COST": 2})
+    async with town.client("a") as cache:
+        limit = RateLimit(cache, "api", plan.LIMIT, per=plan.PER)
+        assert await limit.hit("ada", plan.COST) == Hit(True, 3)
