@@ -11,11 +11,14 @@ from chaos.history.violation import (
     WATCH,
 )
 from chaos.swarm.draw import draw
-from tests.chaos.kit.search import search_plans
+from tests.chaos.kit.playing import play
+from tests.chaos.kit.search import search_plans, search_runs
 from tests.chaos.planted import redis_bugs
+from tests.chaos.scripted.kit import REDIS
 
 pytestmark = pytest.mark.nightly
 
+PIPELINES = {"set_many": 1, "get_many": 1, "get": 2}
 COMMON = {redis_bugs.messages_go_first, redis_bugs.subscribers_stay}
 
 
@@ -46,3 +49,17 @@ def test_the_swarm_finds(bug, kinds, violated, seeds, pytestconfig):
 def only_redis(plan):
     loads = tuple(load for load in plan.loads if load.options.get("redis"))
     return attrs.evolve(plan, loads=loads, sites=(), outcast=None)
+
+
+async def some_keys_lack_a_majority(world):
+    async with world.workload(redis=True, clients=8, keys=30, mix=PIPELINES, timeout_s=10.0):
+        await world.crash("n4")
+        await world.crash("n5")
+        await world.sleep(15)
+
+
+def test_random_clients_find_a_pipeline_that_would_be_repeated(seeds):
+    """Few plans of the swarm leave only some keys without a majority for long enough."""
+    runs = (play(some_keys_lack_a_majority, seed=seed, nodes=5, options=REDIS) for seed in seeds)
+    assert not next(runs).violations
+    search_runs(redis_bugs.pipelines_are_repeated_after_a_write, runs, FAILED_NEVER_HAPPENS)
