@@ -24,8 +24,8 @@ TOUCH_MS: Final = 7_200_000
 EPOCH_MS: Final = 1_700_000_000_000
 """The true wall clock at time 0."""
 
-REPLY_FULL: Final = "the reply is full"
-"""The error of a key that a node has left out. Users never see it: clients ask again."""
+ASK_AGAIN: Final = "ask again"
+"""The error of a key for which a node has no answer yet. Clients hide it from users."""
 
 _VALUE_MAX: Final = 4096
 
@@ -89,8 +89,8 @@ class PlayedCall:
                 outcomes = dict(enumerate(zip(reply.stamps, reply.records, strict=True)))
         for failure in getattr(reply, "failures", ()):
             outcomes[failure.index] = FailureCode(failure.code)
-            if failure.message.startswith(REPLY_FULL):
-                self.operations[failure.index].error = REPLY_FULL
+            if failure.message.startswith("the reply is full"):
+                self.operations[failure.index].error = ASK_AGAIN
         for index, outcome in outcomes.items():
             self.end(self.operations[index], outcome)
 

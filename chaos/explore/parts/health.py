@@ -2,17 +2,20 @@
 
 from typing import Final
 
-from chaos.explore.calls import KEYS, REPLY_FULL
+from chaos.explore.calls import ASK_AGAIN, KEYS
 from chaos.explore.history import Broken, KeyOperation
 from chaos.explore.schedule import Step
 from chaos.explore.world import CALLS, World, WorldPart
 
 HARMLESS_STEPS: Final = CALLS | {
-    "connect", "gather", "wait", "repair", "heal", "compare", "purge", "ttl", "sweep",
+    "connect", "gather", "wait", "heal", "compare", "purge", "ttl", "sweep",
     "transact", "sweep_pages",
     "hold", "free", "park", "overtake", "repeat", "unpark",
 }  # fmt: skip
-"""Steps that leave nodes healthy. Frames may come in any order, but none is lost."""
+"""Steps that leave nodes healthy. Frames may come in any order, but none is lost.
+
+`repair` is not among them: it stands for a write that an owner has missed for a second or more.
+"""
 
 SLOW_SHARE: Final = 0.25
 """The share of a call's timeout for which steps may keep frames waiting, in sum."""
@@ -50,7 +53,7 @@ class Health(WorldPart):
 
     def ended(self, operation: KeyOperation) -> None:
         """Check that an operation has succeeded."""
-        if operation.outcome != "ok" and operation.error != REPLY_FULL and self.is_healthy:
+        if operation.outcome != "ok" and operation.error != ASK_AGAIN and self.is_healthy:
             raise Broken("healthy nodes fail a call", operation)
 
     def healed(self) -> None:
