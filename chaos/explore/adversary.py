@@ -29,7 +29,7 @@ FOLLOW_UPS: Final = {
 }
 """By kind of situation: moves that may turn it into a wrong answer."""
 
-_MAIN_TROUBLES: Final = ("restart", "ring", "meetings")
+_MAIN_TROUBLES: Final = ("restart", "ring", "meetings", "loads")
 """Their moves are drawn more often than those of other troubles."""
 
 _SMALL_LIMITS: Final = (
@@ -145,6 +145,26 @@ class Adversary(Moves):
             yield from self._call(kind, self._pick(hosts), self._pick((0, self._holds, 0.8)))
             if self._chance(0.2):
                 yield from self._release()
+
+    def _make_loads(self) -> Iterator[Step]:
+        """Let a host claim a key and store a value, with other calls and troubles in between."""
+        loader = self._caller()
+        chance = self._pick((0, 0, self._holds))
+        if self._chance(0.5):
+            yield ("heal",)
+        if self._chance(0.7):
+            yield self._pick(("delete", "DEL")), self._caller(), "x"
+            yield "wait", "3"
+        yield from self._call("claim", loader, chance)
+        for _ in range(self._pick((0, 1, 1, 2))):
+            kind = self._pick(("delete", "DEL", "DEL", "set", "store", self._pick(KINDS)))
+            other = self._pick((loader, self._caller()))
+            yield from self._call(kind, other, chance)
+            if self._chance(0.3):
+                yield from self.steps(1)
+            if self._chance(0.5):
+                yield from self._call("claim", self._caller(), chance)
+        yield from self._call("abandon" if self._chance(0.1) else "store", loader, chance)
 
     def _make_long(self) -> Iterator[Step]:
         yield "wait", self._pick(LONG_WAITS_MS)

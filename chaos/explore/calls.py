@@ -7,10 +7,12 @@ from typing import Any, Final
 
 from chaos.explore.history import ATOMICS, VARIANTS, WRITES, KeyOperation
 from cluster.client.machine import operation as batch
+from cluster.client.values import has_stamp
 from cluster.core.messages import operations as messages
 from cluster.core.messages.operations import AtomicKind, FailureCode
 from cluster.core.redis.calls import answers_in, body_of_calls
 from cluster.core.storage import record as rec
+from cluster.core.storage.claims import token_of
 from cluster.core.storage.integers import body_of_integer, count_of_body
 from cluster.core.values import Level, partition_of, partition_shift
 from cluster.errors import InternalError, Timeout
@@ -37,6 +39,9 @@ _ATOMIC_KINDS: Final = {
     "update": AtomicKind.UPDATE,
     "renew": AtomicKind.REPLACE,
     "release": AtomicKind.DELETE,
+    "claim": AtomicKind.CLAIM,
+    "store": AtomicKind.REPLACE,
+    "abandon": AtomicKind.DELETE,
 }
 
 
@@ -109,6 +114,9 @@ class PlayedCall:
             operation.outcome = "unknown" if is_unknown else "failed"
             name = cause.name if isinstance(cause, FailureCode) else cause.__name__
             operation.error = operation.error or name
+        elif operation.kind == "claim" and outcome[1] is None:
+            operation.outcome = "failed"
+            operation.error = ASK_AGAIN
         else:
             operation.outcome = "ok"
             _note_result(operation, outcome)
@@ -125,6 +133,9 @@ def _note_result(operation: KeyOperation, outcome: Any) -> None:
         answer = answers_in(record)[0]
         assert isinstance(answer, int), f"{kind} is answered with {answer!r}"
         operation.result = answer
+    elif kind == "claim":
+        operation.result = value_in(record)
+        operation.token = token_of(record) if operation.result is None else rec.stamp_of(record)
     elif kind in ("get", "incr"):
         operation.result = value_in(record)
     else:
@@ -147,7 +158,10 @@ def _commands_of(operation: KeyOperation) -> list[list[bytes]]:
     return [[b"set", value, b"KEEPTTL"]]
 
 
-def _condition_of(expected: int | None, texts: Container[int]) -> bytes:
+def _condition_of(operation: KeyOperation, texts: Container[int]) -> bytes:
+    if operation.claim is not None:
+        return has_stamp(operation.claim.token)
+    expected = operation.expected
     if expected is None:
         return b""
     return b"%c%d" % (rec.BYTES, expected) if expected in texts else body_of_integer(expected)
@@ -173,6 +187,6 @@ def _batch_of(
     if kind.isupper():
         bodies = [body_of_calls(_commands_of(each), _VALUE_MAX) for each in some]
         return batch.AtomicOperation(*head, AtomicKind.COMMAND, bodies)
-    conditions = [_condition_of(each.expected, texts) for each in some]
+    conditions = [_condition_of(each, texts) for each in some]
     conditions = conditions if any(conditions) else []
     return batch.AtomicOperation(*head, _ATOMIC_KINDS[kind], bodies, conditions, ttl_ms)

@@ -23,6 +23,9 @@ VARIANTS: Final = {
     "EXPIRE": "expire",
     "INCR": "incr",
     "KEEPTTL": "set",
+    "claim": "get",
+    "store": "replace",
+    "abandon": "remove",
 }
 """Further calls of level LINEARIZABLE, and what they do to a value. Capitals: commands of Redis."""
 
@@ -47,6 +50,8 @@ class KeyState(NamedTuple):
     latest_ms: float = inf
     missed_ms: float = 0
     """When the last operation began that has found this value expired."""
+    claims: frozenset["KeyOperation"] = frozenset()
+    """The `claim` operations since the last write or delete."""
 
 
 class ClockError(NamedTuple):
@@ -89,6 +94,10 @@ class KeyOperation:
     """The expiry of the value that a `get` has returned; infinite if it has none."""
     fence: "KeyOperation | None" = None
     """A later operation after which this one, whose outcome is unknown, cannot take effect."""
+    claim: "KeyOperation | None" = None
+    """For `store` and `abandon`: the operation since which the key must be unchanged."""
+    token: bytes = b""
+    """For `claim`: the stamp by which they name it in their condition. The judge ignores it."""
 
     @property
     def action(self) -> str:
@@ -122,19 +131,36 @@ class KeyOperation:
         if state.value is None or state.earliest_ms - error.early_ms < self.ended_ms:
             findings.append(None)
         for found in findings:
-            value, result = self.apply(found)
-            if self.is_certain and result != self.result:
-                continue
-            if self.action in READS and found is not None:
-                yield self._with_new_expiry(state)
-            elif self.action in WRITES or result:
-                yield self._written(value, _ABSENT if found is None else state)
-            elif self.action == "remove" and self.expected in (None, state.value):
-                yield _ABSENT  # neither a slower clock nor a late renewal may bring it back
-            elif self.is_certain and found != state.value:
-                yield state._replace(missed_ms=max(state.missed_ms, self.began_ms))
-            else:
-                yield state
+            if self.claim is not None:
+                yield from self._after_load(state, found)
+            elif not self.is_certain or self.apply(found)[1] == self.result:
+                yield self._after_finding(state, found)
+
+    def _after_finding(self, state: KeyState, found: int | None) -> KeyState:
+        value, result = self.apply(found)
+        has_expired = found != state.value
+        visible = _ABSENT if has_expired else state
+        if self.kind == "claim":
+            return visible._replace(claims=visible.claims | {self})
+        if self.action in READS and found is not None:
+            return self._with_new_expiry(state)._replace(claims=state.claims)
+        if self.action in WRITES or self.kind == "DEL" or result:
+            return self._written(value, visible)
+        if not has_expired:
+            return state
+        if self.action == "remove" and self.expected in (None, state.value):
+            return _ABSENT  # neither a slower clock nor a late renewal may bring it back
+        missed_ms = max(state.missed_ms, self.began_ms)
+        return state._replace(missed_ms=missed_ms) if self.is_certain else state
+
+    def _after_load(self, state: KeyState, found: int | None) -> Iterator[KeyState]:
+        """Yield the state after `store` or `abandon`. Only an absent key has to let them pass."""
+        is_unchanged = self.claim in state.claims and found == state.value
+        if self.result or not self.is_certain:
+            if is_unchanged:
+                yield self._with_own_expiry(self.value or None)
+        elif not is_unchanged or found is not None:  # a new expiry may have changed the stamp
+            yield state
 
     def _may_find_alive(self, state: KeyState, error: ClockError) -> bool:
         latest_ms = state.latest_ms + error.late_ms
@@ -164,7 +190,7 @@ class KeyOperation:
 
     def _written(self, value: int | None, found: KeyState) -> KeyState:
         if self.kind in _KEEPING_EXPIRY and found.value is not None:
-            return found._replace(value=value)
+            return KeyState(value, found.earliest_ms, found.latest_ms)
         return self._with_own_expiry(value)
 
     def __str__(self) -> str:
@@ -188,7 +214,7 @@ def has_order(operations: Sequence[KeyOperation], error: ClockError = _EXACT) ->
     steps = [
         (1 << at, each, each.ended if each.is_certain else inf)
         for at, each in enumerate(operations)
-        if each.is_certain or (each.outcome != "failed" and each.kind != "get")
+        if each.is_certain or (each.outcome != "failed" and each.action != "get")
     ]
     needed = sum(bit for bit, _, end in steps if end < inf)
     bits: dict[KeyOperation | None, int] = {each: bit for bit, each, _ in steps}

@@ -40,6 +40,7 @@ THEMES: Final = {
     "long-answers": ("nodes=5 ring=123 reply_bytes_max=40", "gaps batch reorder ring restart"),
     "old-registers": ("nodes=3 ring=123", "registers long repair reorder one"),
     "healthy": ("", "meetings quiet touch direct batch one"),
+    "loads": ("", "loads quiet reorder direct restart repair suspect ring one"),
     **parts.THEMES,
 }
 """By name: words for each setup, and troubles. The first three troubles are always on."""

@@ -43,6 +43,12 @@ CALLS: Final = frozenset(KINDS)
 PROBES: Final = ("get", "set")
 """The calls that have to succeed after the troubles."""
 
+_UNITS: Final = {"set": 1000, "add": 1000, "replace": 1000, "incr": 1}
+"""The value of a call is its number in the history times this."""
+
+_CONTINUED: Final = {"renew": "add", "release": "add", "store": "claim", "abandon": "claim"}
+"""Kinds of calls whose condition comes from an earlier call, and the kind of that one."""
+
 _ROUNDING_MS: Final = 2
 """Clocks show whole milliseconds, both when an expiry is set and when it is judged."""
 
@@ -106,8 +112,6 @@ class World:
         self._reports: Final[set[tuple[int, str]]] = set()
         """Epochs and nodes: a boot that has ended had all its copies for that ring change."""
         self._last_values: Final[dict[str, int | None]] = {}
-        self._leases: Final[dict[tuple[str, str], int]] = {}
-        """By caller and key: the value of its last `add`."""
         self._ttl_ms: int | None = None
         """The time to live that the last `ttl` step has set."""
         self._skews_ms: Final = {0}
@@ -186,13 +190,11 @@ class World:
         host = self.clients.get(caller) or self.nodes.get(caller)
         if host is None or caller in network.paused:
             return
-        if kind in ("renew", "release"):
-            keys = "".join(key for key in keys if (caller, key) in self._leases)
+        if kind in _CONTINUED:
+            keys = "".join(key for key in keys if self._continued(kind, caller, key))
         if not keys:
             return
-        unit = {"set": 1000, "add": 1000, "replace": 1000, "incr": 1}.get(
-            VARIANTS.get(kind, kind), 0
-        )
+        unit = _UNITS.get(VARIANTS.get(kind, kind), 0)
         number = int(value or unit * (len(self.history) + 1))
         level = level if kind in READS or kind in WRITES else "L"
         began = network.new_id()
@@ -212,21 +214,30 @@ class World:
         kind = operation.kind
         operation.began_ms = self.network.now * 1000
         operation.ttl_ms = self._ttl_ms_of(kind)
-        if kind == "add":
-            self._leases[operation.caller, operation.key] = operation.value
-        elif kind in ("replace", "remove", "update"):
+        earlier = self._continued(kind, operation.caller, operation.key)
+        if kind in ("replace", "remove", "update"):
             operation.expected = self._last_values.get(operation.key)
-        elif kind in ("renew", "release"):
-            operation.expected = self._leases[operation.caller, operation.key]
-            operation.value = operation.expected if kind == "renew" else 0
+        elif kind in ("store", "abandon"):
+            operation.claim = earlier
+        elif earlier is not None:
+            operation.expected = earlier.value
+            operation.value = earlier.value if kind == "renew" else 0
         self.history.append(operation)
+
+    def _continued(self, kind: str, caller: str, key: str) -> KeyOperation | None:
+        """Return the caller's last `add`, or its last answered `claim`, if a kind needs one."""
+        for each in reversed(self.history) if kind in _CONTINUED else ():
+            is_own = each.kind == _CONTINUED[kind] and each.caller == caller and each.key == key
+            if is_own and (each.kind == "add" or each.outcome == "ok"):
+                return each
+        return None
 
     def _ttl_ms_of(self, kind: str) -> int:
         if kind == "touch":
             return self._ttl_ms or TOUCH_MS
         if kind in ("expire", "EXPIRE"):
             return TOUCH_MS if self._ttl_ms is None else self._ttl_ms
-        if kind in ("set", "add", "replace", "renew", "incr"):
+        if kind in ("set", "add", "replace", "renew", "incr", "store"):
             return self.setup.ttl_ms if self._ttl_ms is None else self._ttl_ms
         return 0
 

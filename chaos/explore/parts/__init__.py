@@ -35,7 +35,11 @@ THEMES: Final[dict[str, tuple[str, str]]] = {
     ),
     "purged-expiry": (
         "parts=expiry,purging ttl_ms=600 tombstone_ttl_ms=60000",
-        "quiet reorder repair restart",
+        "quiet reorder repair restart loads",
+    ),
+    "vanishing-loads": (
+        "parts=expiry,eviction ttl_ms=600 memory_max=100000",
+        "loads quiet reorder repair restart",
     ),
     "ballots": ("parts=ballots nodes=4 ring=123", "quiet registers reorder restart suspect repair"),
     "five-ballots": ("parts=ballots", "quiet registers five reorder restart ring"),
