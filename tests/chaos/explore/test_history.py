@@ -1,7 +1,9 @@
 import itertools
 import random
 
-from chaos.explore.history import ATOMICS, READS, KeyOperation, has_order
+import pytest
+
+from chaos.explore.history import ATOMICS, READS, ClockError, KeyOperation, has_order
 
 
 def done(kind, began, ended, value=0, result=None, outcome="ok"):
@@ -41,3 +43,59 @@ def test_the_judge_agrees_with_trying_every_permutation():
         assert verdict == any(map(explains, itertools.permutations(history)))
         verdicts.add(verdict)
     assert verdicts == {True, False}
+
+
+def at(ms, kind, result=None, *, level="L", outcome="ok", **more):
+    """An operation that takes one millisecond."""
+    times = {"began_ms": ms, "ended": ms + 1, "ended_ms": ms + 1}
+    return KeyOperation("n1", kind, "x", level, ms, outcome=outcome, result=result, **times, **more)
+
+
+LEASE = at(0, "add", 1, value=7, ttl_ms=100)
+
+
+def test_a_lease_blocks_others_exactly_until_its_last_renewal_ends():
+    renewed = [LEASE, at(50, "renew", 1, value=7, expected=7, ttl_ms=500)]
+    for ms, is_free in ((540, False), (560, True)):
+        assert has_order([*renewed, at(ms, "add", is_free, value=8)])
+        assert not has_order([*renewed, at(ms, "add", not is_free, value=8)])
+
+
+@pytest.mark.parametrize(("ms", "result"), [(80, None), (120, 7)])
+def test_expiry_is_as_exact_as_the_clocks(ms, result):
+    history = [LEASE, at(ms, "get", result)]
+    assert has_order(history, ClockError(30, 30))
+    assert not has_order(history, ClockError(10, 10))
+
+
+def test_a_counter_keeps_its_first_expiry():
+    hits = [at(0, "incr", 1, value=1, ttl_ms=100), at(90, "incr", 2, value=1, ttl_ms=100)]
+    assert has_order([*hits, at(110, "incr", 1, value=1)])
+    assert not has_order([*hits, at(110, "incr", 3, value=1)])
+    assert not has_order([*hits, at(95, "get", 2, expires_ms=190)])
+
+
+@pytest.mark.parametrize(
+    ("level", "finding", "may_return"),
+    [("Q", at(200, "get"), True), ("L", at(200, "get"), False), ("Q", at(200, "DEL", 0), False)],
+)
+def test_only_an_ordinary_expire_restores_a_value_and_no_deleted_one(level, finding, may_return):
+    late = at(50, "expire", level=level, outcome="unknown", ttl_ms=900)
+    history = [LEASE, late, finding, at(300, "get", 7)]
+    assert has_order(history) == may_return
+    assert not has_order([*history, at(400, "get")])
+
+
+@pytest.mark.parametrize(
+    ("between", "is_stored"),
+    [
+        (at(10, "get"), True),
+        (at(10, "claim"), True),
+        (at(10, "DEL", 0), False),
+        (at(10, "set", value=5, ttl_ms=5), False),
+    ],
+)
+def test_a_load_is_stored_unless_its_key_was_written_or_deleted(between, is_stored):
+    claim = at(0, "claim")
+    assert has_order([claim, between, at(50, "store", is_stored, value=7, claim=claim)])
+    assert not has_order([claim, between, at(50, "store", not is_stored, value=7, claim=claim)])

@@ -47,3 +47,27 @@ def test_a_new_leader_loads_the_pages_of_a_killed_one():
     assert (read.result, counts.takeovers) == (1 + 2, 2)
     assert min(counts.pages_loaded, counts.pages_removed) > 0
     world.finish()
+
+
+def test_a_renewed_lease_expires_and_is_swept():
+    world = make_world("parts=expiry ttl_ms=600")
+    assert not world.call("add n1 x; wait 500; renew n1 x; wait 500; add n2 x").result
+    world.play("wait 200; sweep n3")
+    assert world.nodes["n3"].table.gone == 1
+    assert world.call("add n2 x").result
+    assert not world.call("release n1 x").result
+    world.finish()
+
+
+@pytest.mark.parametrize(
+    ("steps", "is_healthy"),
+    [
+        ("wait 9000; hold n1 n2; set n1 x; wait 450; park n1 n2", True),
+        ("hold n1 n2; wait 450; wait 55", False),
+        ("suspect n1 n2; heal", False),
+    ],
+)
+def test_nodes_are_healthy_until_a_trouble_or_a_long_delay(steps, is_healthy):
+    world = make_world()
+    world.play(steps)
+    assert world.parts[-1].is_healthy == is_healthy
