@@ -32,7 +32,7 @@ class _Use:
     ending: tuple[str, ...]
 
 
-_LOCK: Final = _Use(("add",), ("renew",), ("release", "add"))
+_LOCK: Final = _Use(("add",), ("renew",), ("release", "add", "remove"))
 _RATE_LIMIT: Final = _Use(("incr",), ("incr", "INCR", "EXPIRE"), ("incr", "INCR", "DEL"))
 _SESSION: Final = _Use(("set", "add"), ("EXPIRE", "EXPIRE", "KEEPTTL"), ("DEL", "DEL", "KEEPTTL"))
 _CACHED: Final = _Use(("set",), ("touch", "expire", "update"), ("delete", "remove", "DEL", "add"))
@@ -71,8 +71,9 @@ class Expiring(WorldPart):
         yield "wait", rng.choice(("900", "2100"))
         for name in rng.sample(others, rng.choice((0, 0, 1, len(others)))):
             yield "sweep", name
-        yield rng.choice((*use.ending, *use.changing, "get", "remove")), rng.choice(others), "x"
-        yield "wait", "55"
+        for kind in rng.choices((*use.ending, *use.changing, "get"), k=rng.choice((1, 1, 2))):
+            yield kind, rng.choice(others), "x"
+            yield "wait", "55"
         yield ("heal",)
         yield "repair", alone, rng.choice(others), "x"
         yield "get", alone, "x"
