@@ -32,6 +32,9 @@ FOLLOW_UPS: Final = {
 _MAIN_TROUBLES: Final = ("restart", "ring", "meetings", "loads")
 """Their moves are drawn more often than those of other troubles."""
 
+_OPEN_MAX: Final = 4
+"""Most open operations that a burst of calls joins. Each one may double the work of the judge."""
+
 _SMALL_LIMITS: Final = (
     "reply_bytes_max=40", "round_bytes_max=130", "page_bytes=1",
 )  # fmt: skip
@@ -132,8 +135,15 @@ class Adversary(Moves):
     def _wait(self) -> Iterator[Step]:
         yield "wait", self._pick(WAITS_MS)
 
+    def _thin_out(self) -> Iterator[Step]:
+        """Let open calls end if there are many."""
+        if sum(each.outcome == "open" for each in self._world.history) > _OPEN_MAX:
+            yield ("heal",)
+            yield "wait", "210"
+
     def _make_meetings(self) -> Iterator[Step]:
         """Let ordinary writes and calls of any kind meet on a key, while frames are only slow."""
+        yield from self._thin_out()
         hosts = list(self._world.network.hosts)
         kinds = ["set"] * self._pick((0, 1, 2, 2, 3))
         kinds += self._rng.choices(KINDS, k=self._pick((1, 1, 2, 3)))
@@ -148,6 +158,7 @@ class Adversary(Moves):
 
     def _make_loads(self) -> Iterator[Step]:
         """Let a host claim a key and store a value, with other calls and troubles in between."""
+        yield from self._thin_out()
         loader = self._caller()
         chance = self._pick((0, 0, self._holds))
         if self._chance(0.5):

@@ -4,6 +4,7 @@ Histories have a dozen operations, so the judge tries all orders (Wing and Gong,
 live begins at some moment of its call. Times are milliseconds of the true clock.
 """
 
+from collections import deque
 from collections.abc import Iterator, Sequence
 from math import inf
 from typing import Final, Literal, NamedTuple
@@ -109,6 +110,13 @@ class KeyOperation:
         """Whether it has taken effect before its end. A write at ONE may do so later, or never."""
         return self.outcome == "ok" and self.level != "O"
 
+    @property
+    def is_look(self) -> bool:
+        """Whether its answer shows that it has changed nothing."""
+        if not self.is_certain or self.action in WRITES or self.kind in ("DEL", "claim"):
+            return False
+        return self.kind == "get" or not self.result
+
     def apply(self, held: int | None) -> tuple[int | None, int | None]:
         """Return the value of the key after this operation, and the result."""
         kind = self.action
@@ -210,37 +218,44 @@ class KeyOperation:
 
 
 def has_order(operations: Sequence[KeyOperation], error: ClockError = _EXACT) -> bool:
-    """Whether one order explains the operations of a key, given in the order of their calls."""
-    steps = [
-        (1 << at, each, each.ended if each.is_certain else inf)
-        for at, each in enumerate(operations)
-        if each.is_certain or (each.outcome != "failed" and each.action != "get")
-    ]
-    needed = sum(bit for bit, _, end in steps if end < inf)
-    bits: dict[KeyOperation | None, int] = {each: bit for bit, each, _ in steps}
-    stack = [(0, _ABSENT)]
-    seen = set(stack)
+    """Whether one order explains the operations of a key, given in the order of their calls.
+
+    Orders with fewer uncertain operations come first. An order that needs more of them to reach the
+    same state is dropped.
+    """
+    steps = [e for e in operations if e.is_certain or (e.outcome != "failed" and e.action != "get")]
+    bits: dict[KeyOperation | None, int] = {each: 1 << at for at, each in enumerate(steps)}
+    needed = sum(bits[each] for each in steps if each.is_certain)
+    mere_looks = {each for each in steps if each.is_look} - {each.fence for each in steps}
+    stack = deque([(0, _ABSENT)])
+    seen: dict[tuple[int, KeyState], list[int]] = {}
     while stack:
         done, held = stack.pop()
         if done & needed == needed:
             return True
-        first_end, tried = inf, set[object]()
-        for bit, each, end in steps:
-            if done & (bit | bits.get(each.fence, 0)):
-                continue
-            if each.began > first_end:
-                break
-            first_end = min(first_end, end)
-            for after in each.states_after(held, error):
-                if end == inf:  # of equal operations that may never take effect, one is enough
-                    effect = each.kind, each.value, each.expected, each.began_ms, after
-                    if after == held or effect in tried:
-                        continue
-                    tried.add(effect)
-                if (state := (done | bit, after)) not in seen:
-                    seen.add(state)
-                    stack.append(state)
+        ways = seen.setdefault((done & needed, held), [])
+        if any(way & done == way for way in ways):
+            continue
+        ways.append(done)
+        ready = _ready([e for e in steps if not done & (bits[e] | bits.get(e.fence, 0))])
+        moves = [(each, after) for each in ready for after in each.states_after(held, error)]
+        # A look that fits now need not be tried later.
+        looks = [(e, after) for e, after in moves if after == held and e in mere_looks]
+        tried = set[object]()
+        for each, after in looks[:1] or reversed(moves):
+            effect = each.kind, each.value, each.expected, each.began_ms, each.fence, after
+            if each.is_certain:
+                stack.append((done | bits[each], after))
+            elif after != held and effect not in tried:  # of equal ones, one is enough
+                tried.add(effect)
+                stack.appendleft((done | bits[each], after))
     return False
+
+
+def _ready(remaining: Sequence[KeyOperation]) -> list[KeyOperation]:
+    """Return the operations that began before any certain one of these had ended."""
+    first_end = min(each.ended for each in remaining if each.is_certain)
+    return [each for each in remaining if each.began <= first_end]
 
 
 def judge(history: Sequence[KeyOperation], error: ClockError) -> None:
