@@ -3,23 +3,31 @@
 This holds for all clients together, at QUORUM and ALL, whatever the outcome of the writes: a write
 that failed half way may be read or not, but once a read has answered it, every later read answers
 it or something newer. (One read at ONE and one at ALL share an owner too, so they are compared as
-well.)
+well. That does not hold for registers: one owner may have accepted a record that is never chosen.)
 
 A read of an absent key counts as well: if there had been a value before, the read has seen
 something newer than that value, and the value must not come back. A touch that found no value
 counts the same.
 """
 
-from chaos.checkers.key_history import KeyHistory
-from chaos.checkers.levels import asks, weight_of
+from chaos.checkers.key_history import KeyHistory, is_of_register
+from chaos.checkers.levels import LINEARIZABLE_LEVEL, ONE_OWNER, asks, share_of, weight_of
 from chaos.checkers.phrases import answer_of, begun, done
 from chaos.checkers.reads_and_writes.floors import Conflict, conflicts
+from chaos.history.operations import Operation
 from chaos.history.violation import READS_NEVER_GO_BACK, Violation
 
 
 def check(history: KeyHistory) -> list[Violation]:
     """Return every read that answered something older than an earlier, completed read."""
-    met = conflicts(history, history.operations, weight_of, asks)
+    is_register = any(one.level == LINEARIZABLE_LEVEL for one in history.operations)
+
+    def weight(one: Operation) -> int:
+        may_be_proposal = is_register and (not one.stamp or is_of_register(one.stamp))
+        is_lone_read = one.is_answer and share_of(one) == ONE_OWNER
+        return 0 if may_be_proposal and is_lone_read else weight_of(one)
+
+    met = conflicts(history, history.operations, weight, asks)
     return [_below(conflict) for conflict in met if _is_between_reads(conflict)]
 
 

@@ -110,3 +110,17 @@ def test_values_without_versions(make):
     make.get("c4", "old", (8, 9), batch=2)
     (violation,) = check(make)
     assert numbers(violation) == [1, 3, 4]
+
+
+def test_a_read_at_one_may_show_a_proposal_that_is_never_chosen():
+    for written, read, is_legal in (
+        ("LINEARIZABLE", "ONE", True),
+        ("LINEARIZABLE", "QUORUM", False),
+        ("QUORUM", "ONE", False),
+    ):
+        make = Maker(level=written)
+        make.set("c1", "old", (0, 1), "81")
+        make.set("c1", "new", (2, 3), outcome="unknown")
+        make.get("c2", "new", (4, 5), "82", level=read)
+        make.get("c3", "old", (6, 7), "81", level="ALL")
+        assert (not found_by(monotonic, make.ordered())) is is_legal
