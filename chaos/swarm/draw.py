@@ -23,7 +23,7 @@ from chaos.swarm.loads.bursts import (
     steady_burst,
     uneven_steps,
 )
-from chaos.swarm.loads.expiry import EXPIRY, TOKENS, expiring_loads
+from chaos.swarm.loads.expiry import EXPIRY, TOKENS, expiring_loads, renewals_step
 from chaos.swarm.loads.large import (
     LARGE_LIKELY,
     LARGE_LOAD_SHARE,
@@ -254,6 +254,8 @@ def _with_expiry(plan: Plan) -> Plan:
     if EXPIRY in plan.kinds:
         rng = random_stream(plan.seed, "plan/expiry")
         loads += expiring_loads(rng, has_redis="resp" in plan.options)
+        steps = sorted([*plan.steps, renewals_step(rng, plan)], key=lambda step: step.at_s)
+        plan = attrs.evolve(plan, steps=_numbered_steps(steps))
     return attrs.evolve(plan, loads=_numbered(loads))
 
 

@@ -46,7 +46,8 @@ class PlanStep:
         number: its name in the plan.
         at_s: when, in seconds after the first phase began.
         for_s: after how many seconds it is undone; None: never, or it ends by itself.
-        method: a method of `chaos.world.World`; `outage` takes the options of `outage.Outage`.
+        method: a method of `chaos.world.World`; `outage` takes the options of `outage.Outage`,
+            and `loads.renewals` plays `late_renewals`.
         subjects: positional arguments: names of nodes or clients, or collections of them.
         options: keyword arguments.
         undo: the method that undoes it, called with the first subject; empty: the handle's `stop`.

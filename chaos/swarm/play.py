@@ -30,8 +30,10 @@ from chaos.history.violation import LIVENESS, Violation
 from chaos.runner.scenario import Scenario
 from chaos.swarm.cached_calls import CachedCalls
 from chaos.swarm.loads.bursts import BURST, STEADY_BUSY_MS
+from chaos.swarm.loads.expiry import LATE_RENEWALS
 from chaos.swarm.loads.locks import LockLoad
 from chaos.swarm.loads.ordered import ALONE, FULL_MEMORY, WITH_ORDERED, catches_up
+from chaos.swarm.loads.renewals import play_late_renewals
 from chaos.swarm.outage import BACK_S, NEVER, Outage, play_outage, play_partial_cut
 from chaos.swarm.plan import (
     DEMAND_S,
@@ -302,6 +304,9 @@ class _Steps:
             self._world.spawn(self._change, step)
         elif step.method == BURST:
             self._start_beside(partial(self._world.burst, **step.options))
+        elif step.method == LATE_RENEWALS:
+            rng = random_stream(self._plan.seed, LATE_RENEWALS)
+            self._start_beside(play_late_renewals, self._world, step.subjects[0], rng)
         elif step.method == OUTAGE:
             self._start_beside(self._outage, step)
         elif step.method in ENDS_A_NODE and not await self._may_forget(step):

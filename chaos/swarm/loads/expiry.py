@@ -7,7 +7,11 @@ seconds, since a write of unknown outcome may explain an answer at any later tim
 import random
 from typing import Any, Final
 
+from chaos.swarm.loads.renewals import DURATION_S_MAX
+from chaos.swarm.plan import SAFETY_S, Plan, PlanStep
+
 EXPIRY: Final = "expiry"
+LATE_RENEWALS: Final = "late_renewals"
 
 TOKENS: Final = {"lock": "token", "clients": 1, "rate": 4}
 """The load of all plans with disks: a lock that is mostly free, so tokens follow each power cut."""
@@ -18,6 +22,12 @@ MIXES: Final = {
     "window": {"get": 4, "incr_ttl": 8, "expire": 1, "delete": 0.5},
 }
 """What clients do, by the prefix of their keys."""
+
+
+def renewals_step(rng: random.Random, plan: Plan) -> PlanStep:
+    """Draw when a node is cut off with renewals, and which; see `renewals`."""
+    at_s = round(rng.uniform(0.5, SAFETY_S - DURATION_S_MAX), 2)
+    return PlanStep(method=LATE_RENEWALS, subjects=(rng.choice(plan.names),), at_s=at_s)
 
 
 def expiring_loads(rng: random.Random, *, has_redis: bool) -> list[dict[str, Any]]:

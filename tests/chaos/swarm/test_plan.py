@@ -6,7 +6,7 @@ import pytest
 from chaos.clients.workload import KINDS as KINDS_OF_OPERATIONS
 from chaos.swarm.draw import SITES, draw
 from chaos.swarm.kinds import DEFAULT_KINDS, KINDS, chosen_kinds, text_of
-from chaos.swarm.loads.expiry import EXPIRY
+from chaos.swarm.loads.expiry import EXPIRY, LATE_RENEWALS
 from chaos.swarm.loads.large import large_size
 from chaos.swarm.loads.ordered import WITH_ORDERED
 from chaos.swarm.plan import ENDS_A_NODE, SAFETY_S, PlanSelection
@@ -93,7 +93,8 @@ def test_where_the_ring_changes_copies_move_at_every_pace():
 def test_methods_and_arguments_are_those_of_the_world():
     for seed in SEEDS:
         for step in draw(seed, ALL_KINDS).steps:
-            assert hasattr(Faults, step.method) or hasattr(World, step.method), step
+            is_method = hasattr(Faults, step.method) or hasattr(World, step.method)
+            assert is_method or step.method == LATE_RENEWALS, step
 
 
 def test_the_sites_are_those_that_the_product_asks_for():
