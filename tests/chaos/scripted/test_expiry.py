@@ -1,11 +1,15 @@
 """Scripts for the planted bugs of expiry, locks and rate limits."""
 
+import random
+
 import pytest
 
+from chaos.clients.redis.client import RedisClient
 from chaos.history.violation import EXCLUSION, FENCING, LINEARIZABLE, LIVENESS, RATE_LIMITS
 from chaos.swarm.loads.locks import LockLoad
+from tests.chaos.kit.playing import NO_IDLING
 from tests.chaos.planted.expiry import expiry_bugs as bugs
-from tests.chaos.scripted.kit import attempt, shows, under_way
+from tests.chaos.scripted.kit import REDIS, attempt, client_at, shows, under_way
 
 pytestmark = pytest.mark.swarm
 
@@ -40,6 +44,36 @@ async def test_an_add_meets_a_renewed_lease(world):
         await client.expire("key", 500)
         await world.sleep(1)
         await client.add("key", "yours")
+
+
+async def expire_beside_a_lone_renewal(world):
+    """Only n1 accepts the longer expiry of a session, which then expires at the other nodes."""
+    async with client_at(world, "n1", level="LINEARIZABLE") as user:
+        await user.set("session", "logged in", 1)
+        await world.sleep(0.2)  # the third owner gets it later
+        world.partition("n1", ("n2", "n3"))
+        await attempt(user.expire, "session", 600)
+    await world.sleep(8)
+
+
+@shows({bugs.expiry_is_not_sealed: LINEARIZABLE})
+async def test_a_session_is_read_after_it_has_expired_beside_a_renewal(world):
+    await expire_beside_a_lone_renewal(world)
+    async with client_at(world, "n2") as reader:
+        await reader.get("session")
+    world.heal()
+    await world.settle(**NO_IDLING)
+
+
+@shows({bugs.expiry_is_not_sealed: LINEARIZABLE}, **REDIS)
+async def test_a_session_is_deleted_after_it_has_expired_beside_a_renewal(world):
+    await expire_beside_a_lone_renewal(world)
+    async with world.redis_link(name := world.new_client()) as link:
+        await link.open("n2")
+        client = RedisClient(name, link, world._recorder, random.Random(0), 5, is_plain=True)
+        await client.delete("session")
+    world.heal()
+    await world.settle(**NO_IDLING)
 
 
 async def hold(load, client, for_s, is_cut_off=False):

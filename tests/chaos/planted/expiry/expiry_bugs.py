@@ -1,5 +1,6 @@
 """Bugs of expiry, locks and rate limits, planted one at a time; see `bugs`."""
 
+from contextlib import contextmanager
 from unittest.mock import patch
 
 import attrs
@@ -7,9 +8,10 @@ import attrs
 from cluster.client.entry import Stamp
 from cluster.client.limiting import RateLimit
 from cluster.client.methods.lease import Lease
-from cluster.core.paxos import atomic
+from cluster.core.paxos import atomic, proposal
 from cluster.core.paxos.atomic import Act
 from cluster.core.storage import record as rec
+from cluster.core.storage import sealing
 
 
 def _with_steps(act, /, **changes):
@@ -61,6 +63,16 @@ def expired_values_block_add():
         return (held, "") if is_blocked else after(step, held, *rest)
 
     return patch.object(atomic, "_after", blocked)
+
+
+@contextmanager
+def expiry_is_not_sealed():
+    """Steps that find a value expired write nothing, as in release 0.3.0."""
+    with (
+        patch.object(sealing, "is_unsealed", lambda *_: False),
+        patch.object(proposal, "is_unsealed", lambda *_: False),
+    ):
+        yield
 
 
 def added_values_never_expire():

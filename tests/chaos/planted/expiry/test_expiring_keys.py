@@ -21,6 +21,7 @@ pytestmark = pytest.mark.nightly
         (bugs.expire_changes_nothing, LINEARIZABLE),
         (bugs.expired_values_block_add, LINEARIZABLE),
         (bugs.added_values_never_expire, LINEARIZABLE),
+        (bugs.expiry_is_not_sealed, LINEARIZABLE),
         (bugs.renewals_keep_the_expiry, EXCLUSION),
         (bugs.holders_outstay_their_lease, EXCLUSION),
         (bugs.tokens_are_random, FENCING),
