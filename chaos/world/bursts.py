@@ -9,7 +9,7 @@ from typing import Any, Final
 import trio
 
 from chaos.checkers.nodes import progress
-from chaos.clients.burst import DIRECT, REDIS, BurstPlan, play_burst
+from chaos.clients.burst import DIRECT, REDIS, BurstPlan, meeting_keys, play_burst
 from chaos.clients.redis.client import RedisClient
 from chaos.clients.workload import AnyClient
 from chaos.errors import ScenarioError
@@ -82,7 +82,11 @@ class Bursts(Faults):
                 fault.stop()
             nursery.cancel_scope.cancel("the burst is over")
         if is_steady:
-            self.found(progress.check(self.history.of_key(key), self.now_s()))
+            history = self.history
+            calls = [
+                one for each in (key, *meeting_keys(plan, key)) for one in history.of_key(each)
+            ]
+            self.found(progress.check(calls, self.now_s()))
 
     async def _owned_key(self, prefix: str, owner: str, asked: str) -> tuple[str, list[str]]:
         """Return a key, if possible one of this owner, and all its owners."""

@@ -22,12 +22,22 @@ BESIDE_BURSTS_SHARE: Final = 0.5
 STEADY_BUSY_MS: Final = 4.0
 """For how long nodes are busy at most during the burst of the second phase."""
 
+MEETINGS: Final = 8
+"""Keys that become registers under contention at the end of that burst."""
+
 SPARSE_WRITERS_MAX: Final = 3
 EARLIEST_S: Final = 0.1
 AWAY: Final = (*ENDS_A_NODE, "isolate", "pause")
 """Methods of the world that take a node away."""
 
-SHARES: Final = {"delete": 0.5, "touch": 0.3, "set_many": 0.3, "get_many": 0.3, "replace": 0.15}
+SHARES: Final = {
+    "delete": 0.5,
+    "expire": 0.3,
+    "touch": 0.3,
+    "set_many": 0.3,
+    "get_many": 0.3,
+    "replace": 0.15,
+}
 """Parts of the bursts that have these operations beside gets and sets."""
 
 LEVELS: Final = (
@@ -75,7 +85,7 @@ def _calls(rng: random.Random, writers: int) -> dict[str, Any]:
 def steady_burst(rng: random.Random, plan: Plan) -> dict[str, Any]:
     """Draw the burst of the second phase, in which every operation has to succeed."""
     ways = _ways(rng, has_redis="resp" in plan.options)
-    return {"callers": rng.randint(6, 12), "calls": 10, "ways": ways}
+    return {"callers": rng.randint(6, 12), "calls": 7, "meetings": MEETINGS, "ways": ways}
 
 
 def _ways(rng: random.Random, *, has_redis: bool) -> tuple[str, ...]:

@@ -1,0 +1,27 @@
+"""A script for the demand that healthy nodes fail no call, whatever commands meet on a key."""
+
+from unittest.mock import patch
+
+import pytest
+
+from chaos.history.violation import LIVENESS
+from cluster.core.messages.operations import FailureCode
+from cluster.core.replication.writes import WriteCoordinator
+from tests.chaos.scripted.kit import REDIS, shows
+
+pytestmark = pytest.mark.swarm
+
+
+def replaced_guesses_are_given_up():
+    """A write below the record that a register was made from ends with an unknown outcome."""
+
+    def recount(_writes, request, index, _guess):
+        request.fail((index,), FailureCode.TIMEOUT, "it may or may not have taken effect")
+
+    return patch.object(WriteCoordinator, "recount", recount)
+
+
+@shows({replaced_guesses_are_given_up: LIVENESS}, **REDIS)
+async def test_writes_meet_the_first_atomic_operations_of_their_keys(world):
+    world.busy_nodes(4)
+    await world.burst(calls=1, meetings=40, ways=("redis", "direct"), is_steady=True)
