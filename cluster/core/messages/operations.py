@@ -552,6 +552,8 @@ class ReplicaReadReply:
     """Where this answer does not count: a set of `Uncounted`."""
     left_out: list[tuple[str, int]] = attrs.field(factory=list)
     """Owners that recent writes to the replica have left out, as in `ReplicaWrite`."""
+    room_bytes: int = 0
+    """For `stamps_only`: the memory that is left for writes of clients; 0 up to release 0.3.0."""
 
     def fits(self, asked: int) -> bool:
         """Whether this can be the answer to a question about so many keys."""

@@ -24,20 +24,21 @@ attempt.
 
 import heapq
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from itertools import islice
 from typing import Final
 
 import attrs
 
 from cluster.core.backoff import ExponentialBackoff
-from cluster.core.messages.operations import ClientRequest, FailureCode
+from cluster.core.messages.operations import ClientRequest, FailureCode, Origin
 from cluster.core.owners.routes import Route
 from cluster.core.paxos.acceptor import STRIDE, Acceptor, drop_oldest
 from cluster.core.paxos.ancestry import ancestry_after
 from cluster.core.paxos.atomic import ACT_OF_ENDING, Act, AtomicStep, StepResult, step_of, steps_of
 from cluster.core.paxos.proposal import Next, Proposal
 from cluster.core.paxos.rounds import PaxosRounds
-from cluster.core.replication.admission import why_full, why_unavailable
+from cluster.core.replication.admission import SeekRoom, why_unavailable
 from cluster.core.replication.context import CoordinatorContext
 from cluster.core.replication.reads import ReadCoordinator
 from cluster.core.replication.request import SET, UPKEEP, PendingRequest, RequestPart
@@ -91,6 +92,7 @@ class Proposer:
         acceptor: Acceptor,
         reads: ReadCoordinator,
         writes: WriteCoordinator,
+        seek_room: SeekRoom,
         settled: Callable[[PendingRequest], None],
     ) -> None:
         """Start without steps.
@@ -101,6 +103,7 @@ class Proposer:
             acceptor: of this node.
             reads: reads keys as at level QUORUM, and knows when to ask further owners.
             writes: brings chosen records to owners that lack them.
+            seek_room: takes over the steps for which the local copy has no room.
             settled: called with every request whose last part is closed.
         """
         self._context: Final = context
@@ -108,6 +111,7 @@ class Proposer:
         acceptor.on_replaced = self.keep_replaced
         self._reads: Final = reads
         self._writes: Final = writes
+        self._seek_room: Final = seek_room
         self._settled: Final = settled
         self._rounds: Final = PaxosRounds(context, rounds, acceptor, reads, writes, self._on_wanted)
         self.late_accepts: Final = self._rounds.late_accepts
@@ -152,18 +156,33 @@ class Proposer:
             if not route.serves[Level.LINEARIZABLE]:
                 self._refuse(request, indices, route)
                 continue
+            if self._context.memory_limit is None or not route.local:
+                standing += [steps[index] for index in indices]
+                continue
+            left: list[AtomicStep] = []
             for index in indices:
-                step = steps[index]
-                if self._context.memory_limit is not None and route.local and step.body:
-                    key, record = request.keys[index], _ANY_STAMP + step.body
-                    if text := why_full(self._context, request, [key], [record]):
-                        request.fail((index,), FailureCode.FULL, text)
-                        continue
-                request.open_parts += 1
-                self._enqueue(request.keys[index], step)
-                standing.append(step)
+                (standing if self._fits(steps[index]) else left).append(steps[index])
+            if left:
+                size = sum(STAMP_BYTES + rec.EXPIRY_BYTES + len(step.body) for step in left)
+                write = partial(self._admit, left)
+                self._seek_room(request, route, [step.index for step in left], size, write)
         if standing:
-            self._register_deadline(standing)
+            self._admit(standing)
+
+    def _fits(self, step: AtomicStep) -> bool:
+        """Whether the local copy has room for the value of a step."""
+        memory_limit = self._context.memory_limit
+        if memory_limit is None or not step.body:
+            return True
+        key = step.request.keys[step.index]
+        return memory_limit.has_room_for([key], [_ANY_STAMP + step.body], Origin.CLIENT)
+
+    def _admit(self, steps: Sequence[AtomicStep]) -> None:
+        """Queue steps of one request, which then waits for them."""
+        for step in steps:
+            step.request.open_parts += 1
+            self._enqueue(step.request.keys[step.index], step)
+        self._register_deadline(steps)
 
     def _refuse(self, request: PendingRequest, indices: Sequence[int], route: Route) -> None:
         request.asked = len(route.owners)

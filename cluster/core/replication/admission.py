@@ -1,12 +1,12 @@
 """Admission: the checks before a client's request begins, and the errors for those that fail them.
 
-A refused request has had no effect, and nothing of it was sent to other nodes. That is why a set is
-refused here if it would make the local copy larger than allowed. Once something was sent, the
-refusal of an owner does not prove that nothing was done: another owner may have taken the write.
+A refused request has had no effect, and nothing of it was sent to other nodes. That is why room for
+a set is looked for first (`requests.room_elsewhere`). Once a write was sent, the refusal of an
+owner does not prove that nothing was done: another owner may have taken it.
 """
 
-from collections.abc import Sequence
-from typing import Final
+from collections.abc import Callable, Sequence
+from typing import Final, TypeAlias
 
 from cluster.core.key_limits import REQUEST_KEYS_MAX
 from cluster.core.messages.operations import (
@@ -47,6 +47,12 @@ TRIED_MAX: Final = 4
 _FIXED_EXPIRIES: Final = range(rec.FIXED_EXPIRY + 1, rec.FIXED_EXPIRY + WALL_MS_MAX + 1)
 _KINDS: Final = frozenset(AtomicKind)
 _ENCODINGS: Final = frozenset(bytes((n,)) for n in range(rec.BYTES, rec.CUSTOM + 1))
+
+
+SeekRoom: TypeAlias = Callable[
+    [PendingRequest, Route, Sequence[int], int, Callable[[], None]], None
+]
+"""Takes over the keys for which the local copy has no room; see `RoomElsewhere.seek`."""
 
 
 def refusal(
@@ -99,48 +105,30 @@ def why_unavailable(request: PendingRequest, need: int, route: Route) -> str:
     )
 
 
-def why_full(
-    context: CoordinatorContext,
-    request: PendingRequest,
-    keys: Sequence[bytes],
-    records: Sequence[bytes],
-) -> str:
-    """The error text if the local copy has no room for these records; empty if it has."""
-    if context.memory_limit is None or context.memory_limit.has_room_for(
-        keys, records, Origin.CLIENT
-    ):
-        return ""
-    return _full(context, request, context.memory_limit)
-
-
 def with_room(
-    context: CoordinatorContext,
+    memory_limit: MemoryLimit,
     request: PendingRequest,
     indices: Sequence[int],
     records: Sequence[bytes | None],
 ) -> Sequence[int]:
-    """Fail the keys for whose records the local copy has no room; returns the indices of the rest.
+    """The indices of the keys for whose records the local copy has room.
 
     On a node that evicts, and for reserved keys, there is room for all or none.
     """
-    keys, some = [request.keys[at] for at in indices], [records[at] or b"" for at in indices]
-    memory_limit, admitted = context.memory_limit, list[int]()
-    if memory_limit is None:
-        return indices
-    if not (memory_limit.evicts or reserved_prefix(keys[0])):
-        admitted = [indices[position] for position in memory_limit.admit(keys, some)]
-    elif memory_limit.has_room_for(keys, some, Origin.CLIENT):
-        return indices
-    if len(admitted) < len(indices):
-        refused = sorted({*indices}.difference(admitted))
-        request.fail(refused, FailureCode.FULL, _full(context, request, memory_limit))
-    return admitted
+    keys = [request.keys[at] for at in indices]
+    some = [records[at] or b"" for at in indices]
+    if memory_limit.evicts or reserved_prefix(keys[0]):
+        return indices if memory_limit.has_room_for(keys, some, Origin.CLIENT) else ()
+    return [indices[position] for position in memory_limit.admit(keys, some)]
 
 
-def _full(context: CoordinatorContext, request: PendingRequest, memory_limit: MemoryLimit) -> str:
-    """The error text of a write for which this node has no memory."""
-    node = context.settings.node_id
-    return f"{request.verb}: nothing was done, as {node} {memory_limit.why_full()}"
+def fail_as_full(
+    context: CoordinatorContext, request: PendingRequest, indices: Sequence[int]
+) -> None:
+    """Fail keys of a write for which this node has no memory."""
+    assert context.memory_limit is not None, "only a node with a limit is full"
+    why = f"{context.settings.node_id} {context.memory_limit.why_full()}"
+    request.fail(indices, FailureCode.FULL, f"{request.verb}: nothing was done, as {why}")
 
 
 def _invalid(request: ClientRequest, value_max: int) -> tuple[FailureCode, str] | None:

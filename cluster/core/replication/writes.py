@@ -19,6 +19,7 @@ get several in one frame (`CoordinatorContext.hold`). To the rules that is a slo
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from math import inf
 from typing import Any, Final
 
@@ -27,7 +28,7 @@ from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.owners.routes import Route, mixed
 from cluster.core.owners.tally import QuorumAnswer, counts
 from cluster.core.rare_branches import Rare, reach
-from cluster.core.replication.admission import why_unavailable, with_room
+from cluster.core.replication.admission import SeekRoom, why_unavailable, with_room
 from cluster.core.replication.context import (
     HELD_S,
     CoordinatorContext,
@@ -75,10 +76,15 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     """Write rounds of one node."""
 
     def __init__(
-        self, context: CoordinatorContext, rounds: Rounds, settled: Callable[[PendingRequest], None]
+        self,
+        context: CoordinatorContext,
+        rounds: Rounds,
+        seek_room: SeekRoom,
+        settled: Callable[[PendingRequest], None],
     ) -> None:
         super().__init__(context, rounds, settled)
         rounds.handle(WriteRound, self)
+        self._seek_room: Final = seek_room
         self.read_again: Callable[[PendingRequest, int], None]
         """Reads a key of a request again: newer writes have replaced the record that it found."""
         self.on_undecided: Callable[[WriteRound], None]
@@ -121,7 +127,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
                 refused any more.
             mixes: whether keys with different owners may share a round.
 
-        A set fails if the local copy has no room for it. A delete may be accepted where a set is
+        A set fails if too few owners have room for it. A delete may be accepted where a set is
         refused, so the two never share a round.
         """
         context = self._context
@@ -224,10 +230,19 @@ class WriteCoordinator(RequestHandler[WriteRound]):
                 request.fail(wanted, FailureCode.UNAVAILABLE, text)
                 continue
             if context.memory_limit is not None and route.local and request.op == SET and not begun:
-                indices = with_room(context, request, wanted, records)
+                indices = with_room(context.memory_limit, request, wanted, records)
+                if len(indices) < len(wanted):
+                    left = {at: records[at] or b"" for at in sorted({*wanted} - {*indices})}
+                    write = partial(self._write_elsewhere, request, left)
+                    self._seek_room(request, route, [*left], sum(map(len, left.values())), write)
             if indices:
                 found.append((route, indices))
         return found
+
+    def _write_elsewhere(self, request: PendingRequest, records: Mapping[int, bytes]) -> None:
+        """Write records for which other owners have room. These have also told their stamps."""
+        final = self._stamped(request, records, final_stamp)
+        self._submit_some(request, final, WriteKind.FINAL, Origin.CLIENT)
 
     def push(
         self,

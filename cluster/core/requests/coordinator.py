@@ -65,6 +65,7 @@ from cluster.core.requests.backlog import Backlog
 from cluster.core.requests.boot_gossip import BootGossip
 from cluster.core.requests.direct import may_continue
 from cluster.core.requests.reply_cache import ReplyCache, SessionReplies
+from cluster.core.requests.room_elsewhere import RoomElsewhere
 from cluster.core.requests.undecided_guesses import UndecidedGuesses
 from cluster.core.ring.ring import RingView
 from cluster.core.storage import record as rec
@@ -108,7 +109,8 @@ class Coordinator:
         self._context: Final = self.context
         self._rounds: Final = Rounds(self._context)
         settled = self._on_settled
-        self._writes: Final = WriteCoordinator(self._context, self._rounds, settled)
+        seek_room = RoomElsewhere(self._context, self._rounds, settled).seek
+        self._writes: Final = WriteCoordinator(self._context, self._rounds, seek_room, settled)
         self._write_back: Final = WriteBack(self._context, self._rounds, self._writes)
         self._reads: Final = ReadCoordinator(
             self._context, self._rounds, self._write_back, self._writes.write_final, settled
@@ -118,7 +120,13 @@ class Coordinator:
         self._writes.on_undecided = self._undecided.read
         self.acceptor: Final = Acceptor(table, self._context.promises)
         self._registers: Final = Proposer(
-            self._context, self._rounds, self.acceptor, self._reads, self._writes, settled
+            self._context,
+            self._rounds,
+            self.acceptor,
+            self._reads,
+            self._writes,
+            seek_room,
+            settled,
         )
         self._promise_cleaner: Final = PromiseCleaner(self._context)
         self._reply_cache: Final = ReplyCache()

@@ -42,6 +42,9 @@ from cluster.core.values import (
 
 TOMBSTONE_TTL_MS_DEFAULT: Final = 4 * 60 * 60 * 1000
 
+ROOM_BYTES_MAX: Final = 1 << 30
+"""The most room that an owner reports: more than any request needs."""
+
 
 @attrs.define
 class ReplicaCounters:
@@ -307,8 +310,15 @@ class Replica:
         left_out = context.old_peers.left_out(keys, context.now)
         return ReplicaReadReply(
             round_id, self._boot, covered, indices, records, 0, after, [], promised, uncounted,
-            left_out,
+            left_out, self._room_bytes() if stamps_only else 0,
         )  # fmt: skip
+
+    def _room_bytes(self) -> int:
+        """By how many bytes a client's write may make the local copies larger."""
+        memory_limit = self._context.memory_limit
+        if memory_limit is None or memory_limit.has_victims:
+            return ROOM_BYTES_MAX
+        return min(max(memory_limit.bytes_max - memory_limit.held_bytes, 0), ROOM_BYTES_MAX)
 
     def _highest(self, keys: Sequence[bytes]) -> tuple[int, list[int], list[bytes | None]]:
         """Answer for all keys with their highest clock reading, in the form of `_unlike`."""

@@ -133,14 +133,6 @@ def full(cluster, node):
     cluster.nodes[node].coordinator.context.memory_limit = memory_limit
 
 
-def test_a_node_without_room_says_so_at_once():
-    cluster = written()
-    full(cluster, "n1")
-    reply = cluster.reply(write(cluster, b"v" * 900))
-    assert reply.code == FailureCode.FULL
-    assert {rec.body_of(cluster.held(key)["n1"]) for key in KEYS} == {b"\x010"}
-
-
 def test_an_owner_without_room_leaves_it_to_the_others():
     cluster = written()
     full(cluster, "n2")
