@@ -294,11 +294,12 @@ def test_owners_without_memory_are_named():
     assert "n2 refused: FULL, n3 refused: FULL" in reply.message
 
 
-def test_a_coordinator_without_room_says_so_at_once():
+def test_a_full_coordinator_says_so_if_a_second_owner_is_full():
     cluster = RegisterCluster()
-    node = cluster.nodes["n1"]
-    node.coordinator._context.memory_limit = make_memory_limit(node.table, 1000, evicts=False)
+    for node in (cluster.nodes["n1"], cluster.nodes["n2"]):
+        node.coordinator._context.memory_limit = make_memory_limit(node.table, 1000, evicts=False)
     written = cluster.write("n1", {b"k": b"v" * 900}, LINEARIZABLE)
+    cluster.run(0.01)
     reply = cluster.reply(written)
     assert isinstance(reply, Refused)
     assert reply.code is FailureCode.FULL
