@@ -16,7 +16,8 @@ Empty bytes stand for an unknown ancestry.
 **Ordinary stamps** are included since a write of another level may have been tried before its key
 was found to be a register. That write must not be done a second time if the register was made from
 it. A ballot is above the reading of the record that its own record is made from, so no record has
-an ancestor of a later reading.
+an ancestor of a later reading. A touch keeps its stamp, so the expiry of the first ancestor is
+noted, too (`expiry_note`).
 """
 
 from collections.abc import Collection, Sequence
@@ -24,6 +25,7 @@ from typing import Final
 
 from cluster.core.storage.clock import (
     EVICTED_ABOVE,
+    READING_BYTES,
     RENEWALS_MAX,
     STAMP_BYTES,
     above,
@@ -41,8 +43,8 @@ ANCESTORS_MAX: Final = 16
 dropped."""
 
 ORDINARY_MAX: Final = 4
-"""Ordinary writes that are remembered. A register begins with one. More are added only by writes at
-level ONE that reach the register later."""
+"""Ordinary entries that are remembered. A register begins with one write and its expiry. More are
+added only by writes at level ONE that reach the register later."""
 
 AGE_MAX_MS: Final = 120_000
 """Twice the longest deadline: the proposer of anything older no longer needs to know its
@@ -149,6 +151,21 @@ def ordinary_of(tried: Sequence[Stamp], newest: Stamp, ancestry: bytes) -> Stamp
 def is_replaced(stamp: Stamp, ancestry: bytes) -> bool:
     """Whether an ordinary ancestor is newer than a record with this stamp, and no renewal of it."""
     return any(each > stamp and not is_of(each, stamp) for each in _ordinary_in(ancestry))
+
+
+def expiry_note(stamp: Stamp, expiry_ms: int) -> Stamp:
+    """The entry for the expiry of an ordinary ancestor: its reading, and the expiry as a boot id.
+
+    It is below the stamp of every write with that reading, so that no other rule depends on it.
+    """
+    return stamp[:READING_BYTES] + expiry_ms.to_bytes(STAMP_BYTES - READING_BYTES, "big")
+
+
+def lacks_touch(stamp: Stamp, expiry_ms: int, ancestry: bytes) -> bool:
+    """Whether a register was made from the record with this stamp before it had this expiry."""
+    entries = _ordinary_in(ancestry)
+    least = expiry_note(stamp, expiry_ms)
+    return stamp in entries and not any(least <= each < stamp for each in entries)
 
 
 def _ordinary_in(ancestry: bytes) -> list[Stamp]:

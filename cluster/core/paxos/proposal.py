@@ -40,7 +40,9 @@ from cluster.core.paxos.acceptor import STRIDE
 from cluster.core.paxos.ancestry import (
     adopting,
     ancestry_after,
+    expiry_note,
     is_replaced,
+    lacks_touch,
     latest_of,
     ordinary_of,
 )
@@ -292,6 +294,8 @@ class Proposal:
         return next((max(held.values()) for held in votes.values() if self._is_enough(held)), None)
 
     def _looked(self, newest: bytes, wall_ms: int, *, is_all: bool) -> Next:
+        if any(step.act in ENDINGS and step.tried for step in self.steps):
+            return Next.PREPARE  # only the ancestry shows whether it was done before
         voted = self._voted(newest)
         if voted is not None:
             record, self.results = self._execute(voted, _ANY_BALLOT, wall_ms)
@@ -313,6 +317,8 @@ class Proposal:
         # An owner that got the record as a copy does not know its ancestry; another one may.
         known = max(t.ancestry for t in self.held.values() if rec.stamp_of(t.record) == stamp)
         ancestry = ancestry_after(stamp, known)
+        if newest and not is_ballot(newest) and rec.expiry_of(newest):
+            ancestry += expiry_note(stamp, rec.expiry_of(newest))
         if self._tried:
             happened = latest_of(self._tried, ancestry)
             if happened:
@@ -373,7 +379,7 @@ def _done_before(steps: Sequence[AtomicStep], newest: Stamp, ancestry: bytes) ->
             step.act in _YIELDING and is_replaced(step.tried[-1], ancestry)
         ):
             found.append((step, StepResult(NOTHING, None)))
-        elif step.act is not Act.TOUCH:  # a touch keeps the stamp, which thus proves nothing
+        elif step.act is not Act.TOUCH or not lacks_touch(step.tried[-1], step.expiry_ms, ancestry):
             stamp = ordinary_of(step.tried, newest, ancestry)
             if stamp:
                 found.append((step, StepResult(stamp, None)))

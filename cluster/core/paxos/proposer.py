@@ -473,10 +473,7 @@ class Proposer:
             self._fail(proposal, step, FailureCode.WRONG_VALUE, text)
             return
         request = step.request
-        was_read = request.writing and request.records[step.index] is not None
-        if step.act in _TELLS if result.stamp else not was_read:
-            is_absent = result.record is None or is_watermark(result.record)
-            request.records[step.index] = None if is_absent else result.record
+        _note_record(step, result)
         if result.stamp:
             if request.level == Level.LINEARIZABLE:
                 request.stamp = result.stamp
@@ -627,6 +624,24 @@ class Proposer:
         while self._deadlines and not _is_open(self._deadlines[0][2]):
             heapq.heappop(self._deadlines)
         return min((heap[0][0] for heap in (self._deadlines, self._pauses) if heap), default=None)
+
+
+def _note_record(step: AtomicStep, result: StepResult) -> None:
+    """Give the request of a step the record that its reply depends on."""
+    request = step.request
+    was_read = request.writing and request.records[step.index] is not None
+    if was_read and _has_come_too_late(result):
+        was_read = False
+        (request.restamped or {}).pop(step.index, None)
+    if step.act in _TELLS if result.stamp else not was_read:
+        is_absent = result.record is None or is_watermark(result.record)
+        request.records[step.index] = None if is_absent else result.record
+
+
+def _has_come_too_late(result: StepResult) -> bool:
+    """Whether the value that a touch or expire has read has ended without the new expiry."""
+    found = result.record
+    return not result.stamp and found is not None and not rec.flags_of(found) & rec.ENCODING_MASK
 
 
 def _is_open(steps: Sequence[AtomicStep]) -> bool:
