@@ -13,6 +13,7 @@ from typing import TypeGuard
 from cluster.core.storage import record as rec
 from cluster.core.storage.claims import is_open
 from cluster.core.storage.clock import hlc_of, is_ballot
+from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.values import COUNTER_BITS, Stamp
 
 
@@ -21,13 +22,23 @@ def seal(ballot: Stamp, expiry_ms: int) -> bytes:
     return rec.absent(ballot, min(expiry_ms, hlc_of(ballot) >> COUNTER_BITS))
 
 
+def ends_by_its_ballot(record: bytes) -> bool:
+    """Whether a record is a register's, and has no expiry after its ballot.
+
+    A value can be such a record if its life is shorter than clocks differ. Owners keep it until it
+    is sealed or purged, since its marker would pass for a seal.
+    """
+    return is_ballot(record) and rec.expiry_of(record) <= hlc_of(record) >> COUNTER_BITS
+
+
 def is_unsealed(record: bytes, wall_ms: int) -> bool:
     """Whether a record has expired only by the clock of some node."""
     if rec.flags_of(record) & rec.ENCODING_MASK:
         return rec.is_expired(record, wall_ms)
+    if not is_ballot(record):
+        return bool(rec.expiry_of(record)) and not is_watermark(record)
     # An owner whose clock is ahead drops a value early, so the marker's expiry may still lie ahead.
-    is_marker_of_value = hlc_of(record) >> COUNTER_BITS < rec.expiry_of(record)
-    return is_marker_of_value and not is_open(record, wall_ms)
+    return not ends_by_its_ballot(record) and not is_open(record, wall_ms)
 
 
 def is_unsealed_register(record: bytes | None, wall_ms: int) -> TypeGuard[bytes]:

@@ -48,6 +48,7 @@ from cluster.core.storage.record import (
     version,
 )
 from cluster.core.storage.retired_registers import RetiredRegisters
+from cluster.core.storage.sealing import ends_by_its_ballot
 from cluster.core.storage.unsaved import Unsaved
 from cluster.core.values import (
     VIRTUAL_NODES_DEFAULT,
@@ -615,7 +616,8 @@ class RecordTable:
             if record[FLAGS_AT] & _LIVE_EXPIRING > EXPIRES:
                 expiry = record[HEADER_BYTES:_EXPIRY_END]
                 if expiry <= wall:
-                    over.append((key, record))
+                    if not ends_by_its_ballot(record):
+                        over.append((key, record))
                 elif expiry < earliest:
                     earliest = expiry
         for key, record in over:
