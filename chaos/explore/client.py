@@ -9,6 +9,7 @@ from chaos.explore.calls import PlayedCall
 from chaos.explore.network import Network, QueuedFrame, Signal
 from chaos.explore.node import NodeHost
 from cluster.client.machine.core import ClientCore
+from cluster.client.machine.direct.cluster_clock import FALLS_MS_PER_S
 from cluster.client.machine.operation import BatchOperation
 from cluster.wire.handshake import PROTOCOL_VERSION, REQUEST_TAG_MAX, Welcome
 
@@ -27,6 +28,9 @@ class ClientHost:
         self.name, self.wake_at, self._network, self._nodes = name, inf, network, nodes
         self.calls: dict[BatchOperation, PlayedCall] = {}
         self._links: dict[str, NodeHost] = {}
+        self._started_at: Final = network.now
+        self.lag_ms = 0.0
+        """How far delayed frames may have set its clock back."""
         session = int(name[1:])
         near = nodes.get(f"n{session}") or next(iter(nodes.values()))
         seeds = [each.address for each in near.view.members]
@@ -45,6 +49,9 @@ class ClientHost:
         address = address_of(frame.sender.name)
         if self._links.get(address) is not frame.sender:
             return
+        delay_ms = (self._network.now - frame.sent_at) * 1000
+        fall_max_ms = (self._network.now - self._started_at) * FALLS_MS_PER_S
+        self.lag_ms = max(self.lag_ms, min(delay_ms, fall_max_ms))
         if frame.messages and frame.messages[0] is Signal.CLOSED:
             self.cut(frame.sender.name)
         elif self.core.received(address, frame.header, frame.messages, self._network.now):

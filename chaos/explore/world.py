@@ -448,7 +448,8 @@ class World:
                     raise Broken("a call fails after the troubles", self.history[-1])
         for part in self.parts:
             part.finish()
-        apart_ms = max(self._skews_ms) - min(self._skews_ms) + _ROUNDING_MS
+        lag_ms = max((client.lag_ms for client in self.clients.values()), default=0.0)
+        apart_ms = max(self._skews_ms) - min(self._skews_ms) + lag_ms + _ROUNDING_MS
         judge(self.history, ClockError(apart_ms, apart_ms + self.network.rewound_ms))
 
 

@@ -50,26 +50,46 @@ class Expiring(WorldPart):
     def move(self, rng: random.Random) -> Iterator[Step]:
         """Use `x` in one way."""
         use = rng.choice((_LOCK, _RATE_LIMIT, _SESSION, _CACHED))
-        return self._live(rng, use) if rng.randrange(3) else self._prolong_alone(rng, use)
+        if rng.randrange(2):
+            return self._live(rng, use)
+        return self._touch_late(rng) if use is _CACHED else self._prolong_alone(rng, use)
 
-    def _prolong_alone(self, rng: random.Random, use: _Use) -> Iterator[Step]:
-        """Prolong a value at a node that is cut off. It expires at the others, which use it."""
+    def _touch_late(self, rng: random.Random) -> Iterator[Step]:
+        """Stall a new expiry between its read and its write, until the old one has passed.
+
+        It uses `z`, since other moves soon make `x` a register.
+        """
         alone, *others = rng.sample(self.world.names, len(self.world.names))
         yield ("heal",)
         yield "ttl", "600"
-        yield "set", alone, "x"
-        if use is not _CACHED:
-            yield "DEL", alone, "x"
-            yield rng.choice(use.creating), alone, "x"
-        yield "wait", "55"
-        for name in others:
-            yield "hold", alone, name, "1" if use is _CACHED else "0"
+        yield "set", alone, "z", "A"
+        yield from (("hold", name, alone) for name in others)
+        yield "ttl", "20000"
+        yield rng.choice(("touch", "touch", "expire")), alone, "z"
+        yield from (("hold", alone, name) for name in others)
+        yield from (("free", name, alone) for name in others)
+        yield "wait", "900"
+        if rng.randrange(2):
+            yield ("overtake",)
+        yield "ttl", "2500"
+        for kind in (rng.choice(("DEL", "DEL", "incr")), rng.choice(("set", "delete", "get"))):
+            yield kind, rng.choice((alone, *others)), "z"
+        yield ("heal",)
+
+    def _prolong_alone(self, rng: random.Random, use: _Use) -> Iterator[Step]:
+        """Prolong a register at a node that is cut off. It expires at the others, which use it."""
+        alone, *others = rng.sample(self.world.names, len(self.world.names))
+        yield ("heal",)
+        yield "ttl", rng.choice(("20", "600"))  # the first is less than clocks may differ
+        yield "delete", rng.choice(others), "x", "L"
+        yield rng.choice(use.creating), alone, "x"
+        yield "wait", "3"
+        yield from (("repair", alone, name, "x") for name in others)
+        yield from (("hold", alone, name) for name in others)
         yield "ttl", rng.choice(("0", "20000"))
         yield rng.choice(use.changing), alone, "x"
-        for name in others:
-            yield "hold", alone, name
         yield "wait", rng.choice(("900", "2100"))
-        for name in rng.sample(others, rng.choice((0, 0, 1, len(others)))):
+        for name in rng.sample(others, rng.choice((0, 1, len(others), len(others)))):
             yield "sweep", name
         for kind in rng.choices((*use.ending, *use.changing, "get"), k=rng.choice((1, 1, 2))):
             yield kind, rng.choice(others), "x"

@@ -44,3 +44,16 @@ def test_shrinking_drops_needless_steps_and_settings():
     long = Schedule.parse(f"ttl_ms=90000: refuse n3; {short}; get n3 y; wait 3")
     with mutated("marks-are-dropped-silently"):
         assert shrink(long, replay(long).rule) == short
+
+
+def test_a_deleted_session_returns_unless_its_expiry_is_sealed():
+    schedule = """ttl 600; add n1 x; hold n1 n2; hold n1 n3; ttl 20000; EXPIRE n1 x; wait 2100
+        repair n2 n3 x; DEL n2 x; wait 55"""
+    assert replay(schedule) is None
+    with mutated("expired-register-is-not-sealed"):
+        assert replay(schedule).rule == "no order explains the results"
+
+
+def test_a_delayed_frame_may_set_the_clock_of_a_client_back():
+    schedule = "nodes=4 ring=1234 ttl_ms=600: hold n1 c2; set c2 y; wait 2010; heal; set c2 x"
+    assert replay(schedule) is None
