@@ -49,6 +49,7 @@ from cluster.core.paxos.ancestry import (
 from cluster.core.paxos.atomic import ENDINGS, Act, AtomicStep, StepResult, execute_steps
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import boot_of, hlc_of, is_ballot
+from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.storage.sealing import is_unsealed, seal
 from cluster.core.values import COUNTER_BITS, SUCCESSOR_MAX_MS, BootId, NodeId, Stamp
 
@@ -362,7 +363,7 @@ class Proposal:
 
     def _must_seal(self, held: bytes, wall_ms: int) -> bool:
         """Whether the steps rely on an expiry that a prolongation under way could still undo."""
-        if not held or not is_unsealed(held, wall_ms):
+        if not held or is_watermark(held) or not is_unsealed(held, wall_ms):
             return False
         return is_ballot(held) or any(step.act is not Act.GET for step in self.steps)
 

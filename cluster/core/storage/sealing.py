@@ -13,7 +13,6 @@ from typing import TypeGuard
 from cluster.core.storage import record as rec
 from cluster.core.storage.claims import is_open
 from cluster.core.storage.clock import hlc_of, is_ballot
-from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.values import COUNTER_BITS, Stamp
 
 
@@ -36,7 +35,7 @@ def is_unsealed(record: bytes, wall_ms: int) -> bool:
     if rec.flags_of(record) & rec.ENCODING_MASK:
         return rec.is_expired(record, wall_ms)
     if not is_ballot(record):
-        return bool(rec.expiry_of(record)) and not is_watermark(record)
+        return bool(rec.expiry_of(record))
     # An owner whose clock is ahead drops a value early, so the marker's expiry may still lie ahead.
     return not ends_by_its_ballot(record) and not is_open(record, wall_ms)
 
