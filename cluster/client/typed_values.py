@@ -83,12 +83,17 @@ def packable(value: Any, new_packer: Callable[[], Callable[[Any], bytes]]) -> An
     """Return the form in which msgpack stores a value; None: it has none of these types."""
     if type(value) is _TypeName:
         return [value.name]
-    name = _NAMES.get(f"{type(value).__module__}.{type(value).__qualname__}")
+    name = name_of_type(value)
     if name is None:
         return None
     if isinstance(value, set | frozenset):  # sorted, so that `replace` can compare the bytes
         return {_TypeName(name): sorted(value, key=new_packer())}
     return {_TypeName(name): text_of(value)}
+
+
+def name_of_type(value: Any) -> str | None:
+    """Return the name under which the type of a value is stored; None if it is none of these."""
+    return _NAMES.get(f"{type(value).__module__}.{type(value).__qualname__}")
 
 
 def text_of(value: Any) -> str:

@@ -123,7 +123,8 @@ class KeyListing:
         self._prefix: Final = prefix
         wanted = {"prefix_b64": prefix, "match_b64": match}
         self._wanted: Final = {name: b64encode(v).decode() for name, v in wanted.items() if v}
-        self._with_claims = with_claims
+        self._with_claims: Final = with_claims
+        self._old_owners: Final = set[str]()
         self._ring: Any = None
         self._limit_max = LONG_PAGE_KEYS_MAX
 
@@ -188,13 +189,13 @@ class KeyListing:
 
     async def _keys_of(self, **arguments: Any) -> Any:
         """Ask an owner for its keys. Nodes up to release 0.3.0 cannot list claims."""
-        if self._with_claims:
+        if self._with_claims and arguments["node"] not in self._old_owners:
             try:
                 return await self._control("keys", claims=True, **arguments)
             except InvalidValue as error:
                 if error.detail != FailureDetail.UNKNOWN_ARGUMENT:
                     raise
-                self._with_claims = False
+                self._old_owners.add(arguments["node"])
         return await self._control("keys", **arguments)
 
     async def _newer_ring(self, answers: Mapping[str, Any], *, has_gap: bool) -> Any:

@@ -44,6 +44,7 @@ from cluster.core.replication.reads import ReadCoordinator
 from cluster.core.replication.request import SET, UPKEEP, PendingRequest, RequestPart
 from cluster.core.replication.rounds import Rounds
 from cluster.core.replication.writes import WriteCoordinator
+from cluster.core.storage import claims
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import READING_BYTES, STAMP_BYTES, ballot, hlc_of, is_ballot
 from cluster.core.storage.memory.watermarks import is_watermark
@@ -438,6 +439,8 @@ class Proposer:
                 step.request.contended.append(step.index)
         for step, result in proposal.results:
             self._answer(proposal, step, result)
+            if step.act is Act.CLAIM and proposal.ballot and not result.stamp:
+                self._context.clock.advance_to(claims.next_reading(proposal.ballot))
         if proposal.record and proposal.steps[0].act is not Act.EVICT:
             self._written[proposal.key] = proposal.ballot, proposal.ancestry
             if len(self._written) > SUCCESSORS_MAX:

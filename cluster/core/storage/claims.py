@@ -57,5 +57,13 @@ def claimed(held: bytes | None, ballot: Stamp, wall_ms: int) -> bytes | None:
     return rec.absent(ballot, _ms_of(ballot) + CLAIM_MS)
 
 
+def next_reading(ballot: Stamp) -> int:
+    """The first clock reading at which a register with this ballot can be claimed.
+
+    A clock that is ahead of its wall clock would take long to get there by itself.
+    """
+    return _ms_of(ballot) + 1 << COUNTER_BITS
+
+
 def _ms_of(stamp: bytes) -> int:
     return hlc_of(stamp) >> COUNTER_BITS

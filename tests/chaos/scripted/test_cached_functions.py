@@ -42,3 +42,15 @@ async def test_two_keys_are_refreshed(world):
             await program.call(cache, key, 0.0)
             await world.sleep(0.2)
     world.found(cached_results.check(program.calls, program.invalidations))
+
+
+@shows({})
+async def test_results_are_stored_after_all_clocks_were_set_back(world):
+    program = CachedProgram(world.now_s, 60)
+    async with world.cache() as cache:
+        await program.call(cache, "key", 0.0)
+        world.move_clocks(-30_000)
+        for _ in range(3):
+            await program.delete(cache, "key")
+            await program.call(cache, "key", 0.0)
+            assert await cache.exists("key")

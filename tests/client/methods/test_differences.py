@@ -21,7 +21,8 @@ Rank = enum.IntEnum("Rank", "FIRST")
 
 
 class Plain:
-    def __init__(self):
+    def __init__(self, number=0):
+        self.number = number
         self.itself = self
 
 
@@ -48,6 +49,22 @@ def test_usual_results_come_back_the_same(serializer):
 def test_pickled_objects_need_no_equality():
     value = [Plain(), Row(Plain()), Row(float("nan")), State.PAID, collections.deque([Plain()])]
     assert difference_of(value, pickle) == ""
+    assert difference_of({Plain(number) for number in range(99)}, pickle) == ""
+
+
+def test_the_uuid_of_asyncpg_counts_as_a_uuid():
+    kind = type("UUID", (uuid.UUID,), {"__module__": "asyncpg.pgproto.pgproto"})
+    assert difference_of([kind(int=7)]) == ""
+
+
+def test_an_error_of_the_comparison_is_a_difference():
+    class Broken:
+        __hash__ = None
+
+        def __eq__(self, other):
+            raise KeyError
+
+    assert difference(Broken(), Broken()) == "it cannot be compared with its copy (KeyError)"
 
 
 @pytest.mark.parametrize(
@@ -67,6 +84,7 @@ def test_a_changed_type_is_named(value, serializer, text):
 
 def test_changed_content_is_found():
     assert difference([1.25], [1.2])
+    assert difference(Row(State.PAID), Row("paid"))
     assert difference(Row([1]), Row([]))
     winter = dt.datetime(2030, 1, 1, tzinfo=ZoneInfo("Europe/London"))
     assert difference(winter, winter.astimezone(dt.UTC))

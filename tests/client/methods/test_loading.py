@@ -94,14 +94,14 @@ async def test_an_exception_reaches_its_caller_and_the_others_get_the_next_value
 
 
 @in_time
-async def test_while_a_source_fails_slowly_nobody_waits_for_more_than_two_attempts(town):
+async def test_while_a_source_fails_slowly_nobody_waits_for_more_than_two_others(town):
     async with AsyncExitStack() as stack:
         clients = [await stack.enter_async_context(town.client(name)) for name in "abcdef"]
         source, results = Source(5.0, fails=1000), []
         before = trio.current_time()
         await ask_all(clients, source, results, ttl=60)
         assert all(result.startswith("loader") for result in results)
-        assert trio.current_time() - before < 2 * 5.0 + 1
+        assert trio.current_time() - before < 3 * 5.0 + 2
         assert source.calls <= 2 * len(clients)
 
 
@@ -120,12 +120,63 @@ async def test_processes_do_not_queue_for_a_value_that_is_too_large_to_be_kept(t
         async def ask(cache):
             results.append(len(await cache.get_or_load("report", load)))
 
+        for loads in (3, 1):  # the second time, each process knows that waiting is of no use
+            with trio.fail_after(loads * 5.0 + 2):
+                async with trio.open_nursery() as nursery:
+                    for number in range(CALLERS):
+                        nursery.start_soon(ask, clients[number % len(clients)])
+        assert results == [VALUE_MAX + 1] * 2 * CALLERS
+        assert len(calls) == 2 * len(clients)
+
+
+@in_time
+async def test_an_invalidation_during_a_load_costs_one_more_load(town):
+    async with AsyncExitStack() as stack:
+        clients = [await stack.enter_async_context(town.client(name)) for name in "abcde"]
+        source = Source()
         async with trio.open_nursery() as nursery:
-            for number in range(CALLERS):
-                nursery.start_soon(ask, clients[number % len(clients)])
-        assert results == [VALUE_MAX + 1] * CALLERS
-        assert trio.current_time() < 2 * 5.0 + 1
-        assert len(calls) == len(clients)
+            nursery.start_soon(ask_all, clients, source, [])
+            await until(lambda: source.now)
+            await clients[0].delete("report")
+        assert source.calls == 2
+        assert await clients[0].get("report") == {"load": 2}
+
+
+@in_time
+async def test_waiting_callers_get_the_value_of_an_overdue_loader(town):
+    async with town.client("a") as cache, trio.open_nursery() as nursery:
+        results = []
+        nursery.start_soon(ask_all, [cache], Source(27.0), results)
+        await trio.sleep(29)
+        assert results == [{"load": 1}] * (CALLERS - 1), "all but the one that has taken over"
+
+
+@in_time
+async def test_an_overdue_loader_that_fails_leaves_the_claim_to_its_successor(town):
+    async def hang():
+        with pytest.raises(ZeroDivisionError):
+            await cache.get_or_load("report", Source(27.0, fails=1).load)
+
+    async with town.client("a") as cache, trio.open_nursery() as nursery:
+        nursery.start_soon(hang)
+        await trio.sleep(1)
+        await cache.get_or_load("report", Source(5.0).load)
+        assert await cache.get("report") == {"load": 1}
+
+
+@in_time
+async def test_a_timeout_that_covers_one_loader_is_enough_if_nothing_is_stored(town):
+    async def load():
+        await trio.sleep(2)
+        return b"x" * (VALUE_MAX + 1)
+
+    async def ask():
+        assert len(await cache.get_or_load("report", load, timeout=3)) == VALUE_MAX + 1
+
+    async with town.client("a") as cache, trio.open_nursery() as nursery:
+        for _ in range(4):
+            nursery.start_soon(ask)
+            await trio.sleep(0.1)
 
 
 @everywhere()

@@ -6,6 +6,7 @@ loaders read them.
 
 import sys
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
 from typing import Final
@@ -40,9 +41,11 @@ def _django_setters() -> list[Callable[[], None]]:
     from django.utils import timezone, translation  # noqa: PLC0415 - as above
 
     language = translation.get_language()
-    return [
+    setters: list[Callable[[], None]] = [
         partial(translation.activate, language) if language else translation.deactivate_all,
-        partial(timezone.activate, timezone.get_current_timezone()),
         partial(urls.set_urlconf, urls.get_urlconf()),
         partial(urls.set_script_prefix, urls.get_script_prefix()),
     ]
+    with suppress(TypeError, LookupError):  # no zone is active, and TIME_ZONE names none
+        setters.append(partial(timezone.activate, timezone.get_current_timezone()))
+    return setters

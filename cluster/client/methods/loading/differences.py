@@ -4,10 +4,16 @@ Equality is not enough: a member of a `(str, Enum)` equals its text, and 1.0 equ
 necessary: NaN, and most objects that pickle can store, do not equal their copies.
 """
 
+import dataclasses
 import datetime as dt
-import pickle
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Any, Final, TypeAlias
+
+import attrs
+
+from cluster.client._interruption import is_of_signal_handler
+from cluster.client.typed_values import name_of_type
 
 _Pairs: TypeAlias = Iterable[tuple[Any, Any]]
 
@@ -16,6 +22,15 @@ _SCALARS: Final = frozenset((str, bytes, int, float, bool))
 
 def difference(value: Any, copy: Any) -> str:
     """Say how a copy differs from a value, without showing either; empty if it does not."""
+    try:
+        return _first_difference(value, copy)
+    except Exception as error:  # from the program's own classes
+        if is_of_signal_handler(error):
+            raise
+        return f"it cannot be compared with its copy ({type(error).__name__})"
+
+
+def _first_difference(value: Any, copy: Any) -> str:
     pending = [iter([(value, copy)])]
     compared: dict[tuple[int, int], object] = {}  # holds the objects, so that their ids stay theirs
     while pending:
@@ -23,7 +38,7 @@ def difference(value: Any, copy: Any) -> str:
             if one is other:
                 continue
             kind = type(one)
-            if kind is not type(other):
+            if kind is not type(other) and not _is_stand_in(one, other):
                 return f"{kind.__qualname__} would come back as {type(other).__qualname__}"
             if kind in _SCALARS and one == other:
                 continue
@@ -48,10 +63,24 @@ def _parts(one: Any, other: Any) -> _Pairs | None:
         return _items(one, other) if len(one) == len(other) else None
     if isinstance(one, dt.datetime | dt.time) and _zone_of(one) != _zone_of(other):
         return None
-    try:
-        return () if _are_equal(one, other) else [(_state_of(one), _state_of(other))]
-    except (TypeError, pickle.PicklingError):  # they are unequal, and hide their state
-        return None
+    if not _are_equal(one, other):
+        return [(_state_of(one), _state_of(other))]
+    return [(getattr(one, name, None), getattr(other, name, None)) for name in _fields_of(one)]
+
+
+def _is_stand_in(one: Any, other: Any) -> bool:
+    """Whether two classes count as one type of value, as the UUIDs of asyncpg and Python do."""
+    name = name_of_type(one)
+    return name is not None and name == name_of_type(other)
+
+
+def _fields_of(value: Any) -> Iterable[str]:
+    """Return the fields that a dataclass, an attrs class or a pydantic model compares."""
+    if dataclasses.is_dataclass(value):
+        return [each.name for each in dataclasses.fields(value) if each.compare]
+    if attrs.has(type(value)):
+        return [each.name for each in attrs.fields(type(value)) if each.eq]
+    return getattr(type(value), "model_fields", ())
 
 
 def _items(one: Any, other: Any) -> _Pairs:
@@ -60,6 +89,8 @@ def _items(one: Any, other: Any) -> _Pairs:
         return zip(one, other, strict=True)
     own = {key: key for key in other}
     has_equal_keys = all(key in own for key in one)
+    if not has_equal_keys and not isinstance(one, dict):  # nothing tells which copy is whose
+        return [(Counter(map(type, one)), Counter(map(type, other)))]
     keys = [own[key] for key in one] if has_equal_keys else list(other)
     pairs = list(zip(one, keys, strict=True))
     if isinstance(one, dict):
@@ -75,8 +106,8 @@ def _zone_of(time: dt.datetime | dt.time) -> object:
 def _are_equal(one: Any, other: Any) -> bool:
     try:
         return bool(one == other)
-    except (TypeError, ValueError, ArithmeticError, RuntimeError):  # arrays, for instance
-        return False
+    except (TypeError, ValueError, ArithmeticError, AttributeError, RuntimeError):
+        return False  # as with arrays; their state decides
 
 
 def _state_of(value: Any) -> list[Any]:

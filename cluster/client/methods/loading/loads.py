@@ -13,8 +13,8 @@ under a key next to the value. The others wait:
 
 * Turn and lease end after `Loading.renewed_s`, even if the loader hangs. Then one more caller
   loads, and the first loader that is done stores its value.
-* If a loader stores no value, each waiting process makes one attempt of its own, with or without
-  the lease. So callers do not queue for a source that fails.
+* A caller that has waited for two loaders that stored no value loads without the lease. So callers
+  do not queue for a source that fails, or for a key that is invalidated all the time.
 * If the cluster does not answer, the loader is called without it.
 
 A value that may be served stale is stored for longer than it is fresh, by the clock of the nodes.
@@ -46,6 +46,9 @@ if TYPE_CHECKING:
 
 LOADING_SUFFIX: Final = b":load"
 """Added to the key of a value to make the key of its lease."""
+
+VAIN_LOADS_MAX: Final = 2
+"""How many loaders that store no value a caller waits for."""
 
 _BEARABLE: Final = (*PASSING, StoreFull)
 """Errors after which a value is loaded without the cluster."""
@@ -87,14 +90,11 @@ class Loads:
         mine = Turn(wanted, self._driver.new_event())
         try:  # Ctrl-C in a thread may come as soon as the turn is ours
             while (turn := self._turns.take(mine)) is not mine:
-                if not waiting.left_s:
-                    raise _others_load()
-                await self._turns.wait_for(turn, waiting.left_s)
+                if hit := await self._wait_for_turn(wanted, turn, waiting):
+                    return hit.value
                 outcome = turn.outcome
-                if isinstance(outcome, Loaded) and outcome.body is None:
-                    return (await self._call(mine)).value
                 if turn.ticket > ticket:
-                    if isinstance(outcome, Failed) and turn.is_retry:
+                    if isinstance(outcome, Failed) and turn.vain_loads:
                         raise outcome.error.with_traceback(outcome.trace)
                     if isinstance(outcome, Loaded) and outcome.body and not wanted.strict:
                         return self._stored.value_of(outcome.body)
@@ -102,12 +102,36 @@ class Loads:
                 if isinstance(found, StoredValue):
                     return found.value
                 fault = found
-                mine.is_retry = outcome is not None
+                mine.vain_loads += outcome is not None
+                if self._must_load_alone(mine, turn, waiting):
+                    return (await self._call(mine)).value
             if fault is not None:
                 return await self._load_without_cluster(mine, fault)
             return await self._load_with_lease(mine, waiting)
         finally:
             self._turns.end(mine)
+
+    async def _wait_for_turn(
+        self, wanted: Loading, turn: Turn, waiting: Waiting
+    ) -> StoredValue | None:
+        """Wait for another caller's turn; returns the value if a third one stores it meanwhile."""
+        while not await self._turns.wait_for(turn, waiting.left_s) and waiting.left_s:
+            found = await self._stored.read(wanted)
+            if isinstance(found, StoredValue):
+                return found
+        return None
+
+    def _must_load_alone(self, mine: Turn, awaited: Turn, waiting: Waiting) -> bool:
+        """Whether a caller that has waited for a turn gains nothing by waiting for the next one.
+
+        Raises:
+            Contended: the caller's time is up, and no loader has ended meanwhile.
+        """
+        if waiting.left_s:
+            return isinstance(awaited.outcome, Loaded) and awaited.outcome.body is None
+        if mine.vain_loads or awaited.vain_loads:
+            return True
+        raise _others_load()
 
     async def _load_with_lease(self, turn: Turn, waiting: Waiting) -> Any:
         """Wait for another process that is loading the value, or load it."""
@@ -146,8 +170,9 @@ class Loads:
                     raise
                 await waiting.pause(error)
                 continue
-            turn.is_retry |= self._was_released(awaited, lease.other)
-            if is_taken or turn.is_retry:
+            turn.vain_loads += self._was_released(awaited, lease.other)
+            has_waited_enough = turn.vain_loads >= (VAIN_LOADS_MAX if waiting.left_s else 1)
+            if is_taken or has_waited_enough or self._stored.was_refused(turn.wanted):
                 return None
             patient_until = self._driver.now() + self._calls._timeout_s
             await waiting.pause(_others_load())
@@ -232,7 +257,8 @@ class Loads:
             try:
                 loaded = await self._call(turn)
             except Exception as error:
-                if not is_of_signal_handler(error):
+                has_successor = self._driver.now() >= turn.overdue_at  # which shares the claim
+                if not has_successor and not is_of_signal_handler(error):
                     await miss.abandon()
                 raise
             if loaded.body is None:

@@ -11,18 +11,22 @@ import attrs
 
 from cluster.client.entry import Consistency
 from cluster.client.methods.calls import single
-from cluster.client.methods.retry_pauses import Waiting
+from cluster.client.methods.retry_pauses import PAUSE_FIRST_S
 from cluster.client.values import Key, has_stamp, has_value
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage.claims import token_of
-from cluster.core.storage.record import stamp_of
-from cluster.errors import ClusterError, InvalidValue, Unavailable
+from cluster.core.storage.clock import STAMP_BYTES
+from cluster.core.storage.record import absent, stamp_of
+from cluster.errors import ClusterError, InvalidValue
 
 if TYPE_CHECKING:
     from cluster.client.methods.calls import Calls
 
-CLAIM_WAIT_S: Final = 0.5
-"""Seconds for which a client asks for the claim of a key that has only just been written."""
+_ENDED_CLAIM: Final = absent(bytes(STAMP_BYTES))
+"""Stands for the claim of a key that is written all the time. No value is stored with it."""
+
+CLAIM_ATTEMPTS: Final = 5
+"""How often a client asks for the claim of a key that has only just been written."""
 
 ABANDON_WAIT_S: Final = 0.25
 """Seconds that a caller without a value to store waits for the end of its claim."""
@@ -67,15 +71,15 @@ class Miss:
 
 async def begin_miss(calls: "Calls", key: Key, timeout_s: float | None = None) -> Miss:
     """Read a key, and claim it if it is absent."""
-    waiting = Waiting(calls._driver, CLAIM_WAIT_S)
-    while True:
+    for _ in range(CLAIM_ATTEMPTS):
         try:
             stamp, record = await calls._decide(key, AtomicKind.CLAIM, timeout=timeout_s)
         except InvalidValue:  # from a node of release 0.3.0 or earlier
             return Miss(calls, key, await read_value(calls, key, timeout_s))
         if record is not None:
             return Miss(calls, key, record, has_claimed=bool(stamp))
-        await waiting.pause(Unavailable("the key cannot be claimed: it is written all the time"))
+        await calls._driver.sleep(PAUSE_FIRST_S)
+    return Miss(calls, key, _ENDED_CLAIM)
 
 
 async def read_value(calls: "Calls", key: Key, timeout_s: float | None) -> bytes | None:

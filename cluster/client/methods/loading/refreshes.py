@@ -58,6 +58,8 @@ class Refreshes:
         self._load = load
         self._rest_until: dict[bytes, float] = {}
         self._waiting: dict[bytes, _Wanted] = {}
+        self._running = set[bytes]()
+        """Keys that have a place, so that a loader that hangs takes no further ones."""
         self._places = [None] * AT_ONCE
         """One item for each further task that may start. Threads take and return items
         atomically.
@@ -66,7 +68,7 @@ class Refreshes:
     def ask(self, turn: Turn) -> bool:
         """Request a reload of a value; returns whether it was accepted.
 
-        It is not if the value waits already, if its last reload failed less than `PAUSE_S` ago, or
+        It is not if the value is under way, if its last reload failed less than `PAUSE_S` ago, or
         if too many values wait.
 
         Requests with `strict` are accepted even shortly after a failure, since their callers want
@@ -78,7 +80,7 @@ class Refreshes:
         """
         loading = turn.wanted
         rests = self._now() < self._rest_until.get(loading.encoded, 0.0) and not loading.strict
-        if rests or len(self._waiting) >= WAITING_MAX:
+        if rests or loading.encoded in self._running or len(self._waiting) >= WAITING_MAX:
             return False
         wanted = _Wanted(turn)
         if self._waiting.setdefault(loading.encoded, wanted) is not wanted:
@@ -128,10 +130,12 @@ class Refreshes:
 
     async def _reload(self, turn: Turn) -> None:
         """Reload one value, and pass the place on."""
+        self._running.add(turn.wanted.encoded)
         try:
             await self._load(turn)
             self._let_rest(turn.wanted.encoded, 0.0 if turn.is_stored else PAUSE_S)
         finally:
+            self._running.discard(turn.wanted.encoded)
             self._places.append(None)
         with suppress(RuntimeError):  # the next reader of that value asks again, and counts this
             self._start_next()

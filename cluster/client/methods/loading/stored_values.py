@@ -1,6 +1,6 @@
 """The cluster as loads use it: its errors are counted, and reach only callers that want them."""
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, AnyStr, Final
 
 import attrs
 
@@ -27,8 +27,8 @@ PROBE_PAUSE_S: Final = 5.0
 slow.
 """
 
-WARNED_MAX: Final = 1_000
-"""Loaders of which a client remembers that it has warned about their results."""
+REMEMBERED_MAX: Final = 1_000
+"""Loaders, and keys, of which a client remembers that their results were not kept."""
 
 
 @attrs.frozen
@@ -49,6 +49,7 @@ class StoredValues:
         self._probe_at: float | None = None
         """When a caller waits for its whole timeout again; None while the cluster answers."""
         self._warned: Final = set[str]()
+        self._refused: Final = set[bytes]()
 
     async def read(self, wanted: Loading) -> StoredValue | ClusterError | None:
         """Return the stored value, None if there is none, or why the cluster does not answer.
@@ -99,7 +100,7 @@ class StoredValues:
             return body
         self._statistics.last_fault = why
         self._statistics.not_stored += 1
-        self._warn_once(wanted, why)
+        self._note_refusal(wanted, why)
         return None
 
     def value_of(self, body: bytes) -> Any:
@@ -115,9 +116,10 @@ class StoredValues:
             self._statistics.not_stored += 1
             if not isinstance(error, PASSING):
                 why = str(error) if isinstance(error, ValueTooLarge) else kind_of(error)
-                self._warn_once(wanted, why)
+                self._note_refusal(wanted, why)
                 await miss.abandon()
             return False
+        self._refused.discard(wanted.encoded)
         if not is_stored:
             self._statistics.superseded += 1
         return is_stored
@@ -128,11 +130,18 @@ class StoredValues:
             raise fault
         self._statistics.last_fault = str(fault)
 
-    def _warn_once(self, wanted: Loading, why: str) -> None:
-        name = wanted.name
-        if name in self._warned:
-            return
-        if len(self._warned) >= WARNED_MAX:
-            self._warned.clear()
-        self._warned.add(name)
-        warn(f"{name} is called each time: its result is not kept: {why}")
+    def was_refused(self, wanted: Loading) -> bool:
+        """Whether the last result for a key was unfit to store, as those of others will be."""
+        return wanted.encoded in self._refused
+
+    def _note_refusal(self, wanted: Loading, why: str) -> None:
+        _remember(self._refused, wanted.encoded)
+        if wanted.name not in self._warned:
+            _remember(self._warned, wanted.name)
+            warn(f"{wanted.name} is called each time: its result is not kept: {why}")
+
+
+def _remember(known: set[AnyStr], item: AnyStr) -> None:
+    if len(known) >= REMEMBERED_MAX:
+        known.clear()
+    known.add(item)

@@ -16,6 +16,9 @@ from cluster.client.methods.loading.load_request import Loading
 if TYPE_CHECKING:
     from cluster.client.drivers.base import Driver, OneShotEvent
 
+LOOK_EVERY_S: Final = 1.0
+"""Seconds after which a caller that waits for a turn looks whether the value has come anyway."""
+
 
 @attrs.define(eq=False)
 class Loaded:
@@ -40,7 +43,7 @@ class Turn:
     Attributes:
         wanted: the request of that caller.
         over: set when the turn ends.
-        is_retry: whether the caller has waited for a loader that stored no value.
+        vain_loads: loaders that the caller has waited for, and that have stored no value.
         ticket: drawn when the loader was called; 0 before that.
         overdue_at: when other callers stop waiting for the loader, on the client's clock.
         outcome: of the loader; None until it has one.
@@ -49,7 +52,7 @@ class Turn:
 
     wanted: Loading
     over: "OneShotEvent"
-    is_retry: bool = False
+    vain_loads: int = 0
     ticket: int = 0
     overdue_at: float = inf
     outcome: Loaded | Failed | None = None
@@ -85,11 +88,11 @@ class LoadTurns:
         turn.ticket = self.draw_ticket()
         turn.overdue_at = self._driver.now() + turn.wanted.renewed_s
 
-    async def wait_for(self, turn: Turn, timeout_s: float) -> None:
-        """Wait until a turn ends or may be overdue, for at most `timeout_s` seconds."""
-        due_s = min(turn.overdue_at - self._driver.now(), turn.wanted.renewed_s)
+    async def wait_for(self, turn: Turn, timeout_s: float) -> bool:
+        """Wait for a turn for a moment; returns whether it has ended or is overdue."""
         with waiting_for("loader"):
-            await turn.over.wait(max(0.0, min(due_s, timeout_s)))
+            is_over = await turn.over.wait(min(LOOK_EVERY_S, timeout_s))
+        return is_over or self._driver.now() >= turn.overdue_at
 
     def end(self, turn: Turn) -> None:
         """End a turn, and wake the callers that wait for it."""
