@@ -227,9 +227,19 @@ def _text_of_object(value: Any, *parts: str, base: type = object) -> str:
     in_dict, in_slots = state if type(state) is tuple else (state, {})
     attributes = {name: held for name, held in in_slots.items() if not hasattr(base, name)}
     attributes.update(in_dict or {})
+    attributes = {name: held for name, held in attributes.items() if not _is_memo(value, name)}
     texts = [*parts, text_of_state(attributes)] if attributes else parts
     kind: type = type(value)
     return f"{_text_of_class(kind)}{{{', '.join(texts)}}}"
+
+
+def _is_memo(value: Any, name: str) -> bool:
+    """Whether an attribute holds the result of a `cached_property` of Python or Django.
+
+    It follows from the others, and appears on first use: the key of a call must not change by that.
+    """
+    definitions = (vars(base).get(name) for base in type(value).__mro__)
+    return any(type(each).__name__ == "cached_property" for each in definitions)
 
 
 def text_of_state(state: Any) -> str:

@@ -9,7 +9,7 @@ import sys
 from collections import OrderedDict
 from dataclasses import dataclass
 from decimal import Decimal
-from functools import cache, partial
+from functools import cache, cached_property, partial
 from ipaddress import ip_address
 from pathlib import Path
 from random import Random
@@ -390,3 +390,17 @@ def test_proxies_are_not_asked_what_they_stand_for():
     with pytest.raises(InvalidKey, match="type Proxy"):
         KEYS.key_of(Proxy())
     assert "type Proxy" in CallKeys(scaled(Proxy())).flaw
+
+
+def test_the_use_of_a_cached_property_changes_no_key():
+    @dataclass(frozen=True)
+    class Query:
+        number: int
+
+        @cached_property
+        def double(self):
+            return 2 * self.number
+
+    used = Query(1)
+    assert used.double == 2
+    assert text_of(used) == text_of(Query(1)) != text_of(Query(2))
