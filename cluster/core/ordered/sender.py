@@ -78,6 +78,8 @@ TIMEOUTS_S: Final = 0.02
 """Timeouts of pops are checked at most this often."""
 
 _COUNTER_BITS: Final = 20
+_ABANDONED: Final = [b"abandoned"]
+"""Keeps the position of a command. No leader knows it, so it only gets an error."""
 _FAILED: Final = frozenset((Ending.REFUSED, Ending.UNKNOWN, Ending.UNAVAILABLE))
 
 
@@ -99,7 +101,8 @@ class PendingTransaction:
         is_woken: whether it was woken since it was last sent.
         confirms: the ticket of the pop whose task it records; 0: none.
         patience_s: how long a write that was sent waits for its outcome; 0: until its deadline.
-        is_connected: returns whether any of its clients could still take that outcome.
+        clients: each returns whether a client could still take that outcome. Several clients
+            have one command each.
     """
 
     transaction: Transaction
@@ -115,7 +118,15 @@ class PendingTransaction:
     is_woken: bool = False
     confirms: int = 0
     patience_s: float = 0.0
-    is_connected: Callable[[], bool] = lambda: True
+    clients: Sequence[Callable[[], bool]] = ()
+
+    def without_abandoned(self) -> Transaction:
+        """Return the transaction without the commands of clients that shared it and have left."""
+        if len(self.clients) <= 1:
+            return self.transaction
+        pairs = zip(self.transaction.commands, self.clients, strict=True)
+        commands = [words if is_connected() else _ABANDONED for words, is_connected in pairs]
+        return attrs.evolve(self.transaction, commands=commands)
 
 
 class DatabaseSender:
@@ -285,7 +296,8 @@ class DatabaseSender:
 
     def _is_awaited(self, pending: PendingTransaction) -> bool:
         has_time = self._flows.now < pending.queued_at + pending.patience_s
-        return has_time and pending.transaction.may_write and pending.is_connected()
+        has_client = any(is_connected() for is_connected in pending.clients)
+        return has_time and pending.transaction.may_write and has_client
 
     def _end_abandoned(self) -> bool:
         """End overdue transactions that are awaited no longer; returns whether there were any."""
@@ -576,7 +588,9 @@ class DatabaseSender:
         if not self._overdue:
             return batch
         wanted = {*self._under_way()}
-        transactions = [each.transaction if each in wanted else Transaction([]) for each in sent]
+        transactions = [
+            each.without_abandoned() if each in wanted else Transaction([]) for each in sent
+        ]
         return attrs.evolve(batch, transactions=transactions)
 
     def _trace(self, kind: str, name: str, node: NodeId) -> None:

@@ -294,6 +294,7 @@ class RespConnection:
             await self._tell_made(await self._answer_alone(command, words))
         elif (answer := await own(words)) is not SAID:
             self._say(answer)
+        await self._send_after_failure()
 
     async def _answer_alone(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
         """Execute a script, or a command without a key."""
@@ -322,6 +323,7 @@ class RespConnection:
                 if command.is_write:
                     self._repeats.note_write(answer)
                 await self._tell(answer)
+            await self._send_after_failure()
             return
         if not self._batch.add(command, words, prefix):
             await self._flush()
@@ -333,6 +335,7 @@ class RespConnection:
             await self._flush()
             await self._send_out()
             await self._tell_written([await self.ordered.pop(command, words)])
+            await self._send_after_failure()
             return
         if len(self._batch):  # of commands that were refused
             await self._flush()
@@ -381,11 +384,23 @@ class RespConnection:
             messages, self._messages = self._messages, []
             for each in await self.ordered.publish(messages):
                 self._say(each)
+            await self._send_after_failure()
         while self.ordered.waiting:
             await self._tell_written(await self.ordered.run_waiting())
+            await self._send_after_failure()
         if len(self._batch):
             batch, self._batch = self._batch, self._new_batch()
             await self._run(batch)
+            await self._send_after_failure()
+
+    async def _send_after_failure(self) -> None:
+        """Send the output once a command has failed, since each further one may take seconds.
+
+        The waits would add up to the client's timeout, after which it repeats the whole pipeline.
+        An error whose code depends on the commands to come has to wait for them.
+        """
+        if self.call.outcome and (self._repeats.has_written or not has_repeated(self._out)):
+            await self._send_out()
 
     async def _run(self, batch: CommandBatch) -> None:
         answers = await batch.run()

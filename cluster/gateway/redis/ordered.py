@@ -90,6 +90,7 @@ FLUSH_OTHERS: Final = "flush others"
 """The name of the handler for the rest of FLUSHALL, once the client's own database is flushed."""
 _MESSAGES_LOST: Final = "ERR it was executed, but messages may be lost"
 _RESTARTED: Final = "the actor `ordered` has restarted: it may or may not have taken effect"
+_STOPS: Final = Problem("ERR this node shuts down: the command has taken nothing; connect again")
 _WHOLE_READS: Final = frozenset(
     b"get getdel getex hgetall hkeys hlen hvals llen scard smembers zcard".split()
 )
@@ -297,7 +298,7 @@ class OrderedCommands:
         request = RunTransaction(client.database, transaction, is_there=self._is_there)
         if self._is_patient(transaction):
             request.patience_s = FAILOVER_S if self._has_sentinels() else OUTCOME_WAIT_S
-            request.is_connected = self._is_there
+            request.clients = [self._is_there]
         return request
 
     def _is_patient(self, transaction: Transaction) -> bool:
@@ -492,7 +493,8 @@ class OrderedCommands:
         """Execute a blocking command; returns its answer, or nothing if the connection ends.
 
         That of kombu ends if the outcome is unknown: its worker connects again, and a task that
-        the pop has taken is put back.
+        the pop has taken is put back. After a write, a client gets an error instead, since it would
+        repeat that write on its next connection.
         """
         may_hang_up = not self._repeats.has_written
         before_s = self._running.blocked_s
@@ -512,6 +514,8 @@ class OrderedCommands:
                 self._client.is_leaving = True
                 return b""
             return encoded(error.problem)
+        if outcome.ending is Ending.BLOCKED and not may_hang_up and self._is_there():
+            return encoded(self._refusal(command, words) or _STOPS)
         self._client.is_leaving |= outcome.ending is Ending.BLOCKED
         return b"".join(outcome.answers)
 
@@ -619,5 +623,5 @@ def _joined(requests: Sequence[RunTransaction]) -> RunTransaction:
         pipeline,
         is_there=lambda: all(each.is_there() for each in requests),
         patience_s=first.patience_s,
-        is_connected=lambda: any(each.is_connected() for each in requests),
+        clients=[client for each in requests for client in each.clients],
     )

@@ -29,7 +29,7 @@ class RunTransaction(Request[TransactionOutcome]):
         trace: the context of its span; empty: it has none.
         blocked_s: at its end, how long a pop has waited for an element.
         ending: how it has ended, for traces.
-        patience_s: see `PendingTransaction`, also for `is_connected`.
+        patience_s: see `PendingTransaction`, also for `clients`.
     """
 
     database: int
@@ -41,7 +41,7 @@ class RunTransaction(Request[TransactionOutcome]):
     blocked_s: float = 0.0
     ending: str = "refused"
     patience_s: float = 0.0
-    is_connected: Callable[[], bool] = lambda: True
+    clients: Sequence[Callable[[], bool]] = ()
 
 
 @attrs.frozen

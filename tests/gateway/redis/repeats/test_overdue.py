@@ -12,7 +12,7 @@ from cluster.gateway.redis import ordered as port
 from tests.gateway.redis.ordered.kit import counted, ordered
 from tests.gateway.redis.ordered.test_tasks import TASK, returned, taken
 from tests.gateway.redis.ports import say
-from tests.gateway.redis.talk import services_of
+from tests.gateway.redis.talk import redis_cluster, services_of, talker
 
 pytestmark = pytest.mark.slow
 
@@ -26,6 +26,17 @@ async def followers(count=1):
         links = [await connect("n2") for _ in range(count)]
         await say(links[0], "LLEN jobs")
         yield cluster, own, *links
+
+
+@asynccontextmanager
+async def talkers(*nodes):
+    """Yield a cluster that the first node leads, and clients whose bytes arrive in one piece."""
+    async with redis_cluster() as cluster:
+        clients = [await talker(cluster, node) for node in nodes]
+        for client in clients:
+            await client("SELECT 16")
+            await client("INCR clients")
+        yield cluster, *clients
 
 
 def cut_off(cluster, *, is_executed):
@@ -110,3 +121,25 @@ async def test_a_worker_of_kombu_is_sent_away_at_once_and_its_task_returns():
             await say(worker, "BRPOP q 1")
         assert await say(own, "LLEN q") == 0
         assert await returned(own) == 1
+
+
+@pytest.mark.parametrize("is_executed", [True, False])
+@virtual()
+async def test_a_write_that_was_given_up_leaves_the_transaction_that_it_shares(is_executed):
+    async with talkers("n1", "n2", "n2") as (cluster, own, leaver, waiter):
+        cut = cut_off(cluster, is_executed=is_executed)
+        with patch.object(port.OrderedAccess, "send"):
+            await leaver.stream.send_all(b"SET k old\r\n")
+            await trio.sleep(0.05)
+            await waiter.stream.send_all(b"SADD seen a b\r\n")
+            await trio.sleep(0.05)
+        services_of(cluster, "n2").ordered.send()
+        await trio.sleep(5)
+        leaver.stream.close()
+        assert await own("SET k new") == "OK"
+        await trio.sleep(30)
+        cut.stop()
+        with trio.fail_after(60):
+            assert await waiter.receive() == 2
+        assert counted(cluster, "overdue_total") == 1
+        assert await own("GET k") == b"new"
