@@ -101,8 +101,8 @@ class PendingTransaction:
         is_woken: whether it was woken since it was last sent.
         confirms: the ticket of the pop whose task it records; 0: none.
         patience_s: how long a write that was sent waits for its outcome; 0: until its deadline.
-        clients: each returns whether a client could still take that outcome. Several clients
-            have one command each.
+        connected: returns for each client whether it could still take that outcome. Several
+            clients have one command each.
     """
 
     transaction: Transaction
@@ -118,14 +118,15 @@ class PendingTransaction:
     is_woken: bool = False
     confirms: int = 0
     patience_s: float = 0.0
-    clients: Sequence[Callable[[], bool]] = ()
+    connected: Callable[[], Sequence[bool]] = tuple
 
     def without_abandoned(self) -> Transaction:
         """Return the transaction without the commands of clients that shared it and have left."""
-        if len(self.clients) <= 1:
+        connected = self.connected()
+        if len(connected) <= 1:
             return self.transaction
-        pairs = zip(self.transaction.commands, self.clients, strict=True)
-        commands = [words if is_connected() else _ABANDONED for words, is_connected in pairs]
+        pairs = zip(self.transaction.commands, connected, strict=True)
+        commands = [words if is_connected else _ABANDONED for words, is_connected in pairs]
         return attrs.evolve(self.transaction, commands=commands)
 
 
@@ -296,8 +297,7 @@ class DatabaseSender:
 
     def _is_awaited(self, pending: PendingTransaction) -> bool:
         has_time = self._flows.now < pending.queued_at + pending.patience_s
-        has_client = any(is_connected() for is_connected in pending.clients)
-        return has_time and pending.transaction.may_write and has_client
+        return has_time and pending.transaction.may_write and any(pending.connected())
 
     def _end_abandoned(self) -> bool:
         """End overdue transactions that are awaited no longer; returns whether there were any."""

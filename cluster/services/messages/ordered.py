@@ -29,7 +29,8 @@ class RunTransaction(Request[TransactionOutcome]):
         trace: the context of its span; empty: it has none.
         blocked_s: at its end, how long a pop has waited for an element.
         ending: how it has ended, for traces.
-        patience_s: see `PendingTransaction`, also for `clients`.
+        patience_s: see `PendingTransaction`.
+        clients: each returns whether a client is connected that waits with such patience.
     """
 
     database: int

@@ -326,7 +326,7 @@ class OrderedActor(Behaviour[Any]):
         pending = PendingTransaction(run.transaction, end, is_there, self._flows.now + run.blocks_s)
         pending.chain, pending.trace = run.chain, run.trace
         pending.patience_s = run.patience_s
-        pending.clients = run.clients
+        pending.connected = lambda: [is_connected() for is_connected in run.clients]
         self._core.sender(run.database).submit(pending)
 
     def _confirmations(self, database: int) -> PopConfirmations:
