@@ -255,8 +255,10 @@ def test_a_touch_only_prolongs_registers_too(level):
 @pytest.mark.slow
 @pytest.mark.parametrize("drop", [0.0, 0.2])
 @pytest.mark.parametrize("ttl_ms", [0, 10_000])
-def test_an_expire_and_the_first_increment_of_a_key_both_count(ttl_ms, drop):
+def test_an_expire_and_the_first_increment_of_a_key_both_count(ttl_ms, drop, monkeypatch):
     """An increment keeps the expiry of the key, so the order does not matter."""
+    # As on real nodes, boot ids have to be above all expiries: see `ancestry.expiry_note`.
+    monkeypatch.setattr("tests.core.replication.coordination.BOOTS_APART", 1 << 56)
     upgrades = 0
     for seed in range(60):
         cluster = Cluster(3, seed)
